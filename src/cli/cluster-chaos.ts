@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import { runChaos } from '../cluster/chaos/chaos-run.ts'
-import type { InflictedFault } from '../cluster/chaos/inflicted-faults.ts'
+import type { InjectedFault } from '../cluster/chaos/inflicted-faults.ts'
 import type { PrepareRequest, Request } from '../cluster/chaos/compare-results.ts'
 import { type ChaosReport, type ChaosVerdict, verdictOf, type WorkerRow } from '../cluster/chaos/report.ts'
 import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
@@ -17,7 +17,7 @@ import type { JobOptions } from '../sdk/jobs/options.ts'
 import { withJobOptions } from './job/job-options.ts'
 import { prepareJob, uploadJob } from '../sdk/jobs/prepare-job.ts'
 import { JobProgress } from './job/job-progress.ts'
-import { numberIn, type Run, wholeIn } from './options.ts'
+import { numberIn, type Run, integerInRange } from './options.ts'
 import { colours, EXIT, type Format, print, printJson, printRows, say } from './output.ts'
 import { formatDuration } from '../util/format.ts'
 import { type ChaosSettings, chaosOptions } from '../cluster/chaos/settings.ts'
@@ -25,10 +25,18 @@ import { TERMINAL } from './terminal.ts'
 import { approveForCluster, warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
 
 export function defineChaos(chaos: Command, run: Run): void {
-  const some = wholeIn(0, 100)
+  const some = integerInRange(0, 100)
   withJobOptions(chaos)
-    .option('--chunks <n>', 'chunks of the built-in job, which runs when no app is named; default 60', wholeIn(1, 2000))
-    .option('--workers <n>', 'number of workers; default: the faulty ones below plus two honest ones', wholeIn(1, 100))
+    .option(
+      '--chunks <n>',
+      'chunks of the built-in job, which runs when no app is named; default 60',
+      integerInRange(1, 2000)
+    )
+    .option(
+      '--workers <n>',
+      'number of workers; default: the faulty ones below plus two honest ones',
+      integerInRange(1, 100)
+    )
     .option('--liars <n>', 'malicious workers that falsify every result', some)
     .option('--on-off <n>', 'workers that return five correct results, then falsify every second one', some)
     .option('--secretive <n>', 'workers that commit to results but never reveal them', some)
@@ -42,7 +50,7 @@ export function defineChaos(chaos: Command, run: Run): void {
     .option('--jitter <ms>', 'maximum additional latency', numberIn(0, 60_000))
     .option('--bandwidth <kib>', 'KiB per second of each connection, each way; 0: no limit', numberIn(0, 1e9))
     .option('--resets <n>', 'resets per connection per minute', numberIn(0, 600))
-    .option('--seed <n>', 'seed of the fault schedule; default: random', wholeIn(0, 2 ** 32 - 1))
+    .option('--seed <n>', 'seed of the fault schedule; default: random', integerInRange(0, 2 ** 32 - 1))
     .option('--duration <s>', 'maximum duration of fault injection', numberIn(1, 3600), 300)
     .option('--keep <dir>', 'keep logs and data of every node in this folder')
     .addHelpText(
@@ -166,19 +174,19 @@ async function rereadableInput({ input }: ChaosCommand, dir: string): Promise<{ 
   return { input: file }
 }
 
-const FAULT_TEXT: Readonly<Record<InflictedFault['kind'], string>> = {
+const FAULT_TEXT: Readonly<Record<InjectedFault['kind'], string>> = {
   kill: 'is killed',
   freeze: 'is frozen',
   partition: 'is cut off',
   death: 'has died'
 }
 
-function faultText({ atMs, node, kind, lastsMs, directions = [] }: InflictedFault): string {
+function faultText({ atMs, node, kind, lastsMs, directions = [] }: InjectedFault): string {
   const time = kind === 'death' ? ' and is started again' : ` for ${(lastsMs / 1000).toFixed(1)} s`
   const [direction, ...others] = directions
-  const stillHears =
+  const directionNote =
     direction === undefined || others.length > 0 ? '' : direction === 'forth' ? ', outbound only' : ', inbound only'
-  return `${(atMs / 1000).toFixed(1)} s: ${node} ${FAULT_TEXT[kind]}${time}${stillHears}`
+  return `${(atMs / 1000).toFixed(1)} s: ${node} ${FAULT_TEXT[kind]}${time}${directionNote}`
 }
 
 function printReport(report: ChaosReport, verdict: ChaosVerdict, keep: string | undefined): void {

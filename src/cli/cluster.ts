@@ -15,7 +15,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { counted, shortPeer } from '../model/words.ts'
 import { clusterFolder } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
-import { addCommand, anyWhole, type Run, wholeIn } from './options.ts'
+import { addCommand, parseNonNegativeInt, type Run, integerInRange } from './options.ts'
 import { type Columns, type CommandOptions, EXIT, printResult, printRows, say } from './output.ts'
 import { warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
 import { confirmed } from './prompt.ts'
@@ -26,11 +26,11 @@ export function define(cluster: Command, run: Run): void {
     .option('--data <dir>', 'cluster directory')
     .option(
       '--workers <n>',
-      `number of workers, at most 100; default ${USUAL_WORKERS}, or the previous count`,
-      wholeIn(1, 100)
+      `number of workers, at most 100; default ${DEFAULT_WORKERS}, or the previous count`,
+      integerInRange(1, 100)
     )
-    .option('--liars <n>', 'number of malicious workers', anyWhole)
-    .option('--slow <n>', 'number of slow workers', anyWhole)
+    .option('--liars <n>', 'number of malicious workers', parseNonNegativeInt)
+    .option('--slow <n>', 'number of slow workers', parseNonNegativeInt)
     .action(run(up))
   addCommand(cluster, 'stop', 'stop the cluster; "cluster up" resumes its jobs')
     .option('--data <dir>', 'cluster directory')
@@ -58,7 +58,7 @@ interface ClusterUpCommand extends CommandOptions {
   readonly slow?: number
 }
 
-const USUAL_WORKERS = 3
+const DEFAULT_WORKERS = 3
 
 export async function up(command: ClusterUpCommand): Promise<void> {
   const dir = folderOf(command)
@@ -87,7 +87,7 @@ function sizeOf({ workers, liars, slow }: ClusterUpCommand, before: Cluster | un
     // Previous behaviours carry over only if --workers is omitted.
     workers === undefined ? (before?.workers ?? []).filter(worker => worker.behaviour === behaviour).length : 0
   return {
-    workers: workers ?? before?.workers.length ?? USUAL_WORKERS,
+    workers: workers ?? before?.workers.length ?? DEFAULT_WORKERS,
     liars: liars ?? count('liar'),
     slow: slow ?? count('slow')
   }

@@ -8,15 +8,15 @@ export function queryOf(fields: Readonly<Record<string, string | number | boolea
 }
 
 /** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
-export function sayElsewhere({ isElsewhere, url }: ApiClient): void {
+export function noteRemoteCoordinator({ isElsewhere, url }: ApiClient): void {
   if (isElsewhere) say(`this goes to ${url}, where you are logged in`)
 }
 
 /** Reports that the coordinator is unreachable and the command is waiting. */
-export function sayAway({ message }: Error): void {
-  say(awayText(message))
+export function noteCoordinatorOffline({ message }: Error): void {
+  say(coordinatorOfflineText(message))
 }
 
-export function awayText(message: string): string {
+export function coordinatorOfflineText(message: string): string {
   return `${message}\n  waiting until it is back; press Ctrl-C to cancel`
 }

@@ -20,7 +20,7 @@ interface Folder {
   readonly files: readonly { readonly path: string; readonly size: string }[]
 }
 
-const SHOWN = 10
+const MAX_LISTED_FILES = 10
 
 async function test(address: string, command: CommandOptions & { readonly secret?: string }): Promise<void> {
   const { data, output, secret } = command
@@ -39,8 +39,8 @@ async function test(address: string, command: CommandOptions & { readonly secret
     output,
     { address, bytes: Number(found.size), files },
     `${counted(files.length, 'file')} with ${formatBytes(Number(found.size))} at ${address}`,
-    ...files.slice(0, SHOWN).map(({ path, size }) => `  ${path}  ${formatBytes(Number(size))}`),
-    files.length > SHOWN && `  and ${files.length - SHOWN} more`
+    ...files.slice(0, MAX_LISTED_FILES).map(({ path, size }) => `  ${path}  ${formatBytes(Number(size))}`),
+    files.length > MAX_LISTED_FILES && `  and ${files.length - MAX_LISTED_FILES} more`
   )
 }
 

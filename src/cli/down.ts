@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { stopBackgroundNode } from '../cluster/node-process.ts'
-import { leaveCluster, placeHere } from '../cluster/own-machine.ts'
+import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
 import { dataFolder } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
@@ -16,7 +16,7 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)
     if (await stopBackgroundNode(role, dataFolder(role))) stopped.push(role)
-  const left = command.leave === true && (await placeHere()) !== undefined
+  const left = command.leave === true && (await localMachineRole()) !== undefined
   // Remove the service first: it would restart the worker without its network key, open to any coordinator.
   const manager = left ? await managerOf('worker', dataFolder('worker')) : undefined
   if (manager !== undefined) await removeService(manager, 'worker')

@@ -8,7 +8,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/words.ts'
 import { imageTools } from '../sdk/images.ts'
 import { TERMINAL } from './terminal.ts'
-import { Leaving } from './leaving.ts'
+import { WaitController } from './leaving.ts'
 import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, printRows, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
@@ -83,7 +83,7 @@ async function build(dir: string, command: BuildCommand): Promise<number> {
   const name = command.name ?? (await readBlock(dir)).block.manifest.platform_config.container
   if (name === undefined)
     throw new NightshiftError('NS_E_USAGE', 'the image has no name', { remedy: 'name it with --name' })
-  const leaving = new Leaving()
+  const leaving = new WaitController()
   try {
     const { id, bytes, archive } = await makeImage(name, recipe, leaving.signal)
     if (command.out !== undefined) {

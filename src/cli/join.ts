@@ -3,18 +3,18 @@ import type { Command } from 'commander'
 import {
   joinWith,
   newJoinCode,
-  placeHere,
+  localMachineRole,
   setUnsandboxed,
-  startWorkerHere,
-  workerHere
+  ensureLocalWorker,
+  localWorkerStatus
 } from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { claimMachineRoot, dataFolder } from '../util/paths.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { readSecret } from './user-input.ts'
-import { type Run, someTime, withOutput } from './options.ts'
+import { type Run, parseDurationOption, withOutput } from './options.ts'
 import { type CommandOptions, EXIT, printResult, say } from './output.ts'
-import { goesOnLines, nextMachineLines, workerLine } from './machine-lines.ts'
+import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
 import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
@@ -23,7 +23,7 @@ export function define(command: Command, run: Run): void {
     .option('--name <name>', 'display name of this machine; default: its hostname')
     .option('--foreground', 'run in the foreground')
     .option('--new', 'on the first machine: print another code')
-    .option('--expires <time>', 'with --new: lifetime of the code, like 10m or 7d; default 1h', someTime)
+    .option('--expires <time>', 'with --new: lifetime of the code, like 10m or 7d; default 1h', parseDurationOption)
     .addOption(allowProcessIsolationOption())
     .action(run(join))
 }
@@ -47,7 +47,7 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   }
   const { name, foreground, output } = command
   claimMachineRoot()
-  const place = await placeHere()
+  const place = await localMachineRole()
   if (code === undefined && place?.kind !== 'joined')
     throw new NightshiftError('NS_E_USAGE', 'a machine joins with a code', {
       remedy: '"nightshift up" prints it on the first machine, "nightshift join --new" another one'
@@ -61,9 +61,9 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   }
   await setUnsandboxed(isUnsandboxed)
   if (foreground === true) return await workInForeground()
-  await startWorkerHere()
-  const status = await workerHere()
-  printResult(output, { joined: coordinator, worker: status }, workerLine(status), ...goesOnLines('worker'))
+  await ensureLocalWorker()
+  const status = await localWorkerStatus()
+  printResult(output, { joined: coordinator, worker: status }, workerLine(status), ...lifecycleHints('worker'))
   return EXIT.done
 }
 

@@ -12,14 +12,14 @@ export function untilInterrupted(): AbortSignal {
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 /** Why a command stops waiting for a job that has not ended. */
-type LeaveReason = 'timeout' | 'stalled' | NodeJS.Signals
+type AbortReason = 'timeout' | 'stalled' | NodeJS.Signals
 
 /** Cancels a command's wait on a signal or timeout. A second signal exits the process. */
-export class Leaving {
+export class WaitController {
   readonly #controller = new AbortController()
   readonly #timers = new Set<NodeJS.Timeout>()
   readonly #timeoutS: number | undefined
-  #reason: LeaveReason = 'timeout'
+  #reason: AbortReason = 'timeout'
 
   constructor(timeoutS?: number) {
     this.#timeoutS = timeoutS
@@ -49,7 +49,7 @@ export class Leaving {
 
   /** Aborts after a delay. Returns a function that cancels the timer. */
   after(seconds: number, reason: 'timeout' | 'stalled'): () => void {
-    const timer = setTimeout(() => this.#leave(reason), seconds * 1000)
+    const timer = setTimeout(() => this.#abort(reason), seconds * 1000)
     this.#timers.add(timer)
     return () => {
       clearTimeout(timer)
@@ -64,10 +64,10 @@ export class Leaving {
 
   readonly #onSignal = (signal: NodeJS.Signals): void => {
     if (this.signal.aborted) process.exit(128 + constants.signals[signal])
-    this.#leave(signal)
+    this.#abort(signal)
   }
 
-  #leave(reason: LeaveReason): void {
+  #abort(reason: AbortReason): void {
     if (this.signal.aborted) return
     this.#reason = reason
     this.#controller.abort()

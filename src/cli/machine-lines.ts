@@ -37,7 +37,7 @@ export function nextMachineLines({
 }
 
 /** Hints for starting the node at boot and stopping it. */
-export function goesOnLines(role?: 'worker'): readonly string[] {
+export function lifecycleHints(role?: 'worker'): readonly string[] {
   return [
     '  nightshift service install                   start it at boot',
     role === 'worker'

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
-import { pageLink, openInBrowser } from '../sdk/dashboard-link.ts'
+import { requestDashboardUrl, openInBrowser } from '../sdk/dashboard-link.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -18,7 +18,7 @@ interface OpenCommand extends CommandOptions {
 
 /** `nightshift open`: opens a node's dashboard with a one-time sign-in URL. */
 async function open({ output, data, worker, browser }: OpenCommand): Promise<void> {
-  const link = await pageLink({ data, isWorker: worker === true })
+  const link = await requestDashboardUrl({ data, isWorker: worker === true })
   printResult(output, link, link.url)
   for (const line of tunnelLines(link.url)) say(line)
   if (!browser) return

@@ -9,7 +9,7 @@ type Action = (...args: never[]) => Promise<number | void>
 export type Run = (action: Action) => (...args: unknown[]) => Promise<void>
 
 /** Imports an action on first use, to keep startup fast. */
-export function later(load: () => Promise<Action>): Action {
+export function lazyAction(load: () => Promise<Action>): Action {
   return async (...args) => await (await load())(...args)
 }
 
@@ -34,28 +34,28 @@ export const ALLOW_PROCESS_ISOLATION = [
 ] as const
 
 /** Parser for a number in an inclusive range. Commander adds the option name and value to errors. */
-export function numberIn(least: number, most: number, kind = 'a number'): (text: string) => number {
+export function numberIn(min: number, max: number, kind = 'a number'): (text: string) => number {
   return text => {
     const value = Number(text)
     if (text.trim() === '' || !Number.isFinite(value)) throw new InvalidArgumentError(`It must be ${kind}.`)
-    if (value < least || value > most) throw new InvalidArgumentError(`It must be ${kind} from ${least} to ${most}.`)
+    if (value < min || value > max) throw new InvalidArgumentError(`It must be ${kind} from ${min} to ${max}.`)
     return value
   }
 }
 
-export function wholeIn(least: number, most: number): (text: string) => number {
+export function integerInRange(min: number, max: number): (text: string) => number {
   return text => {
-    const value = numberIn(least, most, 'a whole number')(text)
+    const value = numberIn(min, max, 'a whole number')(text)
     if (!Number.isSafeInteger(value)) throw new InvalidArgumentError('It must be a whole number.')
     return value
   }
 }
 
-export const anyNumber = numberIn(0, Number.MAX_SAFE_INTEGER)
-export const anyWhole = wholeIn(0, Number.MAX_SAFE_INTEGER)
+export const parseNonNegativeNumber = numberIn(0, Number.MAX_SAFE_INTEGER)
+export const parseNonNegativeInt = integerInRange(0, Number.MAX_SAFE_INTEGER)
 
 /** Parses a duration like `90s`, `30m`, `2h` or `1d` into milliseconds. */
-export function someTime(text: string): number {
+export function parseDurationOption(text: string): number {
   const value = /^\d+(\.\d+)?\s*[a-z]+$/i.test(text) ? (ms(text as StringValue) as number | undefined) : undefined
   if (value !== undefined && Number.isFinite(value) && value >= 1) return value
   throw new InvalidArgumentError('It must be a length of time, like 30m, 2h or 30d.')

@@ -2,7 +2,7 @@ import { pipeline } from 'node:stream/promises'
 import { isatty } from 'node:tty'
 import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
 import { shortened } from '../model/reasons.ts'
-import { saveNamed } from '../fs/replace-file.ts'
+import { saveToUserPath } from '../fs/replace-file.ts'
 import { withoutControls } from '../util/terminal-text.ts'
 import { present } from '../util/format.ts'
 import Table from 'cli-table3'
@@ -146,9 +146,9 @@ function wantsColours(): boolean {
   return isatty(1) && isatty(2)
 }
 
-/** As `saveNamed`, but "-" is standard output. */
+/** As `saveToUserPath`, but "-" is standard output. */
 export async function saveOrPrint(out: string, read: () => Promise<AsyncIterable<Uint8Array>>): Promise<void> {
-  if (out !== '-') return await saveNamed(out, read)
+  if (out !== '-') return await saveToUserPath(out, read)
   if (!process.stdout.isTTY) return await pipeline(await read(), process.stdout)
   // The data may come from an untrusted coordinator.
   const decoder = new TextDecoder()

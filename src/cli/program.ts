@@ -1,20 +1,20 @@
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
-import { claimOwnFolders, claimTemporaryFolder } from '../fs/private-folder.ts'
+import { claimStateDirectories, claimTempDirectory } from '../fs/private-folder.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
 import { requireSupportedPlatform } from './platform.ts'
-import { searchNoCurrentFolder } from './search-path.ts'
+import { removeRelativePathEntries } from './search-path.ts'
 
 /** A module that implements one top-level command. */
-interface CommandFile {
+interface CommandModule {
   readonly define: (command: Command, run: Run, argv: readonly string[]) => void
 }
 
 /** Top-level commands. Only the module of the invoked command is loaded. */
-const COMMANDS: Readonly<Record<string, readonly [description: string, load: () => Promise<CommandFile>]>> = {
+const COMMANDS: Readonly<Record<string, readonly [description: string, load: () => Promise<CommandModule>]>> = {
   up: ['start a cluster on this machine and print a join code', async () => await import('./up.ts')],
   join: ['add this machine to a cluster with a join code', async () => await import('./join.ts')],
   down: ['stop the nodes started by "up" or "join"', async () => await import('./down.ts')],
@@ -48,8 +48,8 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   version: ['print the version', async () => await import('./version.ts')]
 }
 
-/** These skip `checkSurroundings`, as they are needed when something is wrong. `doctor` reports the same problems. */
-const ALWAYS_RUN = ['doctor', 'down']
+/** These skip `runPreflightChecks`, as they are needed when something is wrong. `doctor` reports the same problems. */
+const SKIP_PREFLIGHT = ['doctor', 'down']
 
 /** Parses a command line, runs its command, and returns the exit code. */
 export async function runCommand(argv: readonly string[]): Promise<number> {
@@ -58,8 +58,8 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     action =>
     async (...args) => {
       requireSupportedPlatform(argv[2] ?? '')
-      searchNoCurrentFolder()
-      if (!ALWAYS_RUN.includes(argv[2] ?? '')) await checkSurroundings(argv)
+      removeRelativePathEntries()
+      if (!SKIP_PREFLIGHT.includes(argv[2] ?? '')) await runPreflightChecks(argv)
       // the last argument is commander's own object
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
     }
@@ -68,9 +68,9 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     return exitCode
   } catch (error) {
     if (!(error instanceof CommanderError)) {
-      const told = withFullDisk(error)
-      if (wantsJson(argv)) printJson({ error: errorView(told) })
-      return printError(told)
+      const reported = mapDiskFullError(error)
+      if (wantsJson(argv)) printJson({ error: errorView(reported) })
+      return printError(reported)
     }
     if (error.exitCode === 0) return EXIT.done
     // commander has printed the error already
@@ -80,14 +80,14 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
   }
 }
 
-async function checkSurroundings(argv: readonly string[]): Promise<void> {
-  await checkNoFiles(argv.slice(2))
-  await claimOwnFolders()
-  await claimTemporaryFolder()
+async function runPreflightChecks(argv: readonly string[]): Promise<void> {
+  await rejectWildcardInjection(argv.slice(2))
+  await claimStateDirectories()
+  await claimTempDirectory()
 }
 
 /** Maps out-of-space errors to NS_E_DISK, so they are not reported as internal errors. */
-function withFullDisk(cause: unknown): unknown {
+function mapDiskFullError(cause: unknown): unknown {
   const { code = '' } = (cause ?? {}) as NodeJS.ErrnoException
   if (!['ENOSPC', 'EDQUOT', 'EFBIG'].includes(code)) return cause
   return new NightshiftError('NS_E_DISK', `a file could not be written: ${errorMessage(cause)}`, {
@@ -100,7 +100,7 @@ function withFullDisk(cause: unknown): unknown {
  * Guards against wildcard injection: in an untrusted directory, `*` can expand to a file named `--joblog=SYMLINK`,
  * which would append to any file. After `--`, only the separators of `map` are checked.
  */
-async function checkNoFiles(words: readonly string[]): Promise<void> {
+async function rejectWildcardInjection(words: readonly string[]): Promise<void> {
   const end = words.includes('--') ? words.indexOf('--') : words.length
   for (const word of words.filter((word, i) => (i <= end && /^-./s.test(word)) || /^:{3,4}\+?$/.test(word)))
     if (await isFileName(word).catch(() => false))

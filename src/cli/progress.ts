@@ -44,7 +44,7 @@ const FIRST_INTERVAL_MS = 5000
 const LAST_INTERVAL_MS = 60_000
 
 /** Throttles progress lines with exponential backoff, down to one a minute. */
-export class Pace {
+export class ProgressThrottle {
   #intervalMs = FIRST_INTERVAL_MS / 2
   #dueAt = 0
 
@@ -83,7 +83,7 @@ export async function withByteProgress<T>(
   const startedAt = performance.now()
   let [done, skipped, all] = [0, 0, total]
   const live = LiveText.on(process.stderr)
-  const pace = new Pace()
+  const pace = new ProgressThrottle()
   const show = (): void => {
     const ms = performance.now() - startedAt
     if (ms < QUIET_MS) return
@@ -127,7 +127,7 @@ export function amountText(done: number, total: number | undefined, bytesPerSeco
 /** Shows the current step: live on a terminal, otherwise one line per step. */
 export class Steps {
   readonly #live = LiveText.on(process.stderr)
-  readonly #pace = new Pace()
+  readonly #pace = new ProgressThrottle()
   #last = ''
 
   readonly tell = (text: string, progress?: { readonly done: number; readonly total: number }): void => {

@@ -8,7 +8,7 @@ import type { JobReceiptCheck } from '../verification/rules/check-receipt.ts'
 import type { JobStatement } from '../verification/rules/job-receipt.ts'
 import type { Problems } from '../verification/rules/sealed-file.ts'
 import type { WorkerReceiptCheck, WorkerStatement } from '../verification/rules/worker-receipt.ts'
-import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, wholeIn, withCoordinator } from './options.ts'
+import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, integerInRange, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, printResult } from './output.ts'
 import { present } from '../util/format.ts'
 import { ChunkSample, rerunChunks, type RerunSources } from '../sdk/receipts/rerun.ts'
@@ -24,7 +24,7 @@ the output was assembled from their results.`
 export function define(receipt: Command, run: Run): void {
   withCoordinator(addCommand(receipt, 'verify <file>', "verify a receipt's signatures and totals, offline"))
     .option('--outputs <dir>', 'compare these output files with those of the job')
-    .option('--rerun <n>', 'rerun N randomly sampled chunks locally', wholeIn(1, 1_000_000))
+    .option('--rerun <n>', 'rerun N randomly sampled chunks locally', integerInRange(1, 1_000_000))
     .option('--seed <text>', 'seed for a reproducible sample')
     .option('--app <dir>', 'for --rerun: app directory; default: by hash from the coordinator')
     .option('--input <file|dir|->', 'for --rerun: the input of the job, to be partitioned again')

@@ -1,21 +1,21 @@
 import { delimiter, isAbsolute } from 'node:path'
 
-let wasSearched = false
+let foundRelativeEntries = false
 
 /**
  * Removes relative PATH entries, such as the one a trailing colon implies. We probe for programs that most machines
  * lack (nvidia-smi), so an untrusted working directory could otherwise supply them.
  */
-export function searchNoCurrentFolder(): void {
+export function removeRelativePathEntries(): void {
   const named = (process.env['PATH'] ?? '').split(delimiter)
   const folders = named.filter(isAbsolute)
-  wasSearched = folders.length < named.length
+  foundRelativeEntries = folders.length < named.length
   // An empty PATH also means the working directory.
   if (folders.length === 0) delete process.env['PATH']
   else process.env['PATH'] = folders.join(delimiter)
 }
 
 /** Whether the inherited PATH had relative entries. */
-export function shellSearchesHere(): boolean {
-  return wasSearched
+export function hadRelativePathEntries(): boolean {
+  return foundRelativeEntries
 }

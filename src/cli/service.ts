@@ -6,11 +6,11 @@ import { LEGACY_FLAGS } from '../compat/cli/flags.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { cacheFolder, claimMachineRoot, dataFolder } from '../util/paths.ts'
 import { logLineText } from '../util/terminal-text.ts'
-import { addCommand, type Run, wholeIn } from './options.ts'
+import { addCommand, type Run, integerInRange } from './options.ts'
 import { EXIT, type Format, print, printResult, say } from './output.ts'
 import { present } from '../util/format.ts'
 import { type ServiceRole, ROLES } from '../cluster/service/unit-files.ts'
-import { managerHere } from '../cluster/service/manager.ts'
+import { platformServiceManager } from '../cluster/service/manager.ts'
 import {
   dataFolderIn,
   installedFile,
@@ -55,7 +55,7 @@ export function define(service: Command, run: Run): void {
   command('status', 'show the service state and last failure', '[role]').action(run(status))
   command('logs', 'print recent log lines')
     .option('-f, --follow', 'stream new lines')
-    .option('--lines <n>', 'number of lines', wholeIn(1, 1_000_000), 100)
+    .option('--lines <n>', 'number of lines', integerInRange(1, 1_000_000), 100)
     .action(run(logs))
 }
 
@@ -85,7 +85,7 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   await checkOptions(role, options)
   const isDryRun = command.dryRun === true || options.length < given.length
   if (!isDryRun) claimMachineRoot()
-  const manager = managerHere()
+  const manager = platformServiceManager()
   const spec = await serviceSpec(role, options, command.memoryMax)
   const text = manager.text(spec)
   const file = manager.file(role)
@@ -172,7 +172,7 @@ async function checkOptions(role: ServiceRole, options: readonly string[]): Prom
 
 /** Drains the node first. */
 async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<void> {
-  const manager = managerHere()
+  const manager = platformServiceManager()
   const file = manager.file(role)
   const text = await installedFile(manager, role)
   if (text === undefined) {

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { LIST_BYTES } from '../sdk/client/answer-room.ts'
+import { LIST_BUDGET_BYTES } from '../sdk/client/answer-room.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import { scaffoldTemplate } from '../data/blocks/scaffold.ts'
 import { readTemplate } from '../data/blocks/template.ts'
@@ -10,7 +10,7 @@ import { addCommand, type Run, withCoordinator } from './options.ts'
 import { type CommandOptions, print, printJson, printResult, printRows } from './output.ts'
 import { recordApproval } from '../sdk/approval/store.ts'
 import { requireApproval } from '../sdk/approval/approve.ts'
-import { showsName, templateCapabilities, templateReplacement } from '../sdk/approval/capabilities.ts'
+import { hasVisibleBasename, templateCapabilities, templateReplacement } from '../sdk/approval/capabilities.ts'
 import { TERMINAL } from './terminal.ts'
 import { createTemplateFile, pullTemplate, fetchTemplate } from '../sdk/jobs/stored-templates.ts'
 
@@ -52,7 +52,7 @@ async function push(file: string, command: CommandOptions & { readonly public?: 
   await requireApproval(TERMINAL, file, templateCapabilities(file, template))
   const client = await findCoordinator(command.data)
   const { id } = template
-  if (!showsName(file, `${id}.json`))
+  if (!hasVisibleBasename(file, `${id}.json`))
     await requireApproval(TERMINAL, file, async () => await templateReplacement(client, template))
   // The file may be untrusted, so only the flag controls visibility.
   await client.post('/v1/dev/templates', { ...template, isPublic: command.public })
@@ -78,7 +78,7 @@ async function get(id: string, { data, output }: CommandOptions): Promise<void> 
 
 async function list({ data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
-  const room = client.room(LIST_BYTES)
+  const room = client.room(LIST_BUDGET_BYTES)
   const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>('/v1/dev/templates?limit=1000', room)
   printRows(output, 'templates', templates, {
     id: row => row.id,

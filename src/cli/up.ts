@@ -2,20 +2,20 @@ import type { Command } from 'commander'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
-  placeHere,
+  localMachineRole,
   setUnsandboxed,
   startFirstMachine,
-  startWorkerHere,
-  workerHere
+  ensureLocalWorker,
+  localWorkerStatus
 } from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { claimMachineRoot, dataFolder } from '../util/paths.ts'
-import { pageLink } from '../sdk/dashboard-link.ts'
+import { requestDashboardUrl } from '../sdk/dashboard-link.ts'
 import { tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
-import { goesOnLines, nextMachineLines, workerLine } from './machine-lines.ts'
+import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
 import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
@@ -28,24 +28,24 @@ export function define(command: Command, run: Run): void {
 /** Starts a coordinator and a worker, or only the worker if this machine has joined another cluster. */
 async function up(command: CommandOptions & SandboxFlags & { readonly name?: string }): Promise<void> {
   claimMachineRoot()
-  const place = await placeHere()
+  const place = await localMachineRole()
   await setUnsandboxed(await decideUnsandboxed(command))
   say('starting …')
   if (place?.kind === 'joined') {
-    await startWorkerHere()
-    const status = await workerHere()
+    await ensureLocalWorker()
+    const status = await localWorkerStatus()
     printResult(
       command.output,
       { joined: place.coordinator, worker: status },
       workerLine(status),
       `  it belongs to ${place.coordinator}: submit jobs there`,
-      ...goesOnLines('worker')
+      ...lifecycleHints('worker')
     )
     return
   }
   await startUnlessInterrupted(command.name)
   const data = dataFolder('coordinator')
-  const [status, join, page] = await Promise.all([workerHere(), newJoinCode(), pageLink({ data })])
+  const [status, join, page] = await Promise.all([localWorkerStatus(), newJoinCode(), requestDashboardUrl({ data })])
   printResult(
     command.output,
     { worker: status, join, page },
@@ -62,7 +62,7 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
     '',
     'What to do next:',
     ...(await nextSteps()),
-    ...goesOnLines()
+    ...lifecycleHints()
   )
 }
 

@@ -2,11 +2,11 @@ import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { NightshiftError } from '../model/errors.ts'
-import { givenText } from '../fs/read-text.ts'
+import { readUserTextFile } from '../fs/read-text.ts'
 
 /** Reads a secret from a file, a no-echo prompt or stdin, never from an argument. */
 export async function readSecret(question: string, file?: string): Promise<string> {
-  const secret = (file === undefined ? await fromInput(question) : await givenText(file)).replace(/\r?\n$/, '')
+  const secret = (file === undefined ? await fromInput(question) : await readUserTextFile(file)).replace(/\r?\n$/, '')
   if (secret !== '') return secret
   throw new NightshiftError('NS_E_USAGE', `${file ?? 'standard input'} is empty`, {
     remedy: 'type the secret at the terminal, or send it: nightshift … < FILE'

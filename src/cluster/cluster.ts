@@ -5,9 +5,9 @@ import { LIMITS } from '../model/limits.ts'
 import { detectIsolation } from '../runtime/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { createNetworkKey } from '../network/network-key.ts'
-import type { Beside } from '../node/own-cluster.ts'
-import { clusterFile, crewMemberFolder, unisolatedMark } from '../util/paths.ts'
-import { privateFolder } from '../fs/private-folder.ts'
+import type { ColocatedNode } from '../node/own-cluster.ts'
+import { clusterFile, poolWorkerDir, unisolatedMark } from '../util/paths.ts'
+import { ensurePrivateDirectory } from '../fs/private-folder.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
@@ -81,13 +81,13 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
 }
 
 /** Entries expected in a cluster directory, even after an interrupted first start. */
-const OWN_NAMES = /^(coordinator|workers?-[\d-]+|logs|not-isolated|network\.key|cluster\.json\.new)$/
+const CLUSTER_ENTRIES = /^(coordinator|workers?-[\d-]+|logs|not-isolated|network\.key|cluster\.json\.new)$/
 
 /** Rejects a directory with unrelated files: it is deleted on teardown or a failed first start. */
 async function checkFolder(dir: string): Promise<void> {
   const names = await readdir(dir).catch((): string[] => [])
   // The key is created first. Without it, a "coordinator" entry is a real node with a real ledger.
-  const other = names.find(name => !OWN_NAMES.test(name) || !names.includes('network.key'))
+  const other = names.find(name => !CLUSTER_ENTRIES.test(name) || !names.includes('network.key'))
   if (other === undefined) return
   throw new NightshiftError('NS_E_USAGE', `${dir} has ${other}, which would be removed together with the cluster`, {
     remedy: 'name a folder that is empty or does not exist'
@@ -141,7 +141,7 @@ export async function clusterDown(cluster: Cluster): Promise<void> {
  * approval prompts rely on it, and a node's own probe could disagree.
  */
 export async function localNetwork(dir: string): Promise<readonly string[]> {
-  await privateFolder(dir)
+  await ensurePrivateDirectory(dir)
   const key = join(dir, 'network.key')
   if (!existsSync(key)) await createNetworkKey(key)
   const isIsolated = (await detectIsolation()) === 'namespaces'
@@ -187,10 +187,10 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
         : ['--own', coordinator.peerId, '--beside', `${coordinator.peerId}=${join(dir, 'coordinator')}`])
     ]
     const workers = await waitForAll(
-      crewsOf(options).map(async crew => {
-        const { count, behaviour } = crew
+      planWorkerPools(options).map(async pool => {
+        const { count, behaviour } = pool
         const args = [...WORKER, ...flagsOf(behaviour), ...peers]
-        const node = await start(folderOf(crew), count === 1 ? args : [...args, '--crew', String(count)])
+        const node = await start(folderOf(pool), count === 1 ? args : [...args, '--crew', String(count)])
         return (node.crew ?? [node]).map(worker => ({ ...worker, behaviour }))
       })
     )
@@ -206,13 +206,13 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
  * Creates the workers' identities up front, so that the coordinator can start with them as own workers. With a
  * malicious worker the point is to exercise verification, so all stay untrusted.
  */
-async function ownMachines(options: ClusterOptions): Promise<readonly Beside[]> {
+async function ownMachines(options: ClusterOptions): Promise<readonly ColocatedNode[]> {
   if (options.liars > 0) return []
   const { loadIdentity } = await import('../network/identity.ts')
-  const folders = crewsOf(options).flatMap(crew =>
-    crew.count === 1
-      ? [join(options.dir, folderOf(crew))]
-      : Array.from({ length: crew.count }, (_, i) => crewMemberFolder(join(options.dir, folderOf(crew)), i))
+  const folders = planWorkerPools(options).flatMap(pool =>
+    pool.count === 1
+      ? [join(options.dir, folderOf(pool))]
+      : Array.from({ length: pool.count }, (_, i) => poolWorkerDir(join(options.dir, folderOf(pool)), i))
   )
   return await Promise.all(
     folders.map(async dataDir => {
@@ -222,52 +222,52 @@ async function ownMachines(options: ClusterOptions): Promise<readonly Beside[]> 
   )
 }
 
-function folderOf({ first, count }: Crew): string {
+function folderOf({ first, count }: PoolSpec): string {
   return count === 1 ? `worker-${first}` : `workers-${first}-${first + count - 1}`
 }
 
 /** Stops each process once, since pooled workers share one. */
-export async function stopNodes(nodes: readonly NodeProcess[], patienceMs?: number): Promise<void> {
+export async function stopNodes(nodes: readonly NodeProcess[], graceMs?: number): Promise<void> {
   const processes = new Map(nodes.map(node => [node.pid, node]))
-  await waitForAll([...processes.values()].map(async node => await stopNodeProcess(node, patienceMs)))
+  await waitForAll([...processes.values()].map(async node => await stopNodeProcess(node, graceMs)))
 }
 
 export const MAX_WORKERS = LIMITS.localWorkers
 
 /**
- * @param special number of faulty workers
+ * @param faulty number of faulty workers
  * @throws NS_E_USAGE if the counts are out of range
  */
-export function checkSize(workers: number, special: number): void {
-  if (workers >= 1 && workers <= MAX_WORKERS && special <= workers) return
+export function checkSize(workers: number, faulty: number): void {
+  if (workers >= 1 && workers <= MAX_WORKERS && faulty <= workers) return
   throw new NightshiftError(
     'NS_E_USAGE',
-    `a cluster of ${workers} workers, ${special} of them faulty, is not possible`,
+    `a cluster of ${workers} workers, ${faulty} of them faulty, is not possible`,
     { remedy: `choose 1 to ${MAX_WORKERS} workers; those with a fault are among them` }
   )
 }
 
 /** Above this many workers, those with the same behaviour share processes, to fit on one machine. */
-const MOST_PROCESSES = 16
-const LARGEST_CREW = 25
+const MAX_UNPOOLED_WORKERS = 16
+const MAX_POOL_SIZE = 25
 
 /** Workers that share a process. `first` counts from 1. */
-interface Crew {
+interface PoolSpec {
   readonly first: number
   readonly count: number
   readonly behaviour: BehaviourName
 }
 
-export function crewsOf(size: ClusterSize): readonly Crew[] {
-  const largest = size.workers <= MOST_PROCESSES ? 1 : LARGEST_CREW
-  const crews: { first: number; count: number; behaviour: BehaviourName }[] = []
+export function planWorkerPools(size: ClusterSize): readonly PoolSpec[] {
+  const largest = size.workers <= MAX_UNPOOLED_WORKERS ? 1 : MAX_POOL_SIZE
+  const pools: { first: number; count: number; behaviour: BehaviourName }[] = []
   for (let i = 0; i < size.workers; i++) {
     const behaviour = behaviourOf(i, size)
-    const crew = crews.at(-1)
-    if (crew?.behaviour === behaviour && crew.count < largest) crew.count++
-    else crews.push({ first: i + 1, count: 1, behaviour })
+    const pool = pools.at(-1)
+    if (pool?.behaviour === behaviour && pool.count < largest) pool.count++
+    else pools.push({ first: i + 1, count: 1, behaviour })
   }
-  return crews
+  return pools
 }
 
 /** Order: honest, slow, malicious. */

@@ -7,7 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { ApiClient } from '../sdk/client/api-client.ts'
 import { type Endpoint, readEndpoint } from '../server/api/endpoint.ts'
-import { processesOf, processWords } from '../runtime/processes.ts'
+import { processesOf, processCmdline } from '../runtime/processes.ts'
 import { type ErrorCode, errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
@@ -34,7 +34,7 @@ interface Ready {
 }
 
 /** Generous, because a coordinator replays its whole ledger at startup. */
-const START_MS = 120_000
+const START_TIMEOUT_MS = 120_000
 const LOG_TAIL_CHARS = 2000
 
 interface StartOptions {
@@ -72,7 +72,7 @@ export async function startNodeProcess(
     () => waiting.abort()
   )
   try {
-    const signal = deadline(START_MS, waiting.signal, ...(stop === undefined ? [] : [stop]))
+    const signal = deadline(START_TIMEOUT_MS, waiting.signal, ...(stop === undefined ? [] : [stop]))
     const [ready] = await Promise.race([
       once(child, 'message', { signal }) as Promise<[Ready]>,
       once(child, 'exit', { signal }).then(([code]) => {
@@ -113,15 +113,15 @@ export async function nodeIsRunning(node: Pick<NodeProcess, 'pid' | 'dataDir'>):
   } catch {
     return false
   }
-  const argv = await wordsOf(node.pid)
+  const argv = await argvOf(node.pid)
   // Likewise, a forged dataDir must not match an unrelated process by its argv[0].
   if (!argv.includes('--data')) return false
   return argv.includes(node.dataDir) || (argv.includes('--crew') && argv.includes(dirname(node.dataDir)))
 }
 
 /** A process's arguments, used to detect pid reuse. */
-async function wordsOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
-  if (process.platform === 'linux') return await processWords(pid)
+async function argvOf(pid: number): Promise<{ readonly includes: (word: string) => boolean }> {
+  if (process.platform === 'linux') return await processCmdline(pid)
   const list = promisify(execFile)('ps', ['-ww', '-o', 'args=', '-p', String(pid)])
   return await list.then(
     ({ stdout }) => stdout,
@@ -136,7 +136,7 @@ export async function waitForAll<T>(promises: readonly Promise<T>[]): Promise<re
 }
 
 /** Default grace period for shutdown. */
-const USUAL_PATIENCE_MS = 10_000
+const DEFAULT_GRACE_MS = 10_000
 /** Time allowed after each escalation: the second SIGTERM, then SIGKILL. */
 const STOP_MS = 10_000
 
@@ -146,10 +146,10 @@ const STOP_MS = 10_000
  */
 export async function stopNodeProcess(
   node: Pick<NodeProcess, 'pid' | 'dataDir'>,
-  patienceMs = USUAL_PATIENCE_MS
+  graceMs = DEFAULT_GRACE_MS
 ): Promise<void> {
   for (const [signal, ms] of [
-    ['SIGTERM', patienceMs],
+    ['SIGTERM', graceMs],
     ['SIGTERM', STOP_MS],
     ['SIGKILL', STOP_MS]
   ] as const) {
@@ -169,9 +169,9 @@ export async function stopNodeProcess(
 type Role = 'coordinator' | 'worker'
 
 /** A larger log is rotated at the next start. */
-const MOST_LOG_BYTES = 10 * 1024 * 1024
+const MAX_LOG_BYTES = 10 * 1024 * 1024
 /** Time allowed for a stopping worker to drain. */
-const PATIENCE_MS = 30_000
+const DRAIN_GRACE_MS = 30_000
 
 const logOf = (dataDir: string): string => join(dataDir, 'node.log')
 
@@ -200,7 +200,7 @@ export async function startBackgroundNode(
     found => found.size,
     () => 0
   )
-  if (size > MOST_LOG_BYTES) await rename(logFile, `${logFile}.old`)
+  if (size > MAX_LOG_BYTES) await rename(logFile, `${logFile}.old`)
   try {
     return await startNodeProcess([role, '--log-format', 'text'], { ...options, dataDir, logFile, owned: false })
   } catch (error) {
@@ -229,7 +229,7 @@ export async function stopBackgroundNode(role: Role, dataDir: string): Promise<b
     throw new NightshiftError('NS_E_CLUSTER', `the ${role} of this machine was started in a terminal: process ${pid}`, {
       remedy: `end it there with Ctrl-C, or with "kill ${pid}"`
     })
-  await stopNodeProcess({ pid, dataDir }, PATIENCE_MS)
+  await stopNodeProcess({ pid, dataDir }, DRAIN_GRACE_MS)
   return true
 }
 
@@ -243,7 +243,7 @@ async function findBackgroundNode(role: Role, dataDir: string): Promise<number |
       () => `unknown to ${pid}`
     )
   for (const pid of await processesOf([Number(process.getuid?.())])) {
-    const [, program = '', command, ...args] = await processWords(pid)
+    const [, program = '', command, ...args] = await processCmdline(pid)
     const isNode = program.endsWith('/cli/main.js') && command === role && args[args.indexOf('--data') + 1] === dataDir
     // Compare inodes: the same path inside a container is a different node.
     if (isNode && (await inodeFor(pid)) === (await inodeFor(process.pid))) return pid

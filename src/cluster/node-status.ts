@@ -2,12 +2,12 @@ import { ApiClient } from '../sdk/client/api-client.ts'
 import { readEndpoint } from '../server/api/endpoint.ts'
 import type { ServedWorkerStatus } from '../server/api/worker.ts'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
-import type { AwayMachine } from '../coordinator/reports/views.ts'
+import type { OfflineMachine } from '../coordinator/reports/views.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Reachability } from '../model/machine.ts'
 import { shortPeer } from '../model/words.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
-import { nodeFolders } from '../sdk/client/connect.ts'
+import { localNodeDirs } from '../sdk/client/connect.ts'
 import { formatDuration } from '../util/format.ts'
 
 export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { readonly role?: undefined }
@@ -15,7 +15,7 @@ export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { read
 export type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly reachability: Reachability }
 
 export async function readNodes(dataDir: string | undefined): Promise<NodeStatus[]> {
-  const folders = dataDir === undefined ? nodeFolders() : [dataDir]
+  const folders = dataDir === undefined ? localNodeDirs() : [dataDir]
   const endpoints = (await Promise.all(folders.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
   if (endpoints.length === 0)
     throw new NightshiftError(
@@ -40,7 +40,7 @@ export async function readNodes(dataDir: string | undefined): Promise<NodeStatus
 }
 
 /** "nas (uD1rf2nh), yours, for 3 h 5 min" */
-export function machineAwayText({ name, peer, own, since }: AwayMachine, now: number): string {
+export function machineAwayText({ name, peer, own, since }: OfflineMachine, now: number): string {
   const who = name === '' ? shortPeer(peer) : `${name} (${shortPeer(peer)})`
   return `${who}${own ? ', yours' : ''}, for ${formatDuration(now - since)}`
 }

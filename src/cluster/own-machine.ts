@@ -15,17 +15,17 @@ import { type JoinCode, readJoinCode } from '../network/join-code.ts'
 import type { Joined } from '../network/joining.ts'
 import { writeNetworkKey } from '../network/network-key.ts'
 import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
-import { ownerFile, writeOwnerSettings, writtenSettings } from '../node/owner-watch.ts'
+import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
 import { dataFolder, machineRoot, unisolatedMark } from '../util/paths.ts'
-import { privateFolder } from '../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../fs/private-folder.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
 
 /** This machine's role in its owner's cluster: it hosts the coordinator, or has joined one. */
-type MachinePlace = { readonly kind: 'first' } | { readonly kind: 'joined'; readonly coordinator: string }
+type MachineRole = { readonly kind: 'first' } | { readonly kind: 'joined'; readonly coordinator: string }
 
 /** Undefined before the first `up` or `join`. */
-export async function placeHere(): Promise<MachinePlace | undefined> {
+export async function localMachineRole(): Promise<MachineRole | undefined> {
   const cluster = await readOwnCluster(dataFolder('worker'))
   if (cluster === undefined) return undefined
   const { beside, coordinator } = cluster
@@ -40,7 +40,7 @@ export async function placeHere(): Promise<MachinePlace | undefined> {
  */
 export async function startFirstMachine(name?: string, signal?: AbortSignal): Promise<void> {
   const [coordinatorDir, workerDir] = [dataFolder('coordinator'), dataFolder('worker')]
-  await Promise.all([privateFolder(coordinatorDir), privateFolder(workerDir)])
+  await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
   const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
   if (!hasCoordinator) await configureCoordinator(coordinatorDir, workerDir)
@@ -79,7 +79,7 @@ async function joinLocalCoordinator(starting: Promise<unknown> | undefined, name
   // Skip the join if an earlier start completed it.
   const { peerId } = await loadIdentity(coordinatorDir)
   if (name === undefined && before?.coordinator?.addresses[0] === `${address}/p2p/${peerId}`) return
-  await enter({ ...readJoinCode((await newJoinCode()).code), addresses: [address] }, name, coordinatorDir)
+  await enrollWorker({ ...readJoinCode((await newJoinCode()).code), addresses: [address] }, name, coordinatorDir)
 }
 
 const SPAWN_MS = 50
@@ -98,11 +98,11 @@ export function runsUnsandboxed(): boolean {
 /** Records that decision. Nodes read it when they start, so a change stops those of `up` and `join`. */
 export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
   if (isAllowed === runsUnsandboxed()) return
-  const place = await placeHere()
-  if (place !== undefined) await stopBackgroundNode('worker', dataFolder('worker'))
-  if (place?.kind === 'first') await stopBackgroundNode('coordinator', dataFolder('coordinator'))
+  const role = await localMachineRole()
+  if (role !== undefined) await stopBackgroundNode('worker', dataFolder('worker'))
+  if (role?.kind === 'first') await stopBackgroundNode('coordinator', dataFolder('coordinator'))
   if (!isAllowed) return await removeFile(unisolatedMark(machineRoot()))
-  await privateFolder(dataFolder('worker'))
+  await ensurePrivateDirectory(dataFolder('worker'))
   await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })
 }
 
@@ -123,11 +123,11 @@ export async function newJoinCode(lifeMs?: number): Promise<{ readonly code: str
  * @param name machine name; defaults to the previous name or the hostname
  * @param coordinatorDataDir set if the coordinator is on this machine
  */
-async function enter(code: JoinCode, name?: string, besides?: string): Promise<Joined> {
+async function enrollWorker(code: JoinCode, name?: string, coordinatorDataDir?: string): Promise<Joined> {
   const workerDir = dataFolder('worker')
   const known = await readOwnCluster(workerDir)
   const own = name === undefined ? known?.name : machineName(name)
-  const { profile, coordinators } = await writtenSettings(ownerFile(workerDir))
+  const { profile, coordinators } = await readRawSettings(ownerFile(workerDir))
   // libp2p is large, and only the first start needs it
   const { joinCoordinator } = await import('../network/joining.ts')
   const joined = await joinCoordinator(code, {
@@ -144,7 +144,7 @@ async function enter(code: JoinCode, name?: string, besides?: string): Promise<J
       name: joined.name,
       addresses: code.addresses.map(address => `${address}/p2p/${joined.peer}`)
     },
-    beside: besides === undefined ? undefined : { peer: joined.peer, dataDir: besides }
+    beside: coordinatorDataDir === undefined ? undefined : { peer: joined.peer, dataDir: coordinatorDataDir }
   })
   await changeRules(workerDir, settings => ({
     // The owner's jobs get the whole machine unless the settings say otherwise.
@@ -157,7 +157,7 @@ async function enter(code: JoinCode, name?: string, besides?: string): Promise<J
 
 async function changeRules(workerDir: string, change: (settings: OwnerSettings) => OwnerSettings): Promise<void> {
   const file = ownerFile(workerDir, {})
-  const before = await writtenSettings(file)
+  const before = await readRawSettings(file)
   const after = change(before)
   if (JSON.stringify(after) !== JSON.stringify(before)) await writeOwnerSettings(file, after)
 }
@@ -190,12 +190,12 @@ export async function joinWith(text: string, name?: string): Promise<Joined> {
       remedy: 'stop it first, in its terminal or with "nightshift service uninstall worker"'
     })
   await stopBackgroundNode('worker', workerDir)
-  await privateFolder(workerDir)
-  return await enter(code, name)
+  await ensurePrivateDirectory(workerDir)
+  return await enrollWorker(code, name)
 }
 
 /** Starts the worker of this machine, unless it runs. */
-export async function startWorkerHere(): Promise<void> {
+export async function ensureLocalWorker(): Promise<void> {
   const workerDir = dataFolder('worker')
   if ((await runningNode('worker', workerDir)) === undefined) await startBackgroundNode('worker', workerDir)
 }
@@ -219,14 +219,14 @@ export async function leaveCluster(): Promise<void> {
 }
 
 const CONNECT_MS = 15_000
-const LOOK_MS = 30
+const POLL_MS = 30
 
 /** The local worker's status, once a coordinator has admitted it or the wait times out. */
-export async function workerHere(): Promise<ServedWorkerStatus | undefined> {
+export async function localWorkerStatus(): Promise<ServedWorkerStatus | undefined> {
   const endpoint = await readEndpoint(dataFolder('worker'))
   if (endpoint === undefined) return undefined
   const client = new ApiClient(endpoint, 'worker')
-  for (const end = Date.now() + CONNECT_MS; ; await delay(LOOK_MS)) {
+  for (const end = Date.now() + CONNECT_MS; ; await delay(POLL_MS)) {
     const status = await client.get<ServedWorkerStatus>('/v1/computing/status')
     if (status.coordinators.some(({ admitted }) => admitted) || Date.now() > end) return status
   }

@@ -2,9 +2,9 @@ import { join } from 'node:path'
 import { Nightshift } from '../sdk/client/nightshift.ts'
 import { readEndpoint } from '../server/api/endpoint.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { throwAwayClusters } from '../util/paths.ts'
-import { privateFolder } from '../fs/private-folder.ts'
-import { leftFolders, processFolder } from '../fs/work-folder.ts'
+import { temporaryClustersDir } from '../util/paths.ts'
+import { ensurePrivateDirectory } from '../fs/private-folder.ts'
+import { staleProcessDirectories, createProcessDirectory } from '../fs/work-folder.ts'
 import { type Cluster, localNetwork, startCluster, stopNodes } from './cluster.ts'
 import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
 import { removeClusterFolder } from './remove-folder.ts'
@@ -17,7 +17,7 @@ export interface ThrowAwayCluster {
 }
 
 /** Shutdown grace period. */
-const PATIENCE_MS = 500
+const GRACE_MS = 500
 
 /** One worker with several slots, in the coordinator's process: the fastest start. */
 interface StandaloneOptions {
@@ -59,7 +59,7 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
     connect,
     close: async () => {
       // Nodes that fail to stop are killed by the cleanup below.
-      await stopNodes([...workers, coordinator], PATIENCE_MS).catch(() => undefined)
+      await stopNodes([...workers, coordinator], GRACE_MS).catch(() => undefined)
       await removeClusterFolder(dir)
     }
   }
@@ -87,9 +87,10 @@ async function startStandalone(dir: string, { slots, containers = true, signal }
  * next call from any process removes it.
  */
 export async function throwAwayFolder(): Promise<string> {
-  const parent = throwAwayClusters()
-  await privateFolder(parent)
+  const parent = temporaryClustersDir()
+  await ensurePrivateDirectory(parent)
   // Best effort; the next start retries.
-  for (const name of await leftFolders(parent)) await removeClusterFolder(join(parent, name)).catch(() => undefined)
-  return await processFolder(parent)
+  for (const name of await staleProcessDirectories(parent))
+    await removeClusterFolder(join(parent, name)).catch(() => undefined)
+  return await createProcessDirectory(parent)
 }

@@ -172,7 +172,7 @@ export function firstResults(chunk: Attempted): readonly RevealedAttempt[] {
 }
 
 /** Demotes a chunk's checks to ordinary runs. */
-export function forgetChecks(chunk: Attempted): void {
+export function demoteChecks(chunk: Attempted): void {
   for (const attempt of openAttempts(chunk)) delete attempt.isCheck
 }
 
@@ -188,7 +188,7 @@ export function countedValue({ result }: Attempt): string {
   return result?.sameAs ?? result?.value ?? ''
 }
 
-export function mostAgreeing(chunk: Attempted): number {
+export function largestAgreement(chunk: Attempted): number {
   return Math.max(0, ...countsOf(revealedAttempts(chunk).map(countedValue)).values())
 }
 
@@ -197,23 +197,23 @@ export function resultsDiffer(chunk: Attempted): boolean {
 }
 
 /** Whether the attempt may reveal without committing, which requires that its worker is still trusted. */
-export function mayShowAtOnce({ state, showsAtOnce, trusted }: Attempt): boolean {
+export function mayRevealDirectly({ state, showsAtOnce, trusted }: Attempt): boolean {
   return showsAtOnce === true && trusted && (state === 'LEASED' || state === 'RUNNING')
 }
 
 export function commitAttempt(attempt: Attempt, id: AttemptId, commitment: Commitment): CommittedAttempt {
-  return become<CommittedAttempt>(attempt, id, { state: 'COMMITTED', commitment, reveal: { lost: 0 } })
+  return transitionAttempt<CommittedAttempt>(attempt, id, { state: 'COMMITTED', commitment, reveal: { lost: 0 } })
 }
 
 export function revealAttempt(attempt: Attempt, id: AttemptId, result: Result): RevealedAttempt {
-  return become<RevealedAttempt>(attempt, id, { state: 'REVEALED', result })
+  return transitionAttempt<RevealedAttempt>(attempt, id, { state: 'REVEALED', result })
 }
 
 /**
  * Transitions an attempt in place, since it is shared by reference.
  * @throws NS_E_INTERNAL on an illegal transition
  */
-export function become<T extends Attempt>(
+export function transitionAttempt<T extends Attempt>(
   attempt: Attempt,
   id: AttemptId,
   change: Partial<T> & { readonly state: T['state'] }

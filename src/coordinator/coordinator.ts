@@ -3,12 +3,12 @@ import type { Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
-import { abortJob, completeJob, failJob, onReceiptMade, takeOutputs } from './job-end.ts'
-import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, takeInput } from './jobs.ts'
-import { findMoney } from '../billing/coordinator/agreements.ts'
+import { abortJob, completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
+import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, onInputFetched } from './jobs.ts'
+import { reclaimFunds } from '../billing/coordinator/agreements.ts'
 import { linkWorker, topUp } from '../billing/coordinator/funds.ts'
 import { limitUser } from '../billing/coordinator/monthly-limit.ts'
-import { chaseReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from '../billing/coordinator/receipts.ts'
+import { resendOverdueReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from '../billing/coordinator/receipts.ts'
 import { settleDue, settleWorker } from '../billing/coordinator/settlement.ts'
 import {
   adoptReceipts,
@@ -17,7 +17,7 @@ import {
   onRejected,
   requestCheckpoint
 } from '../billing/coordinator/takeover.ts'
-import { removeJob, tidyWhenDue } from './removal.ts'
+import { removeJob, collectGarbageIfDue } from './removal.ts'
 import { recordLoad } from './reports/machine-load.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
@@ -26,19 +26,19 @@ import { leaveSlowClasses } from '../verification/collusion/class-changes.ts'
 import { leaseExtraRun } from '../verification/collusion/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
 import { noteUndecided } from '../verification/collusion/credit.ts'
-import { countLeftovers } from './scheduling/leftovers.ts'
+import { countWastedAttempts } from './scheduling/leftovers.ts'
 import { countHosts } from '../verification/collusion/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
   dismiss,
   expireAttempts,
-  extendWaits,
+  extendLeaseDeadlines,
   onDecline,
   onHeartbeat,
   onLeaseAck,
   onResume,
-  recallFormerlyNamed,
-  recallTrust
+  recallDelistedWorkers,
+  recallOnTrustLoss
 } from './scheduling/live-leases.ts'
 import { reviewStalled } from './stalled.ts'
 import type { Job } from './job-state.ts'
@@ -57,7 +57,7 @@ import { onPaidRead, readDoubtedChunks } from '../verification/pipeline/paid-res
 import { onReferenceDone, startReferenceRuns } from '../verification/pipeline/reference-runs.ts'
 import { onResultsChecked, startResultChecks } from '../verification/pipeline/result-checks.ts'
 import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../verification/pipeline/reveal-requests.ts'
-import { chaseReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
+import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
 import { onOffer, onWorkerDown, onWorkerUp, setOwnMachine } from './workers.ts'
 
 /**
@@ -69,10 +69,10 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
   if (isOfRemovedJob(turn, event)) return
   switch (event.kind) {
     case 'start':
-      state.heardSince = turn.now
-      tidyWhenDue(turn)
+      state.responsiveSince = turn.now
+      collectGarbageIfDue(turn)
       for (const job of state.jobs.values()) continueJob(turn, job)
-      recallFormerlyNamed(turn)
+      recallDelistedWorkers(turn)
       break
     case 'tick':
       handleTick(turn)
@@ -92,7 +92,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       submitJob(turn, event.record)
       break
     case 'input-fetched':
-      takeInput(turn, findJob(state, event.jobId), event.files)
+      onInputFetched(turn, findJob(state, event.jobId), event.files)
       break
     case 'chunks':
       addChunks(turn, findJob(state, event.jobId), event)
@@ -110,7 +110,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       failJob(turn, findJob(state, event.jobId), event.error)
       break
     case 'assembled':
-      takeOutputs(turn, findJob(state, event.jobId), event.outputs, event.warnings)
+      onAssembled(turn, findJob(state, event.jobId), event.outputs, event.warnings)
       break
     case 'delivered':
       completeJob(turn, findJob(state, event.jobId))
@@ -159,7 +159,8 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.isFull = event.isFull
       break
     case 'own-machine':
-      if (!event.isOwn && state.ownMachines.has(event.peer)) recallTrust(turn, ({ worker }) => worker === event.peer)
+      if (!event.isOwn && state.ownMachines.has(event.peer))
+        recallOnTrustLoss(turn, ({ worker }) => worker === event.peer)
       setOwnMachine(turn, event.peer, event.isOwn, event.name)
       break
     case 'dismiss':
@@ -222,7 +223,7 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
   else if (message.heartbeat !== undefined) {
     onHeartbeat(turn, peer, message.heartbeat)
     recordLoad(worker, message.heartbeat, turn.now)
-    chaseReceipts(turn, worker)
+    resendOverdueReceipts(turn, worker)
   } else if (message.resume !== undefined) {
     delete worker.rejection
     compareReceipts(turn, peer, message.resume)
@@ -254,11 +255,11 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
  * Open jobs processed per user and turn. Each may scan all workers, and a user can have thousands of unschedulable
  * jobs.
  */
-const MOST_OF_ONE = 64
+const MAX_JOBS_PER_USER_TURN = 64
 
 /** The open jobs to process in this turn, randomly sampled for users above the limit. */
 function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
-  if (openJobs.size <= MOST_OF_ONE) return [...openJobs]
+  if (openJobs.size <= MAX_JOBS_PER_USER_TURN) return [...openJobs]
   const users = new Map<string, Job[]>()
   for (const job of openJobs) {
     const jobs = users.get(job.record.user)
@@ -266,35 +267,35 @@ function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
     else jobs.push(job)
   }
   return [...users.values()].flatMap(jobs => {
-    if (jobs.length <= MOST_OF_ONE) return jobs
+    if (jobs.length <= MAX_JOBS_PER_USER_TURN) return jobs
     const first = Math.floor(chance() * jobs.length)
-    return [...jobs.slice(first), ...jobs.slice(0, first)].slice(0, MOST_OF_ONE)
+    return [...jobs.slice(first), ...jobs.slice(0, first)].slice(0, MAX_JOBS_PER_USER_TURN)
   })
 }
 
 /** Ticks come several times a second. A longer gap means the process was paused and has unread messages. */
-const STOOD_STILL_MS = 2000
+const PAUSE_THRESHOLD_MS = 2000
 
 /** Periodic work: expires leases, requests missing results again, pays, and detects stalled jobs. */
 function handleTick(turn: Turn): void {
   const { state, now } = turn
-  tidyWhenDue(turn)
-  const heardNothingMs = now - (state.tickedAt ?? now)
-  const stoodStill = heardNothingMs > STOOD_STILL_MS
+  collectGarbageIfDue(turn)
+  const tickGapMs = now - (state.tickedAt ?? now)
+  const wasPaused = tickGapMs > PAUSE_THRESHOLD_MS
   state.tickedAt = now
-  if (stoodStill) state.heardSince = now
+  if (wasPaused) state.responsiveSince = now
   noteUndecided(turn)
-  countLeftovers(state)
+  countWastedAttempts(state)
   const jobs = jobsOfTurn(state)
   for (const job of jobs) {
-    if (endAtTimeout(turn, job)) continue
-    if (stoodStill) extendWaits(job, heardNothingMs)
+    if (failIfTimedOut(turn, job)) continue
+    if (wasPaused) extendLeaseDeadlines(job, tickGapMs)
     expireAttempts(turn, job)
     countHosts(turn, job)
-    chaseReveals(turn, job)
+    retryOverdueReveals(turn, job)
     reviewWaitingChunks(turn, job)
     // even if a free-of-charge worker has capacity, as it may be ineligible for the pending chunks
-    findMoney(turn, job)
+    reclaimFunds(turn, job)
     copyStragglers(turn, job)
     leaveSlowClasses(turn, job)
     dropOverdueResults(turn, job)
@@ -309,7 +310,7 @@ function handleTick(turn: Turn): void {
   turn.sendDelayed(state.delayed.overdue(now))
 }
 
-function endAtTimeout(turn: Turn, job: Job): boolean {
+function failIfTimedOut(turn: Turn, job: Job): boolean {
   const timeoutMs = job.record.spec.config.jobTimeout * 1000
   if (timeoutMs === 0 || turn.now - job.record.startedAt <= timeoutMs) return false
   failJob(turn, job, {
@@ -327,7 +328,7 @@ function isOpen({ record }: Job): boolean {
 /** Runs scheduling once, after all events of the turn. */
 export function finishCoordinatorTurn(turn: Turn): void {
   const jobs = jobsOfTurn(turn.state)
-  const first = jobs.length === 0 ? 0 : turn.state.turnOfJob++ % jobs.length
+  const first = jobs.length === 0 ? 0 : turn.state.jobRotation++ % jobs.length
   for (const job of jobs.filter(isOpen)) {
     runAuction(turn, job)
     auditBatches(turn, job)

@@ -1,4 +1,4 @@
-import type { EntryPlace } from '../billing/ledger/journal-entry.ts'
+import type { EntryPosition } from '../billing/ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
@@ -8,7 +8,7 @@ import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass, Usage } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
-import type { MendedApp } from './job-app.ts'
+import type { ReplacementApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 
@@ -61,7 +61,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
   | { readonly kind: 'abort'; readonly jobId: string }
   | { readonly kind: 'remove'; readonly jobId: string }
-  | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: MendedApp; readonly assembly?: Assembly }
+  | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: ReplacementApp; readonly assembly?: Assembly }
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator stops or resumes scheduling on a worker; `atOnce` recalls its leases */
@@ -88,7 +88,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'adopt-receipts' }
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
-  | { readonly kind: 'archived'; readonly upTo: EntryPlace }
+  | { readonly kind: 'archived'; readonly upTo: EntryPosition }
 
 /** Whether a fetch from these workers is blocked because their host has exhausted its disk quota. */
 export interface ResultsHeld {

@@ -1,6 +1,6 @@
-import { leftOfRun } from '../market/estimate.ts'
+import { remainingRunMs } from '../market/estimate.ts'
 
-interface Held {
+interface InFlightLease {
   readonly jobId: string
   /** hash of the task's input */
   readonly input: string
@@ -11,13 +11,13 @@ interface Held {
 
 /** A worker's open leases, keyed by `jobId/chunk/epoch`. The worker runs them in FIFO order. */
 export class InFlight {
-  readonly #held = new Map<string, Held>()
-  readonly #ofJob = new Map<string, number>()
-  readonly #ofInput = new Map<string, number>()
+  readonly #leases = new Map<string, InFlightLease>()
+  readonly #countByJob = new Map<string, number>()
+  readonly #countByInput = new Map<string, number>()
   #running = 0
 
   get size(): number {
-    return this.#held.size
+    return this.#leases.size
   }
 
   /** leases that have a slot */
@@ -27,24 +27,24 @@ export class InFlight {
 
   /** When a lease got its slot; undefined while it is queued. */
   begunAt(key: string): number | undefined {
-    return this.#held.get(key)?.begunAt
+    return this.#leases.get(key)?.begunAt
   }
 
   [Symbol.iterator](): IterableIterator<string> {
-    return this.#held.keys()
+    return this.#leases.keys()
   }
 
   ofJob(jobId: string): number {
-    return this.#ofJob.get(jobId) ?? 0
+    return this.#countByJob.get(jobId) ?? 0
   }
 
   /** ids of the jobs with a lease here */
   get jobs(): Iterable<string> {
-    return this.#ofJob.keys()
+    return this.#countByJob.keys()
   }
 
   hasInput(sha256: string): boolean {
-    return this.#ofInput.has(sha256)
+    return this.#countByInput.has(sha256)
   }
 
   /**
@@ -54,19 +54,19 @@ export class InFlight {
    */
   add(key: string, input: string, slots: number, now: number, expectedMs = Infinity): void {
     const jobId = jobOf(key)
-    this.#held.set(key, { jobId, input, expectedMs })
-    count(this.#ofJob, jobId, 1)
-    count(this.#ofInput, input, 1)
+    this.#leases.set(key, { jobId, input, expectedMs })
+    count(this.#countByJob, jobId, 1)
+    count(this.#countByInput, input, 1)
     this.#beginNext(slots, now)
   }
 
   /** @returns how much longer than expected the lease had a slot, milliseconds */
   delete(key: string, slots: number, now: number): number {
-    const held = this.#held.get(key)
+    const held = this.#leases.get(key)
     if (held === undefined) return 0
-    this.#held.delete(key)
-    count(this.#ofJob, held.jobId, -1)
-    count(this.#ofInput, held.input, -1)
+    this.#leases.delete(key)
+    count(this.#countByJob, held.jobId, -1)
+    count(this.#countByInput, held.input, -1)
     if (held.begunAt !== undefined) this.#running--
     this.#beginNext(slots, now)
     return Math.max(0, now - (held.begunAt ?? now) - held.expectedMs)
@@ -74,7 +74,7 @@ export class InFlight {
 
   #beginNext(slots: number, now: number): void {
     if (this.#running >= Math.min(slots, this.size)) return
-    for (const held of this.#held.values()) {
+    for (const held of this.#leases.values()) {
       if (held.begunAt !== undefined) continue
       held.begunAt = now
       if (++this.#running >= slots) return
@@ -88,12 +88,12 @@ export class InFlight {
   beginsWithin(ms: number, slots: number, runMs: (jobId: string) => number, now: number): boolean {
     if (this.size < slots) return true
     let allMs = 0
-    for (const [jobId, count] of this.#ofJob) allMs += count * runMs(jobId)
+    for (const [jobId, count] of this.#countByJob) allMs += count * runMs(jobId)
     if (allMs <= ms * slots) return true
     const freeIn: number[] = []
-    for (const { jobId, begunAt } of this.#held.values()) {
+    for (const { jobId, begunAt } of this.#leases.values()) {
       const usualMs = runMs(jobId)
-      if (begunAt !== undefined) freeIn.push(leftOfRun(now - begunAt, usualMs))
+      if (begunAt !== undefined) freeIn.push(remainingRunMs(now - begunAt, usualMs))
       else {
         const first = freeIn.indexOf(Math.min(...freeIn))
         freeIn[first] = (freeIn[first] ?? 0) + usualMs

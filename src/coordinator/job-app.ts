@@ -9,20 +9,20 @@ import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 
 /** The app that replaces a failed job's app on retry. */
-export interface MendedApp extends EarlierApp {
+export interface ReplacementApp extends EarlierApp {
   /** its task spec; absent until the job is partitioned */
   readonly task?: BlobRef
 }
 
 /** Limit on successive apps per job, since the receipt lists them all. */
-const MOST_APPS = 16
+const MAX_APPS = 16
 
 /**
  * The job's spec with a replacement app. The previous app stays listed if any of its results are kept, so that the
  * receipt can attribute them.
  * @throws NS_E_JOB_STATE if no chunks remain, or the job was partitioned after the app was validated
  */
-export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): JobSpec {
+export function specWithReplacementApp(job: Job, { task, app, params, images }: ReplacementApp): JobSpec {
   const { record, chunks } = job
   const { id, spec, chunkCount } = record
   // workers would get the old task spec, then a strike for attesting to the wrong app
@@ -35,21 +35,21 @@ export function mendedSpec(job: Job, { task, app, params, images }: MendedApp): 
     throw new NightshiftError('NS_E_JOB_STATE', `all ${kept.length} chunks of job ${id} are done: no app runs again`, {
       remedy: `"nightshift job retry ${id}" resumes the failed step; for new results, submit a new job`
     })
-  const earlier = kept.some(chunk => (chunk.app ?? 0) === appPlace(spec))
+  const earlier = kept.some(chunk => (chunk.app ?? 0) === currentAppIndex(spec))
     ? [...(spec.earlier ?? []), appOf(spec)]
     : (spec.earlier ?? [])
-  if (earlier.length >= MOST_APPS)
+  if (earlier.length >= MAX_APPS)
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, the maximum`, {
       remedy: 'submit a new job'
     })
   // an app without results leaves no trace, so it can be replaced any number of times
   const { [spec.app.hash]: _, ...others } = spec.images ?? {}
-  const stay = earlier.some(it => it.app.hash === spec.app.hash) ? spec.images : others
+  const keptImages = earlier.some(it => it.app.hash === spec.app.hash) ? spec.images : others
   return {
     ...spec,
     app,
     params: { ...spec.params, app: params },
-    ...((images ?? spec.images) === undefined ? {} : { images: { ...stay, ...images } }),
+    ...((images ?? spec.images) === undefined ? {} : { images: { ...keptImages, ...images } }),
     ...(earlier.length === 0 ? {} : { earlier })
   }
 }
@@ -72,7 +72,7 @@ export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | un
 }
 
 /** Index of the current app in the job's app history. */
-export function appPlace({ earlier }: Pick<JobSpec, 'earlier'>): number {
+export function currentAppIndex({ earlier }: Pick<JobSpec, 'earlier'>): number {
   return earlier?.length ?? 0
 }
 

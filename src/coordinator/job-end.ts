@@ -8,16 +8,16 @@ import { openAttempts } from './attempt.ts'
 import { settleJob } from '../billing/coordinator/settlement.ts'
 import { countSpending } from '../billing/coordinator/monthly-limit.ts'
 import { endAttempt } from './scheduling/attempts.ts'
-import { chunksAt, keptChunk, type Job } from './job-state.ts'
+import { chunksAt, compactChunk, type Job } from './job-state.ts'
 import { UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { dropLateResults } from '../verification/pipeline/apply.ts'
-import { tellDraw, withheldResults } from '../verification/pipeline/audits.ts'
+import { discloseDraw, withheldResults } from '../verification/pipeline/audits.ts'
 import { doubtUnaudited } from '../verification/pipeline/failures.ts'
-import { doubtWorker } from '../verification/pipeline/strikes.ts'
+import { demoteWorker } from '../verification/pipeline/strikes.ts'
 
 /** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
-export function takeOutputs(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
+export function onAssembled(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
   if (job.record.state !== 'ASSEMBLING') return
   job.record.outputs = outputs
   if (warnings.length > 0) job.record.assemblerWarnings = warnings
@@ -55,7 +55,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   dropLateResults(turn, job, why)
   settleJob(turn, job)
   // or a malicious worker could escape penalties by withholding audited results until the job is abandoned
-  for (const found of withheldResults(turn, job)) doubtWorker(turn, found)
+  for (const found of withheldResults(turn, job)) demoteWorker(turn, found)
   if (state === 'FAILED') doubtUnaudited(turn, job)
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
@@ -65,7 +65,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   returnEscrow(turn, job)
   job.record.endedAt = turn.now
   setState(turn, job, state)
-  for (const chunk of chunksAt(job, job.wanting)) job.chunks[chunk.index] = keptChunk(job, chunk)
+  for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
   job.active.clear()
   job.resultChecksDue.clear()
   for (const key of turn.state.resultChecks)
@@ -75,7 +75,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.explanations.clear()
   job.outcomes.clear()
   job.expiries.clear()
-  job.secondWorkers.clear()
+  job.drawnVerifiers.clear()
   job.avoidedClasses.clear()
   job.lacks.clear()
   job.deliveredAt.clear()
@@ -84,9 +84,9 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   job.paidTimes.clear()
   job.earnedLeases.clear()
   job.unearnedLeases.clear()
-  job.logRoom.clear()
+  job.logQuota.clear()
   job.openBatches.clear()
-  for (const batch of job.batches.values()) tellDraw(turn, job, batch)
+  for (const batch of job.batches.values()) discloseDraw(turn, job, batch)
   job.batches.clear()
   delete job.round
   delete job.missingSince
@@ -97,11 +97,11 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))
   turn.effect({ kind: 'stop', jobId: job.record.id })
   job.record.receiptDue = true
-  dueReceipt(turn, job)
+  requestJobReceipt(turn, job)
 }
 
 /** Requests a finished job's receipt if it is still due. */
-export function dueReceipt(turn: Turn, { record }: Job): void {
+export function requestJobReceipt(turn: Turn, { record }: Job): void {
   if (record.receiptDue === true && jobEnded(record.state)) turn.effect({ kind: 'make-receipt', jobId: record.id })
 }
 
@@ -115,7 +115,7 @@ export function onReceiptMade(turn: Turn, job: Job, endedAt: number, receipt: Bl
 
 function returnEscrow(turn: Turn, job: Job): void {
   const escrow = escrowAccount(job.record.id)
-  voidLeftHolds(turn, job, escrow)
+  voidOrphanedHolds(turn, job, escrow)
   const rest = balance(turn.state.ledger.account(escrow))
   if (rest === 0n) return
   countSpending(turn, job.record.user, -rest)
@@ -134,7 +134,7 @@ function returnEscrow(turn: Turn, job: Job): void {
 }
 
 /** Safety net: with no open attempts, a remaining hold is a bug and must not keep funds reserved. */
-function voidLeftHolds(turn: Turn, job: Job, escrow: string): void {
+function voidOrphanedHolds(turn: Turn, job: Job, escrow: string): void {
   if (turn.state.ledger.account(escrow).debitsPending === 0n) return
   const left = [...turn.state.ledger.holds()].filter(hold => hold.debit === escrow)
   turn.warn('holds without an open attempt were voided at the end of a job: a defect', {

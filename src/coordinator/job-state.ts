@@ -7,7 +7,7 @@ import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { ChunkState, JobState } from '../model/states.ts'
-import type { AttemptId, Ran } from '../model/task.ts'
+import type { AttemptId, ProvenanceHashes } from '../model/task.ts'
 import type { Draw } from '../verification/rules/audit-draw.ts'
 import type { Median } from '../util/median.ts'
 import type { Policy } from '../verification/rules/worker-reputation.ts'
@@ -71,7 +71,7 @@ export interface Chunk {
  * How long a chunk has waited for its next result. Not a run's age, which colluding workers could reset by passing the
  * chunk around.
  */
-export interface Lack {
+export interface ResultWait {
   readonly numericClass: string | undefined
   /** peak result count in this class, since a worker can withdraw and resubmit a result */
   readonly results: number
@@ -103,12 +103,12 @@ export function newChunk(index: number, input: ChunkRef, quorum: number): Chunk 
  * The in-memory form of a stored chunk. Decided and abandoned chunks drop their history, because untrusted workers can
  * attach kilobytes of text to each failure at no cost.
  */
-export function keptChunk({ record }: Job, chunk: Chunk): Chunk {
+export function compactChunk({ record }: Job, chunk: Chunk): Chunk {
   const { index, input, epoch, quorum, app, state } = chunk
-  const isGivenUp = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
-  if (state !== 'DECIDED' && !isGivenUp) return chunk
+  const isAbandoned = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
+  if (state !== 'DECIDED' && !isAbandoned) return chunk
   // a retry carries paid attempts over
-  const attempts = isGivenUp && chunk.attempts.some(isPaid) ? chunk.attempts.filter(isPaid) : NONE
+  const attempts = isAbandoned && chunk.attempts.some(isPaid) ? chunk.attempts.filter(isPaid) : NONE
   return { ...newChunk(index, input, quorum), state, epoch, attempts, ...(app === undefined ? {} : { app }) }
 }
 
@@ -128,13 +128,13 @@ export function chunksAt({ chunks }: Pick<Job, 'chunks'>, indexes: Iterable<numb
 }
 
 /** An attempt with the chunk and the job it belongs to. */
-export interface Found<A extends Attempt = Attempt> {
+export interface AttemptContext<A extends Attempt = Attempt> {
   readonly job: Job
   readonly chunk: Chunk
   readonly attempt: A
 }
 
-export function idOf({ job, chunk, attempt }: Found): AttemptId {
+export function idOf({ job, chunk, attempt }: AttemptContext): AttemptId {
   return { jobId: job.record.id, chunk: chunk.index, epoch: attempt.epoch }
 }
 
@@ -249,7 +249,7 @@ export interface Job {
   /** task spec, once partitioned */
   task?: { readonly ref: BlobRef }
   /** cached description of what its tasks run */
-  ran?: Ran
+  ran?: ProvenanceHashes
   /** when the job stopped making progress */
   idleSince?: number
 
@@ -259,7 +259,7 @@ export interface Job {
   /** chunks from here on were never leased */
   freshFrom: number
   /** need one more attempt, oldest first */
-  wanting: Set<number>
+  needsAttempt: Set<number>
   /** have an open attempt */
   active: Set<number>
   /** have a stored result that is not paid yet, oldest first */
@@ -286,7 +286,7 @@ export interface Job {
   readonly earnedLeases: Map<string, number>
   readonly unearnedLeases: RateLimiter
   /** remaining log quota by host; see task-logs.ts */
-  readonly logRoom: Map<string, number>
+  readonly logQuota: Map<string, number>
   /** latest reasons for excluding each worker */
   readonly explanations: Map<string, readonly Reason[]>
   /** outcome of each worker's last bid */
@@ -308,13 +308,13 @@ export interface Job {
   /** the class in which verified results earn reputation */
   appClass: string
   /** the drawn verifier by chunk; the chunk is reserved for it meanwhile */
-  readonly secondWorkers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
+  readonly drawnVerifiers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
   /** numeric classes that failed to decide a chunk, oldest first */
   readonly avoidedClasses: Set<string>
   /** time of the last addition, number of fruitless resets, and verified chunks at that time */
   readonly avoidance: { since: number; inVain: number; verified: number }
   /** by active chunk, if results compare within a numeric class */
-  readonly lacks: Map<number, Lack>
+  readonly lacks: Map<number, ResultWait>
   /** time of the last result, by host */
   readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` have been missing */
@@ -337,5 +337,5 @@ export interface Job {
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
   /** why the result checker last failed to run */
-  resultCheckTrouble?: Reason
+  resultCheckFailure?: Reason
 }

@@ -11,11 +11,11 @@ import { attemptsIn, isPaid } from './attempt.ts'
 import { Awards } from './awards.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { continueIngest } from './ingest.ts'
-import { adoptApp, appTerms, type MendedApp, mendedSpec } from './job-app.ts'
+import { adoptApp, appTerms, type ReplacementApp, specWithReplacementApp } from './job-app.ts'
 import { failJob, setState } from './job-end.ts'
 import { checkFunds } from '../billing/coordinator/funds.ts'
 import { settleJob } from '../billing/coordinator/settlement.ts'
-import { firstQuorum, restarted } from './scheduling/attempts.ts'
+import { firstQuorum, resetChunk } from './scheduling/attempts.ts'
 import { attemptsWanted } from './scheduling/eligibility.ts'
 import { expectHosts } from '../verification/collusion/missing-hosts.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
@@ -34,7 +34,7 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   const job = newJob(record)
   learnFromEarlierJobs(state, job)
   checkFunds(turn, job)
-  countNewJob(turn, record.user)
+  enforceJobRateLimit(turn, record.user)
   record.startedAt = turn.now
   state.jobs.set(record.id, job)
   state.openJobs.add(job)
@@ -42,7 +42,7 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   startJob(turn, job)
 }
 
-function countNewJob({ state, now }: Turn, user: string): void {
+function enforceJobRateLimit({ state, now }: Turn, user: string): void {
   if (user === state.config.user) return
   if (state.newJobs.of(user, now).tryTake(now)) return
   const { perSecond, atOnce } = LIMITS.memberJobRate
@@ -64,7 +64,7 @@ function startJob(turn: Turn, job: Job): void {
   restartPartition(turn, job)
 }
 
-export function takeInput(turn: Turn, job: Job, files: readonly FileRef[]): void {
+export function onInputFetched(turn: Turn, job: Job, files: readonly FileRef[]): void {
   const { record } = job
   if (record.state !== 'SUBMITTED') return
   record.spec = { ...record.spec, source: files }
@@ -134,17 +134,17 @@ export function advanceJob(turn: Turn, job: Job): void {
 
 /**
  * Reruns a failed job's failed chunks or step.
- * @param mended replacement app for the remaining chunks; completed chunks are kept
+ * @param replacement replacement app for the remaining chunks; completed chunks are kept
  * @param assembly replaces the assembler and its parameters
  * @throws NS_E_JOB_STATE if the job has not failed
  */
-export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: Assembly): void {
+export function retryJob(turn: Turn, job: Job, replacement?: ReplacementApp, assembly?: Assembly): void {
   const { record } = job
   if (record.state !== 'FAILED') {
     throw new NightshiftError('NS_E_JOB_STATE', `only a failed job can be retried; ${record.id} is ${record.state}`)
   }
-  const spec = mended === undefined ? undefined : mendedSpec(job, mended)
-  if (spec !== undefined) adoptApp(turn, job, spec, mended?.task)
+  const spec = replacement === undefined ? undefined : specWithReplacementApp(job, replacement)
+  if (spec !== undefined) adoptApp(turn, job, spec, replacement?.task)
   if (assembly !== undefined) {
     const params = { ...record.spec.params, assembler: assembly.params }
     record.spec = { ...record.spec, assembler: assembly.assembler, params }
@@ -164,7 +164,7 @@ export function retryJob(turn: Turn, job: Job, mended?: MendedApp, assembly?: As
   job.chunks = job.chunks.map(chunk => {
     if (chunk.state === 'DECIDED') return chunk
     // the receipt must account for all payments
-    const fresh = { ...restarted(job, chunk), attempts: chunk.attempts.filter(isPaid) }
+    const fresh = { ...resetChunk(job, chunk), attempts: chunk.attempts.filter(isPaid) }
     turn.saveChunk(job, fresh)
     return fresh
   })
@@ -196,9 +196,9 @@ export function findJob(state: CoordinatorState, id: string): Job {
 }
 
 /** Bounds per-worker lease counters, since untrusted peers can rotate keys freely. */
-const MOST_EXPIRIES = 1000
+const MAX_TRACKED_WORKERS = 1000
 /** Bounds per-host statistics. Exceeds the connection limit. */
-const MOST_HOSTS = 1000
+const MAX_TRACKED_HOSTS = 1000
 
 export function newJob(record: JobRecord): Job {
   return {
@@ -210,7 +210,7 @@ export function newJob(record: JobRecord): Job {
     chunks: [],
     partitions: 0,
     freshFrom: 0,
-    wanting: new Set(),
+    needsAttempt: new Set(),
     active: new Set(),
     resultChecksDue: new Map(),
     unpaid: new Set(),
@@ -223,22 +223,22 @@ export function newJob(record: JobRecord): Job {
     nextRoundAt: 0,
     askedAt: -Infinity,
     awards: new Awards(),
-    secondWorkers: new Map(),
+    drawnVerifiers: new Map(),
     avoidedClasses: new Set(),
     lacks: new Map(),
     avoidance: { since: 0, inVain: 0, verified: 0 },
-    deliveredAt: new BoundedMap(MOST_HOSTS),
-    expiries: new BoundedMap(MOST_EXPIRIES),
-    earnedLeases: new BoundedMap(MOST_EXPIRIES),
-    unearnedLeases: new RateLimiter(LIMITS.unearnedLeaseRate, MOST_HOSTS),
-    logRoom: new BoundedMap(MOST_HOSTS),
+    deliveredAt: new BoundedMap(MAX_TRACKED_HOSTS),
+    expiries: new BoundedMap(MAX_TRACKED_WORKERS),
+    earnedLeases: new BoundedMap(MAX_TRACKED_WORKERS),
+    unearnedLeases: new RateLimiter(LIMITS.unearnedLeaseRate, MAX_TRACKED_HOSTS),
+    logQuota: new BoundedMap(MAX_TRACKED_HOSTS),
     extraAwards: new Map(),
     explanations: new Map(),
     outcomes: new Map(),
     durations: new Median(31, record.runMs),
-    hostMs: new BoundedMap(MOST_HOSTS),
-    paidPaces: new BoundedMap(MOST_HOSTS),
-    paidTimes: new BoundedMap(MOST_HOSTS),
+    hostMs: new BoundedMap(MAX_TRACKED_HOSTS),
+    paidPaces: new BoundedMap(MAX_TRACKED_HOSTS),
+    paidTimes: new BoundedMap(MAX_TRACKED_HOSTS),
     recentDone: []
   }
 }
@@ -246,7 +246,7 @@ export function newJob(record: JobRecord): Job {
 /** Rebuilds the indexes of a job from the states of its chunks. */
 export function indexChunks(job: Job): void {
   job.freshFrom = 0
-  job.wanting.clear()
+  job.needsAttempt.clear()
   job.active.clear()
   job.late.clear()
   let lastTouched = -1
@@ -254,7 +254,7 @@ export function indexChunks(job: Job): void {
   for (const chunk of job.chunks) {
     const { index } = chunk
     if (chunk.state === 'ACTIVE' || (chunk.state === 'VERIFIED' && !isStored(chunk))) job.active.add(index)
-    if (index <= lastTouched && attemptsWanted(chunk) > 0) job.wanting.add(index)
+    if (index <= lastTouched && attemptsWanted(chunk) > 0) job.needsAttempt.add(index)
     if (isStored(chunk) && attemptsIn(chunk, 'COMMITTED').length > 0) job.late.add(index)
   }
   job.freshFrom = lastTouched + 1

@@ -13,19 +13,19 @@ export function removeJob(turn: Turn, job: Job): void {
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is ${state.toLowerCase()}: it must end before removal`, {
       remedy: `abort it first: nightshift job abort ${id}`
     })
-  turn.forgetJob(id)
+  turn.deleteJob(id)
   // free a failed job's chunks now: they count against no quota, and a queued request may still reference the job
   job.chunks = []
   turn.effect({ kind: 'tidy' })
 }
 
 /** Interval between sweeps for expired jobs and unreferenced uploads. */
-const TIDY_MS = 600_000
+const GC_INTERVAL_MS = 600_000
 
-export function tidyWhenDue(turn: Turn): void {
+export function collectGarbageIfDue(turn: Turn): void {
   const { state, now } = turn
-  if (Math.abs(now - state.tidiedAt) < TIDY_MS) return
-  state.tidiedAt = now
+  if (Math.abs(now - state.lastGcAt) < GC_INTERVAL_MS) return
+  state.lastGcAt = now
   removeOldJobs(turn)
   turn.effect({ kind: 'tidy' })
 }
@@ -34,12 +34,12 @@ function removeOldJobs(turn: Turn): void {
   const { config, jobs } = turn.state
   if ((config.keepJobsMs ?? 0) === 0) return
   for (const job of jobs.values()) {
-    const until = keptUntil(job.record, config.keepJobsMs)
+    const until = jobExpiresAt(job.record, config.keepJobsMs)
     if (until !== undefined && until <= turn.now && job.record.receiptDue !== true) removeJob(turn, job)
   }
 }
 
 /** When a job expires. Undefined if it is still open or retention is unlimited. */
-export function keptUntil({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
+export function jobExpiresAt({ endedAt, neverExpires }: JobRecord, keepJobsMs = 0): number | undefined {
   return endedAt === undefined || keepJobsMs === 0 || neverExpires ? undefined : endedAt + keepJobsMs
 }

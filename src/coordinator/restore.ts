@@ -12,14 +12,14 @@ import { jobEnded } from '../model/states.ts'
 import { attemptKey } from '../model/task.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { openAttempts } from './attempt.ts'
-import { dueReceipt } from './job-end.ts'
+import { requestJobReceipt } from './job-end.ts'
 import { indexChunks, newJob, restartPartition } from './jobs.ts'
 import { loadChannels } from '../billing/coordinator/receipts.ts'
 import { addUnpaid, notePaid } from '../billing/coordinator/settlement.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { countHosts } from '../verification/collusion/missing-hosts.ts'
-import { type Chunk, chunksAt, idOf, keptChunk, isStored, type Job, noteFailure } from './job-state.ts'
-import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RETURN_MS } from './state.ts'
+import { type Chunk, chunksAt, idOf, compactChunk, isStored, type Job, noteFailure } from './job-state.ts'
+import { type KnownMachine, type CoordinatorConfig, type CoordinatorState, RECONNECT_GRACE_MS } from './state.ts'
 import {
   BATCHES,
   CHUNKS,
@@ -41,7 +41,7 @@ import { continueIngest } from './ingest.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import type { Turn } from './turn.ts'
 import { fetchResult, reviewChunk } from '../verification/pipeline/apply.ts'
-import { restoreBatches, untoldBatch } from '../verification/pipeline/audits.ts'
+import { restoreBatches, undisclosedBatch } from '../verification/pipeline/audits.ts'
 import { hasResultChecker } from '../verification/pipeline/checker-verdicts.ts'
 import { doubtPaidResults } from '../verification/pipeline/paid-results.ts'
 import { askForReveals } from '../verification/pipeline/reveal-requests.ts'
@@ -113,11 +113,11 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
 }
 
 /** Bounds the per-host payment channel quotas. */
-const MOST_PAID_HOSTS = 10_000
+const MAX_PAID_HOSTS = 10_000
 
 /** The state of a coordinator that has a ledger and nothing else. */
 export function freshState(
-  { signer, bootId, chance = chanceOf(bootId) }: BootIdentity,
+  { signer, bootId, chance = seededUniform(bootId) }: BootIdentity,
   incarnation: number,
   config: CoordinatorConfig,
   ledger: Ledger
@@ -131,7 +131,7 @@ export function freshState(
     config,
     ledger,
     channels: new Map(),
-    channelsUntil: new BoundedMap(MOST_PAID_HOSTS),
+    channelsUntil: new BoundedMap(MAX_PAID_HOSTS),
     contributors: new Map(),
     spending: new Map(),
     ahead: new Map(),
@@ -140,8 +140,8 @@ export function freshState(
     jobs: new Map(),
     openJobs: new Set(),
     newJobs: new RateLimiter(LIMITS.memberJobRate, Infinity),
-    leftovers: new Map(),
-    tidiedAt: 0,
+    wastedAttempts: new Map(),
+    lastGcAt: 0,
     workers: new Map(),
     ownMachines: new Set(config.own),
     dismissed: new Set(),
@@ -156,8 +156,8 @@ export function freshState(
     referenceRuns: new Set(),
     resultChecks: new Set(),
     jobQueue: new JobQueue(),
-    turnOfJob: 0,
-    heardSince: 0
+    jobRotation: 0,
+    responsiveSince: 0
   }
 }
 
@@ -165,8 +165,8 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
   const task = await TASK_SPECS.get(store, job.record.id)
   if (task !== undefined) job.task = { ref: task }
   for await (const chunk of CHUNKS.values(store, job.record.id)) {
-    correctTimes(chunk, now)
-    job.chunks[chunk.index] = keptChunk(job, chunk)
+    clampTimestamps(chunk, now)
+    job.chunks[chunk.index] = compactChunk(job, chunk)
     noteFailure(job, chunk)
     if (chunk.state === 'DECIDED') {
       notePaid(state, job, chunk)
@@ -180,7 +180,7 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
     }
   }
   for await (const [id, stored] of BATCHES.entries(store, job.record.id)) {
-    const batch = untoldBatch(id, stored)
+    const batch = undisclosedBatch(id, stored)
     if (batch !== undefined) job.batches.set(id, batch)
   }
   indexChunks(job)
@@ -222,7 +222,7 @@ export async function openingTransfer(
 }
 
 /** A seeded PRNG, uniform in [0, 1). */
-export function chanceOf(seed: string): () => number {
+export function seededUniform(seed: string): () => number {
   let block = Buffer.alloc(0)
   let at = 0
   let count = 0
@@ -238,12 +238,12 @@ export function chanceOf(seed: string): () => number {
 }
 
 /** Maximum backoff after a failed run or transfer. */
-const LONGEST_WAIT_MS = 300_000
+const MAX_BACKOFF_MS = 300_000
 
 /** Clamps timestamps stored while the clock was ahead. Otherwise the chunk would stall until the clock caught up. */
-function correctTimes(chunk: Chunk, now: number): void {
+function clampTimestamps(chunk: Chunk, now: number): void {
   const past = (at: number): number => Math.min(at, now)
-  const wait = (until: number): number => Math.min(until, now + LONGEST_WAIT_MS)
+  const wait = (until: number): number => Math.min(until, now + MAX_BACKOFF_MS)
   if (chunk.storedAt !== undefined) chunk.storedAt = past(chunk.storedAt)
   if (chunk.retryAtMs !== undefined) chunk.retryAtMs = wait(chunk.retryAtMs)
   chunk.attempts = chunk.attempts.map(attempt => {
@@ -272,7 +272,7 @@ export function continueJob(turn: Turn, job: Job): void {
     case 'COMPLETED':
     case 'FAILED':
     case 'CANCELLED':
-      dueReceipt(turn, job)
+      requestJobReceipt(turn, job)
       break
     case 'ASSEMBLING':
       turn.effect({ kind: 'assemble', jobId: job.record.id })
@@ -297,7 +297,7 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
   for (const attempt of openAttempts(chunk)) {
     if (attempt.worker !== self) {
       // count from now, as no heartbeat could arrive during startup
-      attempt.expiresAt = turn.now + Math.max(config.leaseTtlMs, RETURN_MS)
+      attempt.expiresAt = turn.now + Math.max(config.leaseTtlMs, RECONNECT_GRACE_MS)
       if (attempt.state === 'COMMITTED') attempt.reveal = { lost: attempt.reveal.lost }
     } else if (attempt.state === 'RUNNING') {
       const why = reason('WORKER_GONE', 'the coordinator was restarted during its reference run')

@@ -14,9 +14,9 @@ import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } 
 import { waitsForCredit } from '../verification/collusion/credit.ts'
 import { decisiveClasses } from '../verification/collusion/decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from './scheduling/eligibility.ts'
-import { MANY_LEFT_OUT, restsOnFew } from '../verification/collusion/left-out.ts'
+import { TOO_MANY_EXCLUDED, excludesTooManyHosts } from '../verification/collusion/left-out.ts'
 import { HOSTS_MISSING, hostsAreMissing } from '../verification/collusion/missing-hosts.ts'
-import { mayCheck, waitsForMoney } from '../verification/collusion/checkers.ts'
+import { mayCheck, checksAwaitFunds } from '../verification/collusion/checkers.ts'
 import { whyClosed } from './scheduling/filters.ts'
 import { canBeginFresh } from './scheduling/next-chunk.ts'
 import { isProven } from '../verification/trust.ts'
@@ -39,7 +39,7 @@ const GRACE_MS = 1500
 export function reviewStalled(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
-  const why = job.active.size > 0 && someAttemptMoves(turn.state, job) ? undefined : whyStalled(turn, job)
+  const why = job.active.size > 0 && hasAttemptInProgress(turn.state, job) ? undefined : whyStalled(turn, job)
   if (why === undefined) {
     resume(turn, job)
     return
@@ -66,7 +66,7 @@ function resume(turn: Turn, job: Job): void {
   if (job.record.state === 'STALLED') setState(turn, job, 'RUNNING')
 }
 
-function someAttemptMoves(state: CoordinatorState, job: Job): boolean {
+function hasAttemptInProgress(state: CoordinatorState, job: Job): boolean {
   if (job.resultChecksDue.size > 0 && canRunReference(state, job) && whyNotChecked(state, job) === undefined)
     return true
   return chunksAt(job, job.active).some(
@@ -78,7 +78,7 @@ function someAttemptMoves(state: CoordinatorState, job: Job): boolean {
 }
 
 function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
-  return job.resultCheckTrouble ?? whyFilesAreHeld(state, job)
+  return job.resultCheckFailure ?? whyFilesAreHeld(state, job)
 }
 
 /** The main reason why a job is blocked; undefined if it is merely between steps. */
@@ -126,8 +126,8 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   if (job.awards.size > 0 && decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
   if (job.awards.size > 0 && hostsAreMissing(job)) return HOSTS_MISSING
   const awarded = awardedWorkers(state, job)
-  const areApart = job.round === undefined && byNumericClass(job, awarded).size > 1
-  return noBidFits(job) ?? (areApart ? classesDiffer(job, awarded) : undefined)
+  const spansClasses = job.round === undefined && byNumericClass(job, awarded).size > 1
+  return noBidFits(job) ?? (spansClasses ? classesDiffer(job, awarded) : undefined)
 }
 
 /** Workers are eligible, but too few to get a result accepted even if all agree. */
@@ -146,13 +146,13 @@ function tooFewToAgree(
   }
   const needed = fixedReplicas(job) ?? 1
   const classes = [...byNumericClass(job, fitting).values()]
-  const most = Math.max(...classes.map(members => independentAmong(members)))
-  if (most >= needed || fitting.some(worker => decidesAlone(state, job, worker.peer, now))) return undefined
+  const maxIndependent = Math.max(...classes.map(members => independentAmong(members)))
+  if (maxIndependent >= needed || fitting.some(worker => decidesAlone(state, job, worker.peer, now))) return undefined
   if (classes.length > 1) return classesDiffer(job, fitting)
   return reason(
     'TOO_FEW_WORKERS',
-    `${needed} independent workers must agree on each chunk, ${most} can run this job: ` +
-      `start more, or submit with --replicas ${Math.max(1, most)}${ofOneHost(fitting)}`
+    `${needed} independent workers must agree on each chunk, ${maxIndependent} can run this job: ` +
+      `start more, or submit with --replicas ${Math.max(1, maxIndependent)}${sameHostHint(fitting)}`
   )
 }
 
@@ -160,17 +160,19 @@ function tooFewToAgree(
 function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
   const awards = [...job.awards.values()]
-  const tooDear = awards.filter(award => !canAfford(turn, job, award))
-  if (tooDear.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
-  const afforded = awards.flatMap(award => (tooDear.includes(award) ? [] : (state.workers.get(award.worker) ?? [])))
+  const unaffordable = awards.filter(award => !canAfford(turn, job, award))
+  if (unaffordable.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
+  const afforded = awards.flatMap(award =>
+    unaffordable.includes(award) ? [] : (state.workers.get(award.worker) ?? [])
+  )
   const mayOpenFresh = canBeginFresh(turn, job, afforded)
   if (!mayOpenFresh && canBeginFresh(turn, job, awardedWorkers(state, job)))
-    return noFundsReason(turn, job, cheapestOf(tooDear))
+    return noFundsReason(turn, job, cheapestOf(unaffordable))
   if (!mayOpenFresh && hostsAreMissing(job)) return HOSTS_MISSING
-  const mayLackMoney = !mayOpenFresh && tooDear.length > 0 && job.wanting.size > 0
-  if (mayLackMoney && awardedWorkers(state, job).some(worker => waitsForMoney(turn, job, worker)))
-    return noFundsReason(turn, job, cheapestOf(tooDear))
-  if (!mayOpenFresh && (waitsForCredit(state, job) || areTakersHeldBack(turn, job)))
+  const mayLackMoney = !mayOpenFresh && unaffordable.length > 0 && job.needsAttempt.size > 0
+  if (mayLackMoney && awardedWorkers(state, job).some(worker => checksAwaitFunds(turn, job, worker)))
+    return noFundsReason(turn, job, cheapestOf(unaffordable))
+  if (!mayOpenFresh && (waitsForCredit(state, job) || areCandidatesBlocked(turn, job)))
     return reason(
       'CREDIT_LIMIT',
       'most workers are awaiting payment, and too few remain to verify results: start more, ' +
@@ -180,13 +182,13 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   if (stuck === undefined) {
     // own workers are free, but may already have run the chunk
     const takers = mayOpenFresh ? [] : awards.filter(({ worker }) => mayTakeFirst(turn, job, worker))
-    const isForMoney = takers.length > 0 && takers.every(award => tooDear.includes(award))
+    const isForMoney = takers.length > 0 && takers.every(award => unaffordable.includes(award))
     return isForMoney ? noFundsReason(turn, job, cheapestOf(takers)) : undefined
   }
   // ignore past exclusions: if those hosts are back, the chunk can continue in their numeric class
-  if (restsOnFew(state, job, { ...stuck, leftOutShare: 0 })) return MANY_LEFT_OUT
+  if (excludesTooManyHosts(state, job, { ...stuck, leftOutShare: 0 })) return TOO_MANY_EXCLUDED
   const begun = chunkNumericClass(stuck)
-  if (comparesByClass(job) && begun !== undefined && !mayGoOnIn(turn, job, begun)) {
+  if (comparesByClass(job) && begun !== undefined && !canContinueInClass(turn, job, begun)) {
     return reason(
       'NUMERIC_CLASS_DIFFERS',
       `chunk ${stuck.index} was begun on numeric class "${begun}", ` +
@@ -204,7 +206,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
  * True for the coordinator's class if reference runs can verify it or no other class can decide. Untrusted workers can
  * claim any class.
  */
-function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
+function canContinueInClass(turn: Turn, job: Job, numericClass: string): boolean {
   if (numericClass !== coordinatorClass(turn.state, job)) return false
   const classes = decisiveClasses(turn, job)
   if (canRunReference(turn.state, job)) return isAdaptive(job) || classes.has(numericClass)
@@ -212,9 +214,9 @@ function mayGoOnIn(turn: Turn, job: Job, numericClass: string): boolean {
 }
 
 /** Whether the waiting chunks have eligible workers, but all are blocked until others are paid. */
-function areTakersHeldBack(turn: Turn, job: Job): boolean {
+function areCandidatesBlocked(turn: Turn, job: Job): boolean {
   const workers = awardedWorkers(turn.state, job)
-  const chunks = chunksAt(job, job.wanting)
+  const chunks = chunksAt(job, job.needsAttempt)
   const isTaken = (chunk: Chunk): boolean =>
     workers.some(worker => mayRun(job, chunk, worker, Infinity) && mayCheck(turn, job, chunk, worker))
   return !chunks.some(isTaken) && chunks.some(chunk => canBeTaken(turn.state, job, chunk))
@@ -226,7 +228,7 @@ function cheapestOf(awards: readonly Award[]): bigint {
 
 /** Whether this worker is connected and may take the oldest waiting chunk, now or later. */
 function mayTakeFirst({ state }: Turn, job: Job, peer: string): boolean {
-  const [first] = job.wanting
+  const [first] = job.needsAttempt
   const chunk = job.chunks[first ?? -1]
   const worker = state.workers.get(peer)
   return chunk !== undefined && worker?.connected === true && mayRun(job, chunk, worker, Infinity)
@@ -236,12 +238,12 @@ function mayTakeFirst({ state }: Turn, job: Job, peer: string): boolean {
 function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
   const classes = [...byNumericClass(job, fitting)]
   const listed = classes.slice(0, 5).map(([numericClass, members]) => `${members.length} of "${numericClass}"`)
-  const most = Math.max(...classes.map(([, members]) => independentAmong(members)))
+  const maxIndependent = Math.max(...classes.map(([, members]) => independentAmong(members)))
   return reason(
     'NUMERIC_CLASS_DIFFERS',
     'results of the app compare only within one numeric class, and no class has enough workers to verify ' +
       `each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", ` +
-      `or submit with --replicas ${most}, which accepts any that agree`
+      `or submit with --replicas ${maxIndependent}, which accepts any that agree`
   )
 }
 
@@ -252,17 +254,17 @@ function notCredible(job: Job, fitting: readonly WorkerView[], credible: number)
     `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
       `${percent(1 - job.policy.epsilon)} is required: start more, ` +
       `trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas` +
-      ofOneHost(fitting)
+      sameHostHint(fitting)
   )
 }
 
-function ofOneHost(workers: readonly WorkerView[]): string {
+function sameHostHint(workers: readonly WorkerView[]): string {
   if (independentAmong(workers) === workers.length) return ''
   return '; workers of one host count as one, and so do all that come through relays'
 }
 
 /** Reasons that can exclude every worker, with their remedies. */
-const SAME_FOR_ALL: readonly (readonly [ReasonCode, string])[] = [
+const COMMON_OBSTACLES: readonly (readonly [ReasonCode, string])[] = [
   ['BANNED', 'connect other workers; "nightshift node list" shows who is banned'],
   ['CIRCUIT_OPEN', 'wait, connect other workers, or repair these: "nightshift job logs" shows how they failed'],
   ['LEASES_EXPIRED', 'wait, connect other workers, or check these: they take leases but return no results']
@@ -285,10 +287,13 @@ function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView
   const someLackPlatform = why.some(({ code }) => code === 'PLATFORM_MISSING')
   if (someLackPlatform && !workers.some(({ offer }) => offer?.platforms.includes(platform) === true))
     return reason('PLATFORM_NOT_OFFERED', NOT_OFFERED[platform] ?? `no connected worker offers platform ${platform}`)
-  for (const [code, remedy] of SAME_FOR_ALL) {
-    const told = why.filter(entry => entry.code === code)
-    if (told.length > 0 && told.length === why.length) {
-      return reason(code, `of ${told.length} connected, none may run this job: ${told[0]?.text ?? ''}; ${remedy}`)
+  for (const [code, remedy] of COMMON_OBSTACLES) {
+    const matching = why.filter(entry => entry.code === code)
+    if (matching.length > 0 && matching.length === why.length) {
+      return reason(
+        code,
+        `of ${matching.length} connected, none may run this job: ${matching[0]?.text ?? ''}; ${remedy}`
+      )
     }
   }
   const texts = [...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5)
@@ -302,7 +307,7 @@ function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView
  * Codes that a worker must not be able to inject: they make `reviewStalled` change chunks, or tell the user to pay
  * more.
  */
-const ACTED_ON: readonly ReasonCode[] = [
+const RESERVED_CODES: readonly ReasonCode[] = [
   'TOO_FEW_WORKERS',
   'NUMERIC_CLASS_DIFFERS',
   'PURSE_EMPTY',
@@ -317,7 +322,7 @@ function noBidFits(job: Job): Reason | undefined {
   return why.length === 0
     ? undefined
     : reason(
-        ACTED_ON.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
+        RESERVED_CODES.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
         `no bid fits: ${[...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}`
       )
 }
@@ -327,20 +332,20 @@ function noBidFits(job: Job): Reason | undefined {
  * chunks while theirs are stuck.
  */
 function firstStuck(state: CoordinatorState, job: Job): Chunk | undefined {
-  const [first = -1] = job.wanting
-  const waiting = [first, ...job.active].filter(index => job.wanting.has(index))
+  const [first = -1] = job.needsAttempt
+  const waiting = [first, ...job.active].filter(index => job.needsAttempt.has(index))
   return chunksAt(job, waiting).find(chunk => !canBeTaken(state, job, chunk))
 }
 
 function moveStuckChunks(turn: Turn, job: Job): boolean {
-  if (runStuckChunkHere(turn, job)) return true
+  if (referenceRunStuckChunk(turn, job)) return true
   // hosts too few to decide a chunk must not fail it either: the others may be offline for the day
   const mayFail = !canRunReference(turn.state, job) && decisiveClasses(turn, job).size > 0
-  return (mayFail && failDesertedChunks(turn, job)) || letNeighboursTry(turn, job)
+  return (mayFail && failDesertedChunks(turn, job)) || allowSameHostRetries(turn, job)
 }
 
 /** Starts a reference run for a chunk that failed on every available worker. */
-function runStuckChunkHere(turn: Turn, job: Job): boolean {
+function referenceRunStuckChunk(turn: Turn, job: Job): boolean {
   if (!canRunReference(turn.state, job)) return false
   const chunk = firstStuck(turn.state, job)
   if (chunk === undefined || chunk.excluded.length === 0) return false
@@ -352,10 +357,10 @@ function runStuckChunkHere(turn: Turn, job: Job): boolean {
  * A chunk that failed on a worker is normally barred from its whole host, which may have one owner. If no other host
  * is left or expected back, lifts that bar; each failed worker then counts as its own host.
  */
-function letNeighboursTry(turn: Turn, job: Job): boolean {
+function allowSameHostRetries(turn: Turn, job: Job): boolean {
   if (firstStuck(turn.state, job) === undefined) return false
   let found = false
-  for (const chunk of chunksAt(job, job.wanting)) {
+  for (const chunk of chunksAt(job, job.needsAttempt)) {
     const failed = attemptsIn(chunk, 'FAILED').filter(({ network }) => network !== undefined)
     if (failed.length === 0 || mayBeSabotage(turn, job, chunk)) continue
     for (const attempt of failed) {

@@ -24,7 +24,7 @@ export interface WorkerView {
   /** its host network, if it is untrusted */
   network?: string
   /** its host network even while allowlisted, since it can lose trust without reconnecting */
-  cameFrom?: string | undefined
+  sourceNetwork?: string | undefined
   offer?: OfferView
   draining: boolean
   /** when it connected, milliseconds since the epoch */
@@ -123,7 +123,7 @@ export interface CoordinatorState {
   /** the highest other incarnation of this identity that a worker has presented */
   shown?: Incarnation
   /** start of uninterrupted operation: startup or the end of the last pause; 0 before */
-  heardSince: number
+  responsiveSince: number
   /** the last tick; undefined before the first */
   tickedAt?: number
 
@@ -133,13 +133,13 @@ export interface CoordinatorState {
   /** job submission rate limit, by member */
   readonly newJobs: RateLimiter
   /** see scheduling/wasted-attempts.ts */
-  readonly leftovers: Map<string, number>
+  readonly wastedAttempts: Map<string, number>
   /** time of the last garbage collection */
-  tidiedAt: number
+  lastGcAt: number
   /** picks the job that gets the next lease */
   readonly jobQueue: JobQueue
   /** rotates which job gets the first reference run */
-  turnOfJob: number
+  jobRotation: number
   /** reference runs in progress, as `jobId/chunk/epoch` */
   readonly referenceRuns: Set<string>
   /** chunks whose results are being checked, as `jobId/chunk` */
@@ -196,7 +196,7 @@ export interface CoordinatorState {
  * Time for workers to reconnect after a coordinator outage; they retry at least every 30 s. Expiring leases sooner
  * would rerun finished chunks.
  */
-export const RETURN_MS = 35_000
+export const RECONNECT_GRACE_MS = 35_000
 
 /** Fetch status of a result's files. */
 export interface AwaitedFiles {

@@ -50,9 +50,9 @@ export const LOOSE = stored('loose').collection<number>()
 /** by hash, user, and `sent` or `used`: time of the last upload, or up to which uploads are consumed */
 export const UPLOADS = stored('upload').collection<number>()
 /** members' access to blobs that their jobs produced; by hash, user, job and retention */
-export const SHOWN = stored('shown').collection<true>()
+export const CONTENT_GRANTS = stored('shown').collection<true>()
 /** reverse index for deleting those grants; by job, retention and list hash */
-export const SHOWN_LISTS = stored('shown-list').collection<{
+export const CONTENT_GRANT_LISTS = stored('shown-list').collection<{
   readonly user: string
   readonly hashes: readonly string[]
 }>()

@@ -5,19 +5,19 @@ import type { PostedHold } from '../billing/ledger/payment-channel.ts'
 import type { Write } from '../model/services.ts'
 import { isHostName, strikesInWindow, type WorkerReputation } from '../verification/rules/worker-reputation.ts'
 import type { CoordinatorEffect } from './effects.ts'
-import { type Chunk, keptChunk, type Job } from './job-state.ts'
+import { type Chunk, compactChunk, type Job } from './job-state.ts'
 import type { CoordinatorState, Incident } from './state.ts'
 import { CHUNKS, INCIDENTS, JOBS, LONG_LISTS, longListOf, REMOVED, REPUTATIONS } from './tables.ts'
 
 const PEER = peerAccount('')
 /** Only the latest incidents are kept, since peers with fresh keys can cause any number. */
-const MOST_INCIDENTS = 10_000
+const MAX_INCIDENTS = 10_000
 
 /** Above this, untrusted workers' reputations are evicted in batches. */
-const MOST_REPUTATIONS = 20_000
+const MAX_REPUTATIONS = 20_000
 /** Above this, even those with strikes are evicted: fresh keys can collect strikes without limit. */
-const MOST_WITH_STRUCK = 40_000
-const FORGOTTEN = 1000
+const HARD_MAX_REPUTATIONS = 40_000
+const EVICTION_BATCH = 1000
 
 interface RevealItem {
   readonly jobId: string
@@ -83,7 +83,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     this.#dirtyJobs.add(job)
   }
 
-  #keepLongLists({ record }: Job, { index, attempts }: Chunk): void {
+  #saveLongLists({ record }: Job, { index, attempts }: Chunk): void {
     const { longLists } = this.state
     for (const attempt of attempts) {
       const { epoch, result } = attempt
@@ -99,7 +99,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   }
 
   /** Deletes a job, overriding any other change to it in this turn. */
-  forgetJob(id: string): void {
+  deleteJob(id: string): void {
     this.state.jobs.delete(id)
     for (const job of this.#dirtyJobs) if (job.record.id === id) this.#dirtyJobs.delete(job)
     this.write(JOBS.delete(id), REMOVED.put(id, this.now))
@@ -112,14 +112,14 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     const isNew = !reputations.delete(reputation.peer)
     reputations.set(reputation.peer, reputation)
     this.write(REPUTATIONS.put(reputation.peer, reputation))
-    if (isNew && reputations.size > MOST_REPUTATIONS && reputations.size % FORGOTTEN === 0) this.#forgetStrangers()
+    if (isNew && reputations.size > MAX_REPUTATIONS && reputations.size % EVICTION_BATCH === 0) this.#evictReputations()
   }
 
   /** Evicts the least recently updated untrusted workers, those with strikes last. */
-  #forgetStrangers(): void {
+  #evictReputations(): void {
     const { reputations, workers, ownMachines, config } = this.state
-    const isFull = reputations.size > MOST_WITH_STRUCK
-    let left = Math.min(FORGOTTEN, reputations.size - MOST_REPUTATIONS)
+    const isFull = reputations.size > HARD_MAX_REPUTATIONS
+    let left = Math.min(EVICTION_BATCH, reputations.size - MAX_REPUTATIONS)
     for (const [peer, reputation] of reputations) {
       if (left === 0) return
       const isKnown = workers.has(peer) || ownMachines.has(peer) || config.trusted.has(peer)
@@ -135,14 +135,14 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     const { incidents } = this.state
     incidents.push(incident)
     this.write(INCIDENTS.put(incidentKey(incident), incident))
-    const oldest = incidents.length > MOST_INCIDENTS ? incidents.shift() : undefined
+    const oldest = incidents.length > MAX_INCIDENTS ? incidents.shift() : undefined
     if (oldest !== undefined) this.write(INCIDENTS.delete(incidentKey(oldest)))
   }
 
   /** All writes of the turn, one per key. */
   override writes(): Write[] {
     for (const [chunk, job] of this.#dirtyChunks) {
-      this.#keepLongLists(job, chunk)
+      this.#saveLongLists(job, chunk)
       this.write(CHUNKS.put([job.record.id, chunk.index], chunk))
     }
     for (const job of this.#dirtyJobs) {
@@ -151,7 +151,7 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
     }
     const writes = super.writes()
     for (const [chunk, job] of this.#dirtyChunks)
-      if (job.chunks[chunk.index] === chunk) job.chunks[chunk.index] = keptChunk(job, chunk)
+      if (job.chunks[chunk.index] === chunk) job.chunks[chunk.index] = compactChunk(job, chunk)
     this.#dirtyChunks.clear()
     this.#dirtyJobs.clear()
     return writes

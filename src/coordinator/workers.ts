@@ -4,7 +4,7 @@ import { machineName, type OfferView, type Isolation } from '../model/machine.ts
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'
-import { isNamed } from '../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
 import { MACHINES, OWN_MACHINES } from './tables.ts'
 import type { Turn } from './turn.ts'
@@ -36,14 +36,14 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   worker.draining = false
   delete worker.greetedAt
   worker.warm.clear()
-  worker.cameFrom = network
+  worker.sourceNetwork = network
   setHost(state, worker)
 }
 
 /** Allowlisted workers may share an address, so each counts as its own host. */
 function setHost(state: CoordinatorState, worker: WorkerView): void {
-  if (worker.cameFrom === undefined || isNamed(state, worker.peer)) delete worker.network
-  else worker.network = worker.cameFrom
+  if (worker.sourceNetwork === undefined || isOwnOrAllowlisted(state, worker.peer)) delete worker.network
+  else worker.network = worker.sourceNetwork
 }
 
 /** Leases survive until they expire, so a worker that reconnects in time loses nothing. */
@@ -88,7 +88,7 @@ export function endAwards({ jobs }: CoordinatorState, peer: string): void {
 }
 
 /** Rate-limits auction rounds: workers can reconnect at will, and each round asks all workers without an award. */
-const ASK_AGAIN_MS = 500
+const MIN_ROUND_INTERVAL_MS = 500
 
 /** Records a worker's offer. Its first offer triggers an early auction round in every job. */
 export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
@@ -102,30 +102,31 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   worker.offer = viewOf(offer, now)
   if (before?.speed !== offer.speed) delete state.usualSpeed
   if (before !== undefined) return
-  for (const job of state.jobs.values()) job.nextRoundAt = Math.min(job.nextRoundAt, job.askedAt + ASK_AGAIN_MS)
+  for (const job of state.jobs.values())
+    job.nextRoundAt = Math.min(job.nextRoundAt, job.askedAt + MIN_ROUND_INTERVAL_MS)
 }
 
 /** Caps advertised slots, to prevent lease hoarding. */
-const MOST_SLOTS = LIMITS.workerSlots
+const MAX_SLOTS = LIMITS.workerSlots
 /** Caps the validity that an offer declares. */
-const MOST_VALID_MS = 600_000
+const MAX_OFFER_TTL_MS = 600_000
 /** Total length of an offer's GPU names, which every job that waits for a GPU searches in every turn. */
-const GPU_CHARS = 2048
+const MAX_GPU_CHARS = 2048
 
 /** Drivers report ASCII names. Case-insensitive matching of other characters can be twenty times slower. */
-function plainModels(gpus: readonly string[]): readonly string[] {
-  return gpus.map(model => model.slice(0, GPU_CHARS / gpus.length).replaceAll(/[^ -~]+/g, '?'))
+function asciiModels(gpus: readonly string[]): readonly string[] {
+  return gpus.map(model => model.slice(0, MAX_GPU_CHARS / gpus.length).replaceAll(/[^ -~]+/g, '?'))
 }
 
 /** Reduces strings to one line, so that they cannot inject lines into reports. */
 function viewOf(offer: Offer, now: number): OfferView {
   return {
     seq: offer.offerSeq,
-    slotsTotal: Math.min(offer.slotsTotal, MOST_SLOTS),
+    slotsTotal: Math.min(offer.slotsTotal, MAX_SLOTS),
     cores: offer.cores,
     memoryMiB: offer.memoryMiB,
     diskMiB: offer.diskMiB,
-    gpus: plainModels(offer.gpus),
+    gpus: asciiModels(offer.gpus),
     platforms: offer.platforms.map(inOneLine),
     isolation: inOneLine(offer.isolation) as Isolation,
     runtimes: offer.runtimes.map(inOneLine),
@@ -138,25 +139,25 @@ function viewOf(offer: Offer, now: number): OfferView {
     bandwidth: offer.bandwidth,
     speed: offer.speed,
     ...(offer.freeFor === 0 ? {} : { freeUntil: now + offer.freeFor }),
-    validUntil: now + Math.min(offer.validForMs, MOST_VALID_MS),
+    validUntil: now + Math.min(offer.validForMs, MAX_OFFER_TTL_MS),
     ...(offer.suspended === undefined ? {} : { suspended: reasonFromWire(offer.suspended) })
   }
 }
 
 /** Remembered machines besides own workers. Untrusted peers can rotate identities freely. */
-const MOST_MACHINES = 5000
+const MAX_MACHINES = 5000
 /** How often `seenAt` is persisted, and so its maximum staleness after a crash. */
-const STEP_MS = 600_000
+const SEEN_INTERVAL_MS = 600_000
 
 /** Records a machine's name and last-seen time. */
-function noteMachine(turn: Turn, peer: string, said: string): void {
+function noteMachine(turn: Turn, peer: string, reportedName: string): void {
   const { machines, ownMachines } = turn.state
   const known = machines.get(peer)
-  const name = machineName(said)
-  if (known?.name === name && turn.now - known.seenAt < STEP_MS) return
+  const name = machineName(reportedName)
+  if (known?.name === name && turn.now - known.seenAt < SEEN_INTERVAL_MS) return
   remember(turn, peer, { name, seenAt: turn.now })
   for (const oldest of machines.keys()) {
-    if (machines.size <= MOST_MACHINES + ownMachines.size) return
+    if (machines.size <= MAX_MACHINES + ownMachines.size) return
     if (ownMachines.has(oldest)) continue
     machines.delete(oldest)
     turn.write(MACHINES.delete(oldest))

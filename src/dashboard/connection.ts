@@ -1,12 +1,12 @@
 import { createParser } from 'eventsource-parser'
 
-const about = document.querySelector<HTMLMetaElement>('meta[name="nightshift"]')
+const metaTag = document.querySelector<HTMLMetaElement>('meta[name="nightshift"]')
 /** Role of the node that serves the dashboard. */
-export const role = about?.content ?? 'coordinator'
+export const role = metaTag?.content ?? 'coordinator'
 /** The node's stable API URL. The dashboard's own port is ephemeral, and another OS user may get it next. */
-export const apiUrl = (): string => about?.dataset['api'] || location.origin
+export const apiUrl = (): string => metaTag?.dataset['api'] || location.origin
 /** CSP nonce for styles generated at run time. */
-export const styleNonce = about?.nonce ?? ''
+export const styleNonce = metaTag?.nonce ?? ''
 
 /**
  * Storage key of the session's second secret. Local storage is scoped to the origin, whereas the cookie is sent to
@@ -15,7 +15,7 @@ export const styleNonce = about?.nonce ?? ''
 const PROOF = 'nightshift-proof'
 
 /** An error response from the node, or a failure to reach it. */
-export class Refusal extends Error {
+export class ApiRequestError extends Error {
   constructor(
     message: string,
     readonly code: string,
@@ -25,34 +25,38 @@ export class Refusal extends Error {
   }
 }
 
-export const isSignedOut = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_UNAUTHORIZED'
-export const isAway = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_NO_COORDINATOR'
-export const isForbidden = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_FORBIDDEN'
+export const isSignedOut = (error: unknown): boolean =>
+  error instanceof ApiRequestError && error.code === 'NS_E_UNAUTHORIZED'
+export const isNodeUnreachable = (error: unknown): boolean =>
+  error instanceof ApiRequestError && error.code === 'NS_E_NO_COORDINATOR'
+export const isForbidden = (error: unknown): boolean =>
+  error instanceof ApiRequestError && error.code === 'NS_E_FORBIDDEN'
 
 /** Whether the requested resource does not exist. */
-export const isUnknown = (error: unknown): boolean =>
-  error instanceof Refusal && ['NS_E_JOB_UNKNOWN', 'NS_E_USAGE'].includes(error.code)
+export const isNotFoundError = (error: unknown): boolean =>
+  error instanceof ApiRequestError && ['NS_E_JOB_UNKNOWN', 'NS_E_USAGE'].includes(error.code)
 
-export const isWithoutChunks = (error: unknown): boolean => error instanceof Refusal && error.code === 'NS_E_NO_CHUNKS'
+export const isWithoutChunks = (error: unknown): boolean =>
+  error instanceof ApiRequestError && error.code === 'NS_E_NO_CHUNKS'
 
 async function send(method: string, path: string, init: RequestInit = {}): Promise<Response> {
   const headers = new Headers(init.headers)
   headers.set('x-nightshift-page', localStorage.getItem(PROOF) ?? '')
-  const answer = await fetch(path, { ...init, method, headers }).catch((error: unknown) => {
+  const response = await fetch(path, { ...init, method, headers }).catch((error: unknown) => {
     if (init.signal?.aborted === true) throw error
-    throw new Refusal(
+    throw new ApiRequestError(
       `the ${role} is not responding`,
       'NS_E_NO_COORDINATOR',
       'the dashboard reconnects automatically; after a restart, run "nightshift open"'
     )
   })
-  if (answer.ok) return answer
-  const { error, message } = (await answer.json().catch(() => ({}))) as {
+  if (response.ok) return response
+  const { error, message } = (await response.json().catch(() => ({}))) as {
     error?: { code: string; message: string; remedy?: string }
     message?: string
   }
-  throw new Refusal(
-    error?.message ?? message ?? `the ${role} returned HTTP ${answer.status}`,
+  throw new ApiRequestError(
+    error?.message ?? message ?? `the ${role} returned HTTP ${response.status}`,
     error?.code ?? 'NS_E_INTERNAL',
     error?.remedy
   )
@@ -62,18 +66,18 @@ function jsonBody(body: unknown): RequestInit {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } }
 }
 
-/** Sends a JSON request. Failures throw a `Refusal` with a code and a remedy. */
-export async function ask<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
-  const answer = await send(method, path, { ...(signal === undefined ? {} : { signal }), ...jsonBody(body) })
-  const text = await answer.text()
+/** Sends a JSON request. Failures throw a `ApiRequestError` with a code and a remedy. */
+export async function requestApi<T>(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<T> {
+  const response = await send(method, path, { ...(signal === undefined ? {} : { signal }), ...jsonBody(body) })
+  const text = await response.text()
   return (text === '' ? undefined : JSON.parse(text)) as T
 }
 
 /** Reads an NDJSON stream, skipping heartbeats (empty lines). */
 export async function* lines<T>(path: string, signal: AbortSignal, body?: object): AsyncGenerator<T> {
   let rest = ''
-  const answer = await send(body === undefined ? 'GET' : 'POST', path, { signal, ...jsonBody(body) })
-  for await (const text of textOf(answer)) {
+  const response = await send(body === undefined ? 'GET' : 'POST', path, { signal, ...jsonBody(body) })
+  for await (const text of textOf(response)) {
     const parts = (rest + text).split('\n')
     rest = parts.pop() ?? ''
     for (const part of parts) if (part !== '') yield JSON.parse(part) as T
@@ -91,16 +95,16 @@ export async function* events(path: string, signal: AbortSignal, onOpen: () => v
   const parser = createParser({
     onEvent: ({ event = '', data }) => found.push({ event, data: JSON.parse(data) as unknown })
   })
-  const answer = await send('GET', path, { signal })
+  const response = await send('GET', path, { signal })
   onOpen()
-  for await (const text of textOf(answer)) {
+  for await (const text of textOf(response)) {
     parser.feed(text)
     yield* found.splice(0)
   }
 }
 
-async function* textOf(answer: Response): AsyncGenerator<string> {
-  const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader()
+async function* textOf(response: Response): AsyncGenerator<string> {
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
   if (reader === undefined) return
   try {
     for (;;) {
@@ -128,23 +132,28 @@ export async function sendFile(file: File, onSent: (bytes: number) => void, sign
     request.setRequestHeader('x-nightshift-page', localStorage.getItem(PROOF) ?? '')
     request.upload.onprogress = ({ loaded }) => onSent(loaded)
     request.onload = () => {
-      const answer = JSON.parse(request.responseText) as SentFile & { error?: { code: string; message: string } }
-      if (request.status === 200) resolve({ path: file.name, sha256: answer.sha256, size: answer.size })
+      const response = JSON.parse(request.responseText) as SentFile & { error?: { code: string; message: string } }
+      if (request.status === 200) resolve({ path: file.name, sha256: response.sha256, size: response.size })
       else
-        reject(new Refusal(answer.error?.message ?? 'the upload was rejected', answer.error?.code ?? 'NS_E_INTERNAL'))
+        reject(
+          new ApiRequestError(
+            response.error?.message ?? 'the upload was rejected',
+            response.error?.code ?? 'NS_E_INTERNAL'
+          )
+        )
     }
     request.onerror = () =>
-      reject(new Refusal(`${file.name} could not be sent`, 'NS_E_NO_COORDINATOR', 'choose it again'))
+      reject(new ApiRequestError(`${file.name} could not be sent`, 'NS_E_NO_COORDINATOR', 'choose it again'))
     signal.addEventListener('abort', () => {
       request.abort()
-      reject(new Refusal('the upload was stopped', 'NS_E_ABORTED'))
+      reject(new ApiRequestError('the upload was stopped', 'NS_E_ABORTED'))
     })
     request.send(file)
   })
 }
 
 /** Downloads a response as a file. */
-export async function saveAnswer(path: string, name: string): Promise<void> {
+export async function downloadResponse(path: string, name: string): Promise<void> {
   saveBlob(await (await send('GET', path)).blob(), name)
 }
 
@@ -155,12 +164,12 @@ export function saveBlob(blob: Blob, name: string): void {
 }
 
 export async function signIn(credential: { readonly link: string } | { readonly apiKey: string }): Promise<void> {
-  const { proof } = await ask<{ proof: string }>('POST', '/v1/auth/session', credential)
+  const { proof } = await requestApi<{ proof: string }>('POST', '/v1/auth/session', credential)
   localStorage.setItem(PROOF, proof)
 }
 
 export async function signOut(): Promise<void> {
-  await ask('DELETE', '/v1/auth/session')
+  await requestApi('DELETE', '/v1/auth/session')
   localStorage.removeItem(PROOF)
 }
 
@@ -171,12 +180,12 @@ export const isLink = (hash: string): boolean => LINK.test(hash)
  * Redeems the sign-in link in the URL, and removes it so that it cannot be copied. Switching users needs confirmation,
  * since the link's creator would see everything submitted from here (login CSRF).
  */
-export async function openLinkOfAddress(): Promise<void> {
+export async function redeemSignInLink(): Promise<void> {
   const link = LINK.exec(location.hash)?.[1]
   if (link === undefined) return
   history.replaceState(null, '', location.pathname)
   await signIn({ link }).catch(async (error: unknown) => {
-    if (!(error instanceof Refusal) || error.code !== 'NS_E_USAGE') throw error
+    if (!(error instanceof ApiRequestError) || error.code !== 'NS_E_USAGE') throw error
     if (!confirm(`${error.message}. Change to that user?`)) return
     // Signing out fails if the cookie is gone.
     await signOut().catch(() => localStorage.removeItem(PROOF))

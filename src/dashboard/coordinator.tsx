@@ -3,34 +3,34 @@ import { type ComponentType, lazy, Suspense, useEffect } from 'react'
 import { Route, Switch, useRoute } from 'wouter'
 import type { UserView } from '../server/api/routes/accounts.ts'
 import { isSignedOut } from './connection.ts'
-import { refresh, useAnswer } from './data.ts'
-import { useLiveLine, useSeen } from './live.ts'
+import { refresh, useApiQuery } from './data.ts'
+import { useLiveUpdates, useLiveState } from './live.ts'
 import { HomePage } from './pages/home.tsx'
 import { SignIn } from './pages/sign-in.tsx'
-import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
-import { FailureNotice, Waiting } from './parts/states.tsx'
+import { NotFoundPage, type MenuEntry, Shell } from './parts/shell.tsx'
+import { FailureNotice, LoadingIndicator } from './parts/states.tsx'
 
 /** Every lazy import, for preloading: once the node stops, scripts would come from whatever takes its port. */
-const LATER: (() => Promise<unknown>)[] = [async () => await import('./parts/rate-chart.tsx')]
+const PRELOADS: (() => Promise<unknown>)[] = [async () => await import('./parts/rate-chart.tsx')]
 
 /** A lazily loaded page, registered for preloading. */
-function later<Props>(load: () => Promise<ComponentType<Props>>) {
-  LATER.push(load)
+function lazyPage<Props>(load: () => Promise<ComponentType<Props>>) {
+  PRELOADS.push(load)
   return lazy(async () => ({ default: await load() }))
 }
-const JobsPage = later(async () => (await import('./pages/jobs/jobs.tsx')).JobsPage)
-const JobPage = later(async () => (await import('./pages/jobs/job.tsx')).JobPage)
-const MapPage = later(async () => (await import('./pages/map.tsx')).MapPage)
-const NewJobPage = later(async () => (await import('./pages/new-job/new-job.tsx')).NewJobPage)
-const MachinesPage = later(async () => (await import('./pages/machines.tsx')).MachinesPage)
-const MachinePage = later(async () => (await import('./pages/machines.tsx')).MachinePage)
-const AppsPage = later(async () => (await import('./pages/apps.tsx')).AppsPage)
-const PeoplePage = later(async () => (await import('./pages/people.tsx')).PeoplePage)
-const WalletPage = later(async () => (await import('./pages/wallet/wallet.tsx')).WalletPage)
-const KeysPage = later(async () => (await import('./pages/keys.tsx')).KeysPage)
+const JobsPage = lazyPage(async () => (await import('./pages/jobs/jobs.tsx')).JobsPage)
+const JobPage = lazyPage(async () => (await import('./pages/jobs/job.tsx')).JobPage)
+const MapPage = lazyPage(async () => (await import('./pages/map.tsx')).MapPage)
+const NewJobPage = lazyPage(async () => (await import('./pages/new-job/new-job.tsx')).NewJobPage)
+const MachinesPage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinesPage)
+const MachinePage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinePage)
+const AppsPage = lazyPage(async () => (await import('./pages/apps.tsx')).AppsPage)
+const PeoplePage = lazyPage(async () => (await import('./pages/people.tsx')).PeoplePage)
+const WalletPage = lazyPage(async () => (await import('./pages/wallet/wallet.tsx')).WalletPage)
+const KeysPage = lazyPage(async () => (await import('./pages/keys.tsx')).KeysPage)
 
 /** Delay before the other pages are preloaded. */
-const SETTLED_MS = 2000
+const PRELOAD_DELAY_MS = 2000
 
 // To add a page: a file in pages/, an entry in MENU and a Route below.
 const MENU: readonly MenuEntry[] = [
@@ -45,29 +45,29 @@ const MENU: readonly MenuEntry[] = [
 const ADMIN_MENU: readonly MenuEntry[] = [{ href: '/people', name: 'Users', icon: Users }]
 
 export function CoordinatorPages({ problem }: { problem: unknown }) {
-  const me = useAnswer<{ user: UserView }>('/v1/auth/user')
+  const me = useApiQuery<{ user: UserView }>('/v1/auth/user')
   if (isSignedOut(me.error)) return <SignIn problem={problem} onSignedIn={() => void refresh('/v1/')} />
-  if (me.data === undefined) return me.error === null ? <Waiting /> : <FailureNotice error={me.error} />
+  if (me.data === undefined) return me.error === null ? <LoadingIndicator /> : <FailureNotice error={me.error} />
   return <SignedIn user={me.data.user} />
 }
 
 function SignedIn({ user }: { user: UserView }) {
   const [, job] = useRoute('/jobs/:id')
-  useLiveLine('/v1/computing/live', job?.id)
+  useLiveUpdates('/v1/computing/live', job?.id)
   useEffect(() => {
     const waiting = setTimeout(() => {
       // A failed preload is retried when the page is opened.
-      for (const load of LATER) load().catch(() => undefined)
-    }, SETTLED_MS)
+      for (const load of PRELOADS) load().catch(() => undefined)
+    }, PRELOAD_DELAY_MS)
     return () => clearTimeout(waiting)
   }, [])
   return (
     <Shell
       menu={user.role === 'ROLE_ADMIN' ? [...MENU, ...ADMIN_MENU] : MENU}
       who={user.id === 'local' ? 'You' : user.displayName}
-      line={useSeen().line}
+      line={useLiveState().line}
     >
-      <Suspense fallback={<Waiting />}>
+      <Suspense fallback={<LoadingIndicator />}>
         <Switch>
           <Route path="/" component={HomePage} />
           <Route path="/jobs" component={JobsPage} />
@@ -81,7 +81,7 @@ function SignedIn({ user }: { user: UserView }) {
           <Route path="/wallet" component={WalletPage} />
           <Route path="/settings" component={KeysPage} />
           <Route>
-            <NotThere what="page" href="/" place="Go home" />
+            <NotFoundPage what="page" href="/" place="Go home" />
           </Route>
         </Switch>
       </Suspense>

@@ -3,7 +3,7 @@ import { QueryClient, useQuery, type UseQueryResult } from '@tanstack/react-quer
 import type { UserView } from '../server/api/routes/accounts.ts'
 import type { JobSchema } from '../server/api/routes/job-shapes.ts'
 import type { JobView } from '../model/job.ts'
-import { ask, isAway, Refusal } from './connection.ts'
+import { requestApi, isNodeUnreachable, ApiRequestError } from './connection.ts'
 
 // API response types and query hooks. Only types are imported from the server.
 
@@ -45,18 +45,21 @@ export interface Result {
   readonly size: string
 }
 
-export const answers = new QueryClient({
+export const queryClient = new QueryClient({
   defaultOptions: {
-    queries: { retry: (times, error) => isAway(error) || (times < 2 && !(error instanceof Refusal)), retryDelay: 1000 }
+    queries: {
+      retry: (times, error) => isNodeUnreachable(error) || (times < 2 && !(error instanceof ApiRequestError)),
+      retryDelay: 1000
+    }
   }
 })
 
 /** A GET request, cached until `refresh` or until the view is shown again. */
-export function useAnswer<T>(path: string | undefined, everyMs?: number): UseQueryResult<T> {
+export function useApiQuery<T>(path: string | undefined, everyMs?: number): UseQueryResult<T> {
   return useQuery<T>({
     queryKey: [path ?? ''],
     enabled: path !== undefined,
-    queryFn: async ({ signal }) => await ask<T>('GET', path ?? '', undefined, signal),
+    queryFn: async ({ signal }) => await requestApi<T>('GET', path ?? '', undefined, signal),
     ...(everyMs === undefined ? {} : { refetchInterval: everyMs })
   })
 }
@@ -70,17 +73,17 @@ interface Me {
 
 /** The signed-in user, loaded before any page renders. */
 export function useMe(): Me {
-  const user = useAnswer<{ user: UserView }>('/v1/auth/user').data?.user
+  const user = useApiQuery<{ user: UserView }>('/v1/auth/user').data?.user
   return { user, isAdmin: user?.role === 'ROLE_ADMIN', isOwner: user?.id === 'local' }
 }
 
 /** Prefixes other members' blocks and templates with their owner, to expose look-alike names. */
-export function useWhose(): (name: string, owner: string) => string {
+export function useOwnerLabel(): (name: string, owner: string) => string {
   const { user } = useMe()
   return (name, owner) => ([user?.id, 'local'].includes(owner) ? name : `by ${owner}: ${name}`)
 }
 
 /** Refetches all queries under this path. */
 export async function refresh(path: string): Promise<void> {
-  await answers.invalidateQueries({ predicate: ({ queryKey }) => String(queryKey[0]).startsWith(path) })
+  await queryClient.invalidateQueries({ predicate: ({ queryKey }) => String(queryKey[0]).startsWith(path) })
 }

@@ -1,12 +1,12 @@
 import { useEffect, useSyncExternalStore } from 'react'
 import type { MachineView } from '../coordinator/reports/views.ts'
-import { events, isAway, isSignedOut, isUnknown, type LiveEvent } from './connection.ts'
+import { events, isNodeUnreachable, isSignedOut, isNotFoundError, type LiveEvent } from './connection.ts'
 import { type ListedJob, refresh } from './data.ts'
 
-type Line = 'connecting' | 'live' | 'away'
+type ConnectionState = 'connecting' | 'live' | 'away'
 
-interface Seen {
-  readonly line: Line
+interface LiveState {
+  readonly line: ConnectionState
   readonly jobs: ReadonlyMap<string, ListedJob>
   readonly machines: ReadonlyMap<string, MachineView> | undefined
   /** chunks per second across all jobs, with sample times in seconds */
@@ -23,18 +23,18 @@ export interface ChunkSteps {
 const RETRY_MS = 1500
 const MAX_RATES = 600
 
-let seen: Seen = { line: 'connecting', jobs: new Map(), machines: undefined, rates: [[], []] }
+let liveState: LiveState = { line: 'connecting', jobs: new Map(), machines: undefined, rates: [[], []] }
 let chunks: ChunkSteps = { job: '', steps: new Uint8Array(), version: 0 }
 const listeners = new Set<() => void>()
-let isTelling = false
+let isNotifyPending = false
 let nameCounts = new Map<string, number>()
 
 /** Notifies listeners, throttled to about once per frame. */
-function tell(): void {
-  if (isTelling) return
-  isTelling = true
+function notify(): void {
+  if (isNotifyPending) return
+  isNotifyPending = true
   setTimeout(() => {
-    isTelling = false
+    isNotifyPending = false
     for (const listener of listeners) listener()
   }, 30)
 }
@@ -44,16 +44,16 @@ function subscribe(listener: () => void): () => void {
   return () => listeners.delete(listener)
 }
 
-export const useSeen = (): Seen => useSyncExternalStore(subscribe, () => seen)
+export const useLiveState = (): LiveState => useSyncExternalStore(subscribe, () => liveState)
 export const useChunkSteps = (): ChunkSteps => useSyncExternalStore(subscribe, () => chunks)
 
 /** Whether several machines have this name. */
 export const isSharedName = (name: string): boolean => (nameCounts.get(name) ?? 0) > 1
 
 /** A fetched job merged with its live updates. */
-export function useLiveJob(asked: ListedJob | undefined): ListedJob | undefined {
-  const { jobs } = useSeen()
-  return asked === undefined ? undefined : { ...asked, ...jobs.get(asked.id) }
+export function useLiveJob(fetched: ListedJob | undefined): ListedJob | undefined {
+  const { jobs } = useLiveState()
+  return fetched === undefined ? undefined : { ...fetched, ...jobs.get(fetched.id) }
 }
 
 /**
@@ -61,7 +61,7 @@ export function useLiveJob(asked: ListedJob | undefined): ListedJob | undefined 
  * connections per origin.
  * @param job also follow this job's chunks
  */
-export function useLiveLine(path: string | undefined, job?: string): void {
+export function useLiveUpdates(path: string | undefined, job?: string): void {
   useEffect(() => {
     if (path === undefined) return
     let reading: AbortController | undefined
@@ -87,71 +87,71 @@ async function read(path: string, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     try {
       const opened = (): void => {
-        const wasAway = seen.line === 'away'
-        seen = { ...seen, line: 'live' }
-        tell()
+        const wasAway = liveState.line === 'away'
+        liveState = { ...liveState, line: 'live' }
+        notify()
         // Catch up on changes missed while disconnected.
         if (wasAway) void refresh('/v1/')
       }
-      for await (const event of events(from, signal, opened)) take(event)
+      for await (const event of events(from, signal, opened)) applyEvent(event)
     } catch (error) {
       if (signal.aborted) return
       if (isSignedOut(error)) {
         await refresh('/v1/auth/user')
         return
       }
-      if (isUnknown(error) && from.includes('?')) {
+      if (isNotFoundError(error) && from.includes('?')) {
         // The job in the URL does not exist; subscribe without it.
         from = from.split('?', 1)[0] ?? ''
         continue
       }
-      if (isAway(error) || seen.line === 'live') seen = { ...seen, line: 'away' }
-      tell()
+      if (isNodeUnreachable(error) || liveState.line === 'live') liveState = { ...liveState, line: 'away' }
+      notify()
     }
     await new Promise(resolve => setTimeout(resolve, RETRY_MS))
   }
 }
 
-function take({ event, data }: LiveEvent): void {
-  if (event === 'jobs') takeJobs(data as readonly ListedJob[])
+function applyEvent({ event, data }: LiveEvent): void {
+  if (event === 'jobs') applyJobs(data as readonly ListedJob[])
   // A job was removed, or a draft was created, changed or removed.
   if (event === 'lists') refreshJobs()
-  if (event === 'machines') takeMachines(data as { changed: readonly MachineView[]; gone: readonly string[] })
-  if (event === 'chunks') takeChunks(data as ChunkNews)
-  tell()
+  if (event === 'machines') applyMachines(data as { changed: readonly MachineView[]; gone: readonly string[] })
+  if (event === 'chunks') applyChunks(data as ChunkUpdate)
+  notify()
 }
 
-function takeJobs(news: readonly ListedJob[]): void {
-  const isNew = news.some(job => !seen.jobs.has(job.id) || seen.jobs.get(job.id)?.state !== job.state)
-  seen = { ...seen, jobs: new Map([...seen.jobs, ...news.map(job => [job.id, job] as const)]) }
+function applyJobs(updates: readonly ListedJob[]): void {
+  const isNew = updates.some(job => !liveState.jobs.has(job.id) || liveState.jobs.get(job.id)?.state !== job.state)
+  liveState = { ...liveState, jobs: new Map([...liveState.jobs, ...updates.map(job => [job.id, job] as const)]) }
   if (isNew) refreshJobs()
 }
 
 /** Minimum interval between refetches of job lists. */
 const LISTS_MS = 2000
-let askedAt = 0
-let asking: ReturnType<typeof setTimeout> | undefined
+let refreshedAt = 0
+let refreshTimer: ReturnType<typeof setTimeout> | undefined
 
 function refreshJobs(): void {
-  asking ??= setTimeout(
+  refreshTimer ??= setTimeout(
     () => {
-      asking = undefined
-      askedAt = Date.now()
+      refreshTimer = undefined
+      refreshedAt = Date.now()
       void refresh('/v1/computing/jobs')
     },
-    Math.max(0, askedAt + LISTS_MS - Date.now())
+    Math.max(0, refreshedAt + LISTS_MS - Date.now())
   )
 }
 
-function takeMachines({ changed, gone }: { changed: readonly MachineView[]; gone: readonly string[] }): void {
-  const machines = new Map([...(seen.machines ?? []), ...changed.map(machine => [machine.peer, machine] as const)])
+function applyMachines({ changed, gone }: { changed: readonly MachineView[]; gone: readonly string[] }): void {
+  const machines = new Map([...(liveState.machines ?? []), ...changed.map(machine => [machine.peer, machine] as const)])
   for (const peer of gone) machines.delete(peer)
   nameCounts = new Map()
   for (const { name } of machines.values()) nameCounts.set(name, (nameCounts.get(name) ?? 0) + 1)
-  seen = { ...seen, machines }
+  liveState = { ...liveState, machines }
 }
 
-interface ChunkNews {
+interface ChunkUpdate {
   readonly job: string
   /** every chunk, in base64 */
   readonly all?: string
@@ -159,22 +159,22 @@ interface ChunkNews {
   readonly changes?: readonly number[]
 }
 
-function takeChunks({ job, all, changes = [] }: ChunkNews): void {
+function applyChunks({ job, all, changes = [] }: ChunkUpdate): void {
   const steps = all === undefined ? chunks.steps : Uint8Array.from(atob(all), letter => letter.charCodeAt(0))
   for (let i = 0; i < changes.length; i += 2) steps[changes[i] ?? 0] = changes[i + 1] ?? 0
   chunks = { job, steps, version: chunks.version + 1 }
 }
 
 function sampleRate(): void {
-  if (seen.line !== 'live') return
-  const rate = [...seen.jobs.values()].reduce((sum, { run }) => sum + (run?.state === 'RUNNING' ? run.rate : 0), 0)
-  const [times, rates] = seen.rates
-  seen = {
-    ...seen,
+  if (liveState.line !== 'live') return
+  const rate = [...liveState.jobs.values()].reduce((sum, { run }) => sum + (run?.state === 'RUNNING' ? run.rate : 0), 0)
+  const [times, rates] = liveState.rates
+  liveState = {
+    ...liveState,
     rates: [
       [...times.slice(-MAX_RATES), Math.round(Date.now() / 1000)],
       [...rates.slice(-MAX_RATES), rate]
     ]
   }
-  tell()
+  notify()
 }

@@ -7,8 +7,8 @@ import './mantine.css'
 import '@mantine/notifications/styles.css'
 import './style.css'
 import './profile.css'
-import { isLink, role, styleNonce, openLinkOfAddress } from './connection.ts'
-import { answers } from './data.ts'
+import { isLink, role, styleNonce, redeemSignInLink } from './connection.ts'
+import { queryClient } from './data.ts'
 import { theme } from './theme.ts'
 
 // A style-injecting dependency reads the nonce from this global.
@@ -22,7 +22,7 @@ const Pages =
 addEventListener('hashchange', () => {
   if (isLink(location.hash)) location.reload()
 })
-const problem = await openLinkOfAddress().then(
+const problem = await redeemSignInLink().then(
   () => undefined,
   (error: unknown) => error
 )
@@ -30,7 +30,7 @@ const problem = await openLinkOfAddress().then(
 createRoot(document.getElementById('page') as HTMLElement).render(
   <StrictMode>
     <MantineProvider theme={theme} defaultColorScheme="auto" getStyleNonce={() => styleNonce}>
-      <QueryClientProvider client={answers}>
+      <QueryClientProvider client={queryClient}>
         <Notifications position="bottom-right" />
         <Pages problem={problem} />
       </QueryClientProvider>

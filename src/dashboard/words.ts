@@ -85,7 +85,7 @@ function startOfDay(time: number): number {
   return new Date(time).setHours(0, 0, 0, 0)
 }
 
-export const PLATFORM_WORDS: Readonly<Record<string, string>> = {
+export const PLATFORM_LABELS: Readonly<Record<string, string>> = {
   docker: 'containers',
   host: 'host programs',
   wasm: 'WebAssembly',
@@ -94,7 +94,7 @@ export const PLATFORM_WORDS: Readonly<Record<string, string>> = {
 
 export type Tone = 'quiet' | 'busy' | 'good' | 'bad' | 'waiting'
 
-const JOB_WORDS: Readonly<Record<string, readonly [word: string, tone: Tone]>> = {
+const JOB_LABELS: Readonly<Record<string, readonly [word: string, tone: Tone]>> = {
   DRAFT: ['Draft', 'quiet'],
   SUBMITTED: ['Starting', 'busy'],
   PARTITIONING: ['Partitioning', 'busy'],
@@ -109,8 +109,8 @@ const JOB_WORDS: Readonly<Record<string, readonly [word: string, tone: Tone]>> =
 }
 
 export const stateOf = ({ run }: Pick<ListedJob, 'run'>): string => run?.state ?? 'DRAFT'
-export const jobWord = (job: Pick<ListedJob, 'run'>): string => JOB_WORDS[stateOf(job)]?.[0] ?? stateOf(job)
-export const jobTone = (job: Pick<ListedJob, 'run'>): Tone => JOB_WORDS[stateOf(job)]?.[1] ?? 'quiet'
+export const jobStateLabel = (job: Pick<ListedJob, 'run'>): string => JOB_LABELS[stateOf(job)]?.[0] ?? stateOf(job)
+export const jobTone = (job: Pick<ListedJob, 'run'>): Tone => JOB_LABELS[stateOf(job)]?.[1] ?? 'quiet'
 export const hasEnded = (job: Pick<ListedJob, 'run'>): boolean =>
   ['COMPLETED', 'FAILED', 'CANCELLED'].includes(stateOf(job))
 export const isRunning = (job: Pick<ListedJob, 'run'>): boolean => job.run !== null && !hasEnded(job)

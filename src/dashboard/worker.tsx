@@ -2,13 +2,13 @@ import { Clock, House, SlidersHorizontal } from 'lucide-react'
 import { Route, Switch } from 'wouter'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { isSignedOut } from './connection.ts'
-import { refresh, useAnswer } from './data.ts'
+import { refresh, useApiQuery } from './data.ts'
 import { SignIn } from './pages/sign-in.tsx'
 import { WorkerHoursPage } from './pages/worker/hours.tsx'
 import { WorkerHomePage } from './pages/worker/home.tsx'
 import { WorkerLimitsPage } from './pages/worker/limits.tsx'
-import { NotThere, type MenuEntry, Shell } from './parts/shell.tsx'
-import { FailureNotice, Waiting } from './parts/states.tsx'
+import { NotFoundPage, type MenuEntry, Shell } from './parts/shell.tsx'
+import { FailureNotice, LoadingIndicator } from './parts/states.tsx'
 
 const MENU: readonly MenuEntry[] = [
   { href: '/', name: 'This machine', icon: House },
@@ -17,12 +17,13 @@ const MENU: readonly MenuEntry[] = [
 ]
 
 /** Polling suffices: a worker has one viewer and little state. */
-const LOOK_MS = 1000
+const POLL_MS = 1000
 
 export function WorkerPages({ problem }: { problem: unknown }) {
-  const status = useAnswer<WorkerStatus>('/v1/computing/status', LOOK_MS)
+  const status = useApiQuery<WorkerStatus>('/v1/computing/status', POLL_MS)
   if (isSignedOut(status.error)) return <SignIn problem={problem} onSignedIn={() => void refresh('/v1/')} />
-  if (status.data === undefined) return status.error === null ? <Waiting /> : <FailureNotice error={status.error} />
+  if (status.data === undefined)
+    return status.error === null ? <LoadingIndicator /> : <FailureNotice error={status.error} />
   return (
     <Shell menu={MENU} who="Your machine" line={status.error === null ? 'live' : 'away'}>
       <Switch>
@@ -32,7 +33,7 @@ export function WorkerPages({ problem }: { problem: unknown }) {
           <WorkerHomePage status={status.data} />
         </Route>
         <Route>
-          <NotThere what="page" href="/" place="Go home" />
+          <NotFoundPage what="page" href="/" place="Go home" />
         </Route>
       </Switch>
     </Shell>

@@ -7,7 +7,7 @@ import { LIMITS } from '../model/limits.ts'
 /** Disk space kept free, because a node stalls when its database cannot write. */
 export const RESERVE_BYTES = LIMITS.diskReserveBytes
 /** Bytes that may be written between free-space checks. */
-export const CHECKED_BYTES = 8 * 1024 * 1024
+export const DISK_CHECK_INTERVAL_BYTES = 8 * 1024 * 1024
 
 export async function freeBytes(dir: string): Promise<number> {
   const { bavail, bsize } = await statfs(dir)
@@ -15,13 +15,13 @@ export async function freeBytes(dir: string): Promise<number> {
 }
 
 /** Database writes pause below this much free space: a flush can create a file of several megabytes. */
-const LAST_BYTES = 16 * 1024 * 1024
-const LAST_FILES = 32
+const MIN_DATABASE_BYTES = 16 * 1024 * 1024
+const MIN_DATABASE_INODES = 32
 
 /** Bytes a database may still write. Negative if it must wait, which only other programs can cause. */
 export async function databaseBytesLeft(dir: string): Promise<number> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
-  return files > 0 && ffree < LAST_FILES ? -1 : bavail * bsize - LAST_BYTES
+  return files > 0 && ffree < MIN_DATABASE_INODES ? -1 : bavail * bsize - MIN_DATABASE_BYTES
 }
 
 /** @throws NS_E_DISK if a database in this directory has no space to write */
@@ -30,31 +30,32 @@ export async function requireDatabaseSpace(dir: string): Promise<void> {
 }
 
 /** Inodes kept free, capped at 5% of the file system's total. */
-const RESERVE_FILES = 50_000
+const RESERVE_INODES = 50_000
 
-/** Whether a write of `coming` bytes and `comingFiles` inodes would cut into the reserve. */
-export async function isDiskLow(dir: string, coming = 0, comingFiles = 0): Promise<boolean> {
+/** Whether a write of `pendingBytes` bytes and `pendingFiles` inodes would cut into the reserve. */
+export async function isDiskLow(dir: string, pendingBytes = 0, pendingFiles = 0): Promise<boolean> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   return (
-    bavail * bsize - coming < RESERVE_BYTES || (files > 0 && ffree - comingFiles < Math.min(RESERVE_FILES, files / 20))
+    bavail * bsize - pendingBytes < RESERVE_BYTES ||
+    (files > 0 && ffree - pendingFiles < Math.min(RESERVE_INODES, files / 20))
   )
 }
 
 /** Smaller content is not stored in a file of its own. */
-const LEAST_FILE_BYTES = 16 * 1024
+const MIN_FILE_BYTES = 16 * 1024
 
 /** Free space, capped by the free inodes so that the reserve covers those too. */
 async function usableBytes(dir: string): Promise<number> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   // Reserve at most 5% of the inodes.
-  const bytesOfFile = Math.max(LEAST_FILE_BYTES, RESERVE_BYTES / (files / 20))
-  return Math.min(bavail * bsize, files > 0 ? ffree * bytesOfFile : Infinity)
+  const bytesPerInode = Math.max(MIN_FILE_BYTES, RESERVE_BYTES / (files / 20))
+  return Math.min(bavail * bsize, files > 0 ? ffree * bytesPerInode : Infinity)
 }
 
 /** A record temporarily has several copies: in the log, the tables and the mirror. */
-const COPIES = 4
+const WRITE_AMPLIFICATION = 4
 /** Polling interval while the disk is full. */
-const LOOK_MS = 2000
+const POLL_MS = 2000
 /** Records up to this size may use half the reserve, so that requests to free space still succeed. */
 const SHORT_RECORD_BYTES = 4096
 
@@ -62,8 +63,8 @@ const SHORT_RECORD_BYTES = 4096
 export class DiskReserve {
   readonly #dir: string
   readonly #bytes: number
-  readonly #inTurn = pLimit(1)
-  #unchecked = CHECKED_BYTES
+  readonly #serialize = pLimit(1)
+  #unchecked = DISK_CHECK_INTERVAL_BYTES
 
   constructor(dir: string, bytes = RESERVE_BYTES) {
     this.#dir = dir
@@ -81,7 +82,7 @@ export class DiskReserve {
    */
   async admit(bytes: number, share = 1): Promise<void> {
     this.#unchecked += bytes
-    if (this.#unchecked < CHECKED_BYTES) return
+    if (this.#unchecked < DISK_CHECK_INTERVAL_BYTES) return
     const left = (await usableBytes(this.#dir)) - bytes
     // Reset only once the whole reserve is known to be free, or other writers would skip the check on a full disk.
     if (left >= this.#bytes) this.#unchecked = 0
@@ -100,7 +101,7 @@ export class DiskReserve {
 
   /** Call after a rejection. Resolves when space is available or the signal aborts. */
   async room(signal?: AbortSignal): Promise<void> {
-    do await delay(LOOK_MS, undefined, { ref: false, ...(signal && { signal }) }).catch(() => undefined)
+    do await delay(POLL_MS, undefined, { ref: false, ...(signal && { signal }) }).catch(() => undefined)
     while (signal?.aborted !== true && (await this.isUsed().catch(() => false)))
   }
 
@@ -110,11 +111,11 @@ export class DiskReserve {
    */
   async record<T>(bytes: number, write: () => Promise<T>): Promise<T> {
     if (bytes <= SHORT_RECORD_BYTES) {
-      await this.admit(COPIES * bytes, 0.5)
+      await this.admit(WRITE_AMPLIFICATION * bytes, 0.5)
       return await write()
     }
-    return await this.#inTurn(async () => {
-      await this.admit(COPIES * bytes)
+    return await this.#serialize(async () => {
+      await this.admit(WRITE_AMPLIFICATION * bytes)
       return await write()
     })
   }

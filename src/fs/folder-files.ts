@@ -3,7 +3,7 @@ import { access, constants, lstat, readdir, realpath, stat } from 'node:fs/promi
 import { homedir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { anySpelling, checkRelativePath, comparePaths, isHidden } from '../model/paths.ts'
+import { foldPathSpelling, checkRelativePath, comparePaths, isHidden } from '../model/paths.ts'
 import { containsPath } from './entries.ts'
 import { RootedDir } from './rooted-dir.ts'
 import { checkInputPath } from './read-file.ts'
@@ -15,9 +15,9 @@ export interface FolderFile {
   readonly size: number
 }
 
-const MOST_DEPTH = 64
+const MAX_DEPTH = 64
 /** A few symlinks can create exponentially many paths to one directory. */
-const MOST_WAYS = 1000
+const MAX_DIRECTORY_VISITS = 1000
 
 interface Listing {
   readonly root: string
@@ -34,7 +34,7 @@ interface Listing {
  * @param most the listing stops at one file more than this
  * @throws a user-facing error for an unreadable or special file, or an escaping symlink
  */
-export async function folderFiles(
+export async function listDirectoryFiles(
   folder: string,
   { ignored, most }: Pick<Listing, 'ignored' | 'most'>
 ): Promise<readonly FolderFile[]> {
@@ -51,19 +51,19 @@ export async function folderFiles(
 
 async function list(folder: string, depth: number, listing: Listing): Promise<void> {
   const { root, ignored, most, files, visits } = listing
-  if (depth > MOST_DEPTH)
-    throw new Error(`${folder} is nested deeper than ${MOST_DEPTH} levels; is there a symlink loop?`)
+  if (depth > MAX_DEPTH)
+    throw new Error(`${folder} is nested deeper than ${MAX_DEPTH} levels; is there a symlink loop?`)
   for (const name of await readdir(join(root, folder))) {
     if (ignored.has(name)) continue
     if (files.length > most) return
     const path = folder === '' ? name : `${folder}/${name}`
     const hostPath = join(root, path)
-    await checkLink(root, path)
+    await checkSymlinkConfined(root, path)
     const info = await stat(hostPath)
     if (info.isDirectory()) {
-      const ways = (visits.get(`${info.dev}/${info.ino}`) ?? 0) + 1
-      if (ways > MOST_WAYS) throw new Error(`too many symlinks lead to the directory ${path}`)
-      visits.set(`${info.dev}/${info.ino}`, ways)
+      const visitCount = (visits.get(`${info.dev}/${info.ino}`) ?? 0) + 1
+      if (visitCount > MAX_DIRECTORY_VISITS) throw new Error(`too many symlinks lead to the directory ${path}`)
+      visits.set(`${info.dev}/${info.ino}`, visitCount)
       await list(path, depth + 1, listing)
     } else if (info.isFile()) {
       await access(hostPath, constants.R_OK)
@@ -73,7 +73,7 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
 }
 
 /** Rejects a symlink that escapes an untrusted directory, which would leak the user's files. `path` is relative. */
-export async function checkLink(folder: string, path: string): Promise<void> {
+export async function checkSymlinkConfined(folder: string, path: string): Promise<void> {
   const full = join(folder, path)
   if ((await lstat(full).catch(() => undefined))?.isSymbolicLink() !== true) return
   const target = await realpath(full).catch(() => undefined)
@@ -89,9 +89,9 @@ export async function checkLink(folder: string, path: string): Promise<void> {
  * Whether a user-supplied path has a symlink that escapes its parent, as one from an untrusted archive might. Symlinks
  * directly in / or the home directory are trusted.
  */
-export async function leavesByLink(named: string): Promise<boolean> {
-  const home = await withRealStart(homedir())
-  for (let path = await withRealStart(named); dirname(path) !== dirname(dirname(path)); path = dirname(path)) {
+export async function escapesViaSymlink(named: string): Promise<boolean> {
+  const home = await resolveSystemSymlinks(homedir())
+  for (let path = await resolveSystemSymlinks(named); dirname(path) !== dirname(dirname(path)); path = dirname(path)) {
     const parent = dirname(path)
     if (parent === home || (await lstat(path).catch(() => undefined))?.isSymbolicLink() !== true) continue
     const target = await realpath(path).catch(() => undefined)
@@ -101,31 +101,33 @@ export async function leavesByLink(named: string): Promise<boolean> {
   return false
 }
 
-/** Whether a symlink redirects `named` to a hidden entry. `place` is its real path. */
-export async function hidesByLink(named: string, place: string): Promise<boolean> {
-  return isHidden(relative(await withRealStart(named), place))
+/** Whether a symlink redirects `named` to a hidden entry. `resolved` is its real path. */
+export async function isHiddenViaSymlink(named: string, resolved: string): Promise<boolean> {
+  return isHidden(relative(await resolveSystemSymlinks(named), resolved))
 }
 
 /** The real path, if a possibly untrusted symlink escapes its parent or leads to a hidden entry. */
-export async function placeBehindLink(named: string): Promise<string | undefined> {
-  const place = await realpath(named)
+export async function suspiciousSymlinkTarget(named: string): Promise<string | undefined> {
+  const resolved = await realpath(named)
   // ".." after a symlink resolves differently from the normalized path.
-  const isPlain = place === (await realpath(resolve(named)).catch(() => undefined))
-  return !isPlain || (await hidesByLink(named, place)) || (await leavesByLink(named)) ? place : undefined
+  const isPlain = resolved === (await realpath(resolve(named)).catch(() => undefined))
+  return !isPlain || (await isHiddenViaSymlink(named, resolved)) || (await escapesViaSymlink(named))
+    ? resolved
+    : undefined
 }
 
 /** `containsPath` for an untrusted path, treating equivalent spellings as equal. */
-export function mayContain(folder: string, place: string): boolean {
-  return containsPath(anySpelling(folder), anySpelling(place))
+export function mayContain(folder: string, resolved: string): boolean {
+  return containsPath(foldPathSpelling(folder), foldPathSpelling(resolved))
 }
 
 /** The path itself, or its nearest existing ancestor. */
-export function existingPart(path: string): string {
-  return existsSync(path) ? path : existingPart(dirname(path))
+export function nearestExistingPath(path: string): string {
+  return existsSync(path) ? path : nearestExistingPath(dirname(path))
 }
 
 /** Resolves only system symlinks: the home directory and top-level ones, such as /tmp and /var on macOS. */
-async function withRealStart(named: string): Promise<string> {
+async function resolveSystemSymlinks(named: string): Promise<string> {
   const path = resolve(named)
   const home = resolve(homedir())
   const start = containsPath(home, path) ? home : path.split(sep, 2).join(sep)
@@ -133,8 +135,8 @@ async function withRealStart(named: string): Promise<string> {
 }
 
 /** The error for an output path that a symlink redirects to a disallowed location. */
-export function ledByLink(named: string, place: string): NightshiftError {
-  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${place} by a link`, {
+export function symlinkRedirectError(named: string, resolved: string): NightshiftError {
+  return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${resolved} by a link`, {
     remedy: 'specify the target path directly if this is intended'
   })
 }

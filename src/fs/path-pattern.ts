@@ -1,19 +1,19 @@
 import { NightshiftError } from '../model/errors.ts'
 
 /** Maximum brace expansions of one pattern. */
-const MOST_ALTERNATIVES = 100
+const MAX_ALTERNATIVES = 100
 /** Maximum pattern length; no path is longer. */
-const MOST_CHARS = 1024
+const MAX_PATTERN_CHARS = 1024
 /** Maximum total length of the expanded patterns. Each character costs about 200 bytes of memory. */
-const MOST_ALL_CHARS = MOST_ALTERNATIVES * MOST_CHARS
+const MAX_EXPANDED_CHARS = MAX_ALTERNATIVES * MAX_PATTERN_CHARS
 /** Comparison budget per path, average and peak. Matching blocks the event loop. */
-const USUAL_STEPS = 50_000
-const MOST_STEPS = 1_000_000
+const STEPS_PER_PATH = 50_000
+const MAX_STEPS = 1_000_000
 
 /** Matches one character, or any number (`*`). */
-type Sign = 'any' | ((character: string) => boolean)
+type CharMatcher = 'any' | ((character: string) => boolean)
 /** Matches one path segment, or any number (`**`). */
-type Part = 'any' | { readonly signs: readonly Sign[]; readonly mayBeHidden: boolean }
+type SegmentMatcher = 'any' | { readonly signs: readonly CharMatcher[]; readonly mayBeHidden: boolean }
 
 /**
  * Compiles globs such as `logs/{a,b}/2026-*.gz` into a predicate that is true if any matches. Supports `*`, `**`, `?`,
@@ -29,7 +29,7 @@ export function pathPattern(
   { hidden }: { readonly hidden: boolean }
 ): (path: string) => boolean {
   const all = [patterns].flat()
-  let left = MOST_STEPS
+  let left = MAX_STEPS
   const tooSlow = (): NightshiftError =>
     new NightshiftError('NS_E_USAGE', `it takes too long to compare names with ${all.join(', ').slice(0, 200)}`, {
       remedy: 'use fewer patterns, or shorter ones'
@@ -37,22 +37,24 @@ export function pathPattern(
   const step = (): void => {
     if (--left < 0) throw tooSlow()
   }
-  const plain = all.flatMap(withoutBraces)
-  if (plain.reduce((sum, { length }) => sum + length, 0) > MOST_ALL_CHARS) throw tooSlow()
-  const alternatives = plain.map(one => one.split('/').map(part => partOf(part, hidden, step)))
-  const isPart = ({ signs, mayBeHidden }: Exclude<Part, 'any'>, name: readonly string[]): boolean =>
+  const plain = all.flatMap(expandBraces)
+  if (plain.reduce((sum, { length }) => sum + length, 0) > MAX_EXPANDED_CHARS) throw tooSlow()
+  const alternatives = plain.map(one => one.split('/').map(part => compileSegment(part, hidden, step)))
+  const matchesSegment = ({ signs, mayBeHidden }: Exclude<SegmentMatcher, 'any'>, name: readonly string[]): boolean =>
     (mayBeHidden || name[0] !== '.') &&
-    fits(
+    matchSequence(
       signs,
       name,
-      (sign, character) => sign(character),
+      (matcher, character) => matcher(character),
       () => true,
       step
     )
   return path => {
-    left = Math.min(MOST_STEPS, left + USUAL_STEPS)
+    left = Math.min(MAX_STEPS, left + STEPS_PER_PATH)
     const names = path.split('/').map(name => [...name])
-    return alternatives.some(parts => fits(parts, names, isPart, name => hidden || name[0] !== '.', step))
+    return alternatives.some(parts =>
+      matchSequence(parts, names, matchesSegment, name => hidden || name[0] !== '.', step)
+    )
   }
 }
 
@@ -62,10 +64,10 @@ export function pathPattern(
  * @param mayTake whether a wildcard may consume a value
  * @param step called for each comparison
  */
-function fits<W, V>(
+function matchSequence<W, V>(
   wanted: readonly ('any' | W)[],
   values: readonly V[],
-  isOne: (wanted: W, value: V) => boolean,
+  matchesOne: (wanted: W, value: V) => boolean,
   mayTake: (value: V) => boolean,
   step: () => void
 ): boolean {
@@ -78,7 +80,7 @@ function fits<W, V>(
     if (next === 'any') {
       afterAny = ++at
       taken = i
-    } else if (next !== undefined && isOne(next, values[i] as V)) {
+    } else if (next !== undefined && matchesOne(next, values[i] as V)) {
       at++
       i++
     } else if (afterAny >= 0 && mayTake(values[taken] as V)) {
@@ -89,36 +91,36 @@ function fits<W, V>(
   return wanted.slice(at).every(rest => rest === 'any')
 }
 
-function partOf(part: string, hidden: boolean, step: () => void): Part {
+function compileSegment(part: string, hidden: boolean, step: () => void): SegmentMatcher {
   if (part === '**') return 'any'
-  const signs: Sign[] = []
+  const signs: CharMatcher[] = []
   for (const [token, escaped, set] of part.matchAll(/\\(.)|\[([!^]?\]?[^\]]*)\]|\*+|./gsu)) {
     if (token.startsWith('*')) signs.push('any')
     else if (token === '?') signs.push(() => true)
-    else if (set !== undefined && set !== '') signs.push(setOf(set, step))
+    else if (set !== undefined && set !== '') signs.push(compileClass(set, step))
     else for (const wanted of escaped ?? token) signs.push(character => character === wanted)
   }
   return { signs, mayBeHidden: hidden || /^\\?\./.test(part) }
 }
 
 /** Compiles a character class such as `a-z_` or `!a-z`. Each range costs a step, as there may be hundreds. */
-function setOf(text: string, step: () => void): Sign {
-  const isOther = /^[!^]/.test(text)
-  const ranges = [...text.slice(isOther ? 1 : 0).matchAll(/(.)-(.)|./gsu)].map(
+function compileClass(text: string, step: () => void): CharMatcher {
+  const isNegated = /^[!^]/.test(text)
+  const ranges = [...text.slice(isNegated ? 1 : 0).matchAll(/(.)-(.)|./gsu)].map(
     ([one, first = one, last = one]) => [first, last] as const
   )
   const isIn = (character: string, [first, last]: readonly [string, string]): boolean => {
     step()
     return first <= character && character <= last
   }
-  return character => ranges.some(range => isIn(character, range)) !== isOther
+  return character => ranges.some(range => isIn(character, range)) !== isNegated
 }
 
 /** Expands `a{b,c}` to `ab` and `ac`. */
-function withoutBraces(pattern: string): readonly string[] {
-  if (pattern.length > MOST_CHARS)
+function expandBraces(pattern: string): readonly string[] {
+  if (pattern.length > MAX_PATTERN_CHARS)
     throw new NightshiftError('NS_E_USAGE', `a pattern of names has ${pattern.length} characters`, {
-      remedy: `use at most ${MOST_CHARS}`
+      remedy: `use at most ${MAX_PATTERN_CHARS}`
     })
   const done: string[] = []
   const open = [pattern]
@@ -131,10 +133,10 @@ function withoutBraces(pattern: string): readonly string[] {
       const [before, after] = [one.slice(0, braces.index), one.slice(braces.index + all.length)]
       open.push(...choices.split(',').map(choice => before + choice + after))
     }
-    if (done.length + open.length > MOST_ALTERNATIVES)
+    if (done.length + open.length > MAX_ALTERNATIVES)
       throw new NightshiftError(
         'NS_E_USAGE',
-        `the braces in ${pattern} stand for more than ${MOST_ALTERNATIVES} names`,
+        `the braces in ${pattern} stand for more than ${MAX_ALTERNATIVES} names`,
         { remedy: 'use fewer of them, or * in their place' }
       )
   }

@@ -19,17 +19,17 @@ import {
  * Creates a directory with mode 0700, or restricts an existing one.
  * @throws NS_E_CONFIG if another user owns it or one of its entries; NS_E_PATH_UNSAFE if others could replace it
  */
-export async function privateFolder(path: string): Promise<void> {
+export async function ensurePrivateDirectory(path: string): Promise<void> {
   // Check first: another user's symlink could redirect the chmod to any of our directories.
   checkStatePath(dirname(resolve(path)))
   await mkdir(path, { recursive: true, mode: 0o700 })
   if (process.platform === 'win32') return
-  await checkOwnFolder(path)
-  await closeToOthers(path)
+  await checkOwnDirectory(path)
+  await restrictToOwner(path)
   checkStatePath(path)
 }
 
-async function closeToOthers(path: string): Promise<void> {
+async function restrictToOwner(path: string): Promise<void> {
   const { mode } = await stat(path)
   if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
@@ -39,7 +39,7 @@ async function closeToOthers(path: string): Promise<void> {
     })
   })
   // Scan after the chmod, so that nobody can add an entry in between.
-  const theirs = (mode & 0o022) === 0 ? undefined : await entryOfOthers(path)
+  const theirs = (mode & 0o022) === 0 ? undefined : await findForeignEntry(path)
   if (theirs === undefined) return
   // Restore the mode, or the next call would accept the directory.
   await chmod(path, mode)
@@ -52,7 +52,7 @@ async function closeToOthers(path: string): Promise<void> {
  * Checks the real path of a program that is being registered to start automatically.
  * @throws NS_E_PATH_UNSAFE below a directory like /tmp, where any user can take the name after a cleanup
  */
-export async function checkLasting(program: string): Promise<void> {
+export async function checkPersistentProgramPath(program: string): Promise<void> {
   for (let at = dirname(program); at !== dirname(at); at = dirname(at)) {
     const info = await stat(at)
     // The Nix store is sticky but only group-writable.
@@ -64,7 +64,7 @@ export async function checkLasting(program: string): Promise<void> {
 }
 
 /** Finds an entry owned by another user, who could inject settings or read a database through it. */
-async function entryOfOthers(folder: string): Promise<string | undefined> {
+async function findForeignEntry(folder: string): Promise<string | undefined> {
   for (const name of await readdir(folder)) {
     const uid = (await lstat(join(folder, name)).catch(() => undefined))?.uid ?? 0
     if (uid !== 0 && uid !== process.getuid?.()) return join(folder, name)
@@ -73,7 +73,7 @@ async function entryOfOthers(folder: string): Promise<string | undefined> {
 }
 
 /** @throws NS_E_CONFIG if the data directory is missing or owned by another user, and as `checkOwner` */
-export async function checkOwnFolder(path: string): Promise<void> {
+export async function checkOwnDirectory(path: string): Promise<void> {
   const { uid } = await stat(path).catch((cause: unknown) => {
     throw new NightshiftError('NS_E_CONFIG', `there is no folder ${path} that you may read`, {
       remedy: 'name the folder of a node with --data',
@@ -92,7 +92,7 @@ export async function checkOwnFolder(path: string): Promise<void> {
  * trust stored addresses.
  * @throws NS_E_PATH_UNSAFE if another user has squatted one, or still could
  */
-export async function claimOwnFolders(): Promise<void> {
+export async function claimStateDirectories(): Promise<void> {
   for (const folder of [...privateFolders(), cacheFolder()]) {
     checkStatePath(folder)
     // A command that needs the directory reports why it cannot be created.
@@ -106,7 +106,7 @@ export async function claimOwnFolders(): Promise<void> {
  * Points an unsafe `TMPDIR` at the cache, for this process and its children. If it is world-writable without the
  * sticky bit, or has another owner, others can swap a new directory for a symlink and redirect our writes and deletes.
  */
-export async function claimTemporaryFolder(): Promise<void> {
+export async function claimTempDirectory(): Promise<void> {
   if (isSafeTemporaryDirectory(resolve(tmpdir()))) return
   const own = join(cacheFolder(), 'tmp')
   // A command that needs the directory reports why it cannot be created.

@@ -5,7 +5,7 @@ import { linesIn } from './text-lines.ts'
 import { fileBytes } from './read-file.ts'
 
 /** Reads a user-supplied text file. It may be sent to peers, so the path is checked for other users' symlinks. */
-export async function givenText(file: string): Promise<string> {
+export async function readUserTextFile(file: string): Promise<string> {
   const bytes = await buffer(fileBytes(file)).catch((error: unknown) => {
     throw error instanceof NightshiftError ? error : unreadable(file, error)
   })
@@ -14,21 +14,22 @@ export async function givenText(file: string): Promise<string> {
 
 /**
  * Yields the lines of an untrusted file without terminators, including an unterminated last line.
- * @throws `fault` for invalid UTF-8 or a line longer than `most` characters
+ * @throws `errorCode` for invalid UTF-8 or a line longer than `maxChars` characters
  */
-export async function* givenLines(
+export async function* readUntrustedLines(
   file: string,
-  most: number,
-  fault: 'NS_E_LEDGER' | 'NS_E_RECEIPT'
+  maxChars: number,
+  errorCode: 'NS_E_LEDGER' | 'NS_E_RECEIPT'
 ): AsyncGenerator<string> {
   const check = (line: string): void => {
-    if (line.length > most) throw new NightshiftError(fault, `it has a line of more than ${most} characters`)
+    if (line.length > maxChars)
+      throw new NightshiftError(errorCode, `it has a line of more than ${maxChars} characters`)
   }
   try {
     yield* linesIn(decoded(fileBytes(file)), check)
   } catch (error) {
     if (error instanceof NightshiftError) throw error
-    if (error instanceof TypeError) throw new NightshiftError(fault, 'it contains bytes that are not text')
+    if (error instanceof TypeError) throw new NightshiftError(errorCode, 'it contains bytes that are not text')
     throw unreadable(file, error)
   }
 }

@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { NightshiftError } from '../model/errors.ts'
 
 const run = promisify(execFile)
-const REMOVE_MS = 300_000
+const REMOVE_TIMEOUT_MS = 300_000
 
 /**
  * Unlinks a file or symlink if it exists. Avoids Node's `rm`: when unlinking is denied, as for another user's symlink
@@ -19,7 +19,7 @@ export async function removeFile(path: string): Promise<void> {
 }
 
 /** Above this many entries, spawning `rm` is cheaper than removing them in process. */
-const FEW = 512
+const MAX_IN_PROCESS_ENTRIES = 512
 
 /**
  * Removes a directory with untrusted contents.
@@ -31,18 +31,18 @@ export async function removeFolder(path: string, { mayChange = false } = {}): Pr
     () => true,
     // A symlink fails with another code and is not followed.
     async ({ code }: NodeJS.ErrnoException) =>
-      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeFew(path, mayChange).catch(() => false)))
+      code === 'ENOENT' || (code === 'ENOTEMPTY' && (await removeInProcess(path, mayChange).catch(() => false)))
   )
   if (!isGone) await removeTree(path)
 }
 
 /** @returns false, removing nothing, if there are too many entries or a subdirectory could become a symlink */
-async function removeFew(root: string, mayChange: boolean): Promise<boolean> {
+async function removeInProcess(root: string, mayChange: boolean): Promise<boolean> {
   const [folders, files]: [string[], string[]] = [[root], []]
   for (const folder of folders) {
     for await (const entry of await opendir(folder)) {
       // A name that is not valid UTF-8 cannot be traversed here.
-      if (folders.length + files.length > FEW || entry.name.includes('\uFFFD')) return false
+      if (folders.length + files.length > MAX_IN_PROCESS_ENTRIES || entry.name.includes('\uFFFD')) return false
       if (mayChange && entry.isDirectory()) return false
       const kind = entry.isDirectory() ? folders : files
       kind.push(join(folder, entry.name))
@@ -62,16 +62,16 @@ export async function removeTree(path: string): Promise<void> {
     // Relative PATH entries would resolve against the untrusted working directory.
     const searched = [...(process.env['PATH'] ?? '').split(':').filter(isAbsolute), '/usr/bin', '/bin']
     // Use `cwd`, because a /proc/self/fd path is meaningless in the child.
-    const options = { cwd: dirname(path), timeout: REMOVE_MS, env: { PATH: searched.join(':') } }
+    const options = { cwd: dirname(path), timeout: REMOVE_TIMEOUT_MS, env: { PATH: searched.join(':') } }
     const name = basename(path)
     // macOS rm lacks this option.
-    const oneDisk = process.platform === 'linux' ? ['--one-file-system'] : []
-    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneDisk, '--', name], options)
+    const oneFileSystem = process.platform === 'linux' ? ['--one-file-system'] : []
+    const remove = async (): Promise<unknown> => await run('rm', ['-rf', ...oneFileSystem, '--', name], options)
     await remove().catch(async (error: Error & Pick<ExecFileException, 'signal'>) => {
       // Timed out, and the fallbacks are slower.
       if (typeof error.signal === 'string') throw error
       // The app may have removed directory permissions, or this is BusyBox rm, which also lacks the option.
-      if (process.platform === 'linux') return await removeHeld(path)
+      if (process.platform === 'linux') return await removeByDescriptor(path)
       // chmod can be raced into following a symlink, so use a fixed mode, not one derived from the app's.
       await run('chmod', ['-R', '700', '--', name], options)
       await remove()
@@ -83,19 +83,19 @@ export async function removeTree(path: string): Promise<void> {
  * Removes a tree, restoring directory permissions as it goes. Resolves paths relative to open descriptors because
  * `chmod -R` can follow symlinks. Runs in a child process, which is ten times faster.
  */
-async function removeHeld(path: string): Promise<void> {
+async function removeByDescriptor(path: string): Promise<void> {
   // Do not start Node in the parent directory, which may belong to an image.
   const name = (isAbsolute(path) ? path : `${process.cwd()}/${path}`).replace(
     /^\/proc\/self\//,
     `/proc/${process.pid}/`
   )
-  const options = { cwd: '/', timeout: REMOVE_MS, env: {} }
-  await run(process.execPath, ['-e', REMOVE_HELD, name], options).catch((error: ExecFileException) => {
+  const options = { cwd: '/', timeout: REMOVE_TIMEOUT_MS, env: {} }
+  await run(process.execPath, ['-e', REMOVE_SCRIPT, name], options).catch((error: ExecFileException) => {
     throw new NightshiftError('NS_E_DISK', `${path} stays: ${error.stderr || (error.signal ?? error.code)}`)
   })
 }
 
-const REMOVE_HELD = `
+const REMOVE_SCRIPT = `
 const fs = require('node:fs')
 // The first flag is O_PATH, which opens a directory regardless of its permissions.
 const OPEN_FLAGS = 0o10000000 | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW

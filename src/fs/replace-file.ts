@@ -18,27 +18,27 @@ export async function replaceFile(
   data: string | Uint8Array,
   { mode = 0o600 }: { readonly mode?: number } = {}
 ): Promise<void> {
-  const beside = `${path}.new`
-  const file = await openNew(beside, mode)
+  const tempPath = `${path}.new`
+  const file = await openNew(tempPath, mode)
   try {
     await file.writeFile(data)
     await file.sync()
   } finally {
     await file.close()
   }
-  await moveFile(beside, path)
+  await moveFile(tempPath, path)
 }
 
 /** Unlinks the path and creates it exclusively, so that a planted symlink cannot redirect the write. */
 export async function openNew(path: string, mode?: number): Promise<FileHandle> {
-  const given = mode ?? modeAfter(await lstat(path).catch(() => undefined))
+  const given = mode ?? replacementMode(await lstat(path).catch(() => undefined))
   await removeFile(path)
   return await open(path, 'wx', given)
 }
 
 /** The mode for a replacement file: a private file stays private. */
-export function modeAfter(there: Stats | undefined): number {
-  return there?.isFile() === true ? (there.mode & 0o066) | 0o600 : 0o666
+export function replacementMode(existing: Stats | undefined): number {
+  return existing?.isFile() === true ? (existing.mode & 0o066) | 0o600 : 0o666
 }
 
 /**
@@ -51,12 +51,12 @@ export async function addFile(path: string, data: string | Uint8Array): Promise<
 }
 
 /** Streams to a temporary file and renames it when complete, or into a FIFO that this user owns. */
-async function saveStream(path: string, data: AsyncIterable<Uint8Array>, mostMode: number): Promise<void> {
-  const there = await lstat(path).catch(() => undefined)
-  if (there?.isFIFO() === true && there.uid === process.getuid?.()) return await fillPipe(path, data)
+async function saveStream(path: string, data: AsyncIterable<Uint8Array>, modeMask: number): Promise<void> {
+  const existing = await lstat(path).catch(() => undefined)
+  if (existing?.isFIFO() === true && existing.uid === process.getuid?.()) return await writeToFifo(path, data)
   const part = `${path}.part`
   try {
-    await pipeline(data, (await openNew(part, modeAfter(there) & mostMode)).createWriteStream())
+    await pipeline(data, (await openNew(part, replacementMode(existing) & modeMask)).createWriteStream())
     await rename(part, path)
   } catch (error) {
     await removeFile(part)
@@ -64,7 +64,7 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>, mostMod
   }
 }
 
-async function fillPipe(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+async function writeToFifo(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
   const pipe = await open(path, constants.O_WRONLY | constants.O_NOFOLLOW)
   const info = await pipe.stat()
   if (info.isFIFO() && info.uid === process.getuid?.()) return await pipeline(data, pipe.createWriteStream())
@@ -75,13 +75,13 @@ async function fillPipe(path: string, data: AsyncIterable<Uint8Array>): Promise<
 /**
  * `saveStream` for a user-supplied path. A symlink there may be untrusted, so it is replaced, not followed.
  * @param read called once the file is open, since an unread response would keep the process alive
- * @param mostMode permission mask
+ * @param modeMask permission mask
  * @throws NS_E_PATH_UNSAFE if another user has redirected the path, or NS_E_OUTPUT_UNWRITABLE
  */
-export async function saveNamed(
+export async function saveToUserPath(
   path: string,
   read: () => Promise<AsyncIterable<Uint8Array>>,
-  mostMode = 0o666
+  modeMask = 0o666
 ): Promise<void> {
   const data = (async function* () {
     yield* await read()
@@ -89,7 +89,7 @@ export async function saveNamed(
   try {
     if (SHELL_DESCRIPTOR.test(path) || DEVICE.test(resolve(path)))
       await pipeline(data, createWriteStream(resolve(path)))
-    else await saveStream(resolveOutput(path), data, mostMode)
+    else await saveStream(resolveOutput(path), data, modeMask)
   } catch (cause) {
     const { path: file, syscall } = cause as NodeJS.ErrnoException
     // Pass on errors from the data source.
@@ -104,29 +104,29 @@ export async function saveNamed(
 /** Renames a file or directory durably. Its content must already be flushed. */
 export async function moveFile(from: string, to: string): Promise<void> {
   await rename(from, to)
-  await flushFolder(dirname(to))
+  await fsyncDirectory(dirname(to))
 }
 
 /**
  * `moveFile` across directories, for a uniquely named file. Uses a hard link because Linux serializes cross-directory
  * renames per file system, and a multithreaded app can starve that lock indefinitely.
  */
-export async function moveByLink(from: string, to: string): Promise<void> {
+export async function moveByHardLink(from: string, to: string): Promise<void> {
   try {
     await link(from, to)
   } catch (error) {
     // Some file systems have no hard links.
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') return await moveFile(from, to)
-    const beside = join(dirname(to), basename(from))
-    await link(from, beside)
-    await rename(beside, to)
+    const tempPath = join(dirname(to), basename(from))
+    await link(from, tempPath)
+    await rename(tempPath, to)
   }
-  await flushFolder(dirname(to))
+  await fsyncDirectory(dirname(to))
   await removeFile(from)
 }
 
 /** Fsyncs a directory, making creations and renames in it durable. */
-export async function flushFolder(path: string): Promise<void> {
+export async function fsyncDirectory(path: string): Promise<void> {
   const folder = await open(path, 'r')
   try {
     await folder.sync()

@@ -11,10 +11,10 @@ interface LongHeaders {
 }
 
 /** Byte budget for extended headers: the burst size, and the refill per entry. */
-const MOST_HEADER_BYTES = LIMITS.tarHeaderBytes
-const USUAL_HEADER_BYTES = 1024
+const MAX_HEADER_BYTES = LIMITS.tarHeaderBytes
+const HEADER_BYTES_PER_ENTRY = 1024
 /** Linux allows no longer path, and normalizing one takes quadratic time. */
-export const MOST_NAME_CHARS = LIMITS.tarPathChars
+export const MAX_TAR_PATH_CHARS = LIMITS.tarPathChars
 
 /**
  * A tar extractor hardened against CPU exhaustion. Drops global PAX headers, which tar-stream copies for every entry,
@@ -23,19 +23,19 @@ export const MOST_NAME_CHARS = LIMITS.tarPathChars
 export function tarReader(): Extract {
   const reader = extract() as Extract & LongHeaders
   const decode = reader._decodeLongHeader.bind(reader)
-  let left = MOST_HEADER_BYTES
+  let left = MAX_HEADER_BYTES
   reader.on('entry', ({ size }) => {
     // tar-stream would wait indefinitely for the entry to end, blocking everything queued behind it.
     if (!Number.isInteger(size)) reader.destroy(new Error('the size of an entry is no number'))
-    left = Math.min(MOST_HEADER_BYTES, left + USUAL_HEADER_BYTES)
+    left = Math.min(MAX_HEADER_BYTES, left + HEADER_BYTES_PER_ENTRY)
   })
   reader._decodeLongHeader = bytes => {
     left -= bytes.byteLength
     if (left < 0) throw new Error('its names and attributes take too much room')
     if (reader._header.type !== 'pax-global-header') decode(bytes)
     const names = [reader._gnuLongPath, reader._gnuLongLinkPath, reader._pax?.path, reader._pax?.linkpath]
-    if (names.some(name => (name?.length ?? 0) > MOST_NAME_CHARS))
-      throw new Error(`it has a name of more than ${MOST_NAME_CHARS} characters`)
+    if (names.some(name => (name?.length ?? 0) > MAX_TAR_PATH_CHARS))
+      throw new Error(`it has a name of more than ${MAX_TAR_PATH_CHARS} characters`)
   }
   return reader
 }

@@ -9,19 +9,20 @@ export const HOST_TAG = hostname().replaceAll(/\W/g, '')
  * Creates a scratch directory in `parent` and removes those of dead processes. It is owner-only because it may hold an
  * image with private files.
  */
-export async function workFolder(parent: string): Promise<string> {
+export async function createScratchDirectory(parent: string): Promise<string> {
   await mkdir(parent, { recursive: true, mode: 0o700 })
-  for (const name of await leftFolders(parent)) await rm(join(parent, name), { recursive: true, force: true })
-  return await processFolder(parent)
+  for (const name of await staleProcessDirectories(parent))
+    await rm(join(parent, name), { recursive: true, force: true })
+  return await createProcessDirectory(parent)
 }
 
 /** Creates a directory in `parent` that becomes stale when this process exits. */
-export async function processFolder(parent: string): Promise<string> {
+export async function createProcessDirectory(parent: string): Promise<string> {
   return await mkdtemp(join(parent, `${process.pid}-${HOST_TAG}-`))
 }
 
 /** Names of this machine's scratch directories whose processes have exited. */
-export async function leftFolders(parent: string): Promise<readonly string[]> {
+export async function staleProcessDirectories(parent: string): Promise<readonly string[]> {
   return (await readdir(parent)).filter(name => {
     const [pid, machine] = name.split('-')
     return machine === HOST_TAG && Number(pid) > 0 && !processExists(Number(pid))

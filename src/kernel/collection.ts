@@ -31,7 +31,7 @@ export class Collection<T> {
 
   /** The write that stores a value, for a turn or a batch. */
   put(key: Key, value: T): Write {
-    return new LateWrite(this.key(key), value, this.#encode)
+    return new LazyWrite(this.key(key), value, this.#encode)
   }
 
   delete(key: Key): Write {
@@ -64,20 +64,20 @@ export class Collection<T> {
 }
 
 /** Serializes on first read, since most writes are overwritten within their turn. */
-export class LateWrite<T> implements Write {
+export class LazyWrite<T> implements Write {
   readonly key: string
-  readonly #of: T
-  readonly #encode: (of: T) => string
+  readonly #source: T
+  readonly #encode: (source: T) => string
   #text: string | undefined
 
-  constructor(key: string, of: T, encode: (of: T) => string) {
+  constructor(key: string, source: T, encode: (source: T) => string) {
     this.key = key
-    this.#of = of
+    this.#source = source
     this.#encode = encode
   }
 
   get value(): string {
-    return (this.#text ??= this.#encode(this.#of))
+    return (this.#text ??= this.#encode(this.#source))
   }
 }
 

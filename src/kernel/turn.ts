@@ -74,7 +74,7 @@ export class NodeTurn<State extends NodeState, Effect> {
 /**
  * Maximum delay of a message. Exceeds the usual frame interval of a busy peer, which therefore gets no extra frames.
  */
-const LONGEST_WAIT_MS = 150
+const MAX_DELAY_MS = 150
 
 /** Messages held for the next frame to their peer, to save per-frame overhead. */
 export class DelayedMessages {
@@ -99,7 +99,7 @@ export class DelayedMessages {
 
   /** Peers whose messages have reached the maximum delay. */
   overdue(now: number): readonly string[] {
-    return [...this.#waiting].filter(([, { since }]) => now - since >= LONGEST_WAIT_MS).map(([peer]) => peer)
+    return [...this.#waiting].filter(([, { since }]) => now - since >= MAX_DELAY_MS).map(([peer]) => peer)
   }
 
   /** Removes and returns the messages for a peer, oldest first. */

@@ -1,36 +1,36 @@
 import { BoundedMap } from '../util/bounded-map.ts'
 
 /** Debt is capped because peers that share an abuser's address wait for it too. */
-const MOST_DEBT_MS = 5 * 60_000
+const MAX_DEBT_MS = 5 * 60_000
 
 export class TokenBucket {
   readonly #perMs: number
   readonly #burst: number
-  readonly #around: TokenBucket | undefined
+  readonly #parent: TokenBucket | undefined
   #tokens: number
-  #at: number
+  #refilledAt: number
 
-  /** @param around an enclosing bucket that is charged as well */
-  constructor(perSecond: number, burst: number, now: number, around?: TokenBucket) {
-    this.#around = around
+  /** @param parent an enclosing bucket that is charged as well */
+  constructor(perSecond: number, burst: number, now: number, parent?: TokenBucket) {
+    this.#parent = parent
     this.#perMs = perSecond / 1000
     this.#burst = burst
     this.#tokens = burst
-    this.#at = now
+    this.#refilledAt = now
   }
 
   /** Takes tokens, going into debt if necessary. Returns the milliseconds to wait, or 0 within the rate. */
   take(tokens: number, now: number): number {
     this.#refill(now)
-    this.#tokens = Math.max(this.#tokens - tokens, -MOST_DEBT_MS * this.#perMs)
+    this.#tokens = Math.max(this.#tokens - tokens, -MAX_DEBT_MS * this.#perMs)
     const waitMs = this.#tokens >= 0 ? 0 : -this.#tokens / this.#perMs
-    return this.#around === undefined ? waitMs : Math.max(waitMs, this.#around.take(tokens, now))
+    return this.#parent === undefined ? waitMs : Math.max(waitMs, this.#parent.take(tokens, now))
   }
 
   /** Takes tokens only if enough are available. */
   tryTake(now: number, tokens = 1): boolean {
     this.#refill(now)
-    if (this.#tokens < tokens || this.#around?.tryTake(now, tokens) === false) return false
+    if (this.#tokens < tokens || this.#parent?.tryTake(now, tokens) === false) return false
     this.#tokens -= tokens
     return true
   }
@@ -40,14 +40,14 @@ export class TokenBucket {
     return this.#tokens < 0
   }
 
-  giveBack(): void {
+  refund(): void {
     this.#tokens++
-    this.#around?.giveBack()
+    this.#parent?.refund()
   }
 
   #refill(now: number): void {
-    this.#tokens = Math.min(this.#burst, this.#tokens + Math.max(0, now - this.#at) * this.#perMs)
-    this.#at = now
+    this.#tokens = Math.min(this.#burst, this.#tokens + Math.max(0, now - this.#refilledAt) * this.#perMs)
+    this.#refilledAt = now
   }
 }
 

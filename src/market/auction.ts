@@ -22,7 +22,7 @@ export interface Round {
   readonly bids: ReadonlyMap<string, BidView>
   readonly refusals: ReadonlyMap<string, Reason>
   /** the excess of bids above the price ceiling */
-  readonly tooDear: ReadonlyMap<string, { readonly byUnits: bigint; readonly byPerMille: number }>
+  readonly overCeiling: ReadonlyMap<string, { readonly byUnits: bigint; readonly byPerMille: number }>
 }
 
 export const ROUND_MS = 2000
@@ -36,13 +36,16 @@ export function openRound(number: number, now: number, asked: readonly string[])
     waiting: new Set(asked),
     bids: new Map(),
     refusals: new Map(),
-    tooDear: new Map()
+    overCeiling: new Map()
   }
 }
 
 /** Used by the worker before bidding and by the coordinator on a bid. Amounts are units. */
-export function priceTooHigh(price: bigint, most: bigint): Reason {
-  return reason('PRICE_TOO_HIGH', `asks ${formatByc(price)} BYC a chunk, the job pays at most ${formatByc(most)} BYC`)
+export function priceTooHigh(price: bigint, ceiling: bigint): Reason {
+  return reason(
+    'PRICE_TOO_HIGH',
+    `asks ${formatByc(price)} BYC a chunk, the job pays at most ${formatByc(ceiling)} BYC`
+  )
 }
 
 export function withBid(round: Round, bid: BidView, maxPrice: bigint): Round {
@@ -55,7 +58,7 @@ export function withBid(round: Round, bid: BidView, maxPrice: bigint): Round {
       ...round,
       waiting: answered,
       refusals: new Map(round.refusals).set(bid.worker, priceTooHigh(bid.price, maxPrice)),
-      tooDear: new Map(round.tooDear).set(bid.worker, over)
+      overCeiling: new Map(round.overCeiling).set(bid.worker, over)
     }
   }
   return { ...round, waiting: answered, bids: new Map(round.bids).set(bid.worker, bid) }
@@ -86,7 +89,7 @@ export type BidOutcome =
   /** no chunk was left to run when the round closed */
   | { readonly kind: 'unneeded' }
 
-interface Closed {
+interface ClosedRound {
   /** best first; losing bids remain on standby */
   readonly ranking: readonly BidView[]
   /** of workers that did not bid, or bid too much */
@@ -99,7 +102,7 @@ interface Closed {
  * Ranks bids by expected cost. The best win until their slots cover the demand.
  * @param wanted executions waiting to be leased
  */
-export function closeRound(round: Round, scoreOf: (bid: BidView) => ScoreTerms, wanted: number): Closed {
+export function closeRound(round: Round, scoreOf: (bid: BidView) => ScoreTerms, wanted: number): ClosedRound {
   const scored = [...round.bids.values()]
     .map(bid => ({ bid, terms: scoreOf(bid) }))
     .sort((a, b) => total(a.terms) - total(b.terms) || (a.bid.worker < b.bid.worker ? -1 : 1))
@@ -116,7 +119,7 @@ export function closeRound(round: Round, scoreOf: (bid: BidView) => ScoreTerms, 
     else outcomes.set(entry.bid.worker, { kind: 'lost', loss: lossAgainst(entry.terms, last.terms) })
     covered += entry.bid.slots
   }
-  for (const [worker, byUnits] of round.tooDear) outcomes.set(worker, { kind: 'too-dear', ...byUnits })
+  for (const [worker, byUnits] of round.overCeiling) outcomes.set(worker, { kind: 'too-dear', ...byUnits })
   return { ranking: scored.map(({ bid }) => bid), refusals, outcomes }
 }
 
@@ -127,7 +130,7 @@ function without(set: ReadonlySet<string>, value: string): ReadonlySet<string> {
 }
 
 /** Power of three choices: enough to find a good worker, and few enough to avoid herding among coordinators. */
-const SAMPLE = 3
+const SAMPLE_SIZE = 3
 
 /**
  * Index of the cheapest of up to three random candidates.
@@ -139,27 +142,27 @@ export function bestOfThree<T>(
   fraction: () => number
 ): number {
   let best = -1
-  let least = Infinity
-  for (const index of drawn(candidates.length, fraction)) {
+  let minCost = Infinity
+  for (const index of sampleIndexes(candidates.length, fraction)) {
     const costs = cost(candidates[index] as T)
-    if (best >= 0 && costs >= least) continue
+    if (best >= 0 && costs >= minCost) continue
     best = index
-    least = costs
+    minCost = costs
   }
   return best
 }
 
 /** Up to three distinct random numbers below `count`. */
-function drawn(count: number, fraction: () => number): readonly number[] {
-  if (count <= SAMPLE) return Array.from({ length: count }, (_, i) => i)
-  const places: number[] = []
-  for (let i = 0; i < SAMPLE; i++) {
+function sampleIndexes(count: number, fraction: () => number): readonly number[] {
+  if (count <= SAMPLE_SIZE) return Array.from({ length: count }, (_, i) => i)
+  const picks: number[] = []
+  for (let i = 0; i < SAMPLE_SIZE; i++) {
     // draw among the remaining indexes, then skip those already taken
-    let place = Math.floor(fraction() * (count - i))
-    for (const taken of [...places].sort((a, b) => a - b)) if (place >= taken) place++
-    places.push(place)
+    let pick = Math.floor(fraction() * (count - i))
+    for (const taken of [...picks].sort((a, b) => a - b)) if (pick >= taken) pick++
+    picks.push(pick)
   }
-  return places
+  return picks
 }
 
 /** Inputs of `scoreTerms`. */
@@ -213,11 +216,11 @@ export function lossAgainst(loser: ScoreTerms, winner: ScoreTerms): Loss {
     term: worst,
     byUnits: Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, Math.round(loser[worst] - winner[worst]))),
     byPerMille:
-      whole <= 0 ? 0 : Math.min(MOST_PER_MILLE, Math.max(0, Math.round(((total(loser) - whole) / whole) * 1000)))
+      whole <= 0 ? 0 : Math.min(MAX_PER_MILLE, Math.max(0, Math.round(((total(loser) - whole) / whole) * 1000)))
   }
 }
 
-const MOST_PER_MILLE = 1_000_000
+const MAX_PER_MILLE = 1_000_000
 
 /** Minimum age of an attempt for speculative execution. */
 const MIN_AGE_MS = 2000
@@ -228,6 +231,6 @@ export function isStraggler(ageMs: number, medianMs: number): boolean {
 }
 
 /** Slots available for speculative copies: 15 %, and at least one. */
-export function mostCopies(slots: number): number {
+export function maxSpeculativeCopies(slots: number): number {
   return Math.max(1, Math.floor(slots * 0.15))
 }

@@ -24,7 +24,7 @@ export interface Estimate {
 }
 
 /** Assumed for images while a worker's bandwidth is unknown, bytes per second. */
-const USUAL_BANDWIDTH = 10 * 1024 * 1024
+const DEFAULT_BANDWIDTH = 10 * 1024 * 1024
 
 /**
  * `E = κ · (queue + imageBytes/bandwidth + inputBytes/bandwidth + work)`. The measured overhead of a lease is a lower
@@ -41,7 +41,7 @@ export function estimate({
   kappa
 }: EstimateInput): Estimate {
   const queueMs = Math.floor(inFlight / Math.max(1, slots)) * workMs
-  const imageMs = (imageBytes / (bandwidth > 0 ? bandwidth : USUAL_BANDWIDTH)) * 1000
+  const imageMs = (imageBytes / (bandwidth > 0 ? bandwidth : DEFAULT_BANDWIDTH)) * 1000
   const inputMs = Math.max(overheadMs, bandwidth > 0 ? (inputBytes / bandwidth) * 1000 : 0)
   const plainMs = queueMs + imageMs + inputMs + workMs
   return { plainMs, expectedMs: kappa * plainMs }
@@ -50,10 +50,10 @@ export function estimate({
 /** Multiplier on the value of time: needed over remaining time, clamped between 1 (no deadline pressure) and 10. */
 export function urgency(neededMs: number, leftMs: number | undefined): number {
   if (leftMs === undefined) return 1
-  return leftMs <= 0 ? MOST_URGENT : Math.min(MOST_URGENT, Math.max(1, neededMs / leftMs))
+  return leftMs <= 0 ? MAX_URGENCY : Math.min(MAX_URGENCY, Math.max(1, neededMs / leftMs))
 }
 
-const MOST_URGENT = 10
+const MAX_URGENCY = 10
 
 /** How a worker's real times compare with their estimates. Part of its reputation. */
 export interface Calibration {
@@ -90,9 +90,9 @@ export const PACE_RANGE = [0.02, 50] as const
 /** Weight of the newest measurement. The first ten all have the same weight. */
 const SMOOTHING = 0.1
 /** Samples needed before an app class uses its own calibration. */
-const ENOUGH = 3
+const MIN_SAMPLES = 3
 /** Shorter times are clock noise. */
-const LEAST_MS = 1
+const MIN_MS = 1
 const REMEMBERED_APPS = 32
 
 const UNKNOWN: Calibration = { kappa: 1, pace: 1, samples: 0, at: 0 }
@@ -116,7 +116,7 @@ export function withMeasurement(
  */
 export function calibrationFor(known: Calibrations | undefined, appClass: string): Calibration {
   const own = known?.apps[appClass]
-  return own !== undefined && own.samples >= ENOUGH ? own : (known?.all ?? UNKNOWN)
+  return own !== undefined && own.samples >= MIN_SAMPLES ? own : (known?.all ?? UNKNOWN)
 }
 
 function updated(
@@ -125,7 +125,7 @@ function updated(
   at: number
 ): Calibration {
   const weight = Math.max(SMOOTHING, 1 / (before.samples + 1))
-  const ratio = Math.max(LEAST_MS, actualMs) / Math.max(LEAST_MS, estimatedMs)
+  const ratio = Math.max(MIN_MS, actualMs) / Math.max(MIN_MS, estimatedMs)
   return {
     kappa: clamp(before.kappa + weight * (clamp(ratio, KAPPA_RANGE) - before.kappa), KAPPA_RANGE),
     pace: smoothedPace(before.pace, { ranMs, medianMs }, weight),
@@ -140,18 +140,18 @@ export function smoothedPace(
   { ranMs, medianMs }: Pick<Measured, 'ranMs' | 'medianMs'>,
   weight = SMOOTHING
 ): number {
-  const pace = Math.max(LEAST_MS, ranMs) / Math.max(LEAST_MS, medianMs)
+  const pace = Math.max(MIN_MS, ranMs) / Math.max(MIN_MS, medianMs)
   return clamp(before + weight * (clamp(pace, PACE_RANGE) - before), PACE_RANGE)
 }
 
-function clamp(value: number, [least, most]: readonly [number, number]): number {
-  return Math.min(most, Math.max(least, value))
+function clamp(value: number, [lower, upper]: readonly [number, number]): number {
+  return Math.min(upper, Math.max(lower, value))
 }
 
 /**
  * Expected remaining milliseconds of a run. One far beyond the usual duration is assumed to take about as long again.
  */
-export function leftOfRun(tookMs: number, usualMs: number): number {
+export function remainingRunMs(tookMs: number, usualMs: number): number {
   return tookMs <= usualMs ? usualMs - tookMs : Math.max(0, tookMs - 2 * usualMs)
 }
 
@@ -176,11 +176,11 @@ interface PrefetchInput {
 export function prefetchDepth(input: PrefetchInput): number {
   const chunkMs = Math.max(0.05, input.chunkMs)
   const cover = 1 + Math.ceil((1.5 * input.roundTripMs) / chunkMs)
-  const most = Math.max(4, Math.min(MAX_DEPTH, Math.floor(QUEUE_AHEAD_MS / chunkMs)))
+  const upper = Math.max(4, Math.min(MAX_DEPTH, Math.floor(QUEUE_AHEAD_MS / chunkMs)))
   const each = input.chunksLeft / Math.max(1, input.workers)
-  const onTheWay = 1 + Math.round(input.roundTripMs / chunkMs)
-  const share = Math.max(Math.floor(each / 2), Math.min(onTheWay, Math.floor(each)))
-  return Math.max(1, Math.min(cover, most, share))
+  const inTransit = 1 + Math.round(input.roundTripMs / chunkMs)
+  const share = Math.max(Math.floor(each / 2), Math.min(inTransit, Math.floor(each)))
+  return Math.max(1, Math.min(cover, upper, share))
 }
 
 /** One lease, by the coordinator's clock. */
@@ -194,23 +194,23 @@ interface LeaseTimes {
 }
 
 /** Longest plausible round trip. */
-const MOST_MS = 1000
+const MAX_ROUND_TRIP_MS = 1000
 /** A gap above this fraction of the run means that the slot was idle. Allows for clock error. */
 const IDLE_SHARE = 0.1
 /** Weight of a sample from an idle slot. */
-const WAITED_WEIGHT = 0.3
+const IDLE_WEIGHT = 0.3
 /** Decay of the estimate for each lease that was queued. */
-const FED_DECAY = 0.02
+const QUEUED_DECAY = 0.02
 
 /**
  * Updates the estimated lease round trip, including overhead on both sides. Only an idle slot gives a sample, since
  * its lease starts on arrival. After a queued lease, the estimate decays slowly until a slot is idle again.
  * @param before the current estimate; 0 if none
  */
-export function withLease(before: number, { leasedAt, slotFreeAt, committedAt, ranMs }: LeaseTimes): number {
-  const beyond = Math.min(MOST_MS, Math.max(0, committedAt - leasedAt - ranMs))
+export function updateRoundTrip(before: number, { leasedAt, slotFreeAt, committedAt, ranMs }: LeaseTimes): number {
+  const beyond = Math.min(MAX_ROUND_TRIP_MS, Math.max(0, committedAt - leasedAt - ranMs))
   const idle = committedAt - slotFreeAt - ranMs
-  const waitedFor = slotFreeAt <= leasedAt || idle > IDLE_SHARE * ranMs
-  if (waitedFor) return before === 0 ? beyond : before + WAITED_WEIGHT * (beyond - before)
-  return Math.min(beyond, before * (1 - FED_DECAY))
+  const wasIdle = slotFreeAt <= leasedAt || idle > IDLE_SHARE * ranMs
+  if (wasIdle) return before === 0 ? beyond : before + IDLE_WEIGHT * (beyond - before)
+  return Math.min(beyond, before * (1 - QUEUED_DECAY))
 }

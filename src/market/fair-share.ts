@@ -6,10 +6,10 @@ export function equalShares(slots: number, wants: ReadonlyMap<string, number>): 
   const shares = new Map([...wants.keys()].map(key => [key, 0]))
   let left = slots
   for (;;) {
-    const hungry = [...wants].filter(([key, wanted]) => (shares.get(key) ?? 0) < wanted)
-    if (hungry.length === 0 || left <= 0) return shares
-    const each = Math.max(1, Math.floor(left / hungry.length))
-    for (const [key, wanted] of hungry) {
+    const unsatisfied = [...wants].filter(([key, wanted]) => (shares.get(key) ?? 0) < wanted)
+    if (unsatisfied.length === 0 || left <= 0) return shares
+    const each = Math.max(1, Math.floor(left / unsatisfied.length))
+    for (const [key, wanted] of unsatisfied) {
       const more = Math.min(each, wanted - (shares.get(key) ?? 0), left)
       shares.set(key, (shares.get(key) ?? 0) + more)
       left -= more
@@ -37,7 +37,7 @@ export class FairQueue {
   #clock = 0
 
   /** @param active keys with work; the others are dropped once the virtual clock passes them */
-  attend(active: ReadonlySet<string>): void {
+  setActive(active: ReadonlySet<string>): void {
     for (const [key, account] of this.#accounts) {
       if (account.served > this.#clock) continue
       if (active.has(key)) account.served = this.#clock
@@ -74,11 +74,11 @@ export class FairQueue {
 
   /**
    * Ends a run and corrects its charge.
-   * @param besideMs time on additional slots; charged, but excluded from the duration estimate
+   * @param extraSlotMs time on additional slots; charged, but excluded from the duration estimate
    */
-  end(key: string, charged: number, ranMs: number, besideMs = 0): void {
+  end(key: string, charged: number, ranMs: number, extraSlotMs = 0): void {
     const account = this.#account(key)
-    account.served += ranMs + besideMs - charged
+    account.served += ranMs + extraSlotMs - charged
     account.runMs = account.runMs === undefined ? ranMs : account.runMs + SMOOTHING * (ranMs - account.runMs)
   }
 
@@ -92,8 +92,8 @@ export class FairQueue {
     const own = this.#accounts.get(key)?.runMs
     if (own !== undefined) return Math.max(1, own)
     const others = [...this.#accounts.values()].map(({ runMs }) => runMs).filter(runMs => runMs !== undefined)
-    if (others.length === 0) return UNKNOWN_MS
-    return Math.min(MOST_GUESSED_MS, Math.max(1, others.reduce((sum, runMs) => sum + runMs, 0) / others.length))
+    if (others.length === 0) return DEFAULT_RUN_MS
+    return Math.min(MAX_GUESSED_MS, Math.max(1, others.reduce((sum, runMs) => sum + runMs, 0) / others.length))
   }
 
   #account(key: string): Account {
@@ -104,8 +104,8 @@ export class FairQueue {
 }
 
 /** The charge before any run has ended. */
-const UNKNOWN_MS = 100
+const DEFAULT_RUN_MS = 100
 /**
  * Caps that guess: an untrusted peer can stretch its own runs to days for free, and a recalled run keeps its charge.
  */
-const MOST_GUESSED_MS = 60_000
+const MAX_GUESSED_MS = 60_000

@@ -15,7 +15,7 @@ export interface Claim {
  * Orders jobs by lowest user demand, then priority, then shortest remaining time, so small jobs do not wait for large
  * ones.
  */
-export function byTurn(a: Claim, b: Claim): number {
+export function compareClaims(a: Claim, b: Claim): number {
   if (a.user !== b.user && a.userMs !== b.userMs) return a.userMs - b.userMs
   return b.priority - a.priority || a.leftMs - b.leftMs || (a.jobId < b.jobId ? -1 : 1)
 }
@@ -24,7 +24,7 @@ export function byTurn(a: Claim, b: Claim): number {
 const SHARE_OF_OTHERS = 0.1
 
 /** Caps a user's compensation at the longest task timeout. */
-const MOST_OWED_MS = 86_400_000
+const MAX_OWED_MS = 86_400_000
 
 /** A job that can lease a chunk now. */
 export interface WaitingJob {
@@ -43,8 +43,8 @@ export class JobQueue {
   #owedMs = new Map<string, number>()
 
   /** @param claims all jobs with pending chunks. No time accrues while there is only one. */
-  attend(claims: readonly Claim[]): void {
-    this.#others.attend(new Set(claims.map(({ jobId }) => jobId)))
+  setActive(claims: readonly Claim[]): void {
+    this.#others.setActive(new Set(claims.map(({ jobId }) => jobId)))
     if (claims.length < 2) this.#savedMs = 0
     this.#owedMs = new Map(claims.map(({ user }) => [user, this.#owedTo(user)]))
   }
@@ -57,7 +57,7 @@ export class JobQueue {
     const others = this.#owedMs.size - Number(this.#owedMs.has(user))
     for (const [waiting, owedMs] of this.#owedMs) {
       const change = waiting === user ? -ms : (ms * SHARE_OF_OTHERS) / others
-      this.#owedMs.set(waiting, Math.min(MOST_OWED_MS, Math.max(0, owedMs + change)))
+      this.#owedMs.set(waiting, Math.min(MAX_OWED_MS, Math.max(0, owedMs + change)))
     }
   }
 
@@ -70,24 +70,24 @@ export class JobQueue {
   }
 
   /** The job that gets the next lease. */
-  next<T extends WaitingJob>(line: readonly T[]): T | undefined {
-    const [owed] = line.filter(job => this.#isOwed(job)).sort((a, b) => this.#owedTo(b.user) - this.#owedTo(a.user))
+  next<T extends WaitingJob>(queue: readonly T[]): T | undefined {
+    const [owed] = queue.filter(job => this.#isOwed(job)).sort((a, b) => this.#owedTo(b.user) - this.#owedTo(a.user))
     if (owed !== undefined) return owed
-    const [first, ...others] = line
+    const [first, ...others] = queue
     const id = this.#others.next(others.map(({ jobId }) => jobId))
     const other = others.find(({ jobId }) => jobId === id)
     return other !== undefined && this.#savedMs >= other.runMs ? other : first
   }
 
   /** Accounts for a lease given to `job`. */
-  charge(line: readonly WaitingJob[], job: WaitingJob): void {
+  charge(queue: readonly WaitingJob[], job: WaitingJob): void {
     const { jobId, user, runMs } = job
     if (this.#isOwed(job)) {
       this.#owedMs.set(user, this.#owedTo(user) - runMs)
       return
     }
-    if (line.length < 2) return
-    if (jobId === line[0]?.jobId) {
+    if (queue.length < 2) return
+    if (jobId === queue[0]?.jobId) {
       this.#savedMs += (runMs * SHARE_OF_OTHERS) / (1 - SHARE_OF_OTHERS)
       return
     }

@@ -25,10 +25,10 @@ export interface AgreedPay {
 }
 
 /** Extends a bid's rate to the task timeout, capped at the per-chunk limit. */
-export function agreedPay(asked: bigint, estimatedMs: number, longestMs: number, limit: bigint): Required<AgreedPay> {
-  const mostMs = Math.max(1, Math.ceil(estimatedMs), Math.floor(longestMs))
+export function agreedPay(asked: bigint, estimatedMs: number, timeoutMs: number, limit: bigint): Required<AgreedPay> {
+  const mostMs = Math.max(1, Math.ceil(estimatedMs), Math.floor(timeoutMs))
   const price = priceFor(asked, estimatedMs, mostMs)
-  return price <= limit ? { price, mostMs } : limited({ price, mostMs }, limit)
+  return price <= limit ? { price, mostMs } : cappedPay({ price, mostMs }, limit)
 }
 
 /** Cost of `ms` at a bid's rate, units. */
@@ -37,7 +37,7 @@ export function priceFor(asked: bigint, estimatedMs: number, ms: number): bigint
 }
 
 /** The same rate with a lower cap. */
-export function limited({ price, mostMs }: Required<AgreedPay>, limit: bigint): Required<AgreedPay> {
+export function cappedPay({ price, mostMs }: Required<AgreedPay>, limit: bigint): Required<AgreedPay> {
   return { price: limit, mostMs: Math.max(1, Number((BigInt(mostMs) * limit) / price)) }
 }
 
@@ -132,8 +132,8 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
     reasons.push(reason('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`))
   }
   // the machine owner's apps may use its network
-  const mayReachOut = needs.platform === 'host' || (needs.platform === 'docker' && offer.egress)
-  if (needs.network !== 'none' && !mayReachOut) {
+  const allowsEgress = needs.platform === 'host' || (needs.platform === 'docker' && offer.egress)
+  if (needs.network !== 'none' && !allowsEgress) {
     reasons.push(
       reason(
         'NETWORK_REFUSED',

@@ -38,10 +38,11 @@ export function addressOf({ dataSourceDescriptor: kind, params = {} }: DataLocat
   return scheme === undefined ? undefined : `${scheme}://${text('bucketName')}/${text('name').replace(/^\/+/, '')}`
 }
 
-const SAME: Readonly<Record<string, string>> = { s3: 'aws', local: 'file', http: 'url' }
+const DESCRIPTOR_ALIASES: Readonly<Record<string, string>> = { s3: 'aws', local: 'file', http: 'url' }
 
 /** The canonical descriptor of a location. */
-export const kindOf = ({ dataSourceDescriptor: descriptor }: DataLocation): string => SAME[descriptor] ?? descriptor
+export const kindOf = ({ dataSourceDescriptor: descriptor }: DataLocation): string =>
+  DESCRIPTOR_ALIASES[descriptor] ?? descriptor
 
 /**
  * True for locations outside the coordinator. Includes unknown kinds, so that they are rejected rather than ignored.

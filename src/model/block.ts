@@ -105,7 +105,7 @@ export function isWarmApp({ type, platform_config }: Manifest): boolean {
 }
 
 /** User-facing list of the secrets and network access with which a block could exfiltrate data. */
-export function askedForBy({ manifest }: Pick<Block, 'manifest'>): readonly string[] {
+export function permissionsRequestedBy({ manifest }: Pick<Block, 'manifest'>): readonly string[] {
   return [
     ...secretsOf({ manifest }).map(id => `your secret ${id}`),
     ...((manifest.platform_config.network ?? 'none') === 'none' ? [] : ['the internet'])
@@ -210,7 +210,7 @@ export interface SourceFile {
 }
 
 /** Byte ranges of an input file, in order. */
-interface ChunkPlace {
+interface ChunkLocation {
   /** its path */
   readonly file: string
   readonly parts: readonly Required<ByteRange>[]
@@ -219,7 +219,7 @@ interface ChunkPlace {
 /** The bytes of one chunk. Read all of them before you ask for the next chunk. */
 export interface ChunkData extends AsyncIterable<Uint8Array> {
   /** the chunk's location in the input, valid after reading; absent if the bytes were transformed */
-  readonly place?: () => ChunkPlace
+  readonly place?: () => ChunkLocation
   /** the same bytes as streams in order; those of `SourceFile.open` need not pass through the engine's process */
   readonly segments?: () => Iterable<AsyncIterable<Uint8Array> | Iterable<Uint8Array>>
 }

@@ -7,7 +7,7 @@ export const BYC_PATTERN = /^\d{1,12}(\.\d{1,9})?$/
 export const UNITS_PER_BYC = 3_600_000_000n
 
 /** Largest amount that the wire format can carry. */
-export const MOST_UNITS = 2n ** 63n - 1n
+export const MAX_UNITS = 2n ** 63n - 1n
 
 /** Suggested tariff: `750·cores + 250·GiB` units per millisecond, so that 1 core + 1 GiB for an hour is 1 BYC. */
 export function tariff(cores: number, memoryMiB: number): bigint {
@@ -53,12 +53,12 @@ export const MONEY_SETTINGS = ['budget', 'maxPrice', 'replicas', 'confidence', '
  * Allowlist of settings unrelated to price. A denylist would not work: the API accepts many spellings, and a nested
  * `config`.
  */
-const NOT_ABOUT_MONEY = new Set([
+const NON_BILLING_SETTINGS = new Set([
   ...['taskTimeout', 'jobTimeout', 'retries', 'maxTaskRetries', 'isTestJob', 'trust', 'isolation'],
   ...['allowWasm', 'allowPartial', 'priority', 'parallel']
 ])
 
 /** The settings that a job may inherit from another user's template or job. */
 export function withoutMoney(config: Readonly<Record<string, unknown>>): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(config).filter(([key]) => NOT_ABOUT_MONEY.has(key)))
+  return Object.fromEntries(Object.entries(config).filter(([key]) => NON_BILLING_SETTINGS.has(key)))
 }

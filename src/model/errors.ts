@@ -62,7 +62,7 @@ export const ERROR_CODES = [
 export type ErrorCode = (typeof ERROR_CODES)[number]
 
 /** Default remedy for each code. */
-const USUAL_REMEDY: Readonly<Record<ErrorCode, string>> = {
+const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_USAGE: 'correct the arguments; --help shows the usage',
   NS_E_MANIFEST_MISSING: 'name the block\'s directory, or make one with "nightshift app new"',
   NS_E_MANIFEST_INVALID: 'correct manifest.json; "nightshift app validate" checks it without running it',
@@ -131,7 +131,7 @@ export class NightshiftError extends Error {
     super(message, options.cause === undefined ? undefined : { cause: options.cause })
     this.name = 'NightshiftError'
     this.code = code
-    this.remedy = options.remedy ?? USUAL_REMEDY[code]
+    this.remedy = options.remedy ?? DEFAULT_REMEDY[code]
   }
 }
 

@@ -119,12 +119,12 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
     if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a directory`
     before.push(path)
   }
-  return excessOfFolders(files, bounds.outputFiles)
+  return excessOfDirs(files, bounds.outputFiles)
 }
 
 /** Describes the path limit that a result exceeds, if any. */
-export function excessOfPaths(files: readonly FileRef[], mostFolders: number): string | undefined {
-  return excessOfChars(files) ?? excessOfFolders(files, mostFolders)
+export function excessOfPaths(files: readonly FileRef[], maxDirs: number): string | undefined {
+  return excessOfChars(files) ?? excessOfDirs(files, maxDirs)
 }
 
 function excessOfChars(files: readonly FileRef[]): string | undefined {
@@ -133,14 +133,14 @@ function excessOfChars(files: readonly FileRef[]): string | undefined {
   return chars > most ? `has ${chars} characters in its paths, ${most} are allowed` : undefined
 }
 
-function excessOfFolders(files: readonly FileRef[], mostFolders: number): string | undefined {
+function excessOfDirs(files: readonly FileRef[], maxDirs: number): string | undefined {
   // each directory costs space and time, and a short list can imply millions
-  const folders = countFolders(files.map(({ path }) => path))
-  return folders > mostFolders ? `has ${folders} directories, ${mostFolders} are allowed` : undefined
+  const folders = countImpliedDirs(files.map(({ path }) => path))
+  return folders > maxDirs ? `has ${folders} directories, ${maxDirs} are allowed` : undefined
 }
 
 /** Number of distinct directories that these paths imply. */
-export function countFolders(paths: readonly string[]): number {
+export function countImpliedDirs(paths: readonly string[]): number {
   let count = 0
   let last = ''
   // sorting makes a directory's descendants contiguous

@@ -73,15 +73,15 @@ export interface Reachability {
   readonly relay?: { readonly peer: string; readonly expires: number }
 }
 
-const NAME_CHARS = 40
+const MAX_NAME_CHARS = 40
 
 /** Sanitizes an untrusted machine name for display. */
-export function machineName(said: string): string {
-  return said
+export function machineName(advertisedName: string): string {
+  return advertisedName
     .normalize('NFKC')
     .replace(/[^\p{L}\p{N} ._-]+/gu, '')
     .trim()
-    .slice(0, NAME_CHARS)
+    .slice(0, MAX_NAME_CHARS)
 }
 
 /** The offer of a worker, as the coordinator keeps it. */
@@ -200,7 +200,7 @@ interface NumericTraits {
   readonly interpreters: Readonly<Record<string, string>>
 }
 
-const MOST_CHARS = 250
+const MAX_CLASS_CHARS = 250
 
 /**
  * The numeric class that a machine advertises. Its parts are separated by `; `: the first concerns every app, the
@@ -215,7 +215,7 @@ export function numericClassOf({ arch, cpu, gpus, interpreters }: NumericTraits)
   return parts
     .map(part => part.replaceAll(';', ','))
     .join('; ')
-    .slice(0, MOST_CHARS)
+    .slice(0, MAX_CLASS_CHARS)
 }
 
 /**

@@ -72,7 +72,7 @@ const Hours = Type.Array(
 const Amount = Type.Number({ minimum: 0, maximum: 1_000_000_000 })
 
 /** Maximum price script timeout; a bidding round lasts 2 s. */
-const MOST_SCRIPT_MS = 1500
+const MAX_SCRIPT_MS = 1500
 
 /** How the owner prices a chunk. */
 const PriceRulesSchema = Type.Object(
@@ -95,7 +95,7 @@ const PriceRulesSchema = Type.Object(
       Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { minItems: 1, maxItems: 32 })
     ]),
     /** time limit of the program */
-    scriptMs: Type.Integer({ minimum: 10, maximum: MOST_SCRIPT_MS }),
+    scriptMs: Type.Integer({ minimum: 10, maximum: MAX_SCRIPT_MS }),
     /** bounds for what an hour of a task costs, ByteChips; null: none */
     minimum: Type.Union([Type.Null(), Amount]),
     maximum: Type.Union([Type.Null(), Amount]),
@@ -195,9 +195,9 @@ export function isSetting(name: string): boolean {
   return Object.hasOwn(OwnerSettingsSchema['properties'] as object, name)
 }
 
-type InParts = 'inUse' | 'idle' | 'coordinators' | 'apps' | 'images'
-export type OwnerSettings = { readonly profile?: OwnerProfile } & Partial<Omit<OwnerRules, InParts>> & {
-    readonly [K in InParts]?: Partial<OwnerRules[K]>
+type PartialGroups = 'inUse' | 'idle' | 'coordinators' | 'apps' | 'images'
+export type OwnerSettings = { readonly profile?: OwnerProfile } & Partial<Omit<OwnerRules, PartialGroups>> & {
+    readonly [K in PartialGroups]?: Partial<OwnerRules[K]>
   }
 
 const EVERYTHING: Static<typeof Lists> = { allow: [], deny: [] }

@@ -3,8 +3,8 @@ import { NightshiftError } from './errors.ts'
 
 // Rules for the paths of inputs, results and the files of apps. Sandboxes check them too.
 
-const PATH_CHARS = 1024
-const NAME_BYTES = 255
+const MAX_PATH_CHARS = 1024
+const MAX_NAME_BYTES = 255
 
 /**
  * Checks that a path is relative and cannot escape its directory on any OS.
@@ -13,7 +13,7 @@ const NAME_BYTES = 255
  */
 export function checkRelativePath(path: string): string {
   // normalization is quadratic, and shrinks a path by at most a factor of four
-  const normal = path.length > 4 * PATH_CHARS ? path : path.normalize('NFC')
+  const normal = path.length > 4 * MAX_PATH_CHARS ? path : path.normalize('NFC')
   const problem = pathProblem(normal)
   if (problem === undefined) return normal
   throw new NightshiftError('NS_E_PATH_UNSAFE', `the path ${JSON.stringify(path.slice(0, 200))} ${problem}`, {
@@ -24,15 +24,15 @@ export function checkRelativePath(path: string): string {
 /** Why a path is unsafe; undefined if it is relative and cannot escape its directory on any OS. */
 export function pathProblem(path: string): string | undefined {
   if (path === '') return 'is empty'
-  if (path.length > PATH_CHARS) return `has ${path.length} characters, ${PATH_CHARS} are allowed`
+  if (path.length > MAX_PATH_CHARS) return `has ${path.length} characters, ${MAX_PATH_CHARS} are allowed`
   if (path.startsWith('/') || /^[A-Za-z]:/.test(path)) return 'is absolute'
   if (/[\u0000-\u001f\u007f\\]/.test(path) || !path.isWellFormed())
     return 'contains characters that are not allowed in a file name'
   for (const name of path.split('/')) {
     if (name === '' || name === '.' || name === '..') return `has a part that is not a name ("${name}")`
     // fast path: a UTF-16 code unit takes at most three bytes
-    if (3 * name.length > NAME_BYTES && Buffer.byteLength(name) > NAME_BYTES)
-      return `has a name longer than ${NAME_BYTES} bytes`
+    if (3 * name.length > MAX_NAME_BYTES && Buffer.byteLength(name) > MAX_NAME_BYTES)
+      return `has a name longer than ${MAX_NAME_BYTES} bytes`
   }
   return undefined
 }
@@ -46,7 +46,7 @@ export function comparePaths(a: string, b: string): number {
  * Folds paths that some file system treats as equal to one uppercase form. macOS opens "manifest.json" as
  * "MANIFEſT.JSON", and Windows drops trailing dots and spaces.
  */
-export function anySpelling(path: string): string {
+export function foldPathSpelling(path: string): string {
   const folded = path.normalize('NFD').toLowerCase().toUpperCase()
   return folded.replaceAll(/(?<=[^. /\\])[. ]+(?=$|[/\\])/g, '')
 }
@@ -68,7 +68,7 @@ export function isHidden(path: string): boolean {
  * True if other programs may act on a file unasked: a dotfile, or a name that a glob turns into an option (wildcard
  * injection, as with tar). Numbers like `-0.5.txt` are exempt.
  */
-export function isObeyed(path: string): boolean {
+export function isAutoLoadedPath(path: string): boolean {
   return isHidden(path) || path.split(/[/\\]/).some(name => /^-(?!\d+([._][\w.-]*)?$)/.test(name))
 }
 
@@ -77,6 +77,6 @@ export function isObeyed(path: string): boolean {
  * from its config, even from a shell prompt; "git init" completes an existing .git. Allows for unzip dropping ";1" and
  * Windows dropping trailing dots and spaces.
  */
-export function keptName(path: string): string {
+export function defuseGitPath(path: string): string {
   return path.replaceAll(/(?<=^|[/\\])(HEAD(?![. ]*[/\\])|\.git)(?=[. ]*(;\d*)?($|[/\\]))/gi, '$1.off')
 }

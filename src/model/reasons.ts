@@ -122,9 +122,9 @@ export function reason(code: ReasonCode, text: string): Reason {
 const GAP = ' … '
 
 /** Elides the middle of a long text. It may quote megabytes of external output, which peers would reject. */
-export function shortened(text: string, most: number = LIMITS.reasonChars): string {
-  if (text.length <= most) return text
-  const half = Math.floor((most - GAP.length) / 2)
+export function shortened(text: string, maxChars: number = LIMITS.reasonChars): string {
+  if (text.length <= maxChars) return text
+  const half = Math.floor((maxChars - GAP.length) / 2)
   // copy, because a sliced string retains its parent
   return structuredClone(text.slice(0, half) + GAP + text.slice(-half))
 }

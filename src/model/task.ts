@@ -11,7 +11,7 @@ import type { FileContent, Random } from './services.ts'
 import type { GpuRequest } from './gpu.ts'
 
 /** Minimum memory limit of an app. Its interpreter can use as much again. */
-export const LEAST_MEMORY_MIB = 512
+export const MIN_APP_MEMORY_MIB = 512
 
 /** Bounds of one task. The executor enforces them while the task runs. */
 export interface Limits {
@@ -332,7 +332,7 @@ export const TaskSpecSchema = Type.Object(
 export type TaskSpec = Static<typeof TaskSpecSchema>
 
 /** Hashes of what every task of a job runs. They follow from its specification. */
-export interface Ran {
+export interface ProvenanceHashes {
   /** of the app's files, see `bundleKey` */
   readonly appHash: string
   /** of the text of the parameters */
@@ -341,11 +341,11 @@ export interface Ran {
   readonly imageDigest?: string
 }
 
-export function ranOf({
+export function provenanceHashesOf({
   files,
   params,
   container
-}: Pick<TaskSpec, 'params' | 'container'> & { readonly files: readonly FileRef[] }): Ran {
+}: Pick<TaskSpec, 'params' | 'container'> & { readonly files: readonly FileRef[] }): ProvenanceHashes {
   return {
     appHash: bundleKey(files),
     paramsHash: createHash('sha256').update(params).digest('hex'),

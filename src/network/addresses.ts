@@ -49,7 +49,7 @@ function groupsOf(ipv6: string): number[] {
 }
 
 /** Maps a 6to4 or Teredo address to its IPv4 host, which can create any number of them. Others are unchanged. */
-function beforeTunnel(ip: string): string {
+function unwrapTunnel(ip: string): string {
   if (!/^200[12]:/.test(ip)) return ip
   const groups = groupsOf(ip)
   if (groups[0] === 0x2002) return ipv4Of(groups.slice(1, 3))
@@ -61,14 +61,14 @@ function beforeTunnel(ip: string): string {
  * counts as one host.
  */
 export function hostNetwork(address: string): string {
-  const ip = beforeTunnel(address)
+  const ip = unwrapTunnel(address)
   if (isIPv4(ip)) return ip.replace(/^127\..*/, '127.0.0.1')
   const prefix = groupsOf(ip).slice(0, 4)
   return `${prefix.map(group => group.toString(16)).join(':')}::/64`
 }
 
 /** Widens an IPv6 /64 to its /48, since one owner often controls all 65,536 subnets. */
-export function siteOf(host: string): string {
+export function widenIpv6Prefix(host: string): string {
   return host.replace(/:[^:]+::\/64$/, '::/48')
 }
 
@@ -76,9 +76,9 @@ export function siteOf(host: string): string {
  * The public IPv4 address or IPv6 /48 that distinguishes untrusted peers. Undefined for relayed and private addresses:
  * behind a container engine or proxy, all peers appear to share one.
  */
-export const publicNetwork = remembering((address): string | undefined => {
+export const publicNetwork = memoizeByAddress((address): string | undefined => {
   const ip = isRelayed(address) ? undefined : endpointOf(address)?.ip
-  return ip === undefined || scopeOf(ip) !== 'public' ? undefined : siteOf(hostNetwork(ip))
+  return ip === undefined || scopeOf(ip) !== 'public' ? undefined : widenIpv6Prefix(hostNetwork(ip))
 })
 
 /** Identifies the remote by network where possible, because peer ids are free (Sybil attack). */
@@ -87,7 +87,7 @@ export function hostOrPeer({ remoteAddr, remotePeer }: Connection): string {
 }
 
 /** Memoizes `find`. Each new connection triggers a lookup for all existing ones. */
-export function remembering<T>(find: (address: Multiaddr) => T): (address: Multiaddr) => T {
+export function memoizeByAddress<T>(find: (address: Multiaddr) => T): (address: Multiaddr) => T {
   const known = new WeakMap<Multiaddr, { readonly found: T }>()
   return address => {
     const before = known.get(address) ?? { found: find(address) }
@@ -104,11 +104,11 @@ export function sharedAddress(address: Multiaddr): string | undefined {
   if (publicNetwork(address) !== undefined) return undefined
   const ip = endpointOf(address)?.ip
   const name = address.getComponents()[0]?.value ?? ''
-  return SHARED_ADDRESS + (ip === undefined ? name.toLowerCase() : siteOf(hostNetwork(ip)))
+  return SHARED_ADDRESS + (ip === undefined ? name.toLowerCase() : widenIpv6Prefix(hostNetwork(ip)))
 }
 
 /** The remote address of a connection, with a DNS name replaced by the socket's IP address if known. */
-export function reachedAt(connection: Connection): Multiaddr {
+export function resolvedRemoteAddress(connection: Connection): Multiaddr {
   const { remoteAddr } = connection
   if (endpointOf(remoteAddr) !== undefined) return remoteAddr
   const socket = tcpSocketOf(connection)
@@ -135,7 +135,7 @@ export function multiaddrText({ ip, port }: DialAddress): string {
 
 export function scopeOf(ip: string): Scope {
   if (ip === '::1' || ip.startsWith('127.')) return 'loopback'
-  const host = beforeTunnel(ip)
+  const host = unwrapTunnel(ip)
   return isGlobalUnicast(host) && isPrivateIp(host) === false ? 'public' : 'private'
 }
 

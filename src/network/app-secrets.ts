@@ -7,7 +7,7 @@ import type { Transport } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import { connectionTo } from './blob-client.ts'
-import { answerQuestions, askPeer } from './questions.ts'
+import { serveJsonRequests, sendJsonRequest } from './questions.ts'
 
 export const APP_SECRETS = {
   name: '/nightshift/secrets/1.0.0',
@@ -38,7 +38,7 @@ export type SecretsFor = (peer: string, jobId: string) => Promise<Variables>
 
 /** Serves job secrets to workers. They use a separate stream and are never persisted. */
 export async function serveSecrets(node: Libp2p, secretsFor: SecretsFor, log: Logger): Promise<void> {
-  await answerQuestions(
+  await serveJsonRequests(
     node,
     APP_SECRETS,
     log,
@@ -51,22 +51,22 @@ export async function serveSecrets(node: Libp2p, secretsFor: SecretsFor, log: Lo
 }
 
 /** Tasks of a job that start within this window share a response, because streams are limited. */
-const SHARED_MS = 1000
+const CACHE_MS = 1000
 
 /**
  * Creates the client that fetches a leased job's secrets from its coordinator.
  * @throws NS_E_UNAUTHORIZED with the coordinator's reason; NS_E_UNREACHABLE if it does not respond
  */
 export function secretsClient(node: Libp2p): Transport['secrets'] {
-  const answers = new Map<string, SharedLoad<Variables>>()
+  const responses = new Map<string, SharedLoad<Variables>>()
   return async (peer, jobId, signal) => {
     const key = `${peer} ${jobId}`
-    const known = answers.get(key)
+    const known = responses.get(key)
     if (known?.abandoned === false) return await known.wait(signal)
-    const asked = new SharedLoad(async until => await secretsOf(node, peer, jobId, until))
-    answers.set(key, asked)
+    const asked = new SharedLoad(async until => await fetchSecrets(node, peer, jobId, until))
+    responses.set(key, asked)
     const forget = (): void => {
-      if (answers.get(key) === asked) answers.delete(key)
+      if (responses.get(key) === asked) responses.delete(key)
     }
     try {
       return await asked.wait(signal)
@@ -74,19 +74,22 @@ export function secretsClient(node: Libp2p): Transport['secrets'] {
       forget()
       throw error
     } finally {
-      setTimeout(forget, SHARED_MS).unref()
+      setTimeout(forget, CACHE_MS).unref()
     }
   }
 }
 
-async function secretsOf(node: Libp2p, peer: string, jobId: string, signal: AbortSignal): Promise<Variables> {
-  const answer = await askPeer(connectionTo(node, peer), APP_SECRETS, { jobId }, signal).catch((cause: unknown) => {
-    signal.throwIfAborted()
-    throw new NightshiftError('NS_E_UNREACHABLE', `the coordinator did not give the secrets: ${errorMessage(cause)}`, {
-      remedy: 'the task runs again when it answers',
-      cause
-    })
-  })
+async function fetchSecrets(node: Libp2p, peer: string, jobId: string, signal: AbortSignal): Promise<Variables> {
+  const answer = await sendJsonRequest(connectionTo(node, peer), APP_SECRETS, { jobId }, signal).catch(
+    (cause: unknown) => {
+      signal.throwIfAborted()
+      throw new NightshiftError(
+        'NS_E_UNREACHABLE',
+        `the coordinator did not give the secrets: ${errorMessage(cause)}`,
+        { remedy: 'the task runs again when it answers', cause }
+      )
+    }
+  )
   if ('variables' in answer) return answer.variables
   throw new NightshiftError('NS_E_UNAUTHORIZED', `the coordinator gives no secrets for ${jobId}: ${answer.refusal}`)
 }

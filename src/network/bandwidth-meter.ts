@@ -1,9 +1,9 @@
 import type { Clock } from '../model/services.ts'
 
 /** Smaller samples measure latency rather than bandwidth. */
-const LEAST_BYTES = 256 * 1024
+const MIN_SAMPLE_BYTES = 256 * 1024
 /** A longer busy period is sampled before it ends. */
-const LONGEST_MS = 5000
+const MAX_SAMPLE_MS = 5000
 const NEW_SAMPLE_WEIGHT = 0.25
 
 /**
@@ -49,8 +49,8 @@ export class BandwidthMeter {
 
   #sample(): void {
     const ms = this.#clock.now() - this.#since
-    if (this.#active > 0 && ms < LONGEST_MS) return
-    if (this.#bytes >= LEAST_BYTES) {
+    if (this.#active > 0 && ms < MAX_SAMPLE_MS) return
+    if (this.#bytes >= MIN_SAMPLE_BYTES) {
       const found = (this.#bytes / Math.max(1, ms)) * 1000
       this.#smoothed = this.#smoothed === 0 ? found : this.#smoothed + NEW_SAMPLE_WEIGHT * (found - this.#smoothed)
     }

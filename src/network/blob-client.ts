@@ -5,24 +5,30 @@ import type { BlobRef, BlobStore } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import { isRelayed } from './addresses.ts'
-import { BLOB_MESSAGE_BYTES, BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER, STREAM_IDLE_MS, PROGRESS_MS } from './blob-server.ts'
-import { siteAt } from './limits/connection-places.ts'
-import { hasSavedUp, type Incoming, incoming, keepToShare, ReadAheadShares } from './limits/read-ahead.ts'
+import {
+  BLOB_MESSAGE_BYTES,
+  BLOB_PROTOCOL,
+  BLOB_STREAMS_PER_PEER,
+  STREAM_IDLE_MS,
+  BLOB_STALL_TIMEOUT_MS
+} from './blob-server.ts'
+import { connectionSubnet } from './limits/connection-places.ts'
+import { hasExcessWindow, type Incoming, incoming, applyReadAheadShare, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
 import { framed, toError } from './stream-io.ts'
 
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 /** Pieces are stored in parts of this size, so that a peer stalling mid-piece cannot pin megabytes per stream. */
 const PART_BYTES = 128 * 1024
 
 /** Fetches blobs by hash in 1 MiB pieces, four in flight. The store verifies the hash before keeping a blob. */
 export class BlobClient {
-  readonly #streams: BlobStreams
+  readonly #streams: BlobStreamPool
   readonly #shares = new ReadAheadShares()
   readonly #stop = new AbortController()
 
   constructor(node: Libp2p) {
-    this.#streams = new BlobStreams(node)
+    this.#streams = new BlobStreamPool(node)
   }
 
   /**
@@ -39,13 +45,13 @@ export class BlobClient {
     }
     if (await into.has(ref.sha256)) return
     const watchdog = new Watchdog(
-      PROGRESS_MS,
-      () => unreachable(peer, `no data received for ${PROGRESS_MS / 1000} s`),
+      BLOB_STALL_TIMEOUT_MS,
+      () => unreachable(peer, `no data received for ${BLOB_STALL_TIMEOUT_MS / 1000} s`),
       signal,
       this.#stop.signal
     )
     try {
-      await into.put(ref.size === 0 ? NOTHING : this.#pull(peer, ref, watchdog), {
+      await into.put(ref.size === 0 ? EMPTY : this.#pull(peer, ref, watchdog), {
         expect: ref.sha256,
         maxBytes: ref.size,
         signal: watchdog.signal
@@ -69,13 +75,13 @@ export class BlobClient {
     let finished = false
     try {
       for await (const part of pieces(taken, peer, ref, length, watchdog)) {
-        keepToShare(taken)
+        applyReadAheadShare(taken)
         yield part
       }
       finished = true
     } finally {
       this.#shares.end(taken)
-      if (finished) this.#streams.giveBack(peer, taken)
+      if (finished) this.#streams.refund(peer, taken)
       else this.#streams.discard(peer, taken, new Error('the fetch was abandoned'))
     }
   }
@@ -89,9 +95,9 @@ export class BlobClient {
       const taken = await this.#streams.take(peer, watchdog.signal)
       this.#shares.begin(taken)
       try {
-        if (hasSavedUp(taken)) throw new Error('the receive window exceeds the read-ahead share')
-        for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) ask(taken, ref, piece)
-        return { taken, length: await lengthOf(taken, peer, ref, 0, watchdog) }
+        if (hasExcessWindow(taken)) throw new Error('the receive window exceeds the read-ahead share')
+        for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) requestPiece(taken, ref, piece)
+        return { taken, length: await readPieceLength(taken, peer, ref, 0, watchdog) }
       } catch (error) {
         const why = toError(error)
         this.#shares.end(taken)
@@ -114,8 +120,8 @@ async function* pieces(
   const count = Math.ceil(ref.size / LIMITS.blobPieceBytes)
   try {
     for (let piece = 0; piece < count; piece++) {
-      if (piece > 0) ask(taken, ref, piece + LIMITS.blobPiecesInFlight - 1)
-      const length = piece === 0 ? firstLength : await lengthOf(taken, peer, ref, piece, watchdog)
+      if (piece > 0) requestPiece(taken, ref, piece + LIMITS.blobPiecesInFlight - 1)
+      const length = piece === 0 ? firstLength : await readPieceLength(taken, peer, ref, piece, watchdog)
       for (let left = length; left > 0; left -= PART_BYTES) {
         const part = Buffer.allocUnsafeSlow(Math.min(left, PART_BYTES))
         await taken.reader.readInto(part, part.length, watchdog.signal, watchdog.progress)
@@ -128,7 +134,7 @@ async function* pieces(
 }
 
 /** Ignores backpressure: while we waited, a peer that never reads could make us buffer megabytes. */
-function ask({ stream }: BlobStream, ref: BlobRef, piece: number): void {
+function requestPiece({ stream }: BlobStream, ref: BlobRef, piece: number): void {
   const offset = piece * LIMITS.blobPieceBytes
   if (offset >= ref.size) return
   const length = Math.min(LIMITS.blobPieceBytes, ref.size - offset)
@@ -136,7 +142,7 @@ function ask({ stream }: BlobStream, ref: BlobRef, piece: number): void {
 }
 
 /** Reads the reply header that precedes a piece. */
-async function lengthOf(
+async function readPieceLength(
   { reader }: BlobStream,
   peer: string,
   ref: BlobRef,
@@ -191,7 +197,7 @@ function fetchError(peer: string, error: Error): Error {
   return error instanceof NightshiftError ? error : unreachable(peer, error.message, error)
 }
 
-const OPEN_DEADLINE_MS = 10_000
+const OPEN_TIMEOUT_MS = 10_000
 
 interface BlobStream extends Incoming {
   /** taken from the pool, so the peer may have closed it */
@@ -205,7 +211,7 @@ interface Pool {
 }
 
 /** Per-peer stream pools, which save protocol negotiation on later fetches. */
-class BlobStreams {
+class BlobStreamPool {
   readonly #node: Libp2p
   readonly #pools = new Map<string, Pool>()
   readonly #timer: NodeJS.Timeout
@@ -219,7 +225,7 @@ class BlobStreams {
   /** Acquires a stream, waiting while all are busy. The caller must release or discard it. */
   async take(peer: string, signal: AbortSignal): Promise<BlobStream> {
     const pool = this.#pool(peer)
-    while (pool.open >= BLOB_STREAMS_PER_PEER && pool.idle.length === 0) await waitForTurn(pool, signal)
+    while (pool.open >= BLOB_STREAMS_PER_PEER && pool.idle.length === 0) await waitForFreeStream(pool, signal)
     for (;;) {
       const idle = pool.idle.pop()
       if (idle === undefined) break
@@ -233,13 +239,13 @@ class BlobStreams {
     try {
       return await this.#open(peer, signal)
     } catch (error) {
-      this.#gone(peer, pool)
+      this.#onStreamClosed(peer, pool)
       throw error
     }
   }
 
   /** Pools a stream with no outstanding requests. Unsolicited data discards it, to avoid buffering megabytes. */
-  giveBack(peer: string, taken: BlobStream): void {
+  refund(peer: string, taken: BlobStream): void {
     const discard = (): void => this.discard(peer, taken, new Error('the stream is not reusable'))
     if (!usable(taken)) return discard()
     const pool = this.#pool(peer)
@@ -256,7 +262,7 @@ class BlobStreams {
 
   discard(peer: string, { stream }: BlobStream, why: Error): void {
     stream.abort(why)
-    this.#gone(peer, this.#pool(peer))
+    this.#onStreamClosed(peer, this.#pool(peer))
   }
 
   close(): void {
@@ -268,11 +274,11 @@ class BlobStreams {
     const connection = connectionTo(this.#node, peer)
     try {
       const stream = await connection.newStream(BLOB_PROTOCOL, {
-        signal: deadline(OPEN_DEADLINE_MS, signal),
+        signal: deadline(OPEN_TIMEOUT_MS, signal),
         maxOutboundStreams: BLOB_STREAMS_PER_PEER,
         runOnLimitedConnection: true
       })
-      return { ...incoming(stream, siteAt(connection)), reused: false }
+      return { ...incoming(stream, connectionSubnet(connection)), reused: false }
     } catch (error) {
       signal.throwIfAborted()
       throw unreachable(peer, toError(error).message, error)
@@ -285,7 +291,7 @@ class BlobStreams {
     return known
   }
 
-  #gone(peer: string, pool: Pool): void {
+  #onStreamClosed(peer: string, pool: Pool): void {
     pool.open--
     pool.waiting.shift()?.()
     if (pool.open === 0 && pool.waiting.length === 0) this.#pools.delete(peer)
@@ -318,7 +324,7 @@ function usable({ stream, reader }: BlobStream): boolean {
   return stream.status === 'open' && stream.remoteWriteStatus === 'writable' && !reader.ended && reader.buffered === 0
 }
 
-async function waitForTurn(pool: Pool, signal: AbortSignal): Promise<void> {
+async function waitForFreeStream(pool: Pool, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()
   await new Promise<void>((resolve, reject) => {
     const proceed = (): void => {

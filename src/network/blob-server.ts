@@ -5,7 +5,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobStore } from '../model/services.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../protocol/blob.ts'
-import { Breaks } from '../util/breaks.ts'
+import { TimeSlicer } from '../util/breaks.ts'
 import { deadline, Watchdog } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { HostRates, type Share, Throttle } from './limits/host-rates.ts'
@@ -18,7 +18,7 @@ export const BLOB_MESSAGE_BYTES = 256
 /** Maximum blob streams per connection. */
 export const BLOB_STREAMS_PER_PEER = 8
 /** A transfer times out after this long without data. */
-export const PROGRESS_MS = 30_000
+export const BLOB_STALL_TIMEOUT_MS = 30_000
 /** A stream without requests is closed after this time. */
 export const STREAM_IDLE_MS = 60_000
 
@@ -54,7 +54,7 @@ export class BlobServer {
   /** Separate, because peers behind a relay or proxy share an address and new connections inherit its debt. */
   readonly #rates: { readonly ofNamed: HostRates; readonly ofStrangers: HostRates }
   /** Shared by all streams: with a time slice each, one host could block the event loop for almost a second. */
-  readonly #breaks = new Breaks()
+  readonly #timeSlicer = new TimeSlicer()
   readonly #shares = new WeakMap<Connection, Share>()
 
   constructor(init: BlobServerInit) {
@@ -79,16 +79,16 @@ export class BlobServer {
     const reader = new StreamReader(stream, 64 * 1024)
     const peer = connection.remotePeer.toString()
     const cursor = new BlobCursor(this.#init.blobs, this.#memory)
-    const throttle = new Throttle(this.#shareOf(connection).take, this.#breaks)
+    const throttle = new Throttle(this.#shareOf(connection).take, this.#timeSlicer)
     const closed = untilClosed(stream, 'the peer closed the stream')
     try {
       for (;;) {
         const request = await this.#request(reader)
-        if (request === undefined || !cursor.leadsTo(request)) break
-        await this.#answer(stream, peer, request, cursor)
+        if (request === undefined || !cursor.isSequential(request)) break
+        await this.#respond(stream, peer, request, cursor)
         await throttle.after(1, closed)
       }
-      await finish(stream, deadline(PROGRESS_MS))
+      await finish(stream, deadline(BLOB_STALL_TIMEOUT_MS))
     } catch (error) {
       const why = toError(error)
       stream.abort(why)
@@ -125,10 +125,10 @@ export class BlobServer {
     }
   }
 
-  async #answer(stream: Stream, peer: string, { sha256, offset, length }: Piece, cursor: BlobCursor): Promise<void> {
+  async #respond(stream: Stream, peer: string, { sha256, offset, length }: Piece, cursor: BlobCursor): Promise<void> {
     const stalled = new Watchdog(
-      PROGRESS_MS,
-      () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${PROGRESS_MS / 1000} s`),
+      BLOB_STALL_TIMEOUT_MS,
+      () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${BLOB_STALL_TIMEOUT_MS / 1000} s`),
       this.#stop.signal
     )
     try {
@@ -216,7 +216,7 @@ class BlobCursor {
    * Whether a piece is the next in sequence or starts a blob. Honest nodes never seek, and each seek would open a file
    * and read a megabyte however little is requested.
    */
-  leadsTo({ sha256, offset }: Piece): boolean {
+  isSequential({ sha256, offset }: Piece): boolean {
     if (sha256 === this.#sha256 && offset === this.#position) return true
     return offset === 0 && (this.#sha256 === '' || this.#position >= LIMITS.blobPieceBytes)
   }

@@ -6,10 +6,10 @@ import type { NetworkNode } from './libp2p/node.ts'
 
 const CHECK_MS = 5_000
 /** Only peers idle for this long are pinged. */
-const QUIET_MS = 10_000
-const ANSWER_MS = 10_000
+const IDLE_MS = 10_000
+const PING_TIMEOUT_MS = 10_000
 /** Consecutive lost pings before disconnecting. A busy peer's event loop can stall for 30 s. */
-const MOST_LOST = 3
+const MAX_LOST_PINGS = 3
 
 interface ConnectedPeer {
   readonly session: ControlSession
@@ -69,7 +69,7 @@ export class ConnectedPeers {
   #checkQuietPeers(): void {
     const now = this.#init.clock.now()
     for (const peer of this.#peers.values()) {
-      if (now - peer.session.heardAt < QUIET_MS) peer.lostPings = 0
+      if (now - peer.session.lastFrameAt < IDLE_MS) peer.lostPings = 0
       else if (!peer.isPinged) void this.#checkAlive(peer)
     }
   }
@@ -77,17 +77,17 @@ export class ConnectedPeers {
   async #checkAlive(peer: ConnectedPeer): Promise<void> {
     const { node, clock, onDead } = this.#init
     const { session } = peer
-    const late = deadline(ANSWER_MS, this.#stop.signal)
+    const timeout = deadline(PING_TIMEOUT_MS, this.#stop.signal)
     peer.isPinged = true
     // Only a timeout counts as lost; a closed connection reports itself.
-    const isAlive = await node.services.ping.ping(session.connection.remotePeer, { signal: late }).then(
+    const isAlive = await node.services.ping.ping(session.connection.remotePeer, { signal: timeout }).then(
       () => true,
-      () => !late.aborted
+      () => !timeout.aborted
     )
     peer.isPinged = false
     // Do not close a newer session because the old one timed out.
     if (this.#stop.signal.aborted || this.#peers.get(session.peer) !== peer) return
     peer.lostPings = isAlive ? 0 : peer.lostPings + 1
-    if (peer.lostPings >= MOST_LOST) onDead(session, clock.now() - session.heardAt)
+    if (peer.lostPings >= MAX_LOST_PINGS) onDead(session, clock.now() - session.lastFrameAt)
   }
 }

@@ -1,12 +1,12 @@
 import { errorMessage } from '../model/errors.ts'
 
 /** Why a peer is unreachable, and how to fix it. */
-export interface DialTrouble {
+export interface DialFailure {
   readonly why: string
   readonly remedy?: string
 }
 
-const BROKE_OFF = [
+const HANDSHAKE_ERRORS = [
   'EncryptionFailedError',
   'UnexpectedEOFError',
   'InvalidDataLengthError',
@@ -18,8 +18,8 @@ const BROKE_OFF = [
   'StreamClosedError'
 ]
 /** The Noise error for a remote key that does not match the peer id in the address. */
-const OTHER_IDENTITY = /identity key .* does not match expected/
-const BY_CODE: Readonly<Record<string, DialTrouble>> = {
+const IDENTITY_MISMATCH = /identity key .* does not match expected/
+const BY_CODE: Readonly<Record<string, DialFailure>> = {
   ECONNREFUSED: {
     why: 'nothing listens there',
     remedy:
@@ -36,22 +36,22 @@ const BY_CODE: Readonly<Record<string, DialTrouble>> = {
  * @param inPrivate this node is in a private network
  * @param seconds the dial timeout
  */
-export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number): DialTrouble {
+export function explainDialError(error: unknown, inPrivate: boolean, seconds: number): DialFailure {
   const { code, name, errors } = error as { code?: string; name?: string; errors?: readonly unknown[] }
-  if (errors?.[0] !== undefined) return dialTrouble(errors[0], inPrivate, seconds)
+  if (errors?.[0] !== undefined) return explainDialError(errors[0], inPrivate, seconds)
   if (name === 'TimeoutError' || name === 'AbortError' || code === 'ETIMEDOUT') {
     return {
       why: `no answer within ${seconds} s`,
       remedy: 'check that the machine is on and that no firewall blocks the port'
     }
   }
-  if (OTHER_IDENTITY.test(errorMessage(error))) {
+  if (IDENTITY_MISMATCH.test(errorMessage(error))) {
     return {
       why: 'the remote peer id does not match the address',
       remedy: 'ask its owner for the address again: "nightshift status" prints it on its machine'
     }
   }
-  if (brokeOff(error)) {
+  if (isHandshakeFailure(error)) {
     return {
       why: `the connection was closed during the handshake (${errorMessage(error)})`,
       remedy: inPrivate
@@ -64,7 +64,7 @@ export function dialTrouble(error: unknown, inPrivate: boolean, seconds: number)
 }
 
 /** Whether the connection was accepted but closed during the handshake. */
-export function brokeOff(error: unknown): boolean {
+export function isHandshakeFailure(error: unknown): boolean {
   const { code, name = '' } = error as { code?: string; name?: string }
-  return code === 'ECONNRESET' || BROKE_OFF.includes(name)
+  return code === 'ECONNRESET' || HANDSHAKE_ERRORS.includes(name)
 }

@@ -9,9 +9,9 @@ import { BoundedMap } from '../util/bounded-map.ts'
 import { countsOf } from '../util/counts.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, remembering, withPeer } from './addresses.ts'
-import { TOLD } from './libp2p/dial-queue.ts'
-import { type DialTrouble, dialTrouble } from './dial-trouble.ts'
+import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, memoizeByAddress, withPeer } from './addresses.ts'
+import { CONFIGURED_DIAL_PRIORITY } from './libp2p/dial-queue.ts'
+import { type DialFailure, explainDialError } from './dial-trouble.ts'
 import { toError } from './stream-io.ts'
 
 /**
@@ -19,11 +19,11 @@ import { toError } from './stream-io.ts'
  * 30 s.
  */
 const STABLE_MS = 5000
-const DIAL_DEADLINE_MS = 10_000
+const DIAL_TIMEOUT_MS = 10_000
 /** With jitter the first wait is 0.2 s at most, the longest 30 s. */
 const REDIAL: Backoff = { firstMs: 130, mostMs: 20_000 }
 /** How often configured addresses are retried while the peer is connected by another route. */
-const GO_BACK_MS = 10_000
+const FAILBACK_INTERVAL_MS = 10_000
 const MAX_DISCOVERED = 256
 const MAX_FOUND_ADDRESSES = 8
 /** Discovered addresses are untrusted and must not make this node flood an unrelated host. */
@@ -44,7 +44,7 @@ interface Target {
   /** has ever been connected */
   seen: boolean
   /** has connected by another route since the configured addresses were last tried */
-  strayed: boolean
+  usedOtherRoute: boolean
   /** the last dial to the configured addresses failed */
   isAway?: boolean
   /** address of the last successful dial */
@@ -52,9 +52,9 @@ interface Target {
   dialing: boolean
   timer: NodeJS.Timeout | undefined
   /** why the last dial failed, and when the failures began */
-  trouble: (DialTrouble & { readonly since: number }) | undefined
+  trouble: (DialFailure & { readonly since: number }) | undefined
   /** why this node is closing the connection */
-  closing: DialTrouble | undefined
+  closing: DialFailure | undefined
 }
 
 interface DialerInit {
@@ -76,9 +76,9 @@ export class Dialer {
   readonly #init: DialerInit
   readonly #targets = new Set<Target>()
   /** discovered peers not worth redialling */
-  readonly #useless = new BoundedMap<string, true>(MAX_DISCOVERED)
+  readonly #ignored = new BoundedMap<string, true>(MAX_DISCOVERED)
   /** connections opened to configured addresses */
-  readonly #asTold = new WeakSet<Connection>()
+  readonly #configuredConnections = new WeakSet<Connection>()
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
   readonly #onConnect = (event: CustomEvent<PeerId>): void => this.#connected(event.detail.toString())
@@ -94,8 +94,8 @@ export class Dialer {
     this.#init.node.addEventListener('peer:disconnect', this.#onDisconnect)
     for (const target of targetsOf(addresses)) this.#add(target)
     this.#timer = setInterval(() => {
-      for (const target of this.#targets) void this.#goBack(target)
-    }, GO_BACK_MS).unref()
+      for (const target of this.#targets) void this.#failBack(target)
+    }, FAILBACK_INTERVAL_MS).unref()
   }
 
   /** Whether this peer is one to stay connected to. */
@@ -104,12 +104,12 @@ export class Dialer {
   }
 
   /** Whether the peer has a configured address. */
-  isTold(peer: string): boolean {
+  isConfigured(peer: string): boolean {
     return [...this.#targets].some(target => target.peer === peer && !isDiscovered(target))
   }
 
-  hasNamedWay(peer: string): boolean {
-    return this.isTold(peer) && ![...this.#targets].some(target => target.peer === peer && target.isAway === true)
+  hasConfiguredRoute(peer: string): boolean {
+    return this.isConfigured(peer) && ![...this.#targets].some(target => target.peer === peer && target.isAway === true)
   }
 
   /** Dials a discovered peer unless it is ignored. For a known, disconnected peer, adds the addresses. */
@@ -117,7 +117,7 @@ export class Dialer {
     const peer = id.toString()
     if (
       this.#stop.signal.aborted ||
-      this.#useless.has(peer) ||
+      this.#ignored.has(peer) ||
       multiaddrs.length === 0 ||
       peer === this.#init.node.peerId.toString()
     )
@@ -128,12 +128,12 @@ export class Dialer {
     const addresses = [...found.values()].slice(0, MAX_FOUND_ADDRESSES)
     const known = [...this.#targets]
     const same = known.filter(target => target.peer === peer)
-    for (const target of same) this.#learn(target, addresses)
+    for (const target of same) this.#addAddresses(target, addresses)
     if (same.length > 0) return
     const silent = countByHost(known.filter(target => isDiscovered(target) && !target.seen))
     const free = addresses.filter(address => (silent.get(hostOf(address)) ?? 0) < MAX_FOUND_PER_HOST)
     const target = newTarget([], free, peer)
-    if (free.length > 0 && this.#hasRoomFor(target)) this.#add(target)
+    if (free.length > 0 && this.#makeCapacityFor(target)) this.#add(target)
   }
 
   /**
@@ -141,16 +141,16 @@ export class Dialer {
    * advertise peers for any host, so connected targets are spared while at least half are disconnected. Eviction
    * closes no connection.
    */
-  #hasRoomFor(target: Target): boolean {
+  #makeCapacityFor(target: Target): boolean {
     const discovered = [...this.#targets].filter(isDiscovered)
     if (discovered.length < MAX_DISCOVERED) return true
     const counts = countByHost(discovered)
     const countOf = (of: Target): number => Math.max(...[...hostsOf(of)].map(host => counts.get(host) ?? 0))
-    const away = discovered.filter(({ connectedAt }) => connectedAt === undefined)
-    const among = away.length >= MAX_DISCOVERED / 2 ? away : discovered
-    const most = among.reduce((a, b) => (countOf(b) >= countOf(a) ? b : a))
-    if (countOf(most) <= countOf(target) + 1) return false
-    this.#remove(most)
+    const disconnected = discovered.filter(({ connectedAt }) => connectedAt === undefined)
+    const candidates = disconnected.length >= MAX_DISCOVERED / 2 ? disconnected : discovered
+    const victim = candidates.reduce((a, b) => (countOf(b) >= countOf(a) ? b : a))
+    if (countOf(victim) <= countOf(target) + 1) return false
+    this.#remove(victim)
     return true
   }
 
@@ -158,13 +158,13 @@ export class Dialer {
   forget(peer: string): boolean {
     const target = [...this.#targets].find(known => known.peer === peer && isDiscovered(known))
     if (target === undefined) return false
-    this.#useless.set(peer, true)
+    this.#ignored.set(peer, true)
     this.#remove(target)
     return true
   }
 
   /** Records why this node is about to disconnect a peer. */
-  explainClose(peer: string, trouble: DialTrouble): void {
+  explainClose(peer: string, trouble: DialFailure): void {
     for (const target of this.#targets) if (target.peer === peer) target.closing = trouble
   }
 
@@ -191,7 +191,7 @@ export class Dialer {
     for (const target of this.#targets) this.#remove(target)
   }
 
-  #learn(target: Target, found: readonly Multiaddr[]): void {
+  #addAddresses(target: Target, found: readonly Multiaddr[]): void {
     if (target.connectedAt !== undefined) return
     const before = [...target.told, ...target.found].map(String)
     const fresh = found.filter(address => !before.includes(address.toString()))
@@ -229,7 +229,7 @@ export class Dialer {
       // No event reports a connection lost before the peer id was known.
       if (connection.status !== 'open') this.#retry(target, { why: 'the connection was closed at once' })
     } catch (error) {
-      this.#retry(target, dialTrouble(error, this.#init.inPrivate === true, DIAL_DEADLINE_MS / 1000))
+      this.#retry(target, explainDialError(error, this.#init.inPrivate === true, DIAL_TIMEOUT_MS / 1000))
     } finally {
       target.dialing = false
     }
@@ -240,7 +240,7 @@ export class Dialer {
     const { told, found } = target
     if (told.length === 0) return await this.#open(found)
     try {
-      return await this.#openTold(target, told)
+      return await this.#openConfigured(target, told)
     } catch (error) {
       target.isAway = true
       if (found.length === 0 || this.#stop.signal.aborted) throw error
@@ -250,17 +250,21 @@ export class Dialer {
   }
 
   async #open(addresses: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
-    const signal = deadline(DIAL_DEADLINE_MS, this.#stop.signal)
+    const signal = deadline(DIAL_TIMEOUT_MS, this.#stop.signal)
     return await this.#init.node.dial([...addresses], { ...options, signal })
   }
 
-  async #openTold(target: Target, told: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
+  async #openConfigured(
+    target: Target,
+    told: readonly Multiaddr[],
+    options?: OpenConnectionOptions
+  ): Promise<Connection> {
     // libp2p may return an existing connection.
     const before = this.#init.node.getConnections()
-    const connection = await this.#open(told, { ...options, priority: TOLD })
+    const connection = await this.#open(told, { ...options, priority: CONFIGURED_DIAL_PRIORITY })
     if (before.includes(connection)) return connection
-    this.#asTold.add(connection)
-    target.strayed = target.isAway = false
+    this.#configuredConnections.add(connection)
+    target.usedOtherRoute = target.isAway = false
     return connection
   }
 
@@ -268,35 +272,37 @@ export class Dialer {
    * Fails back to a configured address and closes other routes. A relay, or anyone who proxies the connection (which
    * needs no key), could otherwise throttle it indefinitely.
    */
-  async #goBack(target: Target): Promise<void> {
+  async #failBack(target: Target): Promise<void> {
     const { node, outranks, log } = this.#init
-    const { peer, strayed } = target
-    target.strayed = false
+    const { peer, usedOtherRoute: strayed } = target
+    target.usedOtherRoute = false
     const direct = target.told.filter(address => !isRelayed(address))
     if (peer === undefined || direct.length === 0) return
     const open = (): Connection[] => node.getConnections().filter(({ remotePeer }) => remotePeer.toString() === peer)
     // The connection may have been opened to relay to another peer.
-    const isNamed = (c: Connection): boolean => c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
-    if (open().length > 0 && open().every(isNamed)) return void (target.isAway = false)
+    const isConfiguredRoute = (c: Connection): boolean =>
+      c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
+    if (open().length > 0 && open().every(isConfiguredRoute)) return void (target.isAway = false)
     // Also try between short-lived connections, since each one postpones the regular dial.
-    if ((open().length === 0 && !strayed) || open().some(connection => this.#asTold.has(connection))) return
+    if ((open().length === 0 && !strayed) || open().some(connection => this.#configuredConnections.has(connection)))
+      return
     // Two nodes configured with each other would otherwise replace each other's connection forever.
     const isDialled = open().some(({ direction, remoteAddr }) => direction === 'inbound' && !isRelayed(remoteAddr))
     if (isDialled && outranks?.(peer) !== true) return
     try {
-      const { remotePeer } = await this.#openTold(target, direct, { force: true })
+      const { remotePeer } = await this.#openConfigured(target, direct, { force: true })
       // An address without a peer id may now belong to another peer.
       target.peer = remotePeer.toString()
       if (target.peer !== peer) return
       for (const other of open())
-        if (!this.#asTold.has(other)) other.abort(new Error('switching to the configured address'))
+        if (!this.#configuredConnections.has(other)) other.abort(new Error('switching to the configured address'))
     } catch (error) {
       target.told = rotated(target.told)
       log.debug({ peer, why: errorMessage(toError(error)) }, 'peer is unreachable at its configured address')
     }
   }
 
-  #retry(target: Target, what: DialTrouble): void {
+  #retry(target: Target, what: DialFailure): void {
     if (this.#stop.signal.aborted || !this.#targets.has(target)) return
     const { clock, log, random } = this.#init
     const { why, remedy } = target.closing ?? what
@@ -335,7 +341,7 @@ export class Dialer {
       if (target.peer !== peer || target.connectedAt !== undefined) continue
       target.connectedAt = this.#init.clock.now()
       target.seen = true
-      target.strayed = true
+      target.usedOtherRoute = true
       clearTimeout(target.timer)
     }
   }
@@ -366,7 +372,7 @@ function newTarget(told: readonly Multiaddr[], found: readonly Multiaddr[], peer
     brief: 0,
     connectedAt: undefined,
     seen: false,
-    strayed: false,
+    usedOtherRoute: false,
     reachedAt: undefined,
     dialing: false,
     timer: undefined,
@@ -383,7 +389,7 @@ function isDiscovered({ told }: Target): boolean {
   return told.length === 0
 }
 
-const hostOf = remembering((address): string => {
+const hostOf = memoizeByAddress((address): string => {
   const endpoint = endpointOf(address)
   return endpoint === undefined ? address.toString() : hostNetwork(endpoint.ip)
 })

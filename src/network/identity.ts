@@ -28,10 +28,10 @@ export async function loadIdentity(dataDir: string): Promise<Identity> {
 }
 
 /** A node clears these subdirectories on start, which would destroy data in an unrelated directory. */
-const EMPTIED = new Set(['containers', 'host', 'lent', 'uploads'])
+const CLEARED_ON_START = new Set(['containers', 'host', 'lent', 'uploads'])
 
 async function checkNew(dataDir: string): Promise<void> {
-  const other = (await readdir(dataDir).catch((): string[] => [])).find(name => EMPTIED.has(name))
+  const other = (await readdir(dataDir).catch((): string[] => [])).find(name => CLEARED_ON_START.has(name))
   if (other === undefined) return
   throw new NightshiftError('NS_E_CONFIG', `${dataDir} is no node's folder, and a node would empty ${other} there`, {
     remedy: 'pass a new or empty directory as --data'
@@ -48,7 +48,7 @@ async function create(file: string): Promise<Ed25519PrivateKey> {
 function decode(file: string, bytes: Uint8Array): Ed25519PrivateKey {
   try {
     const key = privateKeyFromProtobuf(bytes)
-    if (key.type === 'Ed25519' && isPair(key)) return key
+    if (key.type === 'Ed25519' && isValidKeyPair(key)) return key
   } catch {
     // Reported below.
   }
@@ -60,7 +60,7 @@ function decode(file: string, bytes: Uint8Array): Ed25519PrivateKey {
 }
 
 /** Checks that the stored public key matches the seed. After a bit flip, peers would reject every signature. */
-function isPair(key: Ed25519PrivateKey): boolean {
+function isValidKeyPair(key: Ed25519PrivateKey): boolean {
   return publicKeyOf(key.raw.subarray(0, 32)).equals(key.publicKey.raw)
 }
 

@@ -18,12 +18,12 @@ export interface JoinCode {
 
 export const JOIN_SECRET_BYTES = 16
 const NETWORK_KEY_BYTES = 32
-const CHECK_BYTES = 4
+const CHECKSUM_BYTES = 4
 /** Values of the leading format byte. New formats must use new values. */
 const FORMAT = { open: 1, private: 2 } as const
-const MOST_ADDRESSES = 8
+const MAX_ADDRESSES = 8
 /** Longer than any valid code. */
-const MOST_CHARS = 1000
+const MAX_CHARS = 1000
 
 /**
  * Encodes as base58, which a double click selects whole and which has no lookalike characters. A trailing checksum
@@ -38,11 +38,11 @@ export function writeJoinCode({ addresses, endsAt, secret, networkKey }: JoinCod
     secret,
     ...(networkKey === undefined ? [] : [networkKey]),
     ...addresses
-      .slice(0, MOST_ADDRESSES)
+      .slice(0, MAX_ADDRESSES)
       .map(address => multiaddr(address).bytes)
       .flatMap(bytes => [Buffer.of(bytes.length), bytes])
   ])
-  return toString(Buffer.concat([content, checkOf(content)]), 'base58btc')
+  return toString(Buffer.concat([content, checksumOf(content)]), 'base58btc')
 }
 
 /**
@@ -51,8 +51,9 @@ export function writeJoinCode({ addresses, endsAt, secret, networkKey }: JoinCod
  */
 export function readJoinCode(text: string): JoinCode {
   const bytes = bytesOf(text.replaceAll(/\s/g, ''))
-  const content = bytes.subarray(0, -CHECK_BYTES)
-  if (bytes.length <= CHECK_BYTES || !checkOf(content).equals(bytes.subarray(-CHECK_BYTES))) throw notWhole()
+  const content = bytes.subarray(0, -CHECKSUM_BYTES)
+  if (bytes.length <= CHECKSUM_BYTES || !checksumOf(content).equals(bytes.subarray(-CHECKSUM_BYTES)))
+    throw malformedCode()
   const [format] = content
   if (format !== FORMAT.open && format !== FORMAT.private)
     throw new NightshiftError('NS_E_JOIN', 'this join code is of a newer version of Nightshift', {
@@ -62,7 +63,7 @@ export function readJoinCode(text: string): JoinCode {
   const take = (length: number): Buffer => {
     const part = content.subarray(at, at + length)
     at += length
-    if (part.length < length) throw notWhole()
+    if (part.length < length) throw malformedCode()
     return part
   }
   const secret = take(JOIN_SECRET_BYTES)
@@ -73,11 +74,11 @@ export function readJoinCode(text: string): JoinCode {
 }
 
 function bytesOf(text: string): Buffer {
-  if (text.length > MOST_CHARS) throw notWhole()
+  if (text.length > MAX_CHARS) throw malformedCode()
   try {
     return Buffer.from(fromString(text, 'base58btc'))
   } catch {
-    throw notWhole()
+    throw malformedCode()
   }
 }
 
@@ -85,15 +86,15 @@ function addressOf(bytes: Uint8Array): string {
   try {
     return multiaddr(bytes).toString()
   } catch {
-    throw notWhole()
+    throw malformedCode()
   }
 }
 
-function checkOf(content: Uint8Array): Buffer {
-  return createHash('sha256').update(content).digest().subarray(0, CHECK_BYTES)
+function checksumOf(content: Uint8Array): Buffer {
+  return createHash('sha256').update(content).digest().subarray(0, CHECKSUM_BYTES)
 }
 
-function notWhole(): NightshiftError {
+function malformedCode(): NightshiftError {
   return new NightshiftError('NS_E_JOIN', 'this is not a whole join code: a part is missing, or was mistyped', {
     remedy: 'copy the whole line that "nightshift up" printed; "nightshift join --new" prints one there again'
   })

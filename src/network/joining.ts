@@ -11,7 +11,7 @@ import type { JoinCode } from './join-code.ts'
 import { protectorOf } from './libp2p/protector.ts'
 import { createNode } from './libp2p/node.ts'
 import { Bans } from './peer-faults.ts'
-import { answerQuestions, askPeer } from './questions.ts'
+import { serveJsonRequests, sendJsonRequest } from './questions.ts'
 import { toError } from './stream-io.ts'
 import { Traffic } from './libp2p/traffic.ts'
 
@@ -19,7 +19,7 @@ const DIAL_MS = 10_000
 const RETRY_MS = 500
 
 const Proof = Type.String({ minLength: 43, maxLength: 43 })
-export const JOINING = {
+export const JOIN_PROTOCOL = {
   name: '/nightshift/join/1.0.0',
   question: Type.Object({
     /** the code's expiry in epoch seconds, from which the coordinator derives the secret */
@@ -42,7 +42,7 @@ export const JOINING = {
 }
 
 /** The coordinator's side of the join protocol. */
-export interface Joins {
+export interface JoinHandler {
   /** the secret of codes with this expiry */
   readonly secretFor: (endsAt: number) => Uint8Array
   /** this machine's name */
@@ -59,27 +59,27 @@ function proofOf(secret: Uint8Array, role: 'machine' | 'coordinator', from: stri
   return createHmac('sha256', secret).update(`nightshift/join/1 ${role} ${from} ${to}`).digest('base64url')
 }
 
-function isSame(given: string, expected: string): boolean {
+function constantTimeEquals(given: string, expected: string): boolean {
   return Buffer.byteLength(given) === expected.length && timingSafeEqual(Buffer.from(given), Buffer.from(expected))
 }
 
 /** Accepts machines that hold a join code from this coordinator. */
-export async function serveJoins(node: Libp2p, joins: () => Joins | undefined, log: Logger): Promise<void> {
-  await answerQuestions(node, JOINING, log, async (question, { remotePeer }) => {
+export async function serveJoins(node: Libp2p, joins: () => JoinHandler | undefined, log: Logger): Promise<void> {
+  await serveJsonRequests(node, JOIN_PROTOCOL, log, async (question, { remotePeer }) => {
     const known = joins()
     if (known === undefined) throw new NightshiftError('NS_E_JOIN', 'the coordinator is still starting')
-    return await answerTo(remotePeer.toString(), question, known, node.peerId.toString())
+    return await handleJoin(remotePeer.toString(), question, known, node.peerId.toString())
   })
 }
 
-async function answerTo(
+async function handleJoin(
   peer: string,
-  { endsAt, name, proof }: Static<typeof JOINING.question>,
-  joins: Joins,
+  { endsAt, name, proof }: Static<typeof JOIN_PROTOCOL.question>,
+  joins: JoinHandler,
   self: string
-): Promise<Static<typeof JOINING.answer>> {
+): Promise<Static<typeof JOIN_PROTOCOL.answer>> {
   const secret = joins.secretFor(endsAt)
-  if (!isSame(proof, proofOf(secret, 'machine', peer, self))) return null
+  if (!constantTimeEquals(proof, proofOf(secret, 'machine', peer, self))) return null
   const own = proofOf(secret, 'coordinator', self, peer)
   try {
     await joins.accept(peer, { endsAt, name })
@@ -116,16 +116,16 @@ export async function joinCoordinator(
   })
   try {
     await node.start()
-    const connection = await dialed(node, code, signal)
+    const connection = await dialWithRetry(node, code, signal)
     const peer = connection.remotePeer.toString()
     const { endsAt, secret } = code
     const proof = proofOf(secret, 'machine', identity.peerId, peer)
-    const answer = await askPeer(connection, JOINING, { endsAt, name, proof }, signal)
+    const answer = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, name, proof }, signal)
     if (answer === null)
       throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
         remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
       })
-    if (!isSame(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
+    if (!constantTimeEquals(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
         remedy: 'ask for a new code, and see who else is in your network'
       })
@@ -141,11 +141,11 @@ export async function joinCoordinator(
 }
 
 /** Retries briefly, since a busy coordinator may time out the handshake. */
-async function dialed(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal): Promise<Connection> {
-  const places = addresses.map(address => multiaddr(address))
+async function dialWithRetry(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal): Promise<Connection> {
+  const targets = addresses.map(address => multiaddr(address))
   for (const end = Date.now() + DIAL_MS; ;) {
     try {
-      return await node.dial(places, { signal: deadline(DIAL_MS, signal) })
+      return await node.dial(targets, { signal: deadline(DIAL_MS, signal) })
     } catch (error) {
       if (Date.now() > end || signal.aborted || /ECONNREFUSED/.test(errorMessage(error))) throw error
       await delay(RETRY_MS)
@@ -154,10 +154,10 @@ async function dialed(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal
 }
 
 function unreachable({ addresses, endsAt }: JoinCode, why: string, cause: unknown): NightshiftError {
-  const places = addresses.map(address => address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')).join(' or ')
-  const isOver = endsAt * 1000 < Date.now()
-  return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${places}: ${why}`, {
-    remedy: isOver
+  const targets = addresses.map(address => address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')).join(' or ')
+  const isExpired = endsAt * 1000 < Date.now()
+  return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${targets}: ${why}`, {
+    remedy: isExpired
       ? 'this code has expired: "nightshift join --new" prints another on the machine that you want to join'
       : 'check that Nightshift runs there ("nightshift status"), ' +
         'that both machines are in one network, and that no firewall closes the port',

@@ -54,17 +54,17 @@ interface BanRecord {
 export class Bans {
   readonly #records = new BoundedMap<string, BanRecord>(REMEMBERED_PEERS)
   readonly #clock: Clock
-  readonly #isSpared: (peer: string) => boolean
+  readonly #isExempt: (peer: string) => boolean
 
-  /** @param isSpared exempts allowlisted peers, whom a man in the middle could frame */
-  constructor(clock: Clock, isSpared: (peer: string) => boolean = () => false) {
+  /** @param isExempt exempts allowlisted peers, whom a man in the middle could frame */
+  constructor(clock: Clock, isExempt: (peer: string) => boolean = () => false) {
     this.#clock = clock
-    this.#isSpared = isSpared
+    this.#isExempt = isExempt
   }
 
   /** Returns true if this triggers a ban: three offences, each within ten minutes of the last. */
   countOffence(peer: string): boolean {
-    if (this.#isSpared(peer)) return false
+    if (this.#isExempt(peer)) return false
     const now = this.#clock.now()
     const record = this.#records.get(peer) ?? { offences: 0, lastAt: now, bannedUntil: 0 }
     if (now - record.lastAt > FORGET_AFTER_MS) record.offences = 0

@@ -7,7 +7,7 @@ import { finish, StreamReader, toError, write } from './stream-io.ts'
 
 const PROTOCOL = '/ipfs/ping/1.0.0'
 const PING_BYTES = 32
-const ANSWER_MS = 10_000
+const TIMEOUT_MS = 10_000
 const STREAMS_PER_PEER = 16
 const READ_AHEAD_BYTES = 1024
 /** Bounds the echoes that a peer can leave unread. */
@@ -26,7 +26,7 @@ export class Pings implements Ping {
   }
 
   async start(): Promise<void> {
-    await this.#components.registrar.handle(PROTOCOL, answer, {
+    await this.#components.registrar.handle(PROTOCOL, echo, {
       maxInboundStreams: STREAMS_PER_PEER,
       maxOutboundStreams: STREAMS_PER_PEER,
       runOnLimitedConnection: true
@@ -39,7 +39,7 @@ export class Pings implements Ping {
 
   /** Resolves with the round-trip time, milliseconds. */
   async ping(peer: DialTarget, options: DialProtocolOptions = {}): Promise<number> {
-    const signal = options.signal ?? deadline(ANSWER_MS)
+    const signal = options.signal ?? deadline(TIMEOUT_MS)
     const stream = await this.#components.connectionManager.openStream(peer, PROTOCOL, {
       runOnLimitedConnection: true,
       ...options,
@@ -63,8 +63,8 @@ export class Pings implements Ping {
 }
 
 /** Echoes until the dialer closes the stream, as the protocol recommends. */
-async function answer(stream: Stream): Promise<void> {
-  const idle = new Watchdog(ANSWER_MS, () => new Error('the ping stream is idle'))
+async function echo(stream: Stream): Promise<void> {
+  const idle = new Watchdog(TIMEOUT_MS, () => new Error('the ping stream is idle'))
   const { signal } = idle
   try {
     const reader = new StreamReader(stream, READ_AHEAD_BYTES)

@@ -7,7 +7,7 @@ import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
 
 /** A protocol with one length-prefixed JSON request and response per stream. */
-export interface Protocol<Q extends TSchema, A extends TSchema> {
+export interface JsonProtocol<Q extends TSchema, A extends TSchema> {
   readonly name: string
   readonly question: Q
   readonly answer: A
@@ -20,9 +20,9 @@ export interface Protocol<Q extends TSchema, A extends TSchema> {
 }
 
 /** Registers a request handler. If it throws, the stream is aborted without a response. */
-export async function answerQuestions<Q extends TSchema, A extends TSchema>(
+export async function serveJsonRequests<Q extends TSchema, A extends TSchema>(
   node: Libp2p,
-  { name, question, questionBytes, answerMs, atOnce }: Protocol<Q, A>,
+  { name, question, questionBytes, answerMs, atOnce }: JsonProtocol<Q, A>,
   log: Logger,
   answer: (question: Static<Q>, connection: Connection) => Promise<Static<A>>
 ): Promise<void> {
@@ -31,8 +31,8 @@ export async function answerQuestions<Q extends TSchema, A extends TSchema>(
     async (stream, connection) => {
       try {
         const signal = deadline(answerMs)
-        const asked = await receive(new StreamReader(stream, questionBytes), question, questionBytes, signal)
-        await write(stream, asJson(await answer(asked, connection)), signal)
+        const request = await receive(new StreamReader(stream, questionBytes), question, questionBytes, signal)
+        await write(stream, asJson(await answer(request, connection)), signal)
         await finish(stream, signal)
       } catch (error) {
         const why = toError(error)
@@ -48,9 +48,9 @@ export async function answerQuestions<Q extends TSchema, A extends TSchema>(
 }
 
 /** Sends a request. Rejects on timeout or an invalid response. */
-export async function askPeer<Q extends TSchema, A extends TSchema>(
+export async function sendJsonRequest<Q extends TSchema, A extends TSchema>(
   connection: Connection,
-  { name, answer, answerBytes, answerMs, atOnce }: Protocol<Q, A>,
+  { name, answer, answerBytes, answerMs, atOnce }: JsonProtocol<Q, A>,
   question: Static<Q>,
   parent: AbortSignal
 ): Promise<Static<A>> {
@@ -60,9 +60,9 @@ export async function askPeer<Q extends TSchema, A extends TSchema>(
     // Attach the reader before sending, or early data may be lost.
     const reader = new StreamReader(stream, answerBytes)
     await write(stream, asJson(question), signal)
-    const answered = await receive(reader, answer, answerBytes, signal)
+    const response = await receive(reader, answer, answerBytes, signal)
     await finish(stream, signal)
-    return answered
+    return response
   } catch (error) {
     stream.abort(toError(error))
     throw toError(error)

@@ -12,7 +12,7 @@ const LENGTH_PREFIX_BYTES = 5
  * @param isPaused evaluated in the microtask
  * @param onGone called if the connection has closed before the stream noticed
  */
-export function pace(
+export function applyFlowControl(
   stream: Pick<Stream, 'readStatus' | 'pause' | 'resume'>,
   isPaused: () => boolean,
   onGone: (error: Error) => void
@@ -95,7 +95,7 @@ export class StreamReader {
   #setPaused(paused: boolean): void {
     if (this.#paused === paused) return
     this.#paused = paused
-    pace(
+    applyFlowControl(
       this.#stream,
       () => this.#paused,
       error => {

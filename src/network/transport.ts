@@ -5,33 +5,33 @@ import type { Hello } from '../protocol/control.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
-import { NUMBER_HASHES, numberHashesAreKnown } from '../util/number-hashes.ts'
+import { HASH_FLOODING, isVulnerableToHashFlooding } from '../util/number-hashes.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer } from './blob-server.ts'
 import { type CommandServer, dialCommands, serveCommands } from './command-stream.ts'
 import { ConnectedPeers } from './connected-peers.ts'
-import { ConnectionPlaces } from './limits/connection-places.ts'
-import { Backlogs, STRANGERS_RATE } from './control/session.ts'
+import { ConnectionSlots } from './limits/connection-places.ts'
+import { Backlogs, UNTRUSTED_MESSAGE_RATE } from './control/session.ts'
 import { ControlStreams } from './control/streams.ts'
 import { DialPolicy } from './limits/dial-policy.ts'
 import { Dialer } from './dialer.ts'
 import { HostRates } from './limits/host-rates.ts'
 import { loadIdentity } from './identity.ts'
-import { type Joins, serveJoins } from './joining.ts'
+import { type JoinHandler, serveJoins } from './joining.ts'
 import { loadNetworkKey } from './network-key.ts'
 import { createNode, type NetworkNode, type Profile } from './libp2p/node.ts'
-import { keepStrangersDirect } from './limits/open-port.ts'
+import { requireDirectConnections } from './limits/open-port.ts'
 import { Bans, PeerFault } from './peer-faults.ts'
 import { PortForwarding } from './reach/port-forwarding.ts'
 import { Reach } from './reach/reach.ts'
-import { watchSeenAt } from './reach/seen-at.ts'
+import { trackObservedIps } from './reach/seen-at.ts'
 import { Traffic } from './libp2p/traffic.ts'
 import { boundUnread } from './limits/unread-bytes.ts'
 
 /** Known workers get four times the rate, but no exemption: anyone can obtain a lease. */
-const KNOWN_STRANGENESS = 1 / 4
+const KNOWN_PEER_WEIGHT = 1 / 4
 
 /** Discovery and NAT traversal options. */
 export interface ReachOptions {
@@ -78,7 +78,7 @@ export interface TransportOptions extends ReachOptions {
   /** which blobs a peer may fetch; a denial does not reveal whether the blob exists */
   readonly authorize: Authorize
   /** handles join codes, and returns undefined during startup; default: joining is disabled */
-  readonly joins?: () => Joins | undefined
+  readonly joins?: () => JoinHandler | undefined
   /** looks up job secrets; default none */
   readonly secretsFor?: SecretsFor
   /** runs the command jobs of own coordinators; default: the protocol is not offered */
@@ -95,18 +95,19 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const clock = options.clock ?? { now: () => Date.now() }
   const random = { fraction: Math.random }
   const local = options.profile === 'local'
-  if (!local && options.networkKey === undefined && numberHashesAreKnown())
-    throw new NightshiftError('NS_E_CONFIG', NUMBER_HASHES.hole, {
-      remedy: `${NUMBER_HASHES.remedy}; a private network may do without, with --network-key`
+  if (!local && options.networkKey === undefined && isVulnerableToHashFlooding())
+    throw new NightshiftError('NS_E_CONFIG', HASH_FLOODING.hole, {
+      remedy: `${HASH_FLOODING.remedy}; a private network may do without, with --network-key`
     })
   const peers = parseAddresses(options.peers)
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
   // A relay in a configured address stays connected but is limited as an untrusted peer.
-  const onTheWay = new Set(peers.map(relayOf).filter(relay => !peers.some(address => peerOf(address) === relay)))
-  const isNamedOrTold = (peer: string): boolean => isNamed(peer) || (dialer.isTold(peer) && !onTheWay.has(peer))
-  const bans = new Bans(clock, (peer): boolean => isNamed(peer) || dialer.isTold(peer))
+  const transitRelays = new Set(peers.map(relayOf).filter(relay => !peers.some(address => peerOf(address) === relay)))
+  const isAllowlistedOrConfigured = (peer: string): boolean =>
+    isNamed(peer) || (dialer.isConfigured(peer) && !transitRelays.has(peer))
+  const bans = new Bans(clock, (peer): boolean => isNamed(peer) || dialer.isConfigured(peer))
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
   for (const address of peers) policy.allow(address)
@@ -120,8 +121,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     traffic,
     log,
     policy,
-    isNamed: isNamedOrTold,
-    hasNamedWay: (peer): boolean => dialer.hasNamedWay(peer),
+    isNamed: isAllowlistedOrConfigured,
+    hasConfiguredRoute: (peer): boolean => dialer.hasConfiguredRoute(peer),
     protector,
     dht: options.dht ?? !local,
     serveRelay: options.serveRelay === true,
@@ -140,22 +141,22 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const dialer = new Dialer({ node, clock, random, log, inPrivate: protector !== undefined, outranks })
 
   const isWanted = (peer: string): boolean =>
-    dialer.isWanted(peer) || node.services.relays.reservationEnd(peer) !== undefined
-  const places = new ConnectionPlaces({
+    dialer.isWanted(peer) || node.services.relays.reservationExpiry(peer) !== undefined
+  const slots = new ConnectionSlots({
     node,
     isNamed,
     isKnown,
     isWanted,
-    isTold: peer => dialer.isTold(peer),
+    isConfigured: peer => dialer.isConfigured(peer),
     clock,
     log
   })
 
   let frames = 0
-  const newLimits = () => ({ rates: new HostRates(STRANGERS_RATE), turns: new Limiter(1) })
-  const [ofKnown, ofStrangers] = [newLimits(), newLimits()]
+  const newLimits = () => ({ rates: new HostRates(UNTRUSTED_MESSAGE_RATE), turns: new Limiter(1) })
+  const [knownLimits, untrustedLimits] = [newLimits(), newLimits()]
   // Separate limits: peers behind a relay or proxy share an address, and new connections inherit its debt.
-  const limitsOf = (peer: string) => (isKnown(peer) || dialer.isTold(peer) ? ofKnown : ofStrangers)
+  const limitsOf = (peer: string) => (isKnown(peer) || dialer.isConfigured(peer) ? knownLimits : untrustedLimits)
   const ready = Promise.withResolvers<void>()
   const control = new ControlStreams({
     node,
@@ -165,10 +166,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       hello: () => ({ ...options.hello(), sentAt: Date.now() }),
       clock,
       // Coordinators mint their own currency, so having paid earns them no higher rate.
-      strangeness: peer =>
-        local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_STRANGENESS : 1,
+      untrustedWeight: peer =>
+        local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_PEER_WEIGHT : 1,
       ratesOf: peer => limitsOf(peer).rates,
-      turnsOf: peer => limitsOf(peer).turns,
+      decodePermitsOf: peer => limitsOf(peer).turns,
       backlogs: new Backlogs(),
       countFrame: () => {
         frames++
@@ -178,7 +179,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     random,
     log,
     ready: ready.promise,
-    onHello: ({ connection }) => places.greeted(connection),
+    onHello: ({ connection }) => slots.greeted(connection),
     onFault: (peer, { message: why, remedy }) => dialer.explainClose(peer, { why, remedy }),
     isHeldUp: () => options.isHeldUp?.() === true,
     isUseful: (peer, hello) => hello.role !== role || dialer.isWanted(peer),
@@ -217,7 +218,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     clock,
     random,
     log,
-    isTold: peer => dialer.isTold(peer),
+    isConfigured: peer => dialer.isConfigured(peer),
     sessions: () => control.sessions(),
     onFound: peer => dialer.addDiscovered(peer)
   })
@@ -225,21 +226,23 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     log,
     local,
-    isNamed: isNamedOrTold,
+    isNamed: isAllowlistedOrConfigured,
     blobs: options.blobs,
     authorize: options.authorize,
     onFault: (peer, fault) => control.punish(peer, fault)
   })
   const client = new BlobClient(node)
-  const seenAt = watchSeenAt(node)
+  const seenAt = trackObservedIps(node)
   const forwarding = options.upnp === true ? new PortForwarding({ own: node.services.own, log }) : undefined
-  const stopUnread = local ? undefined : boundUnread({ node, isNamed: isNamedOrTold, log })
-  const takesStrangers = role === 'coordinator' && !local && protector === undefined
-  const direct = takesStrangers ? keepStrangersDirect({ node, policy, isNamed: isNamedOrTold, log }) : undefined
+  const stopUnread = local ? undefined : boundUnread({ node, isNamed: isAllowlistedOrConfigured, log })
+  const acceptsUntrusted = role === 'coordinator' && !local && protector === undefined
+  const direct = acceptsUntrusted
+    ? requireDirectConnections({ node, policy, isNamed: isAllowlistedOrConfigured, log })
+    : undefined
 
   const close = async (): Promise<void> => {
     dialer.stop()
-    places.stop()
+    slots.stop()
     stopUnread?.()
     direct?.stop()
     connected.stop()
@@ -251,7 +254,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     await node.stop()
   }
   try {
-    if (!local) places.start()
+    if (!local) slots.start()
     await control.start()
     await server.start()
     if (options.joins !== undefined) await serveJoins(node, options.joins, log)

@@ -5,7 +5,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { hasProvisionalKey } from '../model/pending-hash.ts'
 import type { BorrowingStore, FileContent, Store } from '../model/services.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
-import { privateFolder } from '../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../fs/private-folder.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { BORROWED, type Borrowed, type LentFile } from '../coordinator/tables.ts'
 import { hasOtherOwner, tracePath } from '../fs/ownership.ts'
@@ -47,7 +47,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     const { store, dir } = options
     const content = new BorrowedContent(blobs, options)
     for await (const [sha256, borrowed] of BORROWED.entries(store)) content.#remember(sha256, borrowed)
-    await privateFolder(dir)
+    await ensurePrivateDirectory(dir)
     const names = new Set([...content.#borrowed.values()].map(it => ('name' in it ? it.name : undefined)))
     for (const name of await readdir(dir)) if (!names.has(name)) await removeFile(join(dir, name))
     return content
@@ -61,7 +61,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
     const stored = await this.#blobs.size(sha256)
     if (stored !== undefined) return stored
     const borrowed = this.#borrowed.get(sha256)
-    if (borrowed === undefined || ('name' in borrowed && (await this.#changeOf(borrowed)) !== undefined))
+    if (borrowed === undefined || ('name' in borrowed && (await this.#describeChange(borrowed)) !== undefined))
       return undefined
     return borrowed.size
   }
@@ -98,16 +98,16 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
 
   async lend(name: string, { sha256, size, path, changed }: Parameters<BorrowingStore['lend']>[1]): Promise<void> {
     const file: LentFile = { name, size, path, changed }
-    const problem = await this.#changeOf(file)
+    const problem = await this.#describeChange(file)
     const isHere = problem === undefined && (await this.has(sha256))
     if (problem !== undefined || isHere) await removeFile(join(this.#options.dir, name))
     if (problem !== undefined) throw new NightshiftError('NS_E_BLOB_MISSING', problem, { remedy: 'upload it' })
-    if (!isHere) await this.#note(sha256, file)
+    if (!isHere) await this.#register(sha256, file)
   }
 
   async alias(key: string, sha256: string): Promise<void> {
     const file = this.#borrowed.get(key)
-    if (file !== undefined) await this.#note(sha256, file)
+    if (file !== undefined) await this.#register(sha256, file)
   }
 
   async pathOf(sha256: string): Promise<string | undefined> {
@@ -138,8 +138,8 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   async delete(sha256: string, isNeeded: (part: string) => boolean = () => false): Promise<void> {
-    await this.#endParts(sha256, isNeeded)
-    await this.#giveUp(sha256)
+    await this.#detachParts(sha256, isNeeded)
+    await this.#release(sha256)
     await this.#blobs.delete(sha256)
   }
 
@@ -154,7 +154,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
    * Copies or drops a blob's parts. An orphaned part would appear present forever and fail any job with the same
    * bytes.
    */
-  async #endParts(of: string, isNeeded: (part: string) => boolean): Promise<void> {
+  async #detachParts(of: string, isNeeded: (part: string) => boolean): Promise<void> {
     const left = (): readonly string[] => [...(this.#partsOf.get(of) ?? [])]
     // more parts may become needed while copying
     for (let needed = left().filter(isNeeded); needed.length > 0; needed = left().filter(isNeeded))
@@ -163,11 +163,11 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
           this.#closing.signal.throwIfAborted()
           await this.#forget(part)
         })
-    await Promise.all(left().map(async part => await this.#giveUp(part)))
+    await Promise.all(left().map(async part => await this.#release(part)))
   }
 
   /** Waits for a copy in progress, which would otherwise land after the deletion and leak. */
-  async #giveUp(sha256: string): Promise<void> {
+  async #release(sha256: string): Promise<void> {
     const copy = this.#copies.get(sha256)
     // do not yield unnecessarily: the blob could come into use
     if (copy !== undefined) await copy.catch(() => undefined)
@@ -197,7 +197,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       this.#closing.signal.throwIfAborted()
       // its job has ended
       if (!this.#borrowed.has(sha256)) return
-      const lost = this.#lost(borrowed, error)
+      const lost = this.#lostError(borrowed, error)
       this.#options.onLost(sha256, lost)
       throw lost
     }
@@ -218,12 +218,12 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   async #checkUnchanged(file: LentFile): Promise<void> {
-    const problem = await this.#changeOf(file)
-    if (problem !== undefined) throw new NightshiftError('NS_E_INPUT_UNREADABLE', problem, { remedy: RUN_AGAIN })
+    const problem = await this.#describeChange(file)
+    if (problem !== undefined) throw new NightshiftError('NS_E_INPUT_UNREADABLE', problem, { remedy: RERUN_REMEDY })
   }
 
   /** Describes how a file has changed since it was lent, if at all. */
-  async #changeOf({ name, size, path, changed }: LentFile): Promise<string | undefined> {
+  async #describeChange({ name, size, path, changed }: LentFile): Promise<string | undefined> {
     const place = join(this.#options.dir, name)
     try {
       // in /tmp, another user can recreate a deleted file with the same name, size and mtime
@@ -240,7 +240,7 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 
   /** A hash mismatch means that the file changed, regardless of its mtime. */
-  #lost(borrowed: Borrowed, error: unknown): NightshiftError {
+  #lostError(borrowed: Borrowed, error: unknown): NightshiftError {
     if (error instanceof NightshiftError && error.code !== 'NS_E_BLOB_CORRUPT') return error
     const source = 'name' in borrowed ? borrowed : this.#borrowed.get(borrowed.of)
     const path = source !== undefined && 'name' in source ? source.path : 'the input'
@@ -249,11 +249,11 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
       error instanceof NightshiftError
         ? `${path} was changed before this coordinator had read all of it`
         : `${path} cannot be read: ${errorMessage(error)}`,
-      { remedy: RUN_AGAIN, cause: error }
+      { remedy: RERUN_REMEDY, cause: error }
     )
   }
 
-  async #note(sha256: string, borrowed: Borrowed): Promise<void> {
+  async #register(sha256: string, borrowed: Borrowed): Promise<void> {
     while (this.#borrowed.has(sha256)) await this.#forget(sha256)
     this.#remember(sha256, borrowed)
     await this.#options.store.batch([BORROWED.put(sha256, borrowed)])
@@ -280,4 +280,4 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 }
 
-const RUN_AGAIN = 'run the job again, and do not write to its input while it runs'
+const RERUN_REMEDY = 'run the job again, and do not write to its input while it runs'

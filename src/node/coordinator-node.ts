@@ -6,20 +6,20 @@ import { attachExtension, type LoadExtension } from '../coordinator/extension.ts
 import { BlockRegistry } from '../coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../coordinator/io/coordinator-io.ts'
 import { EffectRunner } from '../coordinator/io/effect-runner.ts'
-import { contentOfImages, jobsWithInput } from '../coordinator/io/content/job-content.ts'
+import { imageBlobStore, jobsWithInput } from '../coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../coordinator/io/content/job-locks.ts'
 import { ImageCredentials } from '../coordinator/io/image-credentials.ts'
 import { JobListeners, JobLogs } from '../coordinator/io/job-logs.ts'
 import { RevealInbox } from '../coordinator/io/reveal-inbox.ts'
 import { imagesInUse } from '../coordinator/io/job-images.ts'
 import { SANDBOX_RUNS } from '../coordinator/io/run-block.ts'
-import { holdPrograms } from '../coordinator/io/run-engine.ts'
+import { preloadPrograms } from '../coordinator/io/run-engine.ts'
 import { contentOfLeases, secretsOfLeases } from '../coordinator/io/content/served-content.ts'
 import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { superseded } from '../billing/coordinator/takeover.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
-import { isNamed } from '../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { Turn } from '../coordinator/turn.ts'
 import { type ContainerOptions, createContainerExecutor, NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
 import { passesSelfTest } from '../runtime/containers/engine-watch.ts'
@@ -39,36 +39,36 @@ import { openTransport, type ReachOptions } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { CommandService } from '../server/service/commands/command-service.ts'
 import { openService, openServiceParts, type Service } from '../server/service/service.ts'
-import { archiveFolders, openJournalArchive } from '../storage/journal-archive.ts'
+import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { lentFolder } from '../util/paths.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
 import {
-  claimDataFolder,
+  claimDataDir,
   openNodeBlobs,
   openNodeStore,
   requireOwnContent,
-  tellingOfDamage,
-  wrongLedger
+  withCorruptionHandler,
+  invalidLedgerError
 } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
-import { type Beside, type OwnCluster } from './own-cluster.ts'
-import { fetchBeside } from './fetch-beside.ts'
-import { LedgerRounds } from './ledger-rounds.ts'
+import { type ColocatedNode, type OwnCluster } from './own-cluster.ts'
+import { withColocatedFetch } from './fetch-beside.ts'
+import { LedgerMaintenance } from './ledger-rounds.ts'
 import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 
 const TICK_MS = 250
-const DISK_MS = 2000
+const DISK_POLL_MS = 2000
 /** How often peer-observed addresses are checked for a new public address of the router. */
-const ROUTERS_MS = 2000
+const ROUTER_POLL_MS = 2000
 /** Log messages for the startup stages. */
-export const STARTED = {
+export const STARTUP_STAGES = {
   store: 'database and mirror agree',
   ledger: 'ledger and jobs are read',
   machine: 'what this machine can run is known'
@@ -95,7 +95,7 @@ export interface CoordinatorOptions {
   /** membership in the owner's cluster; default: accept any worker */
   readonly ownCluster?: OwnCluster
   /** the owner's other nodes on this machine; default: none */
-  readonly beside?: readonly Beside[]
+  readonly beside?: readonly ColocatedNode[]
   /** retention of finished jobs and their output; default 0 (forever) */
   readonly keepJobsDays?: number
   /**
@@ -134,15 +134,15 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
   const containerOptions = options.containers ?? NO_CONTAINERS
   const opened = new ResourceStack(log)
   try {
-    await claimDataFolder(dataDir)
+    await claimDataDir(dataDir)
     const identity = await loadIdentity(dataDir)
-    holdPrograms()
+    preloadPrograms()
     // probe the machine while the ledger loads; a failure surfaces at the await below
-    const giveUp = new AbortController()
+    const probeAbort = new AbortController()
     const selfTests = new SelfTests()
-    const machine = tryMachine(options, selfTests, giveUp.signal)
+    const machine = probeMachine(options, selfTests, probeAbort.signal)
     opened.onClose('executors', async () => {
-      giveUp.abort()
+      probeAbort.abort()
       const found = await machine.catch(() => undefined)
       if (found !== undefined) await closeExecutors(found.sandboxes)
     })
@@ -150,7 +150,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const closing = new AbortController()
     const { signal } = closing
     const database = opened.add('store', await openNodeStore(dataDir, identity, log, { signal }))
-    log.debug({}, STARTED.store)
+    log.debug({}, STARTUP_STAGES.store)
     const stored = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
     await requireOwnContent(database, stored, dataDir)
     const logs = opened.add(
@@ -177,10 +177,10 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       adoptReceipts: options.adoptReceipts === true
     }
     const state = await loadCoordinator(database, boot, config, systemClock.now()).catch((error: unknown) => {
-      throw wrongLedger(error, dataDir)
+      throw invalidLedgerError(error, dataDir)
     })
     attachExtension(state, await extend?.(state, database))
-    log.debug({ entries: state.ledger.head.seq, jobs: state.jobs.size }, STARTED.ledger)
+    log.debug({ entries: state.ledger.head.seq, jobs: state.jobs.size }, STARTUP_STAGES.ledger)
     const opening = parseByc(options.openingBalance ?? DEFAULT_OPENING)
     const isOpened = await openingTransfer(database, state, opening, systemClock.now())
     if (!isOpened && options.openingBalance !== undefined)
@@ -201,24 +201,25 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       log
     })
     opened.add('containers', containers)
-    const works = containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
+    const containersWork =
+      containerOptions.enabled && (await passesSelfTest(containers, log, new AbortController().signal))
     const executors = new Map<string, Executor>([
       ...sandboxes,
-      ...(works ? [[containers.platform, containers] as const] : [])
+      ...(containersWork ? [[containers.platform, containers] as const] : [])
     ])
     const memoryMiB = Math.floor(hardware.memoryMiB * MEMORY_SHARE)
     const { gpus } = hardware
     Object.assign(config, { platforms: [...executors.keys()], gpus, memoryMiB, containers: containers.features })
     selfTests.onChange = () => (config.platforms = selfTests.usable(executors.keys()))
     config.numericClass = await ownNumericClass(hardware)
-    log.debug({ platforms: config.platforms }, STARTED.machine)
+    log.debug({ platforms: config.platforms }, STARTUP_STAGES.machine)
 
     let fail: (error: Error) => void = () => undefined
     const failed = new Promise<Error>(resolve => {
       fail = resolve
     })
     const post = (event: CoordinatorEvent): void => loop.post(event)
-    const store = tellingOfDamage(database, error => loop.fail(error))
+    const store = withCorruptionHandler(database, error => loop.fail(error))
     const blobs = opened.add(
       'borrowed content',
       await BorrowedContent.open(stored, {
@@ -246,7 +247,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const parts = await openServiceParts(serviceOptions)
     opened.add('connections', parts.connections)
     const secrets: CoordinatorIo['secrets'] = async (user, ids) => await parts.secrets.variables(user, ids)
-    const archive = await openJournalArchive(archiveFolders(dataDir), message => log.warn({}, message))
+    const archive = await openJournalArchive(archiveDirs(dataDir), message => log.warn({}, message))
     const ready: { service?: Service } = {}
     // peers can connect from here on, so do not await anything until the event loop exists
     const transport = opened.add(
@@ -261,9 +262,9 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
         role: 'coordinator',
         hello: () => ({ version: 1, role: 'coordinator', agent: `nightshift/${VERSION}` }),
         blobs,
-        isNamed: peer => isNamed(state, peer),
+        isNamed: peer => isOwnOrAllowlisted(state, peer),
         isKnown: peer =>
-          isNamed(state, peer) ||
+          isOwnOrAllowlisted(state, peer) ||
           (state.workers.get(peer)?.inFlight.size ?? 0) > 0 ||
           (state.reputations.get(peer)?.passes ?? 0) > 0,
         isHeldUp: (): boolean => loop.isHeldUp,
@@ -276,7 +277,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
           onPeerDown: peer => post({ kind: 'peer-down', peer }),
           onFrame: async frame => {
             receiver.receive(frame)
-            await loop.room(frame.bytes)
+            await loop.waitForCapacity(frame.bytes)
           }
         },
         log
@@ -284,7 +285,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     )
     const locks = new JobContentLocks(systemClock)
     const images = new ImageLibrary({
-      blobs: contentOfImages(blobs, { store, clock: systemClock, locks }),
+      blobs: imageBlobStore(blobs, { store, clock: systemClock, locks }),
       store,
       local: async reference => await containers.localImage(reference),
       architecture: imageArchitecture(),
@@ -304,7 +305,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       reserve,
       archive,
       blobs,
-      transport: { ...transport, fetch: fetchBeside(transport.fetch, blobs, options.beside ?? []) },
+      transport: { ...transport, fetch: withColocatedFetch(transport.fetch, blobs, options.beside ?? []) },
       executors,
       caches,
       unsandboxedForOwner: options.allowProcessIsolation !== true,
@@ -318,7 +319,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       openPlace: async (job, location) => await parts.places.open(job, location),
       secrets,
       hasAllContent: user => user === config.user || ready.service?.people.isAdmin(user) === true,
-      blocksNamed: () => ready.service?.orders.blocksNamed(),
+      referencedBlocks: () => ready.service?.orders.referencedBlocks(),
       locks,
       clock: systemClock,
       random: systemRandom,
@@ -329,7 +330,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       caughtUp: async () => await loop.caughtUp()
     }
     const receiver = new RevealInbox(io)
-    const performer = opened.add('steps', new EffectRunner(io))
+    const effectRunner = opened.add('steps', new EffectRunner(io))
     const loop = opened.add(
       'loop',
       new EventLoop<CoordinatorEvent, Turn>({
@@ -338,7 +339,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
           handle: handleCoordinatorEvent,
           finish: finishCoordinatorTurn,
           runEffects: async turn => {
-            await performer.run(turn)
+            await effectRunner.run(turn)
             const newer = turn.effects.find(effect => effect.kind === 'superseded')
             if (newer !== undefined) fail(superseded(state.incarnation, newer))
             if (turn.effects.some(effect => effect.kind === 'checkpointed')) rounds.start()
@@ -353,26 +354,26 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     )
     const rounds = opened.add(
       'ledger rounds',
-      new LedgerRounds({ state, store, archive, request: io.request }, log, error => loop.fail(error))
+      new LedgerMaintenance({ state, store, archive, request: io.request }, log, error => loop.fail(error))
     )
     loop.post({ kind: 'start' })
     blobs.copyParts()
     const host = sandboxes.get('host')
     if (host !== undefined)
       opened.add('tools watch', new ToolsWatch(host, log, tools => loop.post({ kind: 'tools', tools })))
-    const ticker = setInterval(() => loop.remind({ kind: 'tick' }), TICK_MS)
+    const ticker = setInterval(() => loop.postPeriodic({ kind: 'tick' }), TICK_MS)
     const diskWatch = setInterval(() => {
-      const tell = (isFull: boolean): void => {
-        if (isFull !== (state.isFull ?? false)) loop.remind({ kind: 'disk', isFull })
+      const reportDisk = (isFull: boolean): void => {
+        if (isFull !== (state.isFull ?? false)) loop.postPeriodic({ kind: 'disk', isFull })
         if (isFull === (io.isFull ?? false)) return
         io.isFull = isFull
-        for (const job of state.openJobs) changes.tell(job.record.id)
+        for (const job of state.openJobs) changes.notify(job.record.id)
       }
-      reserve.isUsed().then(tell, () => undefined)
-    }, DISK_MS)
+      reserve.isUsed().then(reportDisk, () => undefined)
+    }, DISK_POLL_MS)
     const routerWatch = setInterval(() => {
       routers.look().catch((err: unknown) => log.warn({ err }, "the router's public address could not be tested"))
-    }, ROUTERS_MS)
+    }, ROUTER_POLL_MS)
     opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
     const commands = opened.add('commands', await CommandService.open(io, dataDir, transport.dialCommands))
     const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
@@ -396,7 +397,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
 }
 
 /** Detects the hardware and opens the sandboxes that pass their self-test. */
-async function tryMachine(
+async function probeMachine(
   { dataDir, allowProcessIsolation, unsandboxedForOwner, log }: CoordinatorOptions,
   { record: onSelfTest }: SelfTests,
   signal: AbortSignal

@@ -2,28 +2,28 @@ import { lstat, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { BLOCKS, INCARNATION, JOBS } from '../coordinator/tables.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { anySpelling } from '../model/paths.ts'
+import { foldPathSpelling } from '../model/paths.ts'
 import type { Store } from '../model/services.ts'
 import type { Identity } from '../network/identity.ts'
 import { type OpenBlobStore, openBlobStore } from '../storage/blob-store.ts'
 import { openDurableStore } from '../storage/durable-store.ts'
-import { checkOwnFolder, checkStateDirectory, privateFolder } from '../fs/private-folder.ts'
+import { checkOwnDirectory, checkStateDirectory, ensurePrivateDirectory } from '../fs/private-folder.ts'
 import type { Logger } from '../util/logger.ts'
 import { migrateStore, requireKnownFormat } from './data-format.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 
 /** Paths of a node's database and its mirror. */
-export function storeFolders(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
+export function storeDirs(dataDir: string): { readonly dir: string; readonly mirrorDir: string } {
   return { dir: join(dataDir, 'state'), mirrorDir: join(dataDir, 'mirror') }
 }
 
 /**
  * Call before starting a node.
- * @throws as `privateFolder`, and NS_E_PATH_UNSAFE if a subdirectory is a symlink to one that other users can modify
+ * @throws as `ensurePrivateDirectory`, and NS_E_PATH_UNSAFE if a subdirectory is a symlink to one that other users can modify
  */
-export async function claimDataFolder(dataDir: string): Promise<void> {
+export async function claimDataDir(dataDir: string): Promise<void> {
   await requireKnownFormat(dataDir)
-  await privateFolder(dataDir)
+  await ensurePrivateDirectory(dataDir)
   for (const entry of await readdir(dataDir, { withFileTypes: true })) {
     const path = join(dataDir, entry.name)
     if (entry.isSymbolicLink() && (await stat(path).catch(() => undefined))?.isFile() !== true)
@@ -34,22 +34,22 @@ export async function claimDataFolder(dataDir: string): Promise<void> {
 /**
  * Call before a command opens a node's data, which may come from an untrusted archive. Even opening a database for
  * reading writes through symlinks, and to device files unpacked by root.
- * @throws NS_E_PATH_UNSAFE for those, and as `checkOwnFolder`
+ * @throws NS_E_PATH_UNSAFE for those, and as `checkOwnDirectory`
  */
-export async function checkDataFolder(dataDir: string): Promise<void> {
-  await checkOwnFolder(dataDir)
+export async function checkDataDir(dataDir: string): Promise<void> {
+  await checkOwnDirectory(dataDir)
   checkStatePath(dataDir)
   await requireKnownFormat(dataDir)
   for (const name of await readdir(dataDir))
-    if (/^(state(\.building|\.repaired)?|mirror|archive)$/i.test(anySpelling(name)))
-      await checkLinks(join(dataDir, name))
+    if (/^(state(\.building|\.repaired)?|mirror|archive)$/i.test(foldPathSpelling(name)))
+      await checkSymlinks(join(dataDir, name))
 }
 
 /** File name prefixes expected in a database, mirror or archive. */
-const OF_STORE = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
+const STORE_FILE_PREFIX = /^(CURRENT|LOCK|LOG|MANIFEST-|\d{6,}\.|(snapshot|batches|journal)-\d|lost\+found|\.DS_Store)/
 
 /** The directory itself may be a symlink (e.g. to a second disk) if its target holds only store files. */
-async function checkLinks(dir: string): Promise<void> {
+async function checkSymlinks(dir: string): Promise<void> {
   const isLinked = (await lstat(dir)).isSymbolicLink()
   if (isLinked) {
     await checkStateDirectory(dir)
@@ -60,8 +60,8 @@ async function checkLinks(dir: string): Promise<void> {
   for (const entry of entries) {
     const path = join(dir, entry.name)
     const isPlain = entry.isFile() || entry.isDirectory()
-    if (entry.name === 'archive') await checkLinks(path)
-    else if (!isPlain || (isLinked && !OF_STORE.test(entry.name)))
+    if (entry.name === 'archive') await checkSymlinks(path)
+    else if (!isPlain || (isLinked && !STORE_FILE_PREFIX.test(entry.name)))
       throw new NightshiftError(
         'NS_E_PATH_UNSAFE',
         isPlain
@@ -83,7 +83,7 @@ export async function openNodeStore(
   options: { readonly snapshotBytes?: number; readonly signal?: AbortSignal } = {}
 ): Promise<Store> {
   const store = await openDurableStore({
-    ...storeFolders(dataDir),
+    ...storeDirs(dataDir),
     ...options,
     sign: async bytes => ({
       peer: identity.peerId,
@@ -140,21 +140,21 @@ async function isEmpty(items: AsyncIterable<unknown>): Promise<boolean> {
 }
 
 /** Wraps a store to report corruption detected on reads. */
-export function tellingOfDamage(store: Store, tell: (error: NightshiftError) => void): Store {
-  const told = (error: unknown): unknown => {
-    if (error instanceof NightshiftError && error.code === 'NS_E_DATA_CORRUPT') tell(error)
+export function withCorruptionHandler(store: Store, onCorruption: (error: NightshiftError) => void): Store {
+  const report = (error: unknown): unknown => {
+    if (error instanceof NightshiftError && error.code === 'NS_E_DATA_CORRUPT') onCorruption(error)
     return error
   }
   return {
     get: async key =>
       await store.get(key).catch((error: unknown) => {
-        throw told(error)
+        throw report(error)
       }),
     range: async function* (bounds) {
       try {
         yield* store.range(bounds)
       } catch (error) {
-        throw told(error)
+        throw report(error)
       }
     },
     batch: async writes => await store.batch(writes),
@@ -166,7 +166,7 @@ export function tellingOfDamage(store: Store, tell: (error: NightshiftError) => 
  * Replaces the remedy of a ledger error. If the database is intact, the mirror has the same invalid ledger, so repair
  * cannot help.
  */
-export function wrongLedger(error: unknown, dataDir: string): unknown {
+export function invalidLedgerError(error: unknown, dataDir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
     remedy:

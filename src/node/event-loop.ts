@@ -4,19 +4,19 @@ import type { Store, Write } from '../model/services.ts'
 import type { Logger } from '../util/logger.ts'
 
 /** Maximum events per turn, and so per synced batch. */
-const TURN_EVENTS = 512
+const MAX_TURN_EVENTS = 512
 /**
  * A turn stops taking events once both thresholds are reached, because it blocks the rest of the node. The event
  * minimum amortizes the write.
  */
 const LONG_TURN = { events: 32, ms: 8 }
 /** Backpressure threshold: reading from peers pauses above this many queued events. */
-const MOST_WAITING = LIMITS.queuedEvents
+const MAX_QUEUED_EVENTS = LIMITS.queuedEvents
 /** The same threshold in frame bytes, since one message can be megabytes. */
-const MOST_WAITING_BYTES = LIMITS.queuedFrameBytes
+const MAX_QUEUED_BYTES = LIMITS.queuedFrameBytes
 
 /** A slower write is assumed to be waiting for disk space or file descriptors, possibly for days. */
-const HELD_UP_MS = 10_000
+const WRITE_STALL_MS = 10_000
 
 /** A turn is decided in memory, then written to disk, and only then are its messages sent. */
 type TurnPhase = 'decided' | 'written' | 'sent'
@@ -90,11 +90,11 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
 
   /** Whether a stalled write is blocking the loop. */
   get isHeldUp(): boolean {
-    return performance.now() - this.#writingSince >= HELD_UP_MS
+    return performance.now() - this.#writingSince >= WRITE_STALL_MS
   }
 
   /** Enqueues a periodic event. Dropped while a write is stalled, to bound memory. */
-  remind(event: E): void {
+  postPeriodic(event: E): void {
     if (!this.isHeldUp) this.post(event)
   }
 
@@ -115,12 +115,12 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
    * If the queue is over its limits, resolves once the events now queued are dequeued.
    * @param bytes size of the frame that carried the latest events
    */
-  async room(bytes = 0): Promise<void> {
+  async waitForCapacity(bytes = 0): Promise<void> {
     const last = this.#queue.at(-1)
     if (last === undefined) return
     this.#waitingBytes += bytes
     if (bytes > 0) last.waiting.push(() => (this.#waitingBytes -= bytes))
-    if (this.#queue.length <= MOST_WAITING && this.#waitingBytes <= MOST_WAITING_BYTES) return
+    if (this.#queue.length <= MAX_QUEUED_EVENTS && this.#waitingBytes <= MAX_QUEUED_BYTES) return
     await new Promise<void>(resolve => last.waiting.push(resolve))
   }
 
@@ -161,7 +161,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
 
   async #drain(): Promise<void> {
     while (this.#queue.length > 0 && this.#closed === undefined) {
-      const queued = this.#queue.splice(0, TURN_EVENTS)
+      const queued = this.#queue.splice(0, MAX_TURN_EVENTS)
       try {
         await this.#turn(queued)
       } catch (error) {
@@ -181,7 +181,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
     for (const entry of queued) {
       if (taken >= LONG_TURN.events && performance.now() > end) break
       taken++
-      for (const tell of entry.waiting) tell()
+      for (const notify of entry.waiting) notify()
       if (this.#apply(turn, entry)) accepted.push(entry)
     }
     this.#queue.unshift(...queued.splice(taken))
@@ -226,7 +226,7 @@ export class EventLoop<E, T extends { writes: () => Write[] }> {
   #refuseAll(why: Error): void {
     for (const { done, waiting } of this.#queue) {
       done?.reject(why)
-      for (const tell of waiting) tell()
+      for (const notify of waiting) notify()
     }
     this.#queue = []
   }

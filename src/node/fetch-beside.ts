@@ -2,24 +2,24 @@ import { join } from 'node:path'
 import type { BlobRef, BlobStore } from '../model/services.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
-import type { Beside } from './own-cluster.ts'
+import type { ColocatedNode } from './own-cluster.ts'
 
 /**
  * Wraps `fetch` to hard-link blobs from colocated nodes, which skips copying, encryption and hashing. Either node may
  * delete its link or exit at any time. This is safe because the blob references came over that node's connection and
  * only this user can write to its directory.
  */
-export function fetchBeside(
+export function withColocatedFetch(
   fetch: Transport['fetch'],
   blobs: OpenBlobStore,
-  nodes: readonly Beside[]
+  nodes: readonly ColocatedNode[]
 ): Transport['fetch'] {
   if (nodes.length === 0) return fetch
-  const folders = new Map(nodes.map(({ peer, dataDir }) => [peer, join(dataDir, 'blobs')]))
+  const blobDirs = new Map(nodes.map(({ peer, dataDir }) => [peer, join(dataDir, 'blobs')]))
   return async (peer, ref, into, signal) => {
-    const folder = folders.get(peer)
-    if (folder === undefined || into !== blobs) await fetch(peer, ref, into, signal)
-    else if (!(await blobs.adopt(folder, ref))) await fetch(peer, ref, adoptingLate(blobs, folder, ref), signal)
+    const blobDir = blobDirs.get(peer)
+    if (blobDir === undefined || into !== blobs) await fetch(peer, ref, into, signal)
+    else if (!(await blobs.adopt(blobDir, ref))) await fetch(peer, ref, withLateLinking(blobs, blobDir, ref), signal)
   }
 }
 
@@ -27,7 +27,7 @@ export function fetchBeside(
  * Retries the hard link after the first piece arrives. A coordinator copies input lazily, but has the chunk as a file
  * by the time it starts sending.
  */
-function adoptingLate(blobs: OpenBlobStore, folder: string, ref: BlobRef): Pick<BlobStore, 'has' | 'put'> {
+function withLateLinking(blobs: OpenBlobStore, blobDir: string, ref: BlobRef): Pick<BlobStore, 'has' | 'put'> {
   return {
     has: async sha256 => await blobs.has(sha256),
     put: async (data, options) => {
@@ -35,7 +35,7 @@ function adoptingLate(blobs: OpenBlobStore, folder: string, ref: BlobRef): Pick<
       const pieces = data[Symbol.asyncIterator]()
       try {
         const first = await pieces.next()
-        if (first.done !== true && (await blobs.adopt(folder, ref))) return ref
+        if (first.done !== true && (await blobs.adopt(blobDir, ref))) return ref
         return await blobs.put(
           (async function* () {
             for (let next = first; next.done !== true; next = await pieces.next()) yield next.value

@@ -23,7 +23,7 @@ export function parseSchedule(text: string): OwnerRules['schedule'] {
   const hours: Partial<Record<Weekday, string[]>> = {}
   for (const part of written.split(';')) {
     const [match, from, fromMinute = '00', to, toMinute = '00'] = HOURS.exec(part) ?? []
-    if (match === undefined || from === undefined || to === undefined) throw unclear(text)
+    if (match === undefined || from === undefined || to === undefined) throw invalidSchedule(text)
     const span = `${from.padStart(2, '0')}:${fromMinute}-${to.padStart(2, '0')}:${toMinute}`
     for (const day of daysOf(part.replace(match, ' '), text)) hours[day] = [...(hours[day] ?? []), span]
   }
@@ -36,7 +36,7 @@ function daysOf(words: string, text: string): readonly Weekday[] {
   return names.flatMap(name => {
     const [first, last] = name.split('-').map(dayOf)
     if (Object.hasOwn(GROUPS, name)) return GROUPS[name] ?? []
-    if (first === undefined || (name.includes('-') && last === undefined)) throw unclear(text)
+    if (first === undefined || (name.includes('-') && last === undefined)) throw invalidSchedule(text)
     const [start, end] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last ?? first)]
     // "sat-mon" wraps around the week
     return end >= start ? WEEKDAYS.slice(start, end + 1) : [...WEEKDAYS.slice(start), ...WEEKDAYS.slice(0, end + 1)]
@@ -48,7 +48,7 @@ function dayOf(name: string): Weekday | undefined {
   return name.length < 3 ? undefined : WEEKDAYS.find(day => day.startsWith(name) || `${day}s` === name)
 }
 
-function unclear(text: string): NightshiftError {
+function invalidSchedule(text: string): NightshiftError {
   return new NightshiftError('NS_E_CONFIG', `"${text}" is not understood as a schedule`, {
     remedy: `write it like ${EXAMPLES}, or "always"`
   })

@@ -11,13 +11,13 @@ import { loadLedger, sourceOf } from '../billing/ledger/stored-ledger.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { loadIdentity } from '../network/identity.ts'
-import { checkDataFolder, storeFolders } from './data-folder.ts'
+import { checkDataDir, storeDirs } from './data-folder.ts'
 import { mirroredRecords } from './data-format.ts'
 import { verifySignature } from '../protocol/signing.ts'
-import { archiveFolders, checkArchive, readJournalArchive } from '../storage/journal-archive.ts'
+import { archiveDirs, checkArchive, readJournalArchive } from '../storage/journal-archive.ts'
 import { checkMirror, mirroredValues } from '../storage/mirror-files.ts'
 import { checkDatabase } from '../storage/repair.ts'
-import { givenLines, givenText } from '../fs/read-text.ts'
+import { readUntrustedLines, readUserTextFile } from '../fs/read-text.ts'
 
 /** Verifies any peer's signature; needs no identity. */
 const VERIFIER = { verify: verifySignature }
@@ -36,36 +36,36 @@ export interface ReceiptFindings {
 export async function checkJournalFile(file: string, checkpoint?: string) {
   const known = checkpoint === undefined ? undefined : await readCheckpoint(checkpoint)
   const journal = await checkJournal(ledgerFileLines(file), VERIFIER, known)
-  return { ...figuresOf(journal), unsigned: journal.unsigned }
+  return { ...summarizeJournal(journal), unsigned: journal.unsigned }
 }
 
 /** Checks a node's database, mirror, and ledger or receipts. Read-only, so the node may be running. */
-export async function checkNodeData(folder: string) {
-  const hasMirror = existsSync(join(folder, 'mirror'))
-  if (!hasMirror && !existsSync(join(folder, 'state')))
-    throw new NightshiftError('NS_E_CONFIG', `there is no node's data in ${folder}`, {
+export async function checkNodeData(dataDir: string) {
+  const hasMirror = existsSync(join(dataDir, 'mirror'))
+  if (!hasMirror && !existsSync(join(dataDir, 'state')))
+    throw new NightshiftError('NS_E_CONFIG', `there is no node's data in ${dataDir}`, {
       remedy: 'specify its data directory with --data'
     })
   if (!hasMirror)
-    throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no mirror to check it with`, {
+    throw new NightshiftError('NS_E_CONFIG', `the data in ${dataDir} has no mirror to check it with`, {
       remedy: 'start the node: it makes a new mirror from its database'
     })
-  await checkDataFolder(folder)
+  await checkDataDir(dataDir)
   // otherwise a new key would be generated and every signature would look invalid
-  if (!existsSync(join(folder, 'identity.key')))
-    throw new NightshiftError('NS_E_CONFIG', `the data in ${folder} has no identity.key to check it with`, {
+  if (!existsSync(join(dataDir, 'identity.key')))
+    throw new NightshiftError('NS_E_CONFIG', `the data in ${dataDir} has no identity.key to check it with`, {
       remedy: 'restore the identity.key of this node'
     })
-  const { dir, mirrorDir } = storeFolders(folder)
+  const { dir, mirrorDir } = storeDirs(dataDir)
   const database = await checkDatabase(dir)
-  const { peerId } = await loadIdentity(folder)
+  const { peerId } = await loadIdentity(dataDir)
   const mirror = await checkMirror(
     mirrorDir,
     ({ peer, bytes, signature }) => peer === peerId && verifySignature(peer, bytes, signature)
   )
   const money = (await isWorkerData(mirrorDir))
     ? await checkWorkerReceipts(mirrorDir, peerId)
-    : await checkCoordinatorLedger(folder, peerId)
+    : await checkCoordinatorLedger(dataDir, peerId)
   const isLost = database.state === 'damaged' || database.state === 'absent'
   const isRepairable = isLost || ('archive' in money && money.archive.damages.length > 0)
   const isConsistent =
@@ -74,7 +74,7 @@ export async function checkNodeData(folder: string) {
 }
 
 async function readCheckpoint(file: string): Promise<KnownLedger> {
-  const text = await givenText(file)
+  const text = await readUserTextFile(file)
   let value: unknown
   try {
     value = JSON.parse(text)
@@ -85,10 +85,10 @@ async function readCheckpoint(file: string): Promise<KnownLedger> {
 }
 
 /** A checkpoint with the balances of a million accounts is one line. */
-const MOST_LINE_CHARS = 128 * 1024 ** 2
+const MAX_LINE_CHARS = 128 * 1024 ** 2
 
 export function ledgerFileLines(file: string): AsyncIterable<string> {
-  return givenLines(file, MOST_LINE_CHARS, 'NS_E_LEDGER')
+  return readUntrustedLines(file, MAX_LINE_CHARS, 'NS_E_LEDGER')
 }
 
 /**
@@ -100,22 +100,22 @@ async function isWorkerData(mirrorDir: string): Promise<boolean> {
   return (await lacks(INCARNATION.key)) && (await lacks(FORMAT_1_INCARNATION))
 }
 
-async function checkCoordinatorLedger(folder: string, peerId: string): Promise<LedgerFindings> {
-  const archive = await checkArchive(archiveFolders(folder))
-  const journal = await checkStoredJournal(folder, peerId)
-  const ahead = await receiptsAhead(storeFolders(folder).mirrorDir)
+async function checkCoordinatorLedger(dataDir: string, peerId: string): Promise<LedgerFindings> {
+  const archive = await checkArchive(archiveDirs(dataDir))
+  const journal = await checkStoredJournal(dataDir, peerId)
+  const ahead = await receiptsAhead(storeDirs(dataDir).mirrorDir)
   return { ahead, archive, journal }
 }
 
 /** Verifies the archived and mirrored journal as one chain, and that replaying it yields the stored balances. */
 async function checkStoredJournal(
-  folder: string,
+  dataDir: string,
   peerId: string
-): Promise<ReturnType<typeof figuresOf> | { readonly error: string }> {
+): Promise<ReturnType<typeof summarizeJournal> | { readonly error: string }> {
   try {
-    const source = sourceOf(await mirroredValues(storeFolders(folder).mirrorDir, 'ledger/'))
+    const source = sourceOf(await mirroredValues(storeDirs(dataDir).mirrorDir, 'ledger/'))
     const ledger = await loadLedger(source, { self: peerId, ...VERIFIER })
-    const journal = await checkJournal(journalLines(source, readJournalArchive(archiveFolders(folder))), VERIFIER)
+    const journal = await checkJournal(journalLines(source, readJournalArchive(archiveDirs(dataDir))), VERIFIER)
     if (journal.head.hash !== ledger.head.hash)
       throw new Error(`its last entry is ${journal.head.seq}, the head is entry ${ledger.head.seq}`)
     const computed = balancesHash(journal.accounts.values(), journal.holds.values())
@@ -123,13 +123,13 @@ async function checkStoredJournal(
       throw new Error('the stored balances do not match its entries')
     for (const peer of journal.signers)
       if (peer !== peerId) throw new Error(`one of its checkpoints is signed by ${peer}`)
-    return figuresOf(journal)
+    return summarizeJournal(journal)
   } catch (error) {
     return { error: errorMessage(error) }
   }
 }
 
-function figuresOf({ entries, from, head, totals, checkpoints, signers }: CheckedJournal) {
+function summarizeJournal({ entries, from, head, totals, checkpoints, signers }: CheckedJournal) {
   return { from, entries, head: head.hash, issued: formatByc(totals.issued), checkpoints, signers: [...signers] }
 }
 

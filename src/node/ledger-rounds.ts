@@ -7,24 +7,24 @@ import type { Logger } from '../util/logger.ts'
 const ROUND_MS = 60_000
 
 /** Periodically verifies a running coordinator's ledger and archives its journal. */
-export class LedgerRounds {
+export class LedgerMaintenance {
   readonly #keeper: LedgerKeeper
   readonly #log: Logger
-  readonly #onWrong: (error: Error) => void
+  readonly #onInvalid: (error: Error) => void
   readonly #closing = new AbortController()
   readonly #timer: NodeJS.Timeout
   #running: Promise<void> | undefined
-  #isAskedAgain = false
+  #isRerunRequested = false
 
   /** @param onInvalid called if the ledger fails verification and must no longer be used */
   constructor(
     ledger: Omit<ConstructorParameters<typeof LedgerKeeper>[0], 'pause'>,
     log: Logger,
-    onWrong: (error: Error) => void
+    onInvalid: (error: Error) => void
   ) {
-    this.#keeper = new LedgerKeeper({ ...ledger, pause: letOthersRun })
+    this.#keeper = new LedgerKeeper({ ...ledger, pause: yieldOrSleep })
     this.#log = log
-    this.#onWrong = onWrong
+    this.#onInvalid = onInvalid
     this.#timer = setInterval(() => this.start(), ROUND_MS)
     this.start()
   }
@@ -33,13 +33,13 @@ export class LedgerRounds {
   start(): void {
     if (this.#closing.signal.aborted) return
     if (this.#running !== undefined) {
-      this.#isAskedAgain = true
+      this.#isRerunRequested = true
       return
     }
-    this.#isAskedAgain = false
+    this.#isRerunRequested = false
     this.#running = this.#round().finally(() => {
       this.#running = undefined
-      if (this.#isAskedAgain) this.start()
+      if (this.#isRerunRequested) this.start()
     })
   }
 
@@ -65,13 +65,13 @@ export class LedgerRounds {
       }
       this.#log.error({ code: error.code, err: error }, 'the ledger is invalid: leases and payments have stopped')
       this.#stop()
-      this.#onWrong(error)
+      this.#onInvalid(error)
     }
   }
 }
 
 /** Yields to the event loop, or sleeps if `ms` is positive. */
-export async function letOthersRun(ms: number): Promise<void> {
+export async function yieldOrSleep(ms: number): Promise<void> {
   if (ms > 0) await delay(ms)
   else await new Promise<void>(resolve => setImmediate(resolve))
 }

@@ -14,13 +14,13 @@ import { replaceFile } from '../fs/replace-file.ts'
 import type { Machine } from '../worker/state.ts'
 
 /** Poll interval for resource limits and disk space. A poll reads a few small files. */
-const LOOK_MS = 30_000
+const POLL_MS = 30_000
 /** Querying GPUs spawns a process, so it runs only every Nth poll. Driver changes are detected on every poll. */
-const GPU_LOOKS = 20
+const POLLS_PER_GPU_QUERY = 20
 /** Older benchmark results are remeasured: machines age, and a run may have been an outlier. */
-const SPEED_AGE_MS = 30 * 86_400_000
+const MAX_BENCHMARK_AGE_MS = 30 * 86_400_000
 
-interface MachineWatched {
+interface MachineWatchOptions {
   readonly dataDir: string
   /** as read at startup */
   readonly hardware: Hardware
@@ -33,13 +33,13 @@ interface MachineWatched {
   /** called when the GPUs available to tasks change */
   readonly onGpus: (gpus: readonly Gpu[]) => void
   readonly skipBenchmark?: boolean
-  /** default `LOOK_MS` */
+  /** default `POLL_MS` */
   readonly lookMs?: number
 }
 
 /** Clamps the owner's limits to what the machine or its container has. */
-export function lendable(
-  { cores, memoryMiB }: MachineWatched['wanted'],
+export function clampToHardware(
+  { cores, memoryMiB }: MachineWatchOptions['wanted'],
   hardware: Pick<Hardware, 'cores' | 'memoryMiB'>
 ): { readonly cores: number; readonly memoryMiB: number } {
   return {
@@ -50,31 +50,33 @@ export function lendable(
 
 /** Polls the hardware to keep the offer accurate, and persists measurements. */
 export class MachineWatch {
-  readonly #watched: MachineWatched
+  readonly #options: MachineWatchOptions
   readonly #stop = new AbortController()
   #hardware: Hardware
-  #measured: Measured
+  #measured: Measurements
   #gpuStamp = ''
   #watching: Promise<unknown> = Promise.resolve()
   #writing: Promise<void> = Promise.resolve()
 
-  private constructor(watched: MachineWatched, measured: Measured) {
-    this.#watched = watched
-    this.#hardware = watched.hardware
+  private constructor(options: MachineWatchOptions, measured: Measurements) {
+    this.#options = options
+    this.#hardware = options.hardware
     this.#measured = measured
   }
 
   /** Reports cached measurements and starts polling. Benchmarks in the background if needed. */
-  static async start(watched: MachineWatched): Promise<MachineWatch> {
-    const watch = new MachineWatch(watched, await readMeasured(watched.dataDir))
+  static async start(options: MachineWatchOptions): Promise<MachineWatch> {
+    const watch = new MachineWatch(options, await readMeasured(options.dataDir))
     watch.#gpuStamp = await gpuStamp()
     const { speed } = watch.#measured
     const known =
-      speed !== undefined && speed.key === speedKey(watched.hardware) && Math.abs(Date.now() - speed.at) < SPEED_AGE_MS
-    watched.post({ bandwidth: watched.bandwidth(), ...(known ? { speed: speed.score } : {}) })
+      speed !== undefined &&
+      speed.key === speedKey(options.hardware) &&
+      Math.abs(Date.now() - speed.at) < MAX_BENCHMARK_AGE_MS
+    options.post({ bandwidth: options.bandwidth(), ...(known ? { speed: speed.score } : {}) })
     watch.#watching = Promise.all([
       watch.#watch(),
-      known || watched.skipBenchmark === true ? undefined : watch.#speed()
+      known || options.skipBenchmark === true ? undefined : watch.#benchmark()
     ])
     return watch
   }
@@ -82,34 +84,34 @@ export class MachineWatch {
   async close(): Promise<void> {
     this.#stop.abort()
     await this.#watching
-    await this.#keep({ bandwidth: this.#watched.bandwidth() })
+    await this.#save({ bandwidth: this.#options.bandwidth() })
   }
 
   async #watch(): Promise<void> {
-    for (let look = 1; !this.#stop.signal.aborted; look++) {
-      await delay(this.#watched.lookMs ?? LOOK_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
+    for (let pollCount = 1; !this.#stop.signal.aborted; pollCount++) {
+      await delay(this.#options.lookMs ?? POLL_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
       if (this.#stop.signal.aborted) return
       try {
-        await this.#look(look)
+        await this.#poll(pollCount)
       } catch (error) {
-        this.#watched.log.warn({ why: errorMessage(error) }, 'hardware detection failed')
+        this.#options.log.warn({ why: errorMessage(error) }, 'hardware detection failed')
       }
     }
   }
 
-  async #look(look: number): Promise<void> {
-    const { dataDir, wanted, bandwidth, post, onGpus, log } = this.#watched
+  async #poll(pollCount: number): Promise<void> {
+    const { dataDir, wanted, bandwidth, post, onGpus, log } = this.#options
     const before = this.#hardware
     const stamp = await gpuStamp()
-    const again = stamp !== this.#gpuStamp || look % GPU_LOOKS === 0
+    const again = stamp !== this.#gpuStamp || pollCount % POLLS_PER_GPU_QUERY === 0
     this.#gpuStamp = stamp
     const hardware = await readHardware(dataDir, undefined, {
       cpuModel: before.cpuModel,
       ...(again ? {} : { gpus: before.gpus })
     })
     this.#hardware = hardware
-    const othersGpus = JSON.stringify(hardware.gpus) !== JSON.stringify(before.gpus)
-    if (othersGpus) {
+    const gpusChanged = JSON.stringify(hardware.gpus) !== JSON.stringify(before.gpus)
+    if (gpusChanged) {
       log.info(
         { gpus: hardware.gpus.map(({ model, unusable }) => ({ model, unusable })) },
         'the GPUs of this machine changed'
@@ -128,19 +130,19 @@ export class MachineWatch {
     }
     post({
       hardware,
-      ...lendable(wanted, hardware),
+      ...clampToHardware(wanted, hardware),
       bandwidth: bandwidth(),
-      ...(othersGpus ? { numericClass: await ownNumericClass(hardware) } : {})
+      ...(gpusChanged ? { numericClass: await ownNumericClass(hardware) } : {})
     })
-    if (bandwidth() !== this.#measured.bandwidth) await this.#keep({ bandwidth: bandwidth() })
+    if (bandwidth() !== this.#measured.bandwidth) await this.#save({ bandwidth: bandwidth() })
   }
 
-  async #speed(): Promise<void> {
-    const { hardware, post, log } = this.#watched
+  async #benchmark(): Promise<void> {
+    const { hardware, post, log } = this.#options
     try {
       const score = await measureSpeed(this.#stop.signal)
       post({ speed: score })
-      await this.#keep({ speed: { key: speedKey(hardware), score, at: Date.now() } })
+      await this.#save({ speed: { key: speedKey(hardware), score, at: Date.now() } })
     } catch (error) {
       if (!this.#stop.signal.aborted)
         log.warn({ why: errorMessage(error) }, 'the speed of this machine could not be measured: none is advertised')
@@ -148,19 +150,19 @@ export class MachineWatch {
   }
 
   /** Writes are serialized. A failed write only means remeasuring after a restart. */
-  async #keep(more: Partial<Measured>): Promise<void> {
+  async #save(more: Partial<Measurements>): Promise<void> {
     this.#measured = { ...this.#measured, ...more }
     this.#writing = this.#writing
-      .then(async () => await writeMeasured(this.#watched.dataDir, this.#measured))
+      .then(async () => await writeMeasured(this.#options.dataDir, this.#measured))
       .catch((error: unknown) =>
-        this.#watched.log.warn({ why: errorMessage(error) }, 'machine measurements could not be saved')
+        this.#options.log.warn({ why: errorMessage(error) }, 'machine measurements could not be saved')
       )
     await this.#writing
   }
 }
 
 /** Measurements cached across restarts. */
-interface Measured {
+interface Measurements {
   /** bytes per second; 0 if unknown */
   readonly bandwidth: number
   /** `key`: see `speedKey`; `at`: milliseconds since the epoch */
@@ -172,23 +174,25 @@ export function machineFile(dataDir: string): string {
 }
 
 /** An unreadable or invalid file is treated as absent, since everything can be remeasured. */
-export async function readMeasured(dataDir: string): Promise<Measured> {
+export async function readMeasured(dataDir: string): Promise<Measurements> {
   try {
-    const { bandwidth, speed } = JSON.parse(await readFile(machineFile(dataDir), 'utf8')) as Partial<Measured>
+    const { bandwidth, speed } = JSON.parse(await readFile(machineFile(dataDir), 'utf8')) as Partial<Measurements>
     return {
-      bandwidth: isFigure(bandwidth) ? bandwidth : 0,
-      ...(isFigure(speed?.score) && isFigure(speed.at) && typeof speed.key === 'string' ? { speed } : {})
+      bandwidth: isNonNegativeInteger(bandwidth) ? bandwidth : 0,
+      ...(isNonNegativeInteger(speed?.score) && isNonNegativeInteger(speed.at) && typeof speed.key === 'string'
+        ? { speed }
+        : {})
     }
   } catch {
     return { bandwidth: 0 }
   }
 }
 
-async function writeMeasured(dataDir: string, measured: Measured): Promise<void> {
+async function writeMeasured(dataDir: string, measured: Measurements): Promise<void> {
   await replaceFile(machineFile(dataDir), JSON.stringify(measured))
 }
 
-function isFigure(value: unknown): value is number {
+function isNonNegativeInteger(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0
 }
 
@@ -197,15 +201,15 @@ export async function ownNumericClass({ arch, cpuModel, gpus }: Hardware): Promi
 }
 
 /** Poll interval for installed programs. A poll only reads directory mtimes. */
-const TOOLS_LOOK_MS = 3000
+const TOOLS_POLL_MS = 3000
 
 /** Reports the installed programs, initially and on every change. */
 export class ToolsWatch {
   readonly #stop = new AbortController()
   readonly #watching: Promise<void>
 
-  constructor(executor: Executor, log: Logger, tell: (tools: MachineTools) => void) {
-    this.#watching = this.#watch(executor, log, tell)
+  constructor(executor: Executor, log: Logger, onChange: (tools: MachineTools) => void) {
+    this.#watching = this.#watch(executor, log, onChange)
   }
 
   async close(): Promise<void> {
@@ -213,18 +217,18 @@ export class ToolsWatch {
     await this.#watching
   }
 
-  async #watch(executor: Executor, log: Logger, tell: (tools: MachineTools) => void): Promise<void> {
+  async #watch(executor: Executor, log: Logger, onChange: (tools: MachineTools) => void): Promise<void> {
     const { signal } = this.#stop
     let before: MachineTools | undefined
     while (!signal.aborted) {
       try {
         const now = await executor.tools?.()
-        if (now !== undefined && now !== before && !signal.aborted) tell(now)
+        if (now !== undefined && now !== before && !signal.aborted) onChange(now)
         before = now
       } catch (error) {
         log.warn({ why: errorMessage(error) }, 'the programs of this machine could not be listed')
       }
-      await delay(TOOLS_LOOK_MS, undefined, { signal }).catch(() => undefined)
+      await delay(TOOLS_POLL_MS, undefined, { signal }).catch(() => undefined)
     }
   }
 }

@@ -9,7 +9,7 @@ import { readStateFile } from '../fs/read-file.ts'
 const FILE = 'own-cluster.json'
 
 const Text = Type.String({ minLength: 1, maxLength: 4096 })
-const BesideSchema = Type.Object({ peer: Text, dataDir: Text })
+const ColocatedNodeSchema = Type.Object({ peer: Text, dataDir: Text })
 const OwnClusterSchema = Type.Object({
   /** workers only: the coordinator that it joined */
   coordinator: Type.Optional(
@@ -27,11 +27,11 @@ const OwnClusterSchema = Type.Object({
   /** machine name; default: the host name */
   name: Type.Optional(Text),
   /** the other node on this machine */
-  beside: Type.Optional(BesideSchema)
+  beside: Type.Optional(ColocatedNodeSchema)
 })
 
 /** A node run by the same user on the same machine. */
-export type Beside = Static<typeof BesideSchema>
+export type ColocatedNode = Static<typeof ColocatedNodeSchema>
 
 /** Cluster membership, persisted by `nightshift up` and `nightshift join` so that a restart needs no options. */
 export type OwnCluster = Static<typeof OwnClusterSchema>

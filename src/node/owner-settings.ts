@@ -1,5 +1,5 @@
 import type { OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
-import { ownerFile, writeOwnerSettings, writtenSettings } from './owner-watch.ts'
+import { ownerFile, writeOwnerSettings, readRawSettings } from './owner-watch.ts'
 import { dataFolder } from '../util/paths.ts'
 
 /** Selects a settings file: `config`, or else the one in the data directory. */
@@ -18,7 +18,7 @@ export async function changeSettings(
   change: (settings: OwnerSettings) => object
 ): Promise<OwnerRules> {
   const file = settingsFile(location)
-  return await writeOwnerSettings(file, change(await writtenSettings(file)))
+  return await writeOwnerSettings(file, change(await readRawSettings(file)))
 }
 
 export function withSetting(

@@ -1,7 +1,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { untrustedFolders } from '../runtime/containers/folders.ts'
+import { untrustedDirs } from '../runtime/containers/folders.ts'
 import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
 import { CpuLoad, folderSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
@@ -10,19 +10,19 @@ import type { Logger } from '../util/logger.ts'
 import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../fs/disk-reserve.ts'
 import { replaceFile } from '../fs/replace-file.ts'
-import { type Conditions, NOTHING_SEEN } from '../worker/owner/allowance.ts'
+import { type Conditions, IDLE_CONDITIONS } from '../worker/owner/allowance.ts'
 import { rulesOf } from '../worker/owner/settings.ts'
-import type { OwnerNews } from '../worker/state.ts'
+import type { OwnerUpdate } from '../worker/state.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { readStateFile } from '../fs/read-file.ts'
 
 /** In the worker's data directory. */
 const OWNER_FILE = 'owner.json'
 /** Poll interval for the settings file and machine usage. */
-const LOOK_MS = 1000
-const REMOVE_IT = 'correct it, or remove it to restore the defaults of the profile'
+const POLL_MS = 1000
+const INVALID_SETTINGS_REMEDY = 'correct it, or remove it to restore the defaults of the profile'
 /** Slow-changing or expensive readings are taken only every Nth poll. */
-const LOOKS = { input: 2, battery: 10, disk: 60 } as const
+const POLLS_PER_READING = { input: 2, battery: 10, disk: 60 } as const
 /**
  * A disk can fill between scans, so rescan as soon as free space changes by more than both the remaining quota and
  * this fraction of the total quota.
@@ -32,7 +32,7 @@ const DISK_STEP = 1 / 8
  * Once a scan has run for this many polls, all free space lost since the previous scan is charged to this node. An
  * untrusted peer could otherwise stall the scan for minutes with many files and heavy traffic while filling the disk.
  */
-const PATIENT_LOOKS = 3
+const SLOW_SCAN_POLLS = 3
 
 export interface OwnerOptions {
   /** settings file, which need not exist; default `owner.json` in the data directory */
@@ -51,7 +51,7 @@ interface LoadedSettings {
   readonly rules: OwnerRules
 }
 
-interface Watched {
+interface OwnerWatchOptions {
   readonly dataDir: string
   readonly settings: LoadedSettings
   /** network bytes of this node and its containers since startup */
@@ -61,14 +61,14 @@ interface Watched {
   /** CPU time of this node's containers since startup */
   readonly containersCpuMs: () => number
   readonly log: Logger
-  readonly post: (news: OwnerNews) => void
+  readonly post: (news: OwnerUpdate) => void
 }
 
 /**
  * Reads the settings without validating them. Empty if there is no file.
  * @throws NS_E_CONFIG if the file is not a JSON object
  */
-export async function writtenSettings(file: string): Promise<OwnerSettings> {
+export async function readRawSettings(file: string): Promise<OwnerSettings> {
   const text = await readStateFile(file).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return '{}'
     throw error
@@ -79,7 +79,7 @@ export async function writtenSettings(file: string): Promise<OwnerSettings> {
   } catch {
     // reported below
   }
-  throw new NightshiftError('NS_E_CONFIG', `${file} is not a JSON object`, { remedy: REMOVE_IT })
+  throw new NightshiftError('NS_E_CONFIG', `${file} is not a JSON object`, { remedy: INVALID_SETTINGS_REMEDY })
 }
 
 /**
@@ -87,7 +87,7 @@ export async function writtenSettings(file: string): Promise<OwnerSettings> {
  * @throws NS_E_CONFIG if they are malformed or conflict
  */
 export async function readOwnerRules(file: string, profile?: OwnerProfile): Promise<OwnerRules> {
-  const written = await writtenSettings(file)
+  const written = await readRawSettings(file)
   return rulesOf(profile === undefined ? written : { profile, ...written })
 }
 
@@ -121,25 +121,25 @@ export async function writeOwnerSettings(file: string, settings: object): Promis
 
 /** Polls the owner's settings and machine usage, and reports changes. */
 export class OwnerWatch {
-  readonly #watched: Watched
+  readonly #watched: OwnerWatchOptions
   readonly #file: string
   readonly #stop = new AbortController()
   readonly #cpu: CpuLoad
   readonly #inputIdle = inputWatch()
-  readonly #traffic: TrafficBook
-  #seen: Conditions = NOTHING_SEEN
+  readonly #traffic: TrafficHistory
+  #seen: Conditions = IDLE_CONDITIONS
   #stamp: string
-  #measuring: Promise<void> | undefined
+  #scanning: Promise<void> | undefined
   #watching: Promise<void> = Promise.resolve()
   #days = 1
-  #lentBytes = Infinity
+  #quotaBytes = Infinity
   /** at the start of the latest scan */
   #freeBytes = 0
-  #beganAtLook = 0
+  #scanStartPoll = 0
   /** at the start of the latest completed scan; 0 before the first */
   #countedFreeBytes = 0
 
-  private constructor(watched: Watched, traffic: TrafficBook) {
+  private constructor(watched: OwnerWatchOptions, traffic: TrafficHistory) {
     this.#watched = watched
     this.#file = watched.settings.file
     this.#stamp = watched.settings.stamp
@@ -148,10 +148,10 @@ export class OwnerWatch {
   }
 
   /** Reports the initial rules and starts polling. */
-  static async start(watched: Watched): Promise<OwnerWatch> {
-    const watch = new OwnerWatch(watched, await TrafficBook.open(watched))
-    watch.#tellRules(watched.settings.rules)
-    await watch.#look(0)
+  static async start(watched: OwnerWatchOptions): Promise<OwnerWatch> {
+    const watch = new OwnerWatch(watched, await TrafficHistory.open(watched))
+    watch.#publishRules(watched.settings.rules)
+    await watch.#poll(0)
     watch.#watching = watch.#watch()
     return watch
   }
@@ -159,17 +159,17 @@ export class OwnerWatch {
   async close(): Promise<void> {
     this.#stop.abort()
     await this.#watching
-    await this.#measuring
+    await this.#scanning
     await this.#traffic.close()
   }
 
   async #watch(): Promise<void> {
-    for (let look = 1; !this.#stop.signal.aborted; look++) {
-      await delay(LOOK_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
+    for (let pollCount = 1; !this.#stop.signal.aborted; pollCount++) {
+      await delay(POLL_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
       if (this.#stop.signal.aborted) return
       try {
-        await this.#readAgain()
-        await this.#look(look)
+        await this.#reloadSettings()
+        await this.#poll(pollCount)
       } catch (error) {
         this.#watched.log.warn({ why: errorMessage(error) }, 'machine usage could not be read')
       }
@@ -177,12 +177,12 @@ export class OwnerWatch {
   }
 
   /** Invalid settings are logged once and ignored. */
-  async #readAgain(): Promise<void> {
+  async #reloadSettings(): Promise<void> {
     const stamp = await stampOf(this.#file)
     if (stamp === this.#stamp) return
     this.#stamp = stamp
     try {
-      this.#tellRules(await readOwnerRules(this.#file, this.#watched.settings.options.profile))
+      this.#publishRules(await readOwnerRules(this.#file, this.#watched.settings.options.profile))
       this.#watched.log.info({ file: this.#file }, "the owner's settings were reloaded")
     } catch (error) {
       this.#watched.log.error(
@@ -192,40 +192,41 @@ export class OwnerWatch {
     }
   }
 
-  #tellRules(rules: OwnerRules): void {
+  #publishRules(rules: OwnerRules): void {
     this.#days = rules.traffic?.days ?? 1
-    this.#lentBytes = rules.diskGib * 1024 ** 3
+    this.#quotaBytes = rules.diskGib * 1024 ** 3
     this.#watched.post({ rules })
   }
 
-  async #look(look: number): Promise<void> {
+  async #poll(pollCount: number): Promise<void> {
     const free = await freeBytes(this.#watched.dataDir).catch(() => this.#freeBytes)
     const now = Date.now()
     const { inputIdleMs: before, onBattery } = this.#seen
     this.#traffic.count(this.#watched.traffic(), now)
-    const inputIdleMs = look % LOOKS.input === 0 ? await this.#inputIdle(now) : before
-    const step = Math.max(this.#lentBytes - this.#seen.diskBytes, this.#lentBytes * DISK_STEP)
-    if (look % LOOKS.disk === 0 || Math.abs(free - this.#freeBytes) > step) this.#measure(free, look)
+    const inputIdleMs = pollCount % POLLS_PER_READING.input === 0 ? await this.#inputIdle(now) : before
+    const step = Math.max(this.#quotaBytes - this.#seen.diskBytes, this.#quotaBytes * DISK_STEP)
+    if (pollCount % POLLS_PER_READING.disk === 0 || Math.abs(free - this.#freeBytes) > step)
+      this.#scanDisk(free, pollCount)
     this.#seen = {
       ...(inputIdleMs === undefined ? {} : { inputIdleMs }),
       ...this.#cpu.sample(),
-      onBattery: look % LOOKS.battery === 0 ? await isOnBattery() : onBattery,
+      onBattery: pollCount % POLLS_PER_READING.battery === 0 ? await isOnBattery() : onBattery,
       trafficBytes: this.#traffic.within(this.#days, now),
       // read last: a scan may have finished during the awaits
       diskBytes: this.#seen.diskBytes
     }
-    const isLate = this.#measuring !== undefined && look - this.#beganAtLook >= PATIENT_LOOKS
+    const isLate = this.#scanning !== undefined && pollCount - this.#scanStartPoll >= SLOW_SCAN_POLLS
     const diskBytes = this.#seen.diskBytes + (isLate ? Math.max(0, this.#countedFreeBytes - free) : 0)
     this.#watched.post({ seen: { ...this.#seen, diskBytes, ...(await this.#simulated()) } })
   }
 
   /** Scans in the background; the previous value applies until it finishes. */
-  #measure(free: number, look: number): void {
-    if (this.#measuring !== undefined) return
+  #scanDisk(free: number, pollCount: number): void {
+    if (this.#scanning !== undefined) return
     const { dataDir } = this.#watched
     this.#freeBytes = free
-    this.#beganAtLook = look
-    this.#measuring = folderSize(dataDir, [...untrustedFolders(dataDir), commandScratch(dataDir)], this.#stop.signal)
+    this.#scanStartPoll = pollCount
+    this.#scanning = folderSize(dataDir, [...untrustedDirs(dataDir), commandScratch(dataDir)], this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }
@@ -235,7 +236,7 @@ export class OwnerWatch {
           this.#watched.log.warn({ why: errorMessage(error) }, 'disk usage could not be measured')
       })
       .finally(() => {
-        this.#measuring = undefined
+        this.#scanning = undefined
       })
   }
 
@@ -264,12 +265,12 @@ async function stampOf(file: string): Promise<string> {
 
 const DAY_MS = 86_400_000
 /** A traffic quota spans at most a year. */
-const KEPT_DAYS = 366
+const RETENTION_DAYS = 366
 /** Flush interval, which bounds what a crash can lose. */
 const WRITE_MS = 30_000
 
 /** Daily network traffic totals, persisted across restarts. */
-class TrafficBook {
+class TrafficHistory {
   readonly #file: string
   readonly #days: Map<number, number>
   readonly #log: Logger
@@ -283,10 +284,10 @@ class TrafficBook {
     this.#log = log
   }
 
-  static async open({ dataDir, log }: Watched): Promise<TrafficBook> {
+  static async open({ dataDir, log }: OwnerWatchOptions): Promise<TrafficHistory> {
     const file = join(dataDir, 'traffic.json')
     const text = await readFile(file, 'utf8').catch(() => '[]')
-    return new TrafficBook(file, new Map(readDays(text)), log)
+    return new TrafficHistory(file, new Map(readDays(text)), log)
   }
 
   /** @param total bytes since this node started */
@@ -295,7 +296,7 @@ class TrafficBook {
     const more = Math.max(0, total - this.#counted)
     this.#counted = total
     if (more > 0) this.#days.set(day, (this.#days.get(day) ?? 0) + more)
-    for (const old of this.#days.keys()) if (old <= day - KEPT_DAYS) this.#days.delete(old)
+    for (const old of this.#days.keys()) if (old <= day - RETENTION_DAYS) this.#days.delete(old)
     if (more === 0 || now - this.#writtenAt < WRITE_MS) return
     this.#writtenAt = now
     this.#writing = this.#writing.then(async () => await this.#write())

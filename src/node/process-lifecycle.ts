@@ -4,7 +4,7 @@ import { errorMessage } from '../model/errors.ts'
 import { limitInlining } from '../util/v8-flags.ts'
 
 /** Makes new files private to this user and disables the inspector signal. */
-export function closeToOthers(): void {
+export function hardenProcess(): void {
   process.umask(0o077)
   // without a listener, SIGUSR1 opens Node's unauthenticated inspector
   process.on('SIGUSR1', () => undefined)
@@ -29,7 +29,7 @@ const EXIT_MS = 10
 export async function serveUntilStopped(node: RunningNode): Promise<void> {
   limitInlining()
   const hurry = new AbortController()
-  outliveStrayErrors(node)
+  surviveUncaughtErrors(node)
   // a failure recurs in the runtime's self-test, which reports it
   setTimeout(() => void pinRuntimes(console.warn).catch(() => undefined), PIN_RUNTIMES_AFTER_MS).unref()
   // sandboxes do not get the signal, and would run on without their limits
@@ -45,23 +45,23 @@ export async function serveUntilStopped(node: RunningNode): Promise<void> {
 }
 
 /** Caps logging of uncaught errors, so that a peer who can trigger one cannot flood the log. */
-const MOST_STRAY = 100
+const MAX_LOGGED_UNCAUGHT_ERRORS = 100
 
 /**
  * Libraries throw outside any handler, sometimes on an untrusted peer's message, which must not crash the node. State
  * stays consistent: errors in a turn or the database arrive through `failed`.
  */
-function outliveStrayErrors(node: RunningNode): void {
+function surviveUncaughtErrors(node: RunningNode): void {
   let count = 0
   process.on('uncaughtException', error => {
-    if (++count > MOST_STRAY) return
+    if (++count > MAX_LOGGED_UNCAUGHT_ERRORS) return
     const stack = (error instanceof Error ? error.stack : undefined) ?? errorMessage(error)
     node.say(`uncaught error, the node keeps running; please report it: ${stack.slice(0, 2000)}`)
   })
 }
 
 /** Grace period after a second signal, to kill tasks and close files. */
-const HURRY_MS = 5000
+const FORCED_EXIT_MS = 5000
 
 /** Resolves at the first signal. A second one aborts `hurry`, a third ends the process. */
 async function stopSignal(hurry: AbortController): Promise<undefined> {
@@ -73,7 +73,7 @@ async function stopSignal(hurry: AbortController): Promise<undefined> {
       else if (signals > 2) exitNow()
       else {
         hurry.abort()
-        setTimeout(exitNow, HURRY_MS).unref()
+        setTimeout(exitNow, FORCED_EXIT_MS).unref()
       }
     }
     process.on('SIGINT', onSignal)

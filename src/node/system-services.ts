@@ -2,19 +2,19 @@ import { randomBytes } from 'node:crypto'
 import type { Clock, Random } from '../model/services.ts'
 
 /** Maximum lag behind the wall clock before jumping forward. */
-const MOST_BEHIND_MS = 1000
+const MAX_LAG_MS = 1000
 
 /**
  * Wall-clock time that never goes backwards, which would delay pending deadlines. It does follow forward jumps, so
  * that a laptop applies its owner's schedule correctly after sleep.
  */
-export function steadyClock(real: () => number, passed: () => number): Clock {
-  let startedAt = real() - passed()
+export function steadyClock(wallTime: () => number, elapsed: () => number): Clock {
+  let startedAt = wallTime() - elapsed()
   return {
     now: () => {
-      const ms = passed()
-      const at = real() - ms
-      if (at - startedAt > MOST_BEHIND_MS) startedAt = at
+      const ms = elapsed()
+      const at = wallTime() - ms
+      if (at - startedAt > MAX_LAG_MS) startedAt = at
       return Math.floor(startedAt + ms)
     }
   }

@@ -15,7 +15,7 @@ const WRITE_MS = 500
  * Rate limit against write amplification: an untrusted peer can grow the file to megabytes and dirty it with a few
  * bytes.
  */
-const CHARS = { perSecond: 64 * 1024, burst: 256 * 1024 } as const
+const WRITE_RATE_CHARS = { perSecond: 64 * 1024, burst: 256 * 1024 } as const
 
 interface WorkerWallet {
   readonly coordinators: readonly CoordinatorAccount[]
@@ -61,7 +61,7 @@ export class WalletFile {
   readonly #state: WorkerState
   readonly #log: Logger
   readonly #timer: NodeJS.Timeout
-  readonly #rate = new TokenBucket(CHARS.perSecond, CHARS.burst, performance.now())
+  readonly #rate = new TokenBucket(WRITE_RATE_CHARS.perSecond, WRITE_RATE_CHARS.burst, performance.now())
   #written = ''
   #writing: Promise<void> = Promise.resolve()
 
@@ -81,10 +81,10 @@ export class WalletFile {
   }
 
   /** @param isFinal the worker is stopping, so all coordinators are recorded as disconnected */
-  async #write(ends = false): Promise<void> {
-    if (!ends && this.#rate.take(0, performance.now()) > 0) return
+  async #write(isFinal = false): Promise<void> {
+    if (!isFinal && this.#rate.take(0, performance.now()) > 0) return
     const coordinators = coordinatorAccounts(this.#state, systemClock.now()).map(account =>
-      ends ? { ...account, connected: false, admitted: false } : account
+      isFinal ? { ...account, connected: false, admitted: false } : account
     )
     const wallet: WorkerWallet = { ...this.#state.extension?.walletFields, coordinators, days: daysOfWork(this.#state) }
     const text = JSON.stringify(wallet)

@@ -4,7 +4,7 @@ import type { WorkerStatus } from '../worker/reports.ts'
 import { formatDuration, roundedAmount } from '../util/format.ts'
 
 /** The state that terminal notices are derived from. */
-export interface WorkerNow {
+export interface WorkerNoticeInput {
   readonly status: Pick<WorkerStatus, 'state' | 'reason' | 'coordinators' | 'today'>
   readonly unreached: readonly UnreachedPeer[]
   /** whether local network discovery is enabled */
@@ -15,14 +15,14 @@ export interface WorkerNow {
 const EARNINGS_MS = 600_000
 
 /** Produces a worker's terminal notices: status changes and periodic earnings. */
-export class WorkerNews {
+export class WorkerNotices {
   #situation = ''
   #earnings: { readonly at: number; readonly accepted: number; readonly earned: number } | undefined
 
   /** Lines to print now; usually none. */
-  next(seen: WorkerNow, now: number): readonly string[] {
+  next(seen: WorkerNoticeInput, now: number): readonly string[] {
     const lines: string[] = []
-    const situation = situationOf(seen)
+    const situation = statusLine(seen)
     if (situation !== this.#situation) lines.push(situation)
     this.#situation = situation
     const earned = this.#earned(seen.status.today, now)
@@ -56,10 +56,10 @@ export function containerNotice({ containersRefused: why }: WorkerStatus): reado
 }
 
 /** What the worker waits for, or why it does not work. */
-function situationOf({ status, unreached, searches }: WorkerNow): string {
+function statusLine({ status, unreached, searches }: WorkerNoticeInput): string {
   const { state, reason, coordinators } = status
   if (reason !== undefined && (state === 'suspended' || state === 'finishing' || state === 'draining'))
-    return `takes no work: ${withoutFigures(reason.text)}`
+    return `takes no work: ${withoutVolatileValues(reason.text)}`
   const admitted = coordinators.filter(coordinator => coordinator.admitted).map(({ peer }) => shortPeer(peer))
   if (admitted.length > 0) return `connected to ${admitted.join(', ')}, and takes work from there`
   const rejection = coordinators.find(coordinator => coordinator.rejection !== undefined)?.rejection
@@ -72,7 +72,7 @@ function situationOf({ status, unreached, searches }: WorkerNow): string {
 }
 
 /** Strips load and time values, which change constantly and would repeat the notice. */
-function withoutFigures(text: string): string {
+function withoutVolatileValues(text: string): string {
   return text
     .replace(/ \(.*\)$/, '')
     .replace(/^other programs take \d+ % of the CPU, above/, 'other programs take much of the CPU: above')

@@ -16,7 +16,7 @@ import { openTransport } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import type { PeerIntroduction, Transport, UnreachedPeer } from '../protocol/transport.ts'
 import { ContentLocks } from '../storage/content-locks.ts'
-import { GivenContent } from '../storage/given-content.ts'
+import { ContentProvenance } from '../storage/given-content.ts'
 import { deadline } from '../util/deadline.ts'
 import { VERSION } from '../util/program-files.ts'
 import { neededContent } from '../worker/attempt-lifecycle.ts'
@@ -25,7 +25,7 @@ import { owesResults } from '../worker/availability.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
-import { hasNoTrafficLeft, lentSlots, type OwnerCommand } from '../worker/owner/allowance.ts'
+import { hasNoTrafficLeft, offeredSlots, type OwnerCommand } from '../worker/owner/allowance.ts'
 import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
 import {
   type CoordinatorAccount,
@@ -46,11 +46,11 @@ import {
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
 import { CommandWorker } from './commands/command-worker.ts'
-import { claimDataFolder, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-folder.ts'
+import { claimDataDir, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-folder.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
-import { lendable, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
-import { fetchBeside } from './fetch-beside.ts'
+import { clampToHardware, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
+import { withColocatedFetch } from './fetch-beside.ts'
 import { ownerFile, OwnerWatch, readOwnerSettings } from './owner-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
@@ -64,7 +64,7 @@ const TICK_MS = 250
  * An idle worker handles only every Nth tick. Time-based changes, such as a schedule window opening, still apply
  * within a second.
  */
-const QUIET_TICKS = 4
+const IDLE_TICK_DIVISOR = 4
 /** Mirror snapshot threshold, kept low because a worker has little state and a small disk quota. */
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
 const HANDOVER_POLL_MS = 20
@@ -114,7 +114,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
   const opened = new ResourceStack(log)
   try {
     const isolation = await isolationFor(options)
-    await claimDataFolder(dataDir)
+    await claimDataDir(dataDir)
     const identity = await loadIdentity(dataDir)
     const closing = new AbortController()
     const { signal } = closing
@@ -131,7 +131,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       ...(options.cores === undefined ? {} : { cores: options.cores }),
       ...(options.memoryMiB === undefined ? {} : { memoryMiB: options.memoryMiB })
     }
-    const { cores, memoryMiB } = lendable(wanted, hardware)
+    const { cores, memoryMiB } = clampToHardware(wanted, hardware)
     if (cores < (options.cores ?? 0) || memoryMiB < (options.memoryMiB ?? 0))
       log.warn({ cores, memoryMiB }, 'the configured limits exceed this machine: offering what it has')
     const state = await loadWorker(
@@ -174,7 +174,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           (await openExecutors({
             isolation,
             slots,
-            lentSlots: () => lentSlots(state.owner.allowance),
+            lentSlots: () => offeredSlots(state.owner.allowance),
             niceness,
             cores: cores < 1 ? 1 : cores,
             gpus,
@@ -199,10 +199,10 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       log
     })
     opened.add('containers', containers)
-    let works = containerOptions.enabled && (await passesSelfTest(containers, log, signal, selfTests.record))
+    let containersWork = containerOptions.enabled && (await passesSelfTest(containers, log, signal, selfTests.record))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])
     const offered = (): Offered =>
-      offeredBy(selfTests.usable(sandboxes.keys()), works && containers, isolation, options)
+      offeredBy(selfTests.usable(sandboxes.keys()), containersWork && containers, isolation, options)
     state.offered = offered()
 
     let fail: (error: Error) => void = () => undefined
@@ -210,7 +210,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       fail = resolve
     })
     const post = (event: WorkerEvent): void => loop.post(event)
-    const given = new GivenContent()
+    const given = new ContentProvenance()
     const locks = new ContentLocks()
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
@@ -237,7 +237,8 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         isHeldUp: (): boolean => loop.isHeldUp,
         hasNoTrafficLeft: () => hasNoTrafficLeft(state),
         authorize: (peer, sha256) =>
-          state.attempts.shownTo(peer, sha256) && (state.config.own?.has(peer) === true || !hasNoTrafficLeft(state)),
+          state.attempts.isRevealedTo(peer, sha256) &&
+          (state.config.own?.has(peer) === true || !hasNoTrafficLeft(state)),
         events: {
           onPeerUp: (peer, hello, host, shared) => {
             const network = host ?? shared
@@ -246,7 +247,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           onPeerDown: peer => post({ kind: 'peer-down', peer }),
           onFrame: async frame => {
             inbox.receive(frame)
-            await loop.room(frame.bytes)
+            await loop.waitForCapacity(frame.bytes)
           }
         },
         log
@@ -254,7 +255,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     )
     seenAt = transport.seenAt
     const hook = options.hook?.(slots) ?? {}
-    const fetch = fetchBeside(transport.fetch, blobs, options.beside ?? [])
+    const fetch = withColocatedFetch(transport.fetch, blobs, options.beside ?? [])
     const measured: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'> = {
       sendBehind: transport.sendBehind,
       secrets: transport.secrets,
@@ -291,7 +292,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         executors,
         hook,
         log,
-        isNeeded: (sha256, size) => state.attempts.need(sha256, size),
+        isNeeded: (sha256, size) => state.attempts.isReferenced(sha256, size),
         post
       })
     )
@@ -328,9 +329,9 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           log,
           post: news => {
             if (news.seen === undefined) loop.post({ kind: 'owner', news })
-            else loop.remind({ kind: 'owner', news })
+            else loop.postPeriodic({ kind: 'owner', news })
             // an untrusted peer's unused apps could fill the quota so that no task runs to evict them
-            runner.makeRoom()
+            runner.evictUnusedBundles()
           }
         })
       )
@@ -360,17 +361,17 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       )
     let skipped = 0
     const ticker = setInterval(() => {
-      if (isQuiet(state) && ++skipped < QUIET_TICKS) return
+      if (isQuiet(state) && ++skipped < IDLE_TICK_DIVISOR) return
       skipped = 0
-      loop.remind({ kind: 'tick' })
+      loop.postPeriodic({ kind: 'tick' })
     }, TICK_MS)
     opened.onClose('ticker', () => clearInterval(ticker))
     if (containerOptions.enabled) {
       opened.add(
         'engine watch',
-        new EngineWatch(containers, works, log, working => {
-          works = working
-          if (works) selfTests.record('docker', undefined)
+        new EngineWatch(containers, containersWork, log, working => {
+          containersWork = working
+          if (containersWork) selfTests.record('docker', undefined)
           selfTests.onChange()
         })
       )
@@ -402,11 +403,11 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           if (!drain) return
           await loop.request({ kind: 'drain', stops: true })
           await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(DRAIN_MS, hurry))))
-          const patience = deadline(HANDOVER_MS, hurry)
+          const handoverDeadline = deadline(HANDOVER_MS, hurry)
           do {
             await loop.request({ kind: 'tick' })
             await delay(HANDOVER_POLL_MS)
-          } while (owesResults(state) && !patience.aborted)
+          } while (owesResults(state) && !handoverDeadline.aborted)
         } finally {
           await opened.close()
         }

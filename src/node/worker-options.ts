@@ -8,7 +8,7 @@ import type { Logger } from '../util/logger.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
 import type { TaskHook } from '../worker/task-runner.ts'
 import type { TurnHook } from './event-loop.ts'
-import type { Beside, OwnCluster } from './own-cluster.ts'
+import type { ColocatedNode, OwnCluster } from './own-cluster.ts'
 import type { OwnerOptions } from './owner-watch.ts'
 
 /** How long a draining worker waits for running tasks. */
@@ -45,7 +45,7 @@ export interface WorkerOptions {
   /** membership in the owner's cluster, to which it offers all cores; default: it works for others */
   readonly ownCluster?: OwnCluster
   /** the owner's other nodes on this machine; default: none */
-  readonly beside?: readonly Beside[]
+  readonly beside?: readonly ColocatedNode[]
   /** default: none */
   readonly containers?: ContainerOptions
   /** executors shared by the workers in one process, closed by the caller; default: opens its own */

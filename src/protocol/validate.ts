@@ -1,4 +1,4 @@
-import { MOST_UNITS } from '../model/bytechip.ts'
+import { MAX_UNITS } from '../model/bytechip.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { JOB_ID_PATTERN } from '../model/task.ts'
@@ -51,8 +51,8 @@ const CHECKS: Checks = {
   bid: value => {
     jobId('bid.jobId', value.jobId)
     amount('bid.price', value.price)
-    whole('bid.slots', value.slots, SLOTS)
-    whole('bid.validForMs', value.validForMs)
+    integer('bid.slots', value.slots, SLOTS)
+    integer('bid.validForMs', value.validForMs)
   },
   noBid: value => {
     jobId('noBid.jobId', value.jobId)
@@ -68,12 +68,12 @@ const CHECKS: Checks = {
   },
   heartbeat: value => {
     attempts('heartbeat.live', value.live, LIVE_ATTEMPTS)
-    whole('heartbeat.sentAtMs', value.sentAtMs)
+    integer('heartbeat.sentAtMs', value.sentAtMs)
   },
   heartbeatAck: value => {
     attempts('heartbeatAck.unknown', value.unknown, LIVE_ATTEMPTS)
-    whole('heartbeatAck.ttlMs', value.ttlMs)
-    whole('heartbeatAck.sentAtMs', value.sentAtMs)
+    integer('heartbeatAck.ttlMs', value.ttlMs)
+    integer('heartbeatAck.sentAtMs', value.sentAtMs)
   },
   recall: value => {
     attempt('recall.attempt', value.attempt)
@@ -105,13 +105,13 @@ const CHECKS: Checks = {
   },
   resumeReply: value => {
     incarnation('resumeReply.claim', value.claim)
-    whole('resumeReply.receiptSeq', value.receiptSeq)
+    integer('resumeReply.receiptSeq', value.receiptSeq)
     if (value.receiptSeq > 0) bytes('resumeReply.receiptHash', value.receiptHash, 32)
     attempts('resumeReply.drop', value.drop, LIVE_ATTEMPTS)
   },
   receipt: value => receipt('receipt', value),
   receiptAck: value => {
-    whole('receiptAck.seq', value.seq)
+    integer('receiptAck.seq', value.seq)
     bytes('receiptAck.hash', value.hash, 32)
     bytes('receiptAck.signature', value.signature, 64)
   },
@@ -140,13 +140,13 @@ function draw(value: Draw): void {
   count('draw.lots', value.lots, BATCH_ATTEMPTS)
   for (const lot of value.lots) bytes('draw.lots', lot, 32)
   count('draw.drawn', value.drawn, value.lots.length)
-  for (const place of value.drawn) whole('draw.drawn', place, value.lots.length - 1)
+  for (const index of value.drawn) integer('draw.drawn', index, value.lots.length - 1)
 }
 
 /** Checks structure only, not signatures. */
 function evidence(field: string, value: Evidence): void {
   jobId(`${field}.jobId`, value.jobId)
-  whole(`${field}.chunk`, value.chunk, LIMITS.chunksPerJob - 1)
+  integer(`${field}.chunk`, value.chunk, LIMITS.chunksPerJob - 1)
   text(`${field}.coordinator`, value.coordinator, NAME_CHARS)
   for (const name of ['inputHash', 'appHash', 'paramsHash', 'specHash'] as const)
     bytes(`${field}.${name}`, value[name], 32)
@@ -158,9 +158,9 @@ function evidence(field: string, value: Evidence): void {
 function attested(field: string, value: Attested | undefined): void {
   const { worker, epoch, resultHash, exitCode, signature } = required(field, value)
   text(`${field}.worker`, worker, NAME_CHARS)
-  whole(`${field}.epoch`, epoch)
+  integer(`${field}.epoch`, epoch)
   bytes(`${field}.resultHash`, resultHash, 32)
-  whole(`${field}.exitCode`, exitCode)
+  integer(`${field}.exitCode`, exitCode)
   bytes(`${field}.signature`, signature, 64)
 }
 
@@ -175,7 +175,7 @@ function receipt(field: string, value: Receipt | undefined): void {
 
 function incarnation(field: string, value: Incarnation | undefined): void {
   const { incarnation: count, bootId, signature } = required(field, value)
-  whole(`${field}.incarnation`, count)
+  integer(`${field}.incarnation`, count)
   bytes(`${field}.bootId`, bootId, 16)
   bytes(`${field}.signature`, signature, 64)
 }
@@ -184,12 +184,12 @@ function hello(value: Hello): void {
   if (value.version < 1) refuse('hello.version', 'is missing')
   text('hello.role', value.role, STATE_CHARS)
   text('hello.agent', value.agent, NAME_CHARS)
-  if (value.sentAt !== undefined) whole('hello.sentAt', value.sentAt)
+  if (value.sentAt !== undefined) integer('hello.sentAt', value.sentAt)
 }
 
 function offer(value: Offer): void {
-  whole('offer.offerSeq', value.offerSeq)
-  whole('offer.slotsTotal', value.slotsTotal, SLOTS)
+  integer('offer.offerSeq', value.offerSeq)
+  integer('offer.slotsTotal', value.slotsTotal, SLOTS)
   fraction('offer.cores', value.cores, CORES)
   texts('offer.gpus', value.gpus, GPUS, NAME_CHARS)
   texts('offer.platforms', value.platforms, PLATFORMS, NAME_CHARS)
@@ -197,9 +197,9 @@ function offer(value: Offer): void {
   for (const name of ['isolation', 'numericClass', 'operator', 'cpuModel', 'arch'] as const)
     text(`offer.${name}`, value[name], NAME_CHARS)
   if (value.name !== undefined) text('offer.name', value.name, NAME_CHARS)
-  whole('offer.validForMs', value.validForMs)
+  integer('offer.validForMs', value.validForMs)
   if (value.suspended !== undefined) reason('offer.suspended', value.suspended)
-  for (const name of ['bandwidth', 'freeFor', 'speed'] as const) whole(`offer.${name}`, value[name])
+  for (const name of ['bandwidth', 'freeFor', 'speed'] as const) integer(`offer.${name}`, value[name])
 }
 
 function roundResult(value: RoundResult): void {
@@ -207,7 +207,7 @@ function roundResult(value: RoundResult): void {
   text('roundResult.outcome', value.outcome, STATE_CHARS)
   text('roundResult.term', value.term, STATE_CHARS)
   amount('roundResult.byUnits', value.byUnits)
-  whole('roundResult.byPerMille', value.byPerMille, PER_MILLE)
+  integer('roundResult.byPerMille', value.byPerMille, PER_MILLE)
   reason('roundResult.reason', value.reason)
 }
 
@@ -217,13 +217,13 @@ function announce(value: Announce): void {
   for (const name of ['platform', 'isolation', 'network', 'arch', 'runtime'] as const)
     text(`announce.requirements.${name}`, needs[name], NAME_CHARS)
   text('announce.requirements.image', needs.image, IMAGE_CHARS)
-  whole('announce.requirements.gpuCount', needs.gpuCount, GPUS)
+  integer('announce.requirements.gpuCount', needs.gpuCount, GPUS)
   fraction('announce.requirements.minCores', needs.minCores, CORES)
   texts('announce.requirements.gpus', needs.gpus, GPUS, NAME_CHARS)
   texts('announce.requirements.programs', needs.programs, LIMITS.tools, NAME_CHARS)
   texts('announce.requirements.pythonModules', needs.pythonModules, LIMITS.tools, NAME_CHARS)
-  whole('announce.workMs', value.workMs)
-  whole('announce.chunksPending', value.chunksPending, LIMITS.chunksPerJob)
+  integer('announce.workMs', value.workMs)
+  integer('announce.chunksPending', value.chunksPending, LIMITS.chunksPerJob)
   text('announce.trust', value.trust, STATE_CHARS)
   amount('announce.maxPrice', value.maxPrice)
   text('announce.appHash', value.appHash, NAME_CHARS)
@@ -233,11 +233,11 @@ function announce(value: Announce): void {
 
 function lease(value: Lease): void {
   attempt('lease.attempt', value.attempt)
-  whole('lease.incarnation', value.incarnation)
+  integer('lease.incarnation', value.incarnation)
   ref('lease.spec', value.spec)
   ref('lease.input', value.input)
   amount('lease.price', value.price)
-  if (value.mostMs !== undefined) whole('lease.mostMs', value.mostMs)
+  if (value.mostMs !== undefined) integer('lease.mostMs', value.mostMs)
   bytes('lease.chunkSeed', value.chunkSeed, 32)
   bytes('lease.lotHash', value.lotHash, 32)
 }
@@ -279,7 +279,7 @@ function failed(value: Failed): void {
 
 function usage(field: string, value: UsageReport): void {
   for (const name of ['wallMs', 'cpuMs', 'peakMemoryBytes', 'outputBytes'] as const)
-    whole(`${field}.${name}`, value[name])
+    integer(`${field}.${name}`, value[name])
 }
 
 function log(value: Log): void {
@@ -319,7 +319,7 @@ function bytes(field: string, value: Uint8Array, length: number): void {
 }
 
 /** Requires a safe integer from 0 to `max`. */
-function whole(field: string, value: number, max: number = Number.MAX_SAFE_INTEGER): void {
+function integer(field: string, value: number, max: number = Number.MAX_SAFE_INTEGER): void {
   if (!Number.isSafeInteger(value) || value < 0 || value > max)
     refuse(field, `is ${value}, expected an integer from 0 to ${max}`)
 }
@@ -329,7 +329,7 @@ function fraction(field: string, value: number, max: number): void {
 }
 
 function amount(field: string, value: bigint): void {
-  if (value < 0n || value > MOST_UNITS) refuse(field, `is ${value}, expected 0 to ${MOST_UNITS}`)
+  if (value < 0n || value > MAX_UNITS) refuse(field, `is ${value}, expected 0 to ${MAX_UNITS}`)
 }
 
 function jobId(field: string, value: string): void {
@@ -339,8 +339,8 @@ function jobId(field: string, value: string): void {
 function attempt(field: string, value: Attempt | undefined): void {
   const { jobId: job, chunk, epoch } = required(field, value)
   jobId(field, job)
-  whole(field, chunk, LIMITS.chunksPerJob - 1)
-  whole(field, epoch, EPOCHS)
+  integer(field, chunk, LIMITS.chunksPerJob - 1)
+  integer(field, epoch, EPOCHS)
 }
 
 function attempts(field: string, values: readonly Attempt[], max: number): void {
@@ -357,7 +357,7 @@ function reason(field: string, value: Reason | undefined): void {
 function ref(field: string, value: Ref | undefined): void {
   const { sha256, size, inline } = required(field, value)
   bytes(field, sha256, 32)
-  whole(field, size)
+  integer(field, size)
   if (inline.length === 0) return
   if (inline.length > LIMITS.inlineBytes)
     refuse(field, `carries ${inline.length} bytes of content, ${LIMITS.inlineBytes} are allowed`)

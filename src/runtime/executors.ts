@@ -9,8 +9,8 @@ import { LazyExecutor } from './lazy-executor.ts'
 import { pyodideVersion } from './python/memory-snapshot.ts'
 import { createPythonWasmExecutor } from './python/python-executor.ts'
 import type { PythonExecutorOptions } from './python/interpreter-pool.ts'
-import { endLeftSandboxes } from './sandbox/bubblewrap.ts'
-import { RestingExecutor } from './resting-executor.ts'
+import { killOrphanedSandboxes } from './sandbox/bubblewrap.ts'
+import { IdleTimeoutExecutor } from './resting-executor.ts'
 import { createWasmExecutor } from './wasm/wasm-executor.ts'
 
 // Subdirectories:
@@ -65,7 +65,7 @@ interface OpenOptions extends Omit<ExecutorOptions, 'log'> {
 /** The executors of this machine. Lazy ones are self-tested before their first task; the others have passed. */
 export async function openExecutors(options: OpenOptions): Promise<ReadonlyMap<string, Executor>> {
   const { isolation, log, signal = new AbortController().signal } = options
-  const left = isolation === 'namespaces' ? await endLeftSandboxes() : 0
+  const left = isolation === 'namespaces' ? await killOrphanedSandboxes() : 0
   if (left > 0) log.info({ left }, 'killed half-started sandboxes left by a crashed node')
   const executors = new Map<string, Executor>()
   for (const platform of Object.keys(PLATFORMS) as EmbeddedPlatform[]) {
@@ -111,7 +111,7 @@ async function openTested(
   }
   const onError = (error: unknown): void =>
     log.warn({ platform, why: errorMessage(error) }, 'an idle sandbox could not be stopped')
-  return executor.setResting === undefined ? executor : new RestingExecutor(executor, onError)
+  return executor.setResting === undefined ? executor : new IdleTimeoutExecutor(executor, onError)
 }
 
 export async function closeExecutors(executors: ReadonlyMap<string, Executor>): Promise<void> {

@@ -35,8 +35,10 @@ export function outputFilesFailure(limits: Limits): Failure {
  */
 export function outputNamesFailure(chars: number, { outputFiles }: Limits): Failure | undefined {
   // engines write more files than apps may
-  const most = LIMITS.resultPathChars * Math.max(1, outputFiles / LIMITS.resultFiles)
-  return chars > most ? outputInvalidFailure(`has more than ${most} characters in the paths of its results`) : undefined
+  const maxChars = LIMITS.resultPathChars * Math.max(1, outputFiles / LIMITS.resultFiles)
+  return chars > maxChars
+    ? outputInvalidFailure(`has more than ${maxChars} characters in the paths of its results`)
+    : undefined
 }
 
 export function outputInvalidFailure(message: string): Failure {
@@ -100,7 +102,7 @@ export function withoutRun(failure: Failure): FailedOutcome {
   }
 }
 
-export function areaFull(what: Full, limits: Limits): Failure {
+export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure {
   if (what === 'disk') return diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2))
   if (what === 'cache' || what === 'cache-evicted') {
     const message =
@@ -122,10 +124,10 @@ export function diskFull(freeMiB: number): Failure {
   }
 }
 
-const LINE_CHARS = 300
+const MAX_LINE_CHARS = 300
 
 export function lastLine(text: string): string {
-  return text.trimEnd().split('\n').at(-1)?.trim().slice(0, LINE_CHARS) ?? ''
+  return text.trimEnd().split('\n').at(-1)?.trim().slice(0, MAX_LINE_CHARS) ?? ''
 }
 
 function seconds(ms: number): string {
@@ -139,4 +141,4 @@ function size(bytes: number): string {
 }
 
 /** The exceeded quota. `disk`: the node's disk is low. `hidden`: the app prevents the area from being measured. */
-export type Full = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow
+export type ExceededQuota = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow

@@ -2,7 +2,7 @@ import type { Readable } from 'node:stream'
 import type { LogStream, TaskIo, TaskLogs } from '../model/task.ts'
 
 /** Delay between reads while throttling. */
-const SLOW_MS = 10
+const THROTTLE_MS = 10
 
 /** Without a limit, only this much of each stream is kept, and the app is throttled once per window. */
 const WINDOW_BYTES = 256 * 1024
@@ -35,11 +35,11 @@ export class LogCapture {
    * Call after each read. Applies backpressure once output exceeds the limit, because draining it at full speed could
    * cost the node more CPU than the app is allowed.
    */
-  slowDown(from: Readable): void {
+  throttle(from: Readable): void {
     if (!this.#truncated && this.#bytesSincePause < WINDOW_BYTES) return
     this.#bytesSincePause = 0
     from.pause()
-    setTimeout(() => from.resume(), SLOW_MS)
+    setTimeout(() => from.resume(), THROTTLE_MS)
   }
 
   get kept(): TaskLogs {

@@ -1,7 +1,7 @@
 import type { Manifest, Platform } from '../model/block.ts'
 
 /** The manifest fields that determine the platform. */
-type Wishes = Pick<Manifest, 'platform' | 'platform_config' | 'entrypoint'>
+type PlatformFields = Pick<Manifest, 'platform' | 'platform_config' | 'entrypoint'>
 
 const STOCK_IMAGE =
   /^(?:(?:docker\.io|index\.docker\.io)\/)?(?:library\/)?python(?::[\w.-]+)?(?:@sha256:[0-9a-f]{64})?$/
@@ -10,7 +10,11 @@ const STOCK_IMAGE =
  * Picks a block's platform, running container blocks as `python-wasm` if that is allowed and possible.
  * @param onContainers called with the reason if it is not possible
  */
-export function choosePlatform(manifest: Wishes, allowWasm: boolean, onContainers: (why: string) => void): Platform {
+export function choosePlatform(
+  manifest: PlatformFields,
+  allowWasm: boolean,
+  onContainers: (why: string) => void
+): Platform {
   const { platform, platform_config } = manifest
   if (platform !== 'docker' || !(allowWasm || platform_config.allow_wasm === true)) return platform
   const why = whyNoWasm(manifest)
@@ -23,7 +27,7 @@ export function choosePlatform(manifest: Wishes, allowWasm: boolean, onContainer
  * Why a container block cannot run as `python-wasm`, if it cannot. Stock Python images qualify because they too have
  * only the standard library.
  */
-function whyNoWasm({ entrypoint, platform_config }: Wishes): string | undefined {
+function whyNoWasm({ entrypoint, platform_config }: PlatformFields): string | undefined {
   const image = platform_config.container ?? ''
   if (!entrypoint.endsWith('.py')) return `its entrypoint ${entrypoint} is not a Python file`
   if (!STOCK_IMAGE.test(image)) return `its image ${image === '' ? '(none)' : image} is not a stock python image`

@@ -7,7 +7,7 @@ import { processExists } from '../fs/work-folder.ts'
 
 /** A process mark is the pid plus the start time, which stays unique when pids are reused. */
 export function processMark(pid: number = process.pid): string | undefined {
-  return look(pid)?.mark
+  return readStat(pid)?.mark
 }
 
 /** False on macOS, and where /proc is not mounted. */
@@ -20,7 +20,7 @@ export function isAlive(mark: string): boolean {
   const pid = Number(mark.split('-')[0])
   if (!Number.isSafeInteger(pid) || pid <= 0) return false
   if (!hasProcfs()) return processExists(pid)
-  const seen = look(pid)
+  const seen = readStat(pid)
   // an exited process stays listed as a zombie until it is reaped
   return seen?.mark === mark && seen.state !== 'Z'
 }
@@ -29,16 +29,16 @@ export function isAlive(mark: string): boolean {
  * Mark for a process that an app may control, such as a container's PID 1. Stalling an `execve` there blocks reads of
  * the start time for minutes, so this uses NSpid, which only another container's PID 1 could share.
  */
-export function markByIds(pid: number): string | undefined {
-  return lookAtStatus(pid)?.mark
+export function markByNsPids(pid: number): string | undefined {
+  return readStatus(pid)?.mark
 }
 
-const BY_IDS = ':'
+const NSPID_SEPARATOR = ':'
 
 /** Whether any thread of the process is alive. It appears as a zombie once its main thread exits. */
 export function hasThreads(mark: string): boolean {
   const pid = Number.parseInt(mark)
-  const seen = mark.includes(BY_IDS) ? lookAtStatus(pid) : look(pid)
+  const seen = mark.includes(NSPID_SEPARATOR) ? readStatus(pid) : readStat(pid)
   // /proc is unreadable when we are out of file descriptors
   if (seen === undefined) return signalProcess(pid, 0)
   return seen.mark === mark && (seen.state !== 'Z' || seen.threads > 1)
@@ -46,11 +46,11 @@ export function hasThreads(mark: string): boolean {
 
 /** The process's mark if it is in this process group. Guards against reuse of a pid reported earlier. */
 export function markInGroup(pid: number, group: number | undefined): string | undefined {
-  const seen = look(pid)
+  const seen = readStat(pid)
   return seen?.group === group ? seen?.mark : undefined
 }
 
-function look(pid: number): Readonly<{ mark: string; state: string; group: number; threads: number }> | undefined {
+function readStat(pid: number): Readonly<{ mark: string; state: string; group: number; threads: number }> | undefined {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
     // Field 3 is the state, 5 the group, 20 the threads, 22 the start time. The name before them may contain spaces.
@@ -66,11 +66,15 @@ function look(pid: number): Readonly<{ mark: string; state: string; group: numbe
   }
 }
 
-function lookAtStatus(pid: number): Readonly<{ mark: string; state: string; threads: number }> | undefined {
+function readStatus(pid: number): Readonly<{ mark: string; state: string; threads: number }> | undefined {
   try {
     const status = readFileSync(`/proc/${pid}/status`, 'utf8')
     const field = (name: string): string => new RegExp(`\\n${name}:\\t(.*)`).exec(status)?.[1] ?? ''
-    return { mark: pid + BY_IDS + field('NSpid'), state: field('State').charAt(0), threads: Number(field('Threads')) }
+    return {
+      mark: pid + NSPID_SEPARATOR + field('NSpid'),
+      state: field('State').charAt(0),
+      threads: Number(field('Threads'))
+    }
   } catch {
     return undefined
   }
@@ -89,30 +93,30 @@ export function signalProcess(pid: number, signal: NodeJS.Signals | 0): boolean 
  * RLIMIT_CORE for apps. With any other value, even 0, Linux runs the crash handler (such as apport) as root and
  * outside the app's limits.
  */
-export const DUMP_BYTES = 1
+export const CORE_LIMIT_BYTES = 1
 
-/** `DUMP_BYTES`, or 0 if the user's hard limit is 0. */
-export function dumpBytesOfUser(): number {
+/** `CORE_LIMIT_BYTES`, or 0 if the user's hard limit is 0. */
+export function userCoreLimitBytes(): number {
   const limits = process.platform === 'linux' ? readFileSync('/proc/self/limits', 'utf8') : ''
-  return /^Max core file size +0 +0 /m.test(limits) ? 0 : DUMP_BYTES
+  return /^Max core file size +0 +0 /m.test(limits) ? 0 : CORE_LIMIT_BYTES
 }
 
 /**
  * Shell prelude for app processes: makes them the OOM killer's first choice and disables core dumps. Prefers prlimit
  * because ulimit counts in blocks.
  */
-export const GIVE_WAY =
+export const APP_SHELL_PRELUDE =
   'echo 500 2> /dev/null > /proc/self/oom_score_adj; ' +
-  `PATH=/usr/bin:/bin:$PATH prlimit --pid=$$ --core=${DUMP_BYTES} 2> /dev/null || ulimit -c 0`
+  `PATH=/usr/bin:/bin:$PATH prlimit --pid=$$ --core=${CORE_LIMIT_BYTES} 2> /dev/null || ulimit -c 0`
 
 /** RLIMIT_MEMLOCK per process. Locked input files would be charged to the node. */
-export const LOCKED_KIB = 64
+export const MEMLOCK_KIB = 64
 
 /**
  * Lowers the priority of a process and its future children.
  * @param niceness 0 to 19
  */
-export function stepBack(pid: number | undefined, niceness: number): void {
+export function reniceProcess(pid: number | undefined, niceness: number): void {
   if (pid === undefined || niceness === 0) return
   try {
     setPriority(pid, niceness)
@@ -120,14 +124,14 @@ export function stepBack(pid: number | undefined, niceness: number): void {
     // already exited
     return
   }
-  if (process.platform === 'linux') void stepBackAsSession(pid, niceness)
+  if (process.platform === 'linux') void reniceAutogroup(pid, niceness)
 }
 
 const SESSION_TRIES = 50
 const SESSION_RETRY_MS = 200
 
 /** With autogroup scheduling, the usual default, niceness applies only within a session; renice that too. */
-async function stepBackAsSession(pid: number, niceness: number): Promise<void> {
+async function reniceAutogroup(pid: number, niceness: number): Promise<void> {
   const stat = (await processFile(pid, 'stat')) ?? ''
   const [, , , session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   // a shared session would affect other programs
@@ -144,8 +148,8 @@ async function stepBackAsSession(pid: number, niceness: number): Promise<void> {
 }
 
 /** Converts niceness to a CPU weight, starting from the default weight. Each step is 20 % less. */
-export function processorShares(niceness: number, usual: number): number {
-  return Math.max(1, Math.round(usual / 1.25 ** niceness))
+export function cpuWeight(niceness: number, defaultWeight: number): number {
+  return Math.max(1, Math.round(defaultWeight / 1.25 ** niceness))
 }
 
 /** Reads `/proc/<pid>/<file>`; undefined if the process has exited. */
@@ -174,10 +178,10 @@ export async function processesOf(users: readonly number[]): Promise<readonly nu
 }
 
 /** Any process can inflate its cmdline to gigabytes at no cost. */
-const MOST_WORDS_BYTES = 256 * 1024
+const MAX_CMDLINE_BYTES = 256 * 1024
 
 /** Reads a process's arguments from /proc. */
-export async function processWords(pid: number | string): Promise<readonly string[]> {
-  const start = createReadStream(`/proc/${pid}/cmdline`, { end: MOST_WORDS_BYTES })
+export async function processCmdline(pid: number | string): Promise<readonly string[]> {
+  const start = createReadStream(`/proc/${pid}/cmdline`, { end: MAX_CMDLINE_BYTES })
   return (await text(start).catch(() => '')).split('\0')
 }

@@ -4,14 +4,14 @@ import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
 export const SANDBOX_IDLE_MS = 60_000
 
 /** Keeps an executor resting (no prestarted sandboxes) until a task is expected, and again after an idle timeout. */
-export class RestingExecutor implements Executor {
+export class IdleTimeoutExecutor implements Executor {
   readonly platform: Executor['platform']
   readonly isolation: Executor['isolation']
   readonly #inner: Executor
   readonly #idleMs: number
   readonly #onError: (error: unknown) => void
   #running = 0
-  #isToldToRest = false
+  #isPausedByOwner = false
   #isResting = true
   #isClosed = false
   #timer: NodeJS.Timeout | undefined
@@ -33,18 +33,18 @@ export class RestingExecutor implements Executor {
     clearTimeout(this.#timer)
     this.#running++
     try {
-      if (this.#isResting && !this.#isToldToRest) await this.#rest(false).catch(this.#onError)
+      if (this.#isResting && !this.#isPausedByOwner) await this.#rest(false).catch(this.#onError)
       return await this.#inner.run(task, io)
     } finally {
-      if (--this.#running === 0) this.#restLater()
+      if (--this.#running === 0) this.#startIdleTimer()
     }
   }
 
   async expectTask(appHash: string): Promise<void> {
     // prestarting would take CPU from running tasks
-    if (this.#running > 0 || this.#isToldToRest || this.#isClosed) return
+    if (this.#running > 0 || this.#isPausedByOwner || this.#isClosed) return
     // only tasks extend the timeout, or an untrusted peer's announcements could keep all sandboxes in memory
-    if (this.#isResting) this.#restLater()
+    if (this.#isResting) this.#startIdleTimer()
     await this.#rest(false)
     if (!this.#isResting) await this.#inner.expectTask?.(appHash)
   }
@@ -52,10 +52,10 @@ export class RestingExecutor implements Executor {
   /** Pauses or resumes prestarting on behalf of the machine's owner. */
   async setResting(resting: boolean): Promise<void> {
     // forward even if unchanged, because the number of slots may have dropped
-    if (this.#isToldToRest === resting) return this.#isResting ? undefined : await this.#inner.setResting?.(false)
-    this.#isToldToRest = resting
+    if (this.#isPausedByOwner === resting) return this.#isResting ? undefined : await this.#inner.setResting?.(false)
+    this.#isPausedByOwner = resting
     clearTimeout(this.#timer)
-    if (!resting && this.#running === 0) this.#restLater()
+    if (!resting && this.#running === 0) this.#startIdleTimer()
     this.#isResting = resting
     await this.#inner.setResting?.(resting)
   }
@@ -66,7 +66,7 @@ export class RestingExecutor implements Executor {
     await this.#inner.close()
   }
 
-  #restLater(): void {
+  #startIdleTimer(): void {
     clearTimeout(this.#timer)
     if (this.#isClosed) return
     this.#timer = setTimeout(() => {

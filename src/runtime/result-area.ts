@@ -12,7 +12,7 @@ import {
   outputFilesFailure,
   outputInvalidFailure,
   outputNamesFailure,
-  type Full
+  type ExceededQuota
 } from './failures.ts'
 
 const MIB = 1024 * 1024
@@ -25,7 +25,7 @@ export interface ResultArea {
   /** host path */
   readonly path: string
   /** Returns the exceeded quota, if any. Poll it while the task runs. */
-  fullness: () => Promise<Full | undefined>
+  fullness: () => Promise<ExceededQuota | undefined>
 }
 
 interface AreaSize {
@@ -43,7 +43,7 @@ export interface Owner {
  * RLIMIT_FSIZE in bytes. It exceeds the output limit, so that a truncated file is never accepted as complete when a
  * script ignores the writer's failure.
  */
-export function largestFile({ outputBytes, memoryMiB, cacheBytes = 0 }: Limits): number {
+export function fileSizeRlimit({ outputBytes, memoryMiB, cacheBytes = 0 }: Limits): number {
   return Math.max(MIB, outputBytes + 1, cacheBytes + MIB, Math.floor((memoryMiB * MIB) / 2))
 }
 
@@ -52,7 +52,7 @@ export class ResultAreas {
   readonly #dir: string
   readonly #owner: Owner
   /** last measured bytes, by path */
-  readonly #taken = new Map<string, number>()
+  readonly #usedBytes = new Map<string, number>()
 
   constructor(dir: string, owner: Owner) {
     this.#dir = dir
@@ -61,31 +61,35 @@ export class ResultAreas {
 
   /** Total of the last measurements. */
   get bytes(): number {
-    return [...this.#taken.values()].reduce((sum, bytes) => sum + bytes, 0)
+    return [...this.#usedBytes.values()].reduce((sum, bytes) => sum + bytes, 0)
   }
 
   async acquire(size: AreaSize): Promise<ResultArea> {
     const path = join(this.#dir, randomUUID())
     await mkdir(path, { mode: 0o755 })
     if (process.getuid?.() === 0) await chown(path, this.#owner.uid, this.#owner.gid)
-    this.#taken.set(path, 0)
-    const note = (bytes: number): void => {
+    this.#usedBytes.set(path, 0)
+    const onMeasured = (bytes: number): void => {
       // a scan may finish after the task
-      if (this.#taken.has(path)) this.#taken.set(path, bytes)
+      if (this.#usedBytes.has(path)) this.#usedBytes.set(path, bytes)
     }
-    return { path, fullness: async () => await measure(path, size, note) }
+    return { path, fullness: async () => await measure(path, size, onMeasured) }
   }
 
   /** Removes the area of a task that has ended. */
   async release({ path }: ResultArea): Promise<void> {
-    this.#taken.delete(path)
+    this.#usedBytes.delete(path)
     // a container that its engine considers dead may still run, and the node cannot always kill it
     await removeFolder(path, { mayChange: true })
   }
 }
 
 /** Measures a directory, stopping at the first exceeded limit. Reports its size if none is exceeded. */
-async function measure(root: string, size: AreaSize, note: (bytes: number) => void): Promise<Full | undefined> {
+async function measure(
+  root: string,
+  size: AreaSize,
+  onMeasured: (bytes: number) => void
+): Promise<ExceededQuota | undefined> {
   if (await isDiskLow(root)) return 'disk'
   let files = 0
   let bytes = 0
@@ -98,31 +102,33 @@ async function measure(root: string, size: AreaSize, note: (bytes: number) => vo
     if (isUnmeasurable(error)) return 'hidden'
     throw error
   }
-  note(bytes)
+  onMeasured(bytes)
   return undefined
 }
 
 /** Yields each entry's disk usage (0 for non-files). Names need not be valid UTF-8. */
 export async function* entriesBelow(root: string): AsyncGenerator<number> {
   // share the parent prefix: full paths for one deep directory's children could take 0.5 GB
-  const folders: (readonly Buffer[])[] = [[Buffer.from(root)]]
+  const pending: (readonly Buffer[])[] = [[Buffer.from(root)]]
   let top: Buffer | undefined
-  for (let parts = folders.pop(); parts !== undefined; parts = folders.pop()) {
+  for (let parts = pending.pop(); parts !== undefined; parts = pending.pop()) {
     const folder = Buffer.concat(parts)
-    const opened = await open(folder, FOLDER_ITSELF).catch(unlessHidden)
+    const opened = await open(folder, DIR_OPEN_FLAGS).catch(rethrowUnmeasurable)
     if (opened === undefined) continue
     try {
       // TOCTOU: an app can swap a directory for a symlink and use its quota as an oracle for host files and their
       // sizes. So read through the descriptor, after checking that it is inside the area.
-      const here = HAS_PROC ? Buffer.from(`/proc/self/fd/${opened.fd}`) : folder
-      const place = Buffer.concat([HAS_PROC ? await readlink(here, 'buffer') : folder, SLASH])
-      top ??= place
-      if (!top.equals(place.subarray(0, top.length))) continue
+      const fdPath = HAS_PROC ? Buffer.from(`/proc/self/fd/${opened.fd}`) : folder
+      const realPath = Buffer.concat([HAS_PROC ? await readlink(fdPath, 'buffer') : folder, SLASH])
+      top ??= realPath
+      if (!top.equals(realPath.subarray(0, top.length))) continue
       const options = { bufferSize: 256, encoding: 'buffer' as BufferEncoding }
-      for await (const entry of (await opendir(here, options).catch(unlessHidden)) ?? []) {
+      for await (const entry of (await opendir(fdPath, options).catch(rethrowUnmeasurable)) ?? []) {
         const name = entry.name as unknown as Buffer
-        if (entry.isDirectory()) folders.push([place, name])
-        const file = entry.isFile() ? await lstat(Buffer.concat([here, SLASH, name])).catch(unlessHidden) : undefined
+        if (entry.isDirectory()) pending.push([realPath, name])
+        const file = entry.isFile()
+          ? await lstat(Buffer.concat([fdPath, SLASH, name])).catch(rethrowUnmeasurable)
+          : undefined
         yield (file?.blocks ?? 0) * 512
       }
     } finally {
@@ -132,11 +138,11 @@ export async function* entriesBelow(root: string): AsyncGenerator<number> {
 }
 
 const HAS_PROC = process.platform === 'linux'
-const FOLDER_ITSELF = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
+const DIR_OPEN_FLAGS = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 const SLASH = Buffer.from('/')
 
 /** Ignores entries removed since listing; rethrows for unreadable or too deeply nested directories. */
-function unlessHidden(error: unknown): undefined {
+function rethrowUnmeasurable(error: unknown): undefined {
   if (isUnmeasurable(error)) throw error
 }
 
@@ -145,9 +151,9 @@ export function isUnmeasurable(error: unknown): boolean {
 }
 
 const READ_BYTES = 256 * 1024
-const FILE_ITSELF = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+const FILE_OPEN_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 
-function unlessClosed(error: unknown): undefined {
+function ignoreUnreadable(error: unknown): undefined {
   if (!isUnmeasurable(error)) throw error
 }
 
@@ -167,7 +173,7 @@ export async function collectResults(
   let bytes = 0
   for (const path of listed.paths) {
     signal.throwIfAborted()
-    const handle = await open(join(root, path), FILE_ITSELF).catch(unlessClosed)
+    const handle = await open(join(root, path), FILE_OPEN_FLAGS).catch(ignoreUnreadable)
     if (handle === undefined)
       return {
         failure: outputInvalidFailure(`the permissions of the result ${JSON.stringify(path)} forbid reading it`)
@@ -194,9 +200,9 @@ export async function collectResults(
 
 async function list(root: string, limits: Limits): Promise<{ failure: Failure } | { paths: readonly string[] }> {
   const paths: string[] = []
-  const folders = ['']
+  const pending = ['']
   let chars = 0
-  for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
+  for (let folder = pending.pop(); folder !== undefined; folder = pending.pop()) {
     for (const entry of await readdir(join(root, folder), { withFileTypes: true })) {
       const path = folder === '' ? entry.name : `${folder}/${entry.name}`
       const failure = outputNamesFailure((chars += path.length), limits)
@@ -207,7 +213,7 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
         return {
           failure: outputInvalidFailure(`the name of the result ${JSON.stringify(path.slice(0, 200))} ${problem}`)
         }
-      if (entry.isDirectory()) folders.push(path)
+      if (entry.isDirectory()) pending.push(path)
       else if (entry.isFile()) paths.push(path)
       else
         return {
@@ -216,7 +222,7 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
               'only files and directories can be results'
           )
         }
-      if (paths.length > limits.outputFiles || folders.length > limits.outputFiles)
+      if (paths.length > limits.outputFiles || pending.length > limits.outputFiles)
         return { failure: outputFilesFailure(limits) }
     }
   }

@@ -2,7 +2,14 @@ import pLimit from 'p-limit'
 import { errorMessage } from '../model/errors.ts'
 import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
-import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure, timeoutFailure } from './failures.ts'
+import {
+  resultQuotaFailure,
+  cancelledFailure,
+  type Failure,
+  sandboxFailure,
+  TaskFailure,
+  timeoutFailure
+} from './failures.ts'
 
 /** A deadline that does not advance while its task is paused. */
 export class RunClock {
@@ -69,12 +76,12 @@ export class RunClock {
 /** Polling interval. */
 const CHECK_MS = 100
 /** A program that survives a kill for this long is considered lost. */
-const MAX_END_MS = 30_000
+const KILL_TIMEOUT_MS = 30_000
 /** CPU time allowed per pause. Freezing waits for some system calls, which an app can stretch to hours. */
-const MOST_PAUSED_CPU_MS = 10_000
+const MAX_PAUSED_CPU_MS = 10_000
 
 /** An app can block a directory listing, so keep two of libuv's four threads for the database and disk checks. */
-const fewChecks = pLimit(2)
+const checkLimiter = pLimit(2)
 
 interface RunBounds {
   readonly limits: Limits
@@ -110,9 +117,9 @@ export class RunWatch {
   readonly #spentMs: number
   readonly #onAbort = (): void =>
     this.#stop(this.#signal.reason instanceof TaskFailure ? this.#signal.reason.failure : cancelledFailure())
-  readonly #leaveGate: (() => void) | undefined
-  #gateTurns: Promise<void> = Promise.resolve()
-  readonly #lookTimers: NodeJS.Timeout[] = []
+  readonly #unsubscribeGate: (() => void) | undefined
+  #gateQueue: Promise<void> = Promise.resolve()
+  readonly #pollTimers: NodeJS.Timeout[] = []
   #endTimer: NodeJS.Timeout | undefined
   /** the current pause and its first CPU reading */
   #pause: { cpuMs?: number } | undefined
@@ -134,12 +141,12 @@ export class RunWatch {
     signal.addEventListener('abort', this.#onAbort, { once: true })
     if (signal.aborted) this.#onAbort()
     this.#clock.restart(limits.wallMs - spentMs)
-    this.#leaveGate = gate?.onChange(() => this.#followGate())
+    this.#unsubscribeGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
-    this.#repeat(async () => await fewChecks(async () => (this.#isOver ? undefined : await program.check())))
+    this.#repeat(async () => await checkLimiter(async () => (this.#isOver ? undefined : await program.check())))
     // separate loops, because an app can stall `check` for minutes
     this.#repeat(async () => await this.#limitCores())
-    this.#repeat(async () => ((await isDiskLow(program.folder)) ? areaFull('disk', limits) : undefined))
+    this.#repeat(async () => ((await isDiskLow(program.folder)) ? resultQuotaFailure('disk', limits) : undefined))
   }
 
   /** Excludes pauses. */
@@ -151,16 +158,16 @@ export class RunWatch {
   end(): void {
     this.#isOver = true
     this.#clock.stop()
-    this.#leaveGate?.()
-    for (const timer of this.#lookTimers) clearTimeout(timer)
+    this.#unsubscribeGate?.()
+    for (const timer of this.#pollTimers) clearTimeout(timer)
     clearTimeout(this.#endTimer)
     this.#signal.removeEventListener('abort', this.#onAbort)
   }
 
   /** Repeats a check with a delay after each run, and kills the program at the first failure. */
-  #repeat(look: () => Promise<Failure | undefined>): void {
+  #repeat(poll: () => Promise<Failure | undefined>): void {
     const timer = setTimeout(() => {
-      look().then(
+      poll().then(
         failure => {
           if (failure !== undefined) this.#stop(failure)
           if (!this.#isOver) timer.refresh()
@@ -168,7 +175,7 @@ export class RunWatch {
         (error: unknown) => this.#stop(sandboxFailure(errorMessage(error)))
       )
     }, CHECK_MS)
-    this.#lookTimers.push(timer)
+    this.#pollTimers.push(timer)
   }
 
   async #limitCores(): Promise<Failure | undefined> {
@@ -177,11 +184,11 @@ export class RunWatch {
     if (failure !== undefined || pause === undefined || pause !== this.#pause) return failure
     const { cpuMs = 0 } = this.#program
     pause.cpuMs ??= cpuMs
-    return cpuMs - pause.cpuMs > MOST_PAUSED_CPU_MS ? cancelledFailure() : undefined
+    return cpuMs - pause.cpuMs > MAX_PAUSED_CPU_MS ? cancelledFailure() : undefined
   }
 
   #followGate(): void {
-    this.#gateTurns = this.#gateTurns
+    this.#gateQueue = this.#gateQueue
       .then(async () => {
         const shut = this.#gate?.isOpen === false
         // the gate may have changed again, and pausing twice is an error
@@ -204,10 +211,10 @@ export class RunWatch {
   #stop(failure: Failure): void {
     if (this.stopped !== undefined || this.#isOver) return
     this.stopped = failure
-    this.#endTimer = setTimeout(this.#giveUp, MAX_END_MS)
+    this.#endTimer = setTimeout(this.#giveUp, KILL_TIMEOUT_MS)
     // kill immediately: a fork bomb could hold up the pending pause
     void this.#program.kill()
-    void this.#gateTurns.then(async () => {
+    void this.#gateQueue.then(async () => {
       // a frozen program cannot exit
       if (this.#clock.isPaused) await this.#setPaused(false).catch(() => undefined)
       await this.#program.kill()

@@ -3,7 +3,7 @@ import { constants } from 'node:fs'
 import { chmod, copyFile, link, mkdir, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { countFolders } from '../model/files.ts'
+import { countImpliedDirs } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
@@ -22,17 +22,17 @@ export interface Mount {
 }
 
 /** A task's host directories and their mounts. */
-export interface TaskFolders {
+export interface TaskDirs {
   readonly area: ResultArea
   readonly mounts: readonly Mount[]
   readonly env: Readonly<Record<string, string>>
   remove: () => Promise<void>
 }
 
-interface FolderServices {
+interface DirServices {
   /** parent of all tasks' input directories */
   readonly inputs: string
-  readonly apps: AppFolders
+  readonly apps: AppDirCache
   readonly areas: ResultAreas
   /** copy inputs if the task could modify them, since writing to a hard link would corrupt the store */
   readonly copies?: boolean
@@ -41,11 +41,11 @@ interface FolderServices {
 }
 
 /** Creates a task's directories: read-only app, input and extra files, and a writable output. */
-export async function taskFolders(
+export async function createTaskDirs(
   task: Task,
-  { inputs, apps, areas, copies, cachePath = path => path }: FolderServices,
+  { inputs, apps, areas, copies, cachePath = path => path }: DirServices,
   signal: AbortSignal
-): Promise<TaskFolders> {
+): Promise<TaskDirs> {
   const dir = join(inputs, randomUUID())
   const undo: (() => Promise<void>)[] = [async () => await removeFolder(dir)]
   const remove = async (): Promise<void> => {
@@ -57,8 +57,8 @@ export async function taskFolders(
     undo.push(async () => await apps.release(task.bundleKey))
     const area = await areas.acquire({ bytes: task.limits.outputBytes, files: task.limits.outputFiles })
     undo.push(async () => await areas.release(area))
-    await passableFolder(inputs)
-    await passableFolder(dir)
+    await makeTraversableDir(inputs)
+    await makeTraversableDir(dir)
     const options = { share: copies !== true, signal }
     await placeFiles(join(dir, 'input'), task.input.files, options)
     const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
@@ -90,7 +90,7 @@ export async function taskFolders(
 }
 
 /** Creates a directory that other users can traverse but not list, regardless of umask. */
-export async function passableFolder(path: string): Promise<void> {
+export async function makeTraversableDir(path: string): Promise<void> {
   await mkdir(path, { recursive: true })
   await chmod(path, 0o711)
 }
@@ -111,7 +111,7 @@ async function placeFiles(
   options: { share: boolean; signal?: AbortSignal }
 ): Promise<number> {
   // too many directories would cost memory, and hours outside the task's time limit to create and remove
-  const folders = countFolders(files.map(({ path }) => path))
+  const folders = countImpliedDirs(files.map(({ path }) => path))
   if (folders > LIMITS.folders)
     throw new NightshiftError(
       'NS_E_TOO_LARGE',
@@ -141,7 +141,7 @@ async function makeReadable(folder: string, made: Set<string>): Promise<void> {
   if (made.has(folder)) return
   await makeReadable(dirname(folder), made)
   // a few paths can imply millions of directories
-  await withinDisk(folder, FOLDER_BYTES, async () => await mkdir(folder))
+  await withinDisk(folder, DIR_BYTES, async () => await mkdir(folder))
   await chmod(folder, 0o755)
   made.add(folder)
 }
@@ -168,7 +168,7 @@ async function placeFile(path: string, file: InputFile, share: boolean): Promise
   await chmod(path, 0o555)
 }
 
-const FOLDER_BYTES = 4096
+const DIR_BYTES = 4096
 /** Bytes of all copies in progress. */
 let copying = 0
 
@@ -186,26 +186,26 @@ async function withinDisk(path: string, bytes: number, copy: () => Promise<void>
   }
 }
 
-interface KeptApp {
+interface CachedApp {
   readonly path: Promise<string>
   bytes: number
 }
 
 /** LRU cache of app directories by bundle key. All tasks of an app mount the same one, read-only. */
-export class AppFolders {
+export class AppDirCache {
   readonly #dir: string
-  readonly #mostBytes: number
-  readonly #ready = new Map<string, KeptApp>()
-  readonly #users = new Map<string, number>()
+  readonly #maxBytes: number
+  readonly #ready = new Map<string, CachedApp>()
+  readonly #refCounts = new Map<string, number>()
 
-  constructor(dir: string, mostBytes = MAX_APP_BYTES) {
+  constructor(dir: string, maxBytes = MAX_APP_BYTES) {
     this.#dir = dir
-    this.#mostBytes = Math.min(MAX_APP_BYTES, mostBytes)
+    this.#maxBytes = Math.min(MAX_APP_BYTES, maxBytes)
   }
 
   /** Returns the directory and pins it until `release`. */
   async acquire(key: string, bundle: readonly InputFile[]): Promise<string> {
-    this.#users.set(key, (this.#users.get(key) ?? 0) + 1)
+    this.#refCounts.set(key, (this.#refCounts.get(key) ?? 0) + 1)
     try {
       const known = this.#ready.get(key)
       if (known !== undefined) {
@@ -214,8 +214,8 @@ export class AppFolders {
         return await known.path
       }
       // even empty files can need gigabytes of directories
-      const path = this.#make(bundle, names => (app.bytes += names * FOLDER_BYTES))
-      const app: KeptApp = { path, bytes: bundle.reduce((sum, { size }) => sum + size, 0) }
+      const path = this.#make(bundle, names => (app.bytes += names * DIR_BYTES))
+      const app: CachedApp = { path, bytes: bundle.reduce((sum, { size }) => sum + size, 0) }
       this.#ready.set(key, app)
       path.catch(() => this.#ready.delete(key))
       return await path
@@ -226,14 +226,14 @@ export class AppFolders {
   }
 
   async release(key: string): Promise<void> {
-    const users = (this.#users.get(key) ?? 1) - 1
-    if (users > 0) this.#users.set(key, users)
-    else this.#users.delete(key)
+    const users = (this.#refCounts.get(key) ?? 1) - 1
+    if (users > 0) this.#refCounts.set(key, users)
+    else this.#refCounts.delete(key)
     let total = 0
     for (const { bytes } of this.#ready.values()) total += bytes
     for (const [oldest, { path, bytes }] of this.#ready) {
-      if (this.#ready.size <= MAX_APPS && total <= this.#mostBytes) return
-      if (this.#users.has(oldest)) continue
+      if (this.#ready.size <= MAX_APPS && total <= this.#maxBytes) return
+      if (this.#refCounts.has(oldest)) continue
       this.#ready.delete(oldest)
       total -= bytes
       await removeFolder(await path)
@@ -243,7 +243,7 @@ export class AppFolders {
   async #make(bundle: readonly InputFile[], onPlaced: (names: number) => void): Promise<string> {
     const path = join(this.#dir, randomUUID())
     const building = `${path}.new`
-    await passableFolder(this.#dir)
+    await makeTraversableDir(this.#dir)
     try {
       onPlaced(await placeFiles(building, bundle, { share: false }))
       await rename(building, path)

@@ -20,12 +20,12 @@ const SANDBOX_DIRS = {
 interface TaskLayout {
   readonly inputDir: string
   readonly outputDir: string
-  readonly extraFolders: readonly ExtraFolder[]
+  readonly extraFolders: readonly ExtraDir[]
   readonly env: Readonly<Record<string, string>>
 }
 
 /** Additional read-only files for a task. */
-interface ExtraFolder {
+interface ExtraDir {
   /** environment variable name */
   readonly name: string
   /** directory in the sandbox */
@@ -38,9 +38,9 @@ interface ExtraFolder {
 export function taskLayout(task: Task): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
-  const extraFolders = extraFoldersOf(task)
+  const extraFolders = extraDirsOf(task)
   const env: Record<string, string> = {
-    ...SAME_EVERYWHERE,
+    ...REPRODUCIBLE_ENV,
     ...(task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)),
     ...task.env,
     [task.input.directory]: inputDir,
@@ -55,11 +55,11 @@ export function inputBytes(task: Task): number {
   let bytes = 0
   for (const file of task.bundle) bytes += file.size
   for (const file of task.input.files) bytes += file.size
-  for (const { files } of extraFoldersOf(task)) for (const file of files) bytes += file.size
+  for (const { files } of extraDirsOf(task)) for (const file of files) bytes += file.size
   return bytes
 }
 
-function extraFoldersOf({ extraFiles, extraInputs }: Task): readonly ExtraFolder[] {
+function extraDirsOf({ extraFiles, extraInputs }: Task): readonly ExtraDir[] {
   return [
     ...Object.entries(extraFiles ?? {}).map(([name, file]) => ({
       name,
@@ -77,7 +77,7 @@ function extraFoldersOf({ extraFiles, extraInputs }: Task): readonly ExtraFolder
 }
 
 /** Identical on every machine, for reproducible results. */
-const SAME_EVERYWHERE = {
+const REPRODUCIBLE_ENV = {
   HOME: '/tmp',
   HOSTNAME: 'nightshift',
   LANG: 'C.UTF-8',
@@ -89,7 +89,7 @@ const SAME_EVERYWHERE = {
 } as const
 
 /** Thread count variables of numeric libraries. Floating-point sums depend on the count. */
-const THREADS = [
+const THREAD_VARIABLES = [
   'OMP_NUM_THREADS',
   'OPENBLAS_NUM_THREADS',
   'MKL_NUM_THREADS',
@@ -105,7 +105,7 @@ const THREADS = [
 /** One thread for each core that the app asked for, however many the machine has. */
 export function threadCounts(cores = 1): Record<string, string> {
   const threads = String(Math.max(1, Math.floor(cores)))
-  return Object.fromEntries(THREADS.map(name => [name, threads]))
+  return Object.fromEntries(THREAD_VARIABLES.map(name => [name, threads]))
 }
 
 const ONE_THREAD = threadCounts()

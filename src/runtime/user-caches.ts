@@ -7,9 +7,9 @@ import { errorMessage } from '../model/errors.ts'
 import type { CacheOverflow, OpenUserCache, Task } from '../model/task.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import type { Logger } from '../util/logger.ts'
-import { SCRATCH_FOLDER, USER_CACHES_FOLDER } from './containers/folders.ts'
+import { CONTAINER_SCRATCH_DIR, USER_CACHES_SUBDIR } from './containers/folders.ts'
 import { entriesBelow, isUnmeasurable } from './result-area.ts'
-import { passableFolder } from './task-folders.ts'
+import { makeTraversableDir } from './task-folders.ts'
 
 /** Share of the node's disk limit for all caches. Images take up to half. */
 const DISK_SHARE = 1 / 4
@@ -19,7 +19,7 @@ const DEFAULT_QUOTA_BYTES = 10 * 1024 ** 3
 const MIN_ENTRY_BYTES = 4096
 /** A cache with more entries is measured less often, in proportion to their number. */
 const SMALL_CACHE_ENTRIES = 16
-const REST_MS_PER_ENTRY = 2
+const DELAY_MS_PER_ENTRY = 2
 const SWEEP_MS = 10_000
 /** The key's hash and a UUID: a successor can start while tasks still hold an evicted cache. */
 const CACHE_NAME = /^([0-9a-f]{64})\.[0-9a-f-]{36}$/
@@ -49,7 +49,7 @@ export class UserCaches {
   #timer: NodeJS.Timeout | undefined
 
   private constructor(dataDir: string, diskGib: () => number | undefined, log: Pick<Logger, 'warn'>) {
-    this.#dir = join(dataDir, SCRATCH_FOLDER, USER_CACHES_FOLDER)
+    this.#dir = join(dataDir, CONTAINER_SCRATCH_DIR, USER_CACHES_SUBDIR)
     this.#diskGib = diskGib
     this.#log = log
   }
@@ -109,7 +109,7 @@ export class UserCaches {
     // also for a known one: deleting the directory is how the owner clears it
     if (!existsSync(cache.path)) {
       await mkdir(dirname(this.#dir), { recursive: true, mode: 0o700 })
-      await passableFolder(this.#dir)
+      await makeTraversableDir(this.#dir)
       await mkdir(cache.path)
     }
     // Containers may run under another uid. The scratch directory keeps other local users out.
@@ -197,5 +197,5 @@ async function measure(cache: Cache, quota: number): Promise<void> {
   }
   cache.bytes = bytes
   cache.isDirty = cache.holders > 0
-  cache.measureAfterMs = entries > SMALL_CACHE_ENTRIES ? performance.now() + entries * REST_MS_PER_ENTRY : 0
+  cache.measureAfterMs = entries > SMALL_CACHE_ENTRIES ? performance.now() + entries * DELAY_MS_PER_ENTRY : 0
 }

@@ -8,7 +8,13 @@ import { cacheFolder } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
 /** Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. */
-export async function pageLink({ data, isWorker = false }: { readonly data?: string; readonly isWorker?: boolean }) {
+export async function requestDashboardUrl({
+  data,
+  isWorker = false
+}: {
+  readonly data?: string
+  readonly isWorker?: boolean
+}) {
   const client = isWorker ? await connectWorker(data) : await findCoordinator(data)
   const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
     '/v1/auth/page_link'

@@ -3,7 +3,7 @@ import type { ApiClient } from './client/api-client.ts'
 import type { ImageView } from '../server/api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-folder.ts'
 import { type BuiltImage, ImageBuilder } from '../runtime/images/recipes/image-builder.ts'
-import { OWN, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'
+import { LOCAL_IMAGE_PREFIX, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../runtime/images/references.ts'
 import { type ErrorCode, NightshiftError } from '../model/errors.ts'
 import { cacheFolder } from '../util/paths.ts'
@@ -103,11 +103,11 @@ export function imageTools(frontend: Frontend) {
  * directory may use the app's recipe.
  */
 export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
-  if (container?.startsWith(OWN) !== true) return undefined
+  if (container?.startsWith(LOCAL_IMAGE_PREFIX) !== true) return undefined
   const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
   if (recipe !== undefined) return recipe
   throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but has no recipe for it`, {
-    remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${OWN}`
+    remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${LOCAL_IMAGE_PREFIX}`
   })
 }
 

@@ -9,7 +9,7 @@ import { builtinEngines } from '../data/engines/engines.ts'
 import type { Block } from '../model/block.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
-import { checkRelativePath, keptName } from '../model/paths.ts'
+import { checkRelativePath, defuseGitPath } from '../model/paths.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import { addFile } from '../fs/replace-file.ts'
 import type { Frontend } from './frontend.ts'
@@ -79,7 +79,7 @@ async function writeBlock(
     throw new NightshiftError('NS_E_TOO_LARGE', `${files.length} files of ${bytes} bytes exceed the limits of a block`)
   await frontend.transfer(`downloading ${manifest.name}`, bytes, async counter => {
     for (const file of files) {
-      const path = keptName(checkRelativePath(file.path))
+      const path = defuseGitPath(checkRelativePath(file.path))
       if (path !== file.path) frontend.warn(`app/${file.path} is saved as app/${path}, so that git does not load it`)
       const target = await new RootedDir(dir).prepare(join('app', path))
       const data = counter.count(verifiedContent(client, file, signal))

@@ -4,7 +4,12 @@ import { type BlockFolder, readBlock } from '../data/blocks/block-folder.ts'
 import { blockToSend } from './approval/sharing.ts'
 import { pushBlock } from './client/uploads.ts'
 import { requireApproval } from './approval/approve.ts'
-import { blockCapabilities, blockReplacement, showsName, templateCapabilities } from './approval/capabilities.ts'
+import {
+  blockCapabilities,
+  blockReplacement,
+  hasVisibleBasename,
+  templateCapabilities
+} from './approval/capabilities.ts'
 import { approveForCluster } from './approval/unsandboxed.ts'
 import type { Frontend } from './frontend.ts'
 
@@ -15,7 +20,7 @@ export interface PushOptions {
 }
 
 /** Approves, self-tests and registers a block, together with the engines that its template refers to. */
-export async function pushFolder(
+export async function pushBlockDir(
   frontend: Frontend,
   client: Nightshift,
   read: BlockFolder,
@@ -32,7 +37,7 @@ export async function pushFolder(
   const mode = options.force === true ? 'replace' : true
   const pushed = await withPushedEngines(frontend, client, folder, mode, options)
   // The user has seen the directory name, but perhaps not the name in the manifest.
-  if (!showsName(typedPath, folder.block.manifest.name))
+  if (!hasVisibleBasename(typedPath, folder.block.manifest.name))
     await requireApproval(frontend, pushed.dir, async () => await blockReplacement(client, pushed))
   return { ...(await pushBlock(client, pushed, mode)), templateId: folder.template?.id }
 }

@@ -6,8 +6,8 @@ import { NightshiftError } from '../model/errors.ts'
 import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../model/services.ts'
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
-import { flushFolder, moveByLink } from '../fs/replace-file.ts'
-import { whileOwn } from '../fs/same-owners.ts'
+import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
+import { ownerGuardedPath } from '../fs/same-owners.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
@@ -30,7 +30,7 @@ export interface OpenBlobStore extends DurableBlobStore {
 }
 
 /** A store contained in one directory. */
-interface FolderStore extends OpenBlobStore {
+interface DirectoryStore extends OpenBlobStore {
   /** Deletes all other blobs. Must not run concurrently with writes. */
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
 }
@@ -48,17 +48,17 @@ interface BlobStoreOptions extends ShortageOptions {
 export async function openBlobStore(
   dir: string,
   { reserve = new DiskReserve(dir), ...options }: BlobStoreOptions = {}
-): Promise<FolderStore> {
+): Promise<DirectoryStore> {
   const small = await SmallBlobs.open(join(dir, 'small'), options)
   try {
-    return new FolderBlobStore(small, await LargeBlobs.open(join(dir, 'large')), reserve)
+    return new DirectoryBlobStore(small, await LargeBlobs.open(join(dir, 'large')), reserve)
   } catch (error) {
     await small.close()
     throw error
   }
 }
 
-class FolderBlobStore implements FolderStore {
+class DirectoryBlobStore implements DirectoryStore {
   readonly #small: SmallBlobs
   readonly #large: LargeBlobs
   readonly #reserve: DiskReserve
@@ -120,7 +120,7 @@ class FolderBlobStore implements FolderStore {
     for await (const sha256 of this.#small.keys()) if (!needed.has(sha256)) await this.#small.delete(sha256)
     for await (const sha256 of this.#large.keys()) if (!needed.has(sha256)) await this.#large.delete(sha256)
     // force compaction: earlier processes deleted an unknown amount
-    this.#small.freeRoom(Infinity)
+    this.#small.reclaimSpace(Infinity)
   }
 
   /** Large blobs need no sync: they are durable once stored. */
@@ -153,7 +153,7 @@ class FolderBlobStore implements FolderStore {
     let file: IncomingBlob | undefined
     try {
       for await (const part of data) {
-        const bytes = onItsOwn(part)
+        const bytes = detachSmallView(part)
         options.signal?.throwIfAborted()
         size += bytes.length
         checkSize(size, options)
@@ -194,7 +194,7 @@ class FolderBlobStore implements FolderStore {
 }
 
 /** Copies a small view of a large buffer. Thousands are buffered, and each would pin its whole backing buffer. */
-function onItsOwn(part: Uint8Array): Uint8Array {
+function detachSmallView(part: Uint8Array): Uint8Array {
   return part.buffer.byteLength > 4 * part.length + SMALL_BLOB_BYTES ? Buffer.from(part) : part
 }
 
@@ -220,11 +220,11 @@ function missing(sha256: string): NightshiftError {
 
 const READ_BYTES = 256 * 1024
 /** Per-blob write buffer size. Each write costs a thread pool round trip. */
-const WRITE_BYTES = 1024 * 1024
+const WRITE_BUFFER_BYTES = 1024 * 1024
 /** Cap on all write buffers combined: hundreds of arbitrarily slow transfers may be open. */
-const ALL_WRITE_BYTES = 64 * WRITE_BYTES
+const MAX_TOTAL_BUFFERED_BYTES = 64 * WRITE_BUFFER_BYTES
 /** IOV_MAX, the buffer limit of one writev call. */
-const WRITE_PARTS = 1024
+const MAX_WRITE_PARTS = 1024
 
 const INCOMING = 'incoming'
 
@@ -236,7 +236,7 @@ class LargeBlobs {
   readonly #incoming = new Set<IncomingBlob>()
 
   private constructor(dir: string) {
-    this.#dir = whileOwn(dir)
+    this.#dir = ownerGuardedPath(dir)
   }
 
   /** Opens the directory and removes partial files left by an earlier process. */
@@ -262,9 +262,9 @@ class LargeBlobs {
 
   /** Reads one subdirectory at a time, since there may be millions of blobs. */
   async *keys(): AsyncGenerator<string> {
-    for (const folder of await readdir(this.#dir(), { withFileTypes: true }))
-      if (folder.isDirectory() && folder.name !== INCOMING)
-        yield* (await readdir(join(this.#dir(), folder.name))).filter(name => BLOB_KEY.test(name))
+    for (const subdir of await readdir(this.#dir(), { withFileTypes: true }))
+      if (subdir.isDirectory() && subdir.name !== INCOMING)
+        yield* (await readdir(join(this.#dir(), subdir.name))).filter(name => BLOB_KEY.test(name))
   }
 
   /** Bytes [start, end) of a blob that exists. */
@@ -283,9 +283,9 @@ class LargeBlobs {
       const found = await lstat(from)
       if (!found.isFile() || found.size !== size || found.uid !== process.getuid?.()) return false
       const made = await mkdir(dirname(final), { recursive: true, mode: 0o700 })
-      if (made !== undefined) await flushFolder(dirname(made))
+      if (made !== undefined) await fsyncDirectory(dirname(made))
       await link(from, final)
-      await flushFolder(dirname(final))
+      await fsyncDirectory(dirname(final))
       return true
     } catch (error) {
       const { code = '' } = error as NodeJS.ErrnoException
@@ -325,8 +325,8 @@ class IncomingBlob {
   async write(bytes: Uint8Array): Promise<void> {
     this.#parts.push(bytes)
     this.#bytes += bytes.length
-    const most = Math.min(WRITE_BYTES, ALL_WRITE_BYTES / this.#all.size)
-    if (this.#bytes >= most || this.#parts.length >= WRITE_PARTS) await this.#flush()
+    const threshold = Math.min(WRITE_BUFFER_BYTES, MAX_TOTAL_BUFFERED_BYTES / this.#all.size)
+    if (this.#bytes >= threshold || this.#parts.length >= MAX_WRITE_PARTS) await this.#flush()
   }
 
   /** Starts writing the buffered parts while the next buffer fills. */
@@ -362,8 +362,8 @@ class IncomingBlob {
     await this.#file.datasync()
     await this.#file.close()
     const made = await mkdir(dirname(final), { recursive: true, mode: 0o700 })
-    if (made !== undefined) await flushFolder(dirname(made))
-    await moveByLink(this.#path, final)
+    if (made !== undefined) await fsyncDirectory(dirname(made))
+    await moveByHardLink(this.#path, final)
   }
 
   async discard(): Promise<void> {

@@ -1,13 +1,13 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Level } from 'level'
 import { databaseBytesLeft, noSpace } from '../fs/disk-reserve.ts'
-import { whileOwn } from '../fs/same-owners.ts'
+import { ownerGuardedPath } from '../fs/same-owners.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
 
 /** Poll interval for disk space and file descriptors. */
-const LOOK_MS = 50
+const POLL_MS = 50
 /** More than can be written in one poll interval. With less free space, it is checked before every write. */
-const PLENTY_BYTES = 1024 ** 3
+const AMPLE_FREE_BYTES = 1024 ** 3
 
 /** Behaviour when disk space or file descriptors run out. */
 export interface ShortageOptions {
@@ -33,9 +33,9 @@ export class Database<V> {
   readonly #level: Level<string, V>
   readonly #options: DatabaseOptions
   /** LevelDB creates files by path, even in read-triggered compactions, and would follow another user's symlinks */
-  readonly #checkFolder: () => string
-  #plentyAt = -Infinity
-  #looking: Promise<void> | undefined
+  readonly #checkDir: () => string
+  #ampleSpaceAt = -Infinity
+  #spaceCheck: Promise<void> | undefined
   #recovering: Promise<void> | undefined
   /** the phase of recovery during which the database is closed */
   #reopening: Promise<void> | undefined
@@ -43,21 +43,21 @@ export class Database<V> {
   constructor(level: Level<string, V>, options: DatabaseOptions) {
     this.#level = level
     this.#options = options
-    this.#checkFolder = whileOwn(level.location)
+    this.#checkDir = ownerGuardedPath(level.location)
   }
 
   /** Iterators created by `work` fail if the database is reopened. */
   async read<T>(work: (level: Level<string, V>) => T | Promise<T>): Promise<T> {
     while (this.#reopening !== undefined) await this.#reopening
-    this.#checkFolder()
+    this.#checkDir()
     return await work(this.#level)
   }
 
   /** `work` may be retried. */
   async write(work: (level: Level<string, V>) => Promise<unknown>): Promise<void> {
     for (;;) {
-      if (performance.now() - this.#plentyAt > LOOK_MS)
-        await (this.#looking ??= this.#untilSpace().finally(() => (this.#looking = undefined)))
+      if (performance.now() - this.#ampleSpaceAt > POLL_MS)
+        await (this.#spaceCheck ??= this.#waitForSpace().finally(() => (this.#spaceCheck = undefined)))
       try {
         await this.read(work)
         return
@@ -73,16 +73,16 @@ export class Database<V> {
     await this.#level.close()
   }
 
-  async #untilSpace(): Promise<void> {
+  async #waitForSpace(): Promise<void> {
     const { location } = this.#level
     const { secondDir, log } = this.#options
     const dirs = secondDir === undefined ? [location] : [location, secondDir]
     const bytesLeft = async (): Promise<number> => Math.min(...(await Promise.all(dirs.map(databaseBytesLeft))))
     const left = await bytesLeft()
-    if (left >= PLENTY_BYTES) this.#plentyAt = performance.now()
+    if (left >= AMPLE_FREE_BYTES) this.#ampleSpaceAt = performance.now()
     if (left >= 0) return
     log?.(`the disk is full, so writes to ${location} wait: free some space`)
-    await this.#until(async () => (await bytesLeft()) >= 0, noSpace(location))
+    await this.#waitUntil(async () => (await bytesLeft()) >= 0, noSpace(location))
     log?.(`the disk has space again, and writes to ${location} go on`)
   }
 
@@ -91,7 +91,7 @@ export class Database<V> {
     this.#options.log?.(
       `no more files can be opened, so writes to ${location} wait: raise the open file limit (ulimit -n)`
     )
-    await this.#until(hasFreeFiles, error)
+    await this.#waitUntil(hasFreeFiles, error)
     await (this.#reopening = this.#reopen().finally(() => (this.#reopening = undefined)))
     this.#options.log?.(`files can be opened again, and writes to ${location} go on`)
   }
@@ -100,20 +100,20 @@ export class Database<V> {
     for (;;) {
       try {
         await this.#level.close()
-        this.#checkFolder()
+        this.#checkDir()
         await this.#level.open({ createIfMissing: false })
         return await this.#options.verify?.()
       } catch (error) {
         if (!isOutOfFiles(error)) throw error
-        await this.#until(hasFreeFiles, error)
+        await this.#waitUntil(hasFreeFiles, error)
       }
     }
   }
 
-  async #until(isOver: () => boolean | Promise<boolean>, shortage: unknown): Promise<void> {
+  async #waitUntil(isOver: () => boolean | Promise<boolean>, shortage: unknown): Promise<void> {
     do {
       if (this.#options.signal?.aborted === true) throw shortage
-      await delay(LOOK_MS)
+      await delay(POLL_MS)
     } while (!(await isOver()))
   }
 }

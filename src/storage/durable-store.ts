@@ -4,7 +4,7 @@ import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Store, Write } from '../model/services.ts'
 import { DiskReserve, RESERVE_BYTES } from '../fs/disk-reserve.ts'
-import { lossOf } from '../fs/same-owners.ts'
+import { ownerChangeCheck } from '../fs/same-owners.ts'
 import { Database, type ShortageOptions } from './database.ts'
 import { accessError, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position } from './mirror-files.ts'
@@ -39,7 +39,7 @@ export async function openDurableStore(options: DurableStoreOptions): Promise<St
   const { dir, mirrorDir, log } = options
   try {
     await finishRepair(dir, log)
-    await throwIfHeadless(dir)
+    await requireCurrentFile(dir)
     const level = await openLevel(dir)
     let store: DurableStore | undefined
     try {
@@ -58,7 +58,7 @@ export async function openDurableStore(options: DurableStoreOptions): Promise<St
 }
 
 /** Without CURRENT, LevelDB would delete all tables and start an empty database. */
-async function throwIfHeadless(dir: string): Promise<void> {
+async function requireCurrentFile(dir: string): Promise<void> {
   const names = await readdir(dir).catch((): string[] => [])
   if (!names.includes('CURRENT') && names.some(name => /\.(ldb|log)$/.test(name)))
     throw corrupt(dir, 'its file CURRENT is missing')
@@ -76,11 +76,11 @@ async function openMirror(dir: string, log: (message: string) => void): Promise<
 
 function withRepairRemedy(error: unknown, dir: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') return error
-  const folder = dirname(dir)
+  const dataDir = dirname(dir)
   return new NightshiftError('NS_E_DATA_CORRUPT', error.message, {
     remedy:
       'nothing was changed; ' +
-      `see "nightshift ledger verify --data ${folder}", then "nightshift ledger repair --data ${folder}"`,
+      `see "nightshift ledger verify --data ${dataDir}", then "nightshift ledger repair --data ${dataDir}"`,
     cause: error
   })
 }
@@ -109,7 +109,7 @@ class DurableStore implements Store {
     this.#mirror = mirror
     this.#head = head
     this.#options = options
-    this.#loss = lossOf(options.dir)
+    this.#loss = ownerChangeCheck(options.dir)
     this.#reserve = options.reserve ?? new DiskReserve(options.mirrorDir, RESERVE_BYTES / 4)
   }
 

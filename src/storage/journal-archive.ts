@@ -8,12 +8,12 @@ import { removeFile } from '../fs/remove-tree.ts'
 
 const NAME = /^journal-(\d{15})\.ndjson$/
 /** Far above the size of any journal segment. */
-const MOST_BYTES = 256 * 1024 * 1024
+const MAX_FILE_BYTES = 256 * 1024 * 1024
 
 /** The archive is stored twice, so that either copy can repair the other. */
-type ArchiveFolders = readonly [string, string]
+type ArchiveDirs = readonly [string, string]
 
-export function archiveFolders(dataDir: string): ArchiveFolders {
+export function archiveDirs(dataDir: string): ArchiveDirs {
   return [join(dataDir, 'archive'), join(dataDir, 'mirror', 'archive')]
 }
 
@@ -21,50 +21,47 @@ export function archiveFolders(dataDir: string): ArchiveFolders {
  * Opens the journal archive, copying files that are missing from one directory from the other. Each file ends with a
  * trailer holding the count and SHA-256 of its lines.
  */
-export async function openJournalArchive(
-  folders: ArchiveFolders,
-  log: (message: string) => void
-): Promise<JournalArchive> {
-  for (const folder of folders) {
-    await mkdir(folder, { recursive: true, mode: 0o700 })
-    for (const name of await readdir(folder)) if (name.endsWith('.new')) await removeFile(join(folder, name))
+export async function openJournalArchive(dirs: ArchiveDirs, log: (message: string) => void): Promise<JournalArchive> {
+  for (const dir of dirs) {
+    await mkdir(dir, { recursive: true, mode: 0o700 })
+    for (const name of await readdir(dir)) if (name.endsWith('.new')) await removeFile(join(dir, name))
   }
-  const missing = [...(await namesIn(folders))].flatMap(([name, there]) => (there.length < folders.length ? name : []))
-  const copied = await replaceDamaged(folders, missing, log)
+  const missing = [...(await namesIn(dirs))].flatMap(([name, there]) => (there.length < dirs.length ? name : []))
+  const copied = await replaceDamaged(dirs, missing, log)
   if (copied > 0)
     log(`${copied} files of the archive were missing in one of its directories and were copied from the other`)
-  return { ...readJournalArchive(folders), append: async (first, lines) => await append(folders, first, lines) }
+  return { ...readJournalArchive(dirs), append: async (first, lines) => await append(dirs, first, lines) }
 }
 
 /** Read-only access, without repair. */
-export function readJournalArchive(folders: ArchiveFolders): Pick<JournalArchive, 'pieces'> {
-  return { pieces: (from, options) => pieces(folders, from, options?.reverse === true) }
+export function readJournalArchive(dirs: ArchiveDirs): Pick<JournalArchive, 'pieces'> {
+  return { pieces: (from, options) => pieces(dirs, from, options?.reverse === true) }
 }
 
-async function append(folders: ArchiveFolders, first: number, lines: readonly string[]): Promise<void> {
+async function append(dirs: ArchiveDirs, first: number, lines: readonly string[]): Promise<void> {
   const name = nameOf(first)
   const body = lines.map(line => `${line}\n`).join('')
   const text = `${body}${JSON.stringify({ end: lines.length, sha256: digest('sha256', body) })}\n`
-  for (const folder of folders) {
+  for (const dir of dirs) {
     // later files exist only if the ledger was restored from an older backup
-    for (const other of await archived(folder))
-      if (other > name) await rename(join(folder, other), join(folder, `${other}.superseded`))
-    await replaceFile(join(folder, name), text)
+    for (const other of await archived(dir))
+      if (other > name) await rename(join(dir, other), join(dir, `${other}.superseded`))
+    await replaceFile(join(dir, name), text)
   }
 }
 
-async function* pieces(folders: ArchiveFolders, from: number, reverse: boolean): AsyncGenerator<readonly string[]> {
-  const names = [...(await namesIn(folders)).keys()].sort()
+async function* pieces(dirs: ArchiveDirs, from: number, reverse: boolean): AsyncGenerator<readonly string[]> {
+  const names = [...(await namesIn(dirs)).keys()].sort()
   const begin = names.findLastIndex(name => name <= nameOf(from))
   const wanted = names.slice(Math.max(0, begin))
-  for (const name of reverse ? wanted.reverse() : wanted) yield await wholeCopy(folders, name)
+  for (const name of reverse ? wanted.reverse() : wanted) yield await readIntactCopy(dirs, name)
 }
 
-async function wholeCopy(folders: ArchiveFolders, name: string): Promise<readonly string[]> {
+async function readIntactCopy(dirs: ArchiveDirs, name: string): Promise<readonly string[]> {
   const damages: string[] = []
-  for (const folder of folders) {
+  for (const dir of dirs) {
     try {
-      return await linesOf(join(folder, name))
+      return await linesOf(join(dir, name))
     } catch (error) {
       damages.push(errorMessage(error))
     }
@@ -79,7 +76,7 @@ async function wholeCopy(folders: ArchiveFolders, name: string): Promise<readonl
 /** Reads a file's lines. Throws on a checksum mismatch. */
 async function linesOf(path: string): Promise<readonly string[]> {
   const { size } = await stat(path)
-  if (size > MOST_BYTES) throw new Error(`${path} has ${size} bytes, ${MOST_BYTES} are allowed`)
+  if (size > MAX_FILE_BYTES) throw new Error(`${path} has ${size} bytes, ${MAX_FILE_BYTES} are allowed`)
   const text = await readFile(path, 'utf8')
   const begin = text.lastIndexOf('\n', text.length - 2) + 1
   const body = text.slice(0, begin)
@@ -89,7 +86,7 @@ async function linesOf(path: string): Promise<readonly string[]> {
   return lines
 }
 
-async function isWhole(path: string): Promise<boolean> {
+async function isIntact(path: string): Promise<boolean> {
   return await linesOf(path).then(
     () => true,
     () => false
@@ -98,38 +95,37 @@ async function isWhole(path: string): Promise<boolean> {
 
 /** Lists corrupt archive files. Read-only. */
 export async function checkArchive(
-  folders: ArchiveFolders
+  dirs: ArchiveDirs
 ): Promise<{ readonly files: number; readonly damages: readonly string[] }> {
   const damages: string[] = []
-  const names = await namesIn(folders)
+  const names = await namesIn(dirs)
   for (const name of names.keys()) {
-    for (const folder of folders)
-      await linesOf(join(folder, name)).catch((error: unknown) => damages.push(errorMessage(error)))
+    for (const dir of dirs) await linesOf(join(dir, name)).catch((error: unknown) => damages.push(errorMessage(error)))
   }
   return { files: names.size, damages }
 }
 
 /** Restores corrupt or missing files from the other copy, renaming corrupt ones aside. Returns the number restored. */
-export async function repairArchive(folders: ArchiveFolders, log: (message: string) => void): Promise<number> {
-  return await replaceDamaged(folders, [...(await namesIn(folders)).keys()], log)
+export async function repairArchive(dirs: ArchiveDirs, log: (message: string) => void): Promise<number> {
+  return await replaceDamaged(dirs, [...(await namesIn(dirs)).keys()], log)
 }
 
 async function replaceDamaged(
-  folders: ArchiveFolders,
+  dirs: ArchiveDirs,
   names: readonly string[],
   log: (message: string) => void
 ): Promise<number> {
   let replaced = 0
   for (const name of names) {
-    const whole: string[] = []
-    for (const folder of folders) if (await isWhole(join(folder, name))) whole.push(folder)
-    const [from] = whole
+    const intact: string[] = []
+    for (const dir of dirs) if (await isIntact(join(dir, name))) intact.push(dir)
+    const [from] = intact
     if (from === undefined) log(`no copy of the archive file ${name} is intact: restore it from a backup`)
-    for (const folder of folders) {
-      if (from === undefined || whole.includes(folder)) continue
-      await rename(join(folder, name), join(folder, `${name}.damaged`)).catch(ignoreMissing)
-      await mkdir(folder, { recursive: true, mode: 0o700 })
-      await replaceFile(join(folder, name), await readFile(join(from, name)))
+    for (const dir of dirs) {
+      if (from === undefined || intact.includes(dir)) continue
+      await rename(join(dir, name), join(dir, `${name}.damaged`)).catch(ignoreMissing)
+      await mkdir(dir, { recursive: true, mode: 0o700 })
+      await replaceFile(join(dir, name), await readFile(join(from, name)))
       replaced++
     }
   }
@@ -137,16 +133,16 @@ async function replaceDamaged(
 }
 
 /** Maps each file name to the directories that contain it. */
-async function namesIn(folders: ArchiveFolders): Promise<ReadonlyMap<string, readonly string[]>> {
+async function namesIn(dirs: ArchiveDirs): Promise<ReadonlyMap<string, readonly string[]>> {
   const found = new Map<string, string[]>()
-  for (const folder of folders) {
-    for (const name of await archived(folder)) found.set(name, [...(found.get(name) ?? []), folder])
+  for (const dir of dirs) {
+    for (const name of await archived(dir)) found.set(name, [...(found.get(name) ?? []), dir])
   }
   return found
 }
 
-async function archived(folder: string): Promise<readonly string[]> {
-  const names = await readdir(folder).catch((error: unknown) => {
+async function archived(dir: string): Promise<readonly string[]> {
+  const names = await readdir(dir).catch((error: unknown) => {
     ignoreMissing(error)
     return []
   })

@@ -3,7 +3,7 @@ import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
 
-const READ_AT_ONCE = 1000
+const READ_BATCH_SIZE = 1000
 
 /**
  * Opens or creates a LevelDB, which locks `dir` until `close`.
@@ -46,9 +46,9 @@ export function entriesOf(level: Level<string, string>, bounds: Bounds): AsyncIt
   return (async function* () {
     try {
       for (
-        let entries = await iterator.nextv(READ_AT_ONCE);
+        let entries = await iterator.nextv(READ_BATCH_SIZE);
         entries.length > 0;
-        entries = await iterator.nextv(READ_AT_ONCE)
+        entries = await iterator.nextv(READ_BATCH_SIZE)
       )
         yield* entries
     } finally {
@@ -93,7 +93,7 @@ export function openError(error: unknown, dir: string): NightshiftError {
       cause: error
     })
   }
-  if (isCorruption(error)) return damageError(error, dir)
+  if (isCorruption(error)) return corruptionError(error, dir)
   return new NightshiftError('NS_E_CONFIG', `cannot open the data directory ${dir}: ${reasonOf(error)}`, {
     remedy: 'check that the directory exists, is writable and has free space, or choose another --data',
     cause: error
@@ -102,7 +102,7 @@ export function openError(error: unknown, dir: string): NightshiftError {
 
 /** Maps corruption to NS_E_DATA_CORRUPT; other errors pass through. */
 export function accessError(error: unknown, dir: string): unknown {
-  return isCorruption(error) ? damageError(error, dir) : error
+  return isCorruption(error) ? corruptionError(error, dir) : error
 }
 
 /**
@@ -111,7 +111,7 @@ export function accessError(error: unknown, dir: string): unknown {
  */
 export function syncError(error: unknown, dir: string): NightshiftError {
   if (error instanceof NightshiftError && error.code === 'NS_E_DISK') return error
-  if (isCorruption(error)) return damageError(error, dir)
+  if (isCorruption(error)) return corruptionError(error, dir)
   return new NightshiftError('NS_E_DISK', `a write to ${dir} failed, leaving its state unknown: ${reasonOf(error)}`, {
     remedy:
       'free some space or check the disk, then restart: ' +
@@ -120,7 +120,7 @@ export function syncError(error: unknown, dir: string): NightshiftError {
   })
 }
 
-function damageError(error: unknown, dir: string): NightshiftError {
+function corruptionError(error: unknown, dir: string): NightshiftError {
   return new NightshiftError('NS_E_DATA_CORRUPT', `the database in ${dir} is damaged: ${reasonOf(error)}`, {
     remedy: 'restore the directory from a backup, or start with a new --data',
     cause: error

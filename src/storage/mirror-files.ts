@@ -33,16 +33,17 @@ export interface MirrorFile {
 export async function* batchesAfter(dir: string, position: Position): AsyncGenerator<MirroredBatch> {
   const files = (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'batches')
   const first = files.filter(({ n }) => n <= position.n).at(-1)
-  if (first === undefined) throw damaged(dir, `there is nothing that follows batch ${position.n}`)
+  if (first === undefined) throw corruptMirror(dir, `there is nothing that follows batch ${position.n}`)
   let at = await firstPositionOf(first)
   for (const file of files.filter(({ n }) => n >= first.n)) {
     const start = await firstPositionOf(file)
-    if (start.n !== at.n || start.hash !== at.hash) throw damaged(file.path, 'it does not follow the file before it')
+    if (start.n !== at.n || start.hash !== at.hash)
+      throw corruptMirror(file.path, 'it does not follow the file before it')
     for await (const { batch } of batchesIn(file.path, at, { tornEnd: file === files.at(-1) })) {
       at = batch.position
       if (at.n > position.n) yield batch
       else if (at.n === position.n && at.hash !== position.hash)
-        throw damaged(file.path, `its batch ${at.n} has a different hash`)
+        throw corruptMirror(file.path, `its batch ${at.n} has a different hash`)
     }
   }
 }
@@ -61,7 +62,7 @@ export interface Snapshot {
 }
 
 /** Yields intact snapshots, newest first. Each is fully verified before it is yielded. */
-export async function* wholeSnapshots(dir: string, onDamage: (message: string) => void): AsyncGenerator<Snapshot> {
+export async function* intactSnapshots(dir: string, onDamage: (message: string) => void): AsyncGenerator<Snapshot> {
   for (const file of (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'snapshot').reverse()) {
     try {
       let position: Position | undefined
@@ -70,7 +71,7 @@ export async function* wholeSnapshots(dir: string, onDamage: (message: string) =
         position ??= line.snapshotAt === undefined ? undefined : { n: line.snapshotAt, hash: line.chain ?? '' }
         last = line
       }
-      if (position === undefined) throw damaged(file.path, 'it is empty')
+      if (position === undefined) throw corruptMirror(file.path, 'it is empty')
       const { peer, signature, covered } = last
       const signed =
         peer === undefined || signature === undefined || covered === undefined
@@ -90,7 +91,7 @@ export async function* wholeSnapshots(dir: string, onDamage: (message: string) =
  */
 export async function mirroredValues(dir: string, prefix: string): Promise<ReadonlyMap<string, string>> {
   let why = 'it holds no snapshot'
-  for await (const { position, entries } of wholeSnapshots(dir, message => {
+  for await (const { position, entries } of intactSnapshots(dir, message => {
     why = message
   })) {
     try {
@@ -108,7 +109,7 @@ export async function mirroredValues(dir: string, prefix: string): Promise<Reado
       why = errorMessage(error)
     }
   }
-  throw damaged(dir, why)
+  throw corruptMirror(dir, why)
 }
 
 /**
@@ -124,7 +125,7 @@ export async function checkMirror(
   for await (const {
     position: { n },
     signed
-  } of wholeSnapshots(dir, message => damages.push(message))) {
+  } of intactSnapshots(dir, message => damages.push(message))) {
     snapshots++
     if (isValid === undefined) continue
     if (signed === undefined) damages.push(`the snapshot of batch ${n} is not signed`)
@@ -170,17 +171,17 @@ async function* linesOf(path: string): AsyncGenerator<SnapshotLine> {
   let count = -1
   let ended = false
   for await (const text of textLines(path)) {
-    const next = followingHash(hash, text)
-    if (next === undefined || ended) throw damaged(path, `line ${count + 2} fails its checksum`)
+    const next = verifyChainedLine(hash, text)
+    if (next === undefined || ended) throw corruptMirror(path, `line ${count + 2} fails its checksum`)
     const line = { ...(JSON.parse(text) as SnapshotLine), covered: hash }
     hash = next
     if (line.end !== undefined) {
-      if (line.end !== count) throw damaged(path, `it holds ${count} entries, not ${line.end}`)
+      if (line.end !== count) throw corruptMirror(path, `it holds ${count} entries, not ${line.end}`)
       ended = true
     } else count++
     yield line
   }
-  if (!ended) throw damaged(path, 'its end is missing')
+  if (!ended) throw corruptMirror(path, 'its end is missing')
 }
 
 /**
@@ -200,27 +201,27 @@ export async function* batchesIn(
   let number = 0
   for await (const text of textLines(path)) {
     number++
-    if (bad !== undefined) throw damaged(path, `line ${bad} fails its checksum`)
+    if (bad !== undefined) throw corruptMirror(path, `line ${bad} fails its checksum`)
     end += Buffer.byteLength(text) + 1
     if (number === 1) continue
-    const next = followingHash(hash, text)
+    const next = verifyChainedLine(hash, text)
     if (next === undefined) {
       bad = number
       continue
     }
     hash = next
     texts.push(text)
-    if (text.endsWith(GOES_ON)) continue
+    if (text.endsWith(CONTINUATION_SUFFIX)) continue
     position = { n: position.n + 1, hash }
     yield { batch: batchOf(position, texts, path), end }
     texts = []
   }
   if (bad !== undefined && !(tornEnd && !(await endsWithNewline(path))))
-    throw damaged(path, `line ${bad} fails its checksum`)
+    throw corruptMirror(path, `line ${bad} fails its checksum`)
 }
 
 /** Marks a batch that continues on the next line. A batch without its last line is ignored. */
-const GOES_ON = ',"more":true}'
+const CONTINUATION_SUFFIX = ',"more":true}'
 
 function batchOf(position: Position, texts: readonly string[], path: string): MirroredBatch {
   return {
@@ -228,7 +229,7 @@ function batchOf(position: Position, texts: readonly string[], path: string): Mi
     get writes() {
       return texts.flatMap(text => {
         const { n, w } = JSON.parse(text) as { n: number; w: [string, string | null][] }
-        if (n !== position.n) throw damaged(path, `expected batch ${position.n}, found batch ${n}`)
+        if (n !== position.n) throw corruptMirror(path, `expected batch ${position.n}, found batch ${n}`)
         return w.map(([key, value]) => ({ key, value: value ?? undefined }))
       })
     }
@@ -237,9 +238,10 @@ function batchOf(position: Position, texts: readonly string[], path: string): Mi
 
 export async function firstPositionOf({ path, n }: MirrorFile): Promise<Position> {
   const text = (await firstLine(path)).trimEnd()
-  if (followingHash(CHAIN_START, text) === undefined) throw damaged(path, 'its first line fails its checksum')
+  if (verifyChainedLine(CHAIN_START, text) === undefined) throw corruptMirror(path, 'its first line fails its checksum')
   const header = JSON.parse(text) as { batchesAfter?: number; chain?: string }
-  if (header.batchesAfter !== n || header.chain === undefined) throw damaged(path, 'its header belongs to another file')
+  if (header.batchesAfter !== n || header.chain === undefined)
+    throw corruptMirror(path, 'its header belongs to another file')
   return { n, hash: header.chain }
 }
 
@@ -270,7 +272,7 @@ export async function listMirrorFiles(dir: string): Promise<readonly MirrorFile[
     .sort((a, b) => a.n - b.n)
 }
 
-function damaged(path: string, why: string): NightshiftError {
+function corruptMirror(path: string, why: string): NightshiftError {
   return new NightshiftError('NS_E_DATA_CORRUPT', `the mirror ${path} is damaged: ${why}`)
 }
 
@@ -288,7 +290,7 @@ export function chainedLine(previous: string, body: object): { readonly hash: st
 }
 
 /** The line's hash if it chains from `previous`, otherwise undefined. */
-export function followingHash(previous: string, line: string): string | undefined {
+export function verifyChainedLine(previous: string, line: string): string | undefined {
   if (!line.startsWith(PREFIX) || line[HASH_END] !== '"') return undefined
   const hash = line.slice(PREFIX.length, HASH_END)
   return hashOf(previous, line.slice(HASH_END + 1)) === hash ? hash : undefined

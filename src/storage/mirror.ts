@@ -74,16 +74,16 @@ export class Mirror {
     const last = (await listMirrorFiles(dir)).filter(({ kind }) => kind === 'batches').at(-1)
     if (last === undefined) return new Mirror(dir, START)
     let position = await firstPositionOf(last)
-    let whole = 0
+    let validBytes = 0
     const { size } = await stat(last.path)
     for await (const { batch, end } of batchesIn(last.path, position, { tornEnd: true })) {
       // the newline is missing, so the next append would merge with this line
       if (end > size) break
       position = batch.position
-      whole = end
+      validBytes = end
     }
     const mirror = new Mirror(dir, position)
-    mirror.#bytes = Math.max(whole, (await firstLine(last.path)).length)
+    mirror.#bytes = Math.max(validBytes, (await firstLine(last.path)).length)
     await truncate(last.path, mirror.#bytes)
     mirror.#file = await open(last.path, 'a')
     return mirror
@@ -241,8 +241,8 @@ function* partsOf(writes: readonly Write[]): Generator<{ readonly w: readonly un
   yield { w }
 }
 
-async function removeAll(dir: string, ending: string): Promise<void> {
-  for (const name of await readdir(dir)) if (name.endsWith(ending)) await removeFile(join(dir, name))
+async function removeAll(dir: string, suffix: string): Promise<void> {
+  for (const name of await readdir(dir)) if (name.endsWith(suffix)) await removeFile(join(dir, name))
 }
 
 function nameOf(kind: MirrorFile['kind'], n: number): string {

@@ -5,16 +5,16 @@ import type { Write } from '../model/services.ts'
 import { removeFolder } from '../fs/remove-tree.ts'
 import { moveFile } from '../fs/replace-file.ts'
 import { openError, openLevel, syncError } from './leveldb.ts'
-import { batchesAfter, type Position, type Snapshot, wholeSnapshots } from './mirror-files.ts'
+import { batchesAfter, type Position, type Snapshot, intactSnapshots } from './mirror-files.ts'
 import { verifiedHead, writeStamped } from './stamps.ts'
 
-const ENTRIES_AT_ONCE = 1000
+const WRITE_BATCH_SIZE = 1000
 
 /** Paths of the new database while it is being built, and once it is complete but not yet in place. */
 const buildingAt = (dir: string): string => `${dir}.building`
 const repairedAt = (dir: string): string => `${dir}.repaired`
 
-interface Repaired {
+interface RepairResult {
   /** the last batch of the repaired database */
   readonly position: Position
   readonly snapshot: number
@@ -34,19 +34,19 @@ export async function repairFromMirror(
   dir: string,
   mirrorDir: string,
   log: (message: string) => void
-): Promise<Repaired> {
+): Promise<RepairResult> {
   await finishRepair(dir, log)
-  await throwIfUsed(dir)
+  await throwIfLocked(dir)
   // another repair may be running
-  await throwIfUsed(buildingAt(dir))
+  await throwIfLocked(buildingAt(dir))
   await removeUnfinished(dir)
-  for await (const snapshot of wholeSnapshots(mirrorDir, log)) {
+  for await (const snapshot of intactSnapshots(mirrorDir, log)) {
     const built = await build(buildingAt(dir), snapshot, mirrorDir, log)
     if (built === undefined) continue
     // a node may have been started meanwhile
-    await throwIfUsed(dir)
+    await throwIfLocked(dir)
     await moveFile(buildingAt(dir), repairedAt(dir))
-    const kept = await keepDamaged(dir)
+    const kept = await moveCorruptAside(dir)
     await moveFile(repairedAt(dir), dir)
     return { ...built, snapshot: snapshot.position.n, kept }
   }
@@ -64,7 +64,7 @@ async function build(
   { position, entries }: Snapshot,
   mirrorDir: string,
   log: (message: string) => void
-): Promise<Pick<Repaired, 'position' | 'batches'> | undefined> {
+): Promise<Pick<RepairResult, 'position' | 'batches'> | undefined> {
   await removeFolder(dir)
   const level = await openLevel(dir)
   try {
@@ -73,7 +73,7 @@ async function build(
       await writeStamped(level, [{ writes: pending, position }], { sync: true })
       pending = []
     }
-    for await (const [key, value] of entries) if (pending.push({ key, value }) >= ENTRIES_AT_ONCE) await flush()
+    for await (const [key, value] of entries) if (pending.push({ key, value }) >= WRITE_BATCH_SIZE) await flush()
     await flush()
     let last = position
     let batches = 0
@@ -94,7 +94,7 @@ async function build(
   }
 }
 
-async function throwIfUsed(dir: string): Promise<void> {
+async function throwIfLocked(dir: string): Promise<void> {
   if (!existsSync(dir)) return
   const level = new Level<string, string>(dir, { createIfMissing: false })
   try {
@@ -107,7 +107,7 @@ async function throwIfUsed(dir: string): Promise<void> {
   }
 }
 
-async function keepDamaged(dir: string): Promise<string> {
+async function moveCorruptAside(dir: string): Promise<string> {
   for (let i = 1; ; i++) {
     const kept = `${dir}.damaged-${i}`
     if (existsSync(kept)) continue

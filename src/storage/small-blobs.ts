@@ -7,8 +7,8 @@ export const BLOB_KEY = /^[0-9a-f]{64}$/
 /**
  * Compaction rewrites everything, so it waits until deletions reach both this size and this fraction of the database.
  */
-const LEAST_DELETED_BYTES = 16 * 1024 * 1024
-const DELETED_PART = 1 / 4
+const MIN_DELETED_BYTES = 16 * 1024 * 1024
+const MIN_DELETED_FRACTION = 1 / 4
 /** All keys lie between these. */
 const ALL_KEYS = ['', 'g'] as const
 
@@ -47,7 +47,7 @@ export class SmallBlobs {
     const value = await this.get(key).catch(() => undefined)
     await this.#database.write(async level => await level.del(key))
     this.#deletedBytes += key.length + (value?.length ?? 0)
-    if (this.#deletedBytes >= LEAST_DELETED_BYTES) this.freeRoom()
+    if (this.#deletedBytes >= MIN_DELETED_BYTES) this.reclaimSpace()
     return value !== undefined
   }
 
@@ -55,7 +55,7 @@ export class SmallBlobs {
    * Starts a compaction if one is due. LevelDB only compacts as writes arrive, and a worker over its disk quota writes
    * nothing.
    */
-  freeRoom(deletedBytes = 0): void {
+  reclaimSpace(deletedBytes = 0): void {
     this.#deletedBytes += deletedBytes
     this.#compacting ??= this.#database
       .read(async level => await this.#compact(level as unknown as Compactable))
@@ -67,9 +67,9 @@ export class SmallBlobs {
   async #compact(level: Compactable): Promise<void> {
     for (;;) {
       const bytes = await level.approximateSize(...ALL_KEYS)
-      if (this.#deletedBytes < Math.max(LEAST_DELETED_BYTES, bytes * DELETED_PART)) return
+      if (this.#deletedBytes < Math.max(MIN_DELETED_BYTES, bytes * MIN_DELETED_FRACTION)) return
       this.#deletedBytes = 0
-      if (bytes < LEAST_DELETED_BYTES / 2) return
+      if (bytes < MIN_DELETED_BYTES / 2) return
       await level.compactRange(...ALL_KEYS)
     }
   }

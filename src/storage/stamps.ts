@@ -6,11 +6,11 @@ import { addWrites, entriesOf, writeBatch } from './leveldb.ts'
 import { type Position, START } from './mirror-files.ts'
 
 /** Prefix of internal keys, which sort before all others. */
-const OWN = '!store/'
-const HEAD = `${OWN}head`
-const STAMP = `${OWN}batch/`
+const INTERNAL_PREFIX = '!store/'
+const HEAD = `${INTERNAL_PREFIX}head`
+const STAMP = `${INTERNAL_PREFIX}batch/`
 /** Far more batches than fit in LevelDB's write-ahead log, which is where it can lose them. */
-const STAMPS = 65_536
+const MAX_STAMPS = 65_536
 
 interface StampedBatch {
   readonly writes: readonly Write[]
@@ -36,7 +36,7 @@ export async function writeStamped(
       for (const { writes, position } of batches) {
         addWrites(checked, writes)
         checked.put(stampKey(position.n), position.hash)
-        if (position.n > STAMPS) checked.del(stampKey(position.n - STAMPS))
+        if (position.n > MAX_STAMPS) checked.del(stampKey(position.n - MAX_STAMPS))
       }
       const last = batches.at(-1)
       if (last !== undefined) checked.put(HEAD, JSON.stringify(last.position))
@@ -74,7 +74,8 @@ export async function verifiedHead(level: Level<string, string>, dir: string): P
 export function storedEntries(level: Level<string, string>): AsyncIterable<readonly [string, string]> {
   const entries = entriesOf(level, {})
   return (async function* () {
-    for await (const [key, stored] of entries) if (!key.startsWith(OWN)) yield [key, checkedValue(key, stored)]
+    for await (const [key, stored] of entries)
+      if (!key.startsWith(INTERNAL_PREFIX)) yield [key, checkedValue(key, stored)]
   })()
 }
 

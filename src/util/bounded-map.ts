@@ -1,16 +1,16 @@
 /** A map that evicts the least recently set entry when over capacity. */
 export class BoundedMap<K, V> extends Map<K, V> {
-  readonly #most: number
+  readonly #capacity: number
 
-  constructor(most: number) {
+  constructor(capacity: number) {
     super()
-    this.#most = most
+    this.#capacity = capacity
   }
 
   override set(key: K, value: V): this {
     this.delete(key)
     super.set(key, value)
-    if (this.size > this.#most) {
+    if (this.size > this.#capacity) {
       const [oldest] = this.keys()
       this.delete(oldest as K)
     }

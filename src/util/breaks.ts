@@ -6,25 +6,25 @@ export async function rest(ms: number): Promise<void> {
 }
 
 /** How long a loop may run before yielding. */
-const TURN_MS = 5
+const SLICE_MS = 5
 
 /**
  * Yields to the event loop periodically in a CPU-bound loop. Yielding on every iteration would make the loop wait for
  * all other work each time.
  */
-export class Breaks {
-  #turnStart = performance.now()
+export class TimeSlicer {
+  #sliceStart = performance.now()
   /** loops that share an instance share its time slice */
-  #break: Promise<void> | undefined
+  #pendingYield: Promise<void> | undefined
 
   /** Call on each iteration. */
-  async take(): Promise<void> {
-    if (performance.now() - this.#turnStart < TURN_MS) return
-    this.#break ??= setImmediate().then(() => {
-      this.#break = undefined
-      this.#turnStart = performance.now()
+  async yieldIfDue(): Promise<void> {
+    if (performance.now() - this.#sliceStart < SLICE_MS) return
+    this.#pendingYield ??= setImmediate().then(() => {
+      this.#pendingYield = undefined
+      this.#sliceStart = performance.now()
     })
-    await this.#break
+    await this.#pendingYield
   }
 }
 
@@ -37,7 +37,7 @@ const parsing = new Limiter(1)
  * equally long pause, so that a burst cannot block the event loop for their total time.
  * @throws the signal's reason
  */
-export async function turnToParse(length: number, signal = new AbortController().signal): Promise<void> {
+export async function acquireParsePermit(length: number, signal = new AbortController().signal): Promise<void> {
   if (length <= SHORT_TEXT) return
   const release = await parsing.acquire({ signal })
   if (release === undefined) throw signal.reason

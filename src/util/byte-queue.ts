@@ -104,12 +104,16 @@ export class ByteQueue {
   }
 }
 
-/** Reads a stream into one buffer. Throws `tooLong()` as soon as it exceeds `most`. */
-export async function gather(data: AsyncIterable<Uint8Array>, most: number, tooLong: () => Error): Promise<Buffer> {
+/** Reads a stream into one buffer. Throws `tooLong()` as soon as it exceeds `maxBytes`. */
+export async function collectBytes(
+  data: AsyncIterable<Uint8Array>,
+  maxBytes: number,
+  tooLong: () => Error
+): Promise<Buffer> {
   const queue = new ByteQueue()
   for await (const piece of data) {
     queue.append(piece)
-    if (queue.length > most) throw tooLong()
+    if (queue.length > maxBytes) throw tooLong()
   }
   return queue.takeAll()
 }

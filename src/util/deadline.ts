@@ -1,7 +1,7 @@
 import { setMaxListeners } from 'node:events'
 
 /** Longer delays overflow and fire immediately. */
-const LONGEST_MS = 2 ** 31 - 1
+const MAX_TIMER_MS = 2 ** 31 - 1
 
 /**
  * A signal that aborts with a `TimeoutError` after `ms`, or when a parent does. Avoids `AbortSignal.any` with
@@ -24,7 +24,7 @@ export class Watchdog {
    */
   constructor(ms: number, why: () => Error, ...parents: readonly AbortSignal[]) {
     this.#parents = parents
-    this.#timer = setTimeout(() => this.#abort(why()), Math.min(ms, LONGEST_MS)).unref()
+    this.#timer = setTimeout(() => this.#abort(why()), Math.min(ms, MAX_TIMER_MS)).unref()
     if (parents.length > 0) expectManyListeners(...parents)
     const aborted = parents.find(parent => parent.aborted)
     if (aborted !== undefined) this.#abort(aborted.reason)

@@ -6,7 +6,7 @@ const DIGITS = 13
 const PIECES = 4
 /** Sharded so that each resize copies little. */
 const TABLES = 256
-const FIRST_SLOTS = 16
+const INITIAL_SLOTS = 16
 /** Range of a 13-bit quarter of a fingerprint. */
 const QUARTER = 2 ** DIGITS
 /** Prevents hash flooding: file lists are untrusted, and a few thousand collisions would stall a node for minutes. */
@@ -18,13 +18,13 @@ const SECRET = randomFillSync(new Uint32Array(4 * QUARTER))
  */
 export class HashSet {
   /** open-addressing tables; 0 marks a free slot */
-  readonly #tables: Float64Array[] = Array.from({ length: TABLES }, () => new Float64Array(FIRST_SLOTS))
+  readonly #tables: Float64Array[] = Array.from({ length: TABLES }, () => new Float64Array(INITIAL_SLOTS))
   readonly #sizes = new Uint32Array(TABLES)
   /** Fingerprint offset. Random per set, since a file can be crafted to collide with a permanent one. */
   readonly #from = DIGITS * randomInt(PIECES)
 
   add(sha256: string): void {
-    const [number, at] = placeOf(sha256, this.#from)
+    const [number, at] = locate(sha256, this.#from)
     const table = this.#tables[at] as Float64Array
     const slot = slotOf(table, number)
     if (table[slot] === number) return
@@ -38,19 +38,19 @@ export class HashSet {
   }
 
   has(sha256: string): boolean {
-    const [number, at] = placeOf(sha256, this.#from)
+    const [number, at] = locate(sha256, this.#from)
     const table = this.#tables[at] as Float64Array
     return table[slotOf(table, number)] === number
   }
 }
 
-function placeOf(sha256: string, from: number): readonly [number: number, table: number] {
+function locate(sha256: string, from: number): readonly [number: number, table: number] {
   const number = Number.parseInt(sha256.slice(from, from + DIGITS), 16) + 1
-  return [number, mixed(number) % TABLES]
+  return [number, tabulationHash(number) % TABLES]
 }
 
 /** Keyed 32-bit simple tabulation hash, which suits linear probing (Pătraşcu and Thorup, 2012). */
-function mixed(number: number): number {
+function tabulationHash(number: number): number {
   let bits = 0
   for (let at = 0, rest = number; at < SECRET.length; at += QUARTER, rest = Math.floor(rest / QUARTER))
     bits ^= SECRET[at + (rest & (QUARTER - 1))] ?? 0
@@ -59,7 +59,7 @@ function mixed(number: number): number {
 
 /** Linear probing; the load factor stays below 0.5. */
 function slotOf(table: Float64Array, number: number): number {
-  let slot = Math.floor(mixed(number) / TABLES) % table.length
+  let slot = Math.floor(tabulationHash(number) / TABLES) % table.length
   while (table[slot] !== 0 && table[slot] !== number) slot = (slot + 1) % table.length
   return slot
 }

@@ -11,9 +11,9 @@ interface LogMethod {
 }
 
 /** Rate limit in characters. The log often shares a disk with the database, and peers can trigger lines at will. */
-const CHARS = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const
+const CHAR_RATE = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const
 
-const LEFT_OUT = 'lines were left out, because there were too many'
+const DROPPED_MESSAGE = 'lines were left out, because there were too many'
 
 /**
  * Logs JSON lines to stderr; stdout is for results. Except at debug level, lines over the rate limit are dropped and
@@ -23,24 +23,24 @@ const LEFT_OUT = 'lines were left out, because there were too many'
  */
 export function createLogger(
   level: string,
-  about: Readonly<Record<string, unknown>> = {},
+  context: Readonly<Record<string, unknown>> = {},
   write: (line: string) => void = writeToStderr
 ): Logger {
-  const options = { level, base: about, serializers: { err: pino.stdSerializers.err } }
-  const whole = pino(options, { write })
-  if (whole.isLevelEnabled('debug')) return whole
-  const rate = new TokenBucket(CHARS.perSecond, CHARS.atOnce, Date.now())
-  let leftOut = 0
-  const writeInRate = (line: string): void => {
+  const options = { level, base: context, serializers: { err: pino.stdSerializers.err } }
+  const unlimited = pino(options, { write })
+  if (unlimited.isLevelEnabled('debug')) return unlimited
+  const rate = new TokenBucket(CHAR_RATE.perSecond, CHAR_RATE.atOnce, Date.now())
+  let dropped = 0
+  const writeLimited = (line: string): void => {
     if (!rate.tryTake(Date.now(), line.length)) {
-      leftOut++
+      dropped++
       return
     }
-    if (leftOut > 0) whole.warn({ lines: leftOut }, LEFT_OUT)
-    leftOut = 0
+    if (dropped > 0) unlimited.warn({ lines: dropped }, DROPPED_MESSAGE)
+    dropped = 0
     write(line)
   }
-  return pino(options, { write: writeInRate })
+  return pino(options, { write: writeLimited })
 }
 
 const openStderr = () => pino.destination({ dest: 2, sync: true })
@@ -60,22 +60,22 @@ const PER_SECOND = 10
 const BURST = 1000
 
 /** A logger for events that peers can trigger at will. Lines over the rate limit are dropped and counted. */
-export class NoteLog {
+export class RateLimitedLog {
   readonly #log: Logger
   readonly #rate = new TokenBucket(PER_SECOND, BURST, Date.now())
-  #leftOut = 0
+  #dropped = 0
 
   constructor(log: Logger) {
     this.#log = log
   }
 
-  write(level: 'info' | 'warn', about: object, text: string): void {
+  write(level: 'info' | 'warn', context: object, text: string): void {
     if (!this.#rate.tryTake(Date.now())) {
-      this.#leftOut++
+      this.#dropped++
       return
     }
-    if (this.#leftOut > 0) this.#log.warn({ lines: this.#leftOut }, LEFT_OUT)
-    this.#leftOut = 0
-    this.#log[level](about, text)
+    if (this.#dropped > 0) this.#log.warn({ lines: this.#dropped }, DROPPED_MESSAGE)
+    this.#dropped = 0
+    this.#log[level](context, text)
   }
 }

@@ -19,22 +19,25 @@ export class Median {
 
   /** @param source sources share the window equally, so that fast ones cannot dominate it */
   add(value: number, source?: string): void {
-    if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#most(source)))
+    if (this.#values.length >= this.#size) this.#drop(this.#sources.indexOf(this.#largestSource(source)))
     this.#values.push(value)
     this.#sources.push(source)
     this.#cached = undefined
   }
 
   /** The source with the most values, counting one more for `next`. */
-  #most(next: string | undefined): string | undefined {
+  #largestSource(next: string | undefined): string | undefined {
     const counts = countsOf([...this.#sources, next])
     const countOf = (source: string | undefined): number => counts.get(source) ?? 0
-    return this.#sources.reduce((most, source) => (countOf(source) > countOf(most) ? source : most), this.#sources[0])
+    return this.#sources.reduce(
+      (largest, source) => (countOf(source) > countOf(largest) ? source : largest),
+      this.#sources[0]
+    )
   }
 
-  #drop(place: number): void {
-    this.#values.splice(place, 1)
-    this.#sources.splice(place, 1)
+  #drop(index: number): void {
+    this.#values.splice(index, 1)
+    this.#sources.splice(index, 1)
   }
 
   values(): readonly number[] {
@@ -60,11 +63,11 @@ export class Median {
    */
   quantile(share: number): number {
     const counts = countsOf(this.#sources)
-    const weightAt = (place: number): number => (counts.size < 3 ? 1 : 1 / (counts.get(this.#sources[place]) ?? 1))
+    const weightAt = (index: number): number => (counts.size < 3 ? 1 : 1 / (counts.get(this.#sources[index]) ?? 1))
     const sorted = [...this.#values.entries()].sort(([, a], [, b]) => a - b)
     let left = share * (counts.size < 3 ? this.count : counts.size) + ROUNDING
-    for (const [place, value] of sorted) {
-      left -= weightAt(place)
+    for (const [index, value] of sorted) {
+      left -= weightAt(index)
       if (left < 0) return value
     }
     return sorted.at(-1)?.[1] ?? 0

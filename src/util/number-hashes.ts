@@ -1,7 +1,7 @@
 // Before March 2026, V8 hashed integer-like strings to their value (CVE-2026-21717). That allows hash flooding: 2 MB
 // of JSON or a list of file names can stall a process for minutes.
 
-export const NUMBER_HASHES = {
+export const HASH_FLOODING = {
   hole: `Node ${process.versions.node} lets any peer stall a node for minutes with one message (CVE-2026-21717)`,
   remedy: 'install the latest Node of its series: 20.20.2, 22.22.2 and 24.14.1 are the first with the fix'
 } as const
@@ -10,7 +10,7 @@ const TEXTS = 2000
 /** Larger than the set's bucket count, so that multiples collide. */
 const STEP = 4096
 /** A vulnerable version is about 100 times slower. */
-const SLOWER = 10
+const SLOWDOWN_THRESHOLD = 10
 /** Take the best of several runs, in case the machine is busy. */
 const TRIES = 5
 
@@ -27,10 +27,10 @@ function isFixedVersion(version: string): boolean {
 }
 
 /** Whether this Node is vulnerable. Older versions are measured, because distributions backport the fix. */
-export function numberHashesAreKnown(): boolean {
+export function isVulnerableToHashFlooding(): boolean {
   if (isFixedVersion(process.versions.node)) return false
-  const leastMs = (step: number): number => Math.min(...Array.from({ length: TRIES }, () => msForSet(step)))
-  return leastMs(STEP) > SLOWER * leastMs(1)
+  const minMs = (step: number): number => Math.min(...Array.from({ length: TRIES }, () => msForSet(step)))
+  return minMs(STEP) > SLOWDOWN_THRESHOLD * minMs(1)
 }
 
 function msForSet(step: number): number {

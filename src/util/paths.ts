@@ -5,12 +5,12 @@ import { claimMachineRootIn, isSharedRoot, machineRootIn } from './machine-root.
 const paths = envPaths('nightshift', { suffix: '' })
 
 /** Ignores an empty variable, which would mean the possibly untrusted working directory. */
-function movedTo(variable: string): string | undefined {
+function envOverride(variable: string): string | undefined {
   return process.env[variable] === '' ? undefined : process.env[variable]
 }
 
 function dataRoot(): string {
-  return movedTo('NIGHTSHIFT_DATA') ?? paths.data
+  return envOverride('NIGHTSHIFT_DATA') ?? paths.data
 }
 
 /** The parent of this machine's nodes. A directory that the user has named is used as it is. */
@@ -46,7 +46,7 @@ export function commandScratch(dataDir: string): string {
 
 /** Default directory of `nightshift cluster up`. */
 export function clusterFolder(): string {
-  return movedTo('NIGHTSHIFT_CLUSTER') ?? join(machineRootIn(paths.data), 'cluster')
+  return envOverride('NIGHTSHIFT_CLUSTER') ?? join(machineRootIn(paths.data), 'cluster')
 }
 
 /** The state file of `nightshift cluster up`. */
@@ -60,12 +60,12 @@ export function unisolatedMark(dir: string): string {
 }
 
 /** Data directory of one worker in a worker pool. `index` is zero-based. */
-export function crewMemberFolder(dataDir: string, index: number): string {
+export function poolWorkerDir(dataDir: string, index: number): string {
   return join(dataDir, `worker-${index + 1}`)
 }
 
 /** Directory for temporary clusters that last for one command. */
-export function throwAwayClusters(): string {
+export function temporaryClustersDir(): string {
   return join(dataRoot(), 'throw-away')
 }
 
@@ -81,7 +81,7 @@ export function mapRecords(): string {
 
 /** User configuration, such as logins. */
 export function configFolder(): string {
-  return movedTo('NIGHTSHIFT_CONFIG') ?? paths.config
+  return envOverride('NIGHTSHIFT_CONFIG') ?? paths.config
 }
 
 /** Default directories for this user's keys and data. */
@@ -90,7 +90,7 @@ export function privateFolders(): readonly string[] {
 }
 
 /** Environment variables that give a child process the same directories. */
-export function foldersByVariable(): Readonly<Record<string, string>> {
+export function directoryEnv(): Readonly<Record<string, string>> {
   return {
     NIGHTSHIFT_DATA: resolve(dataRoot()),
     NIGHTSHIFT_CONFIG: resolve(configFolder()),
@@ -104,5 +104,5 @@ export function foldersByVariable(): Readonly<Record<string, string>> {
  * be squatted.
  */
 export function cacheFolder(): string {
-  return resolve(movedTo('NIGHTSHIFT_CACHE') ?? paths.cache)
+  return resolve(envOverride('NIGHTSHIFT_CACHE') ?? paths.cache)
 }

@@ -4,33 +4,33 @@ import { dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** The package root. The build bundles sources, so paths must not depend on a module's location. */
-export const PROGRAM_FOLDER = folderWithPackage(fileURLToPath(import.meta.url))
+export const PACKAGE_ROOT = findPackageRoot(fileURLToPath(import.meta.url))
 
-export const VERSION = (JSON.parse(readFileSync(join(PROGRAM_FOLDER, 'package.json'), 'utf8')) as { version: string })
+export const VERSION = (JSON.parse(readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8')) as { version: string })
   .version
 
 /** Path of a bundled entry point, even when running from source. */
 export function builtProgram(name: string): string {
-  return join(PROGRAM_FOLDER, 'dist', name)
+  return join(PACKAGE_ROOT, 'dist', name)
 }
 
 const texts = new Map<string, Buffer>()
 
 /** The source of a bundled entry point, cached so that a running node is unaffected by an upgrade. */
-export function heldProgram(name: string): Buffer {
+export function cachedProgramSource(name: string): Buffer {
   const text = texts.get(name) ?? readFileSync(builtProgram(name))
   texts.set(name, text)
   return text
 }
 
 /** Spawns a cached program with only an IPC channel. The caller must handle its errors. */
-export function startHeldProgram(
+export function spawnCachedProgram(
   name: string,
   nodeOptions: readonly string[],
   args: readonly string[] = [],
   serialization: SerializationType = 'json'
 ): ChildProcess {
-  const text = heldProgram(name)
+  const text = cachedProgramSource(name)
   const child = spawn(process.execPath, [...nodeOptions, '--input-type=module', '-', ...args], {
     // Any other directory may be deleted, which keeps worker threads from starting.
     cwd: sep,
@@ -45,7 +45,7 @@ export function startHeldProgram(
   return child
 }
 
-function folderWithPackage(file: string): string {
+function findPackageRoot(file: string): string {
   let folder = dirname(realpathSync(file))
   while (!existsSync(join(folder, 'package.json')) && folder !== dirname(folder)) folder = dirname(folder)
   return folder

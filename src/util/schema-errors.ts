@@ -29,24 +29,26 @@ function causes(errors: readonly ErrorObject[]): ErrorObject[] {
   const dropped = new Set<ErrorObject>()
   for (const choice of errors) {
     if (choice.keyword !== 'anyOf' && choice.keyword !== 'oneOf') continue
-    const formOf = (error: ErrorObject): string | undefined =>
+    const branchOf = (error: ErrorObject): string | undefined =>
       error.schemaPath.startsWith(`${choice.schemaPath}/`)
         ? error.schemaPath.slice(choice.schemaPath.length + 1).split('/', 1)[0]
         : undefined
     const others = new Set(
-      errors.filter(error => error.instancePath === choice.instancePath && NOT_THIS_FORM.has(error.keyword)).map(formOf)
+      errors
+        .filter(error => error.instancePath === choice.instancePath && BRANCH_MISMATCH.has(error.keyword))
+        .map(branchOf)
     )
-    const fitting = new Set(errors.map(formOf).filter(form => form !== undefined && !others.has(form)))
+    const fitting = new Set(errors.map(branchOf).filter(branch => branch !== undefined && !others.has(branch)))
     if (fitting.size === 1) dropped.add(choice)
     for (const error of errors) {
-      const form = formOf(error)
-      if (form !== undefined && (fitting.size !== 1 || !fitting.has(form))) dropped.add(error)
+      const branch = branchOf(error)
+      if (branch !== undefined && (fitting.size !== 1 || !fitting.has(branch))) dropped.add(error)
     }
   }
   return errors.filter(error => !dropped.has(error))
 }
 
-const NOT_THIS_FORM = new Set(['type', 'const', 'enum', 'required'])
+const BRANCH_MISMATCH = new Set(['type', 'const', 'enum', 'required'])
 
 function describe(error: ErrorObject): string {
   const field = fieldOf(error)
@@ -86,7 +88,7 @@ function requirement({ keyword, params, schema, parentSchema, message }: ErrorOb
     case 'const':
     case 'anyOf':
     case 'oneOf':
-      return `expected ${orList(formsOf(keyword, schema))}`
+      return `expected ${orList(alternativesOf(keyword, schema))}`
     case 'minimum':
     case 'formatMinimum':
       return `must be at least ${limit}`
@@ -121,16 +123,16 @@ function requirement({ keyword, params, schema, parentSchema, message }: ErrorOb
 }
 
 /** Describes the alternatives of an enum or union. */
-function formsOf(keyword: string, schema: unknown): readonly string[] {
+function alternativesOf(keyword: string, schema: unknown): readonly string[] {
   if (keyword === 'const') return [JSON.stringify(schema)]
-  return (schema as readonly unknown[]).map(form => {
-    if (keyword === 'enum' || typeof form !== 'object' || form === null) return JSON.stringify(form)
+  return (schema as readonly unknown[]).map(branch => {
+    if (keyword === 'enum' || typeof branch !== 'object' || branch === null) return JSON.stringify(branch)
     const {
       const: value,
       type,
       required,
       pattern
-    } = form as {
+    } = branch as {
       readonly const?: unknown
       readonly type?: string
       readonly required?: readonly string[]
@@ -160,7 +162,7 @@ function suggestion({ parentSchema, params }: ErrorObject): string {
   const given = String(params['additionalProperty'] ?? params['unevaluatedProperty'])
   const known = Object.keys((parentSchema as { properties?: object }).properties ?? {})
   const [nearest] = known
-    .map(name => ({ name, distance: editsBetween(given.toLowerCase(), name.toLowerCase()) }))
+    .map(name => ({ name, distance: editDistance(given.toLowerCase(), name.toLowerCase()) }))
     .filter(({ name, distance }) => distance <= Math.max(1, Math.floor(name.length / 3)))
     .sort((a, b) => a.distance - b.distance)
   if (nearest !== undefined) return `, did you mean "${nearest.name}"?`
@@ -168,7 +170,7 @@ function suggestion({ parentSchema, params }: ErrorObject): string {
 }
 
 /** Levenshtein distance. */
-function editsBetween(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   // Too different in length to be a typo.
   if (Math.abs(a.length - b.length) > 10) return Infinity
   let row = Array.from({ length: b.length + 1 }, (_, j) => j)

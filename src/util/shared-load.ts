@@ -1,11 +1,11 @@
-import { WaitingLine } from './waiting-line.ts'
+import { WaitQueue } from './waiting-line.ts'
 
 /** A single-flight load. Each waiter can abort independently; the load is cancelled when none remain. */
 export class SharedLoad<T> {
   readonly #abort = new AbortController()
   readonly #loading: Promise<T>
   /** `Promise.race` would leak each aborted waiter until the load ends, which a peer can delay indefinitely. */
-  readonly #line = new WaitingLine()
+  readonly #waiters = new WaitQueue()
   #waiting = 0
   #isDone = false
   /** resolves when the load settles */
@@ -14,7 +14,7 @@ export class SharedLoad<T> {
   constructor(load: (signal: AbortSignal) => Promise<T>) {
     this.#loading = load(this.#abort.signal).finally(() => {
       this.#isDone = true
-      this.#line.next()
+      this.#waiters.notifyAll()
     })
     this.ended = this.#loading.then(
       () => undefined,
@@ -31,7 +31,7 @@ export class SharedLoad<T> {
   async wait(signal: AbortSignal): Promise<T> {
     this.#waiting++
     try {
-      await this.#line.wait(() => this.#isDone || undefined, signal)
+      await this.#waiters.wait(() => this.#isDone || undefined, signal)
       signal.throwIfAborted()
       return await this.#loading
     } finally {

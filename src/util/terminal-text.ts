@@ -5,8 +5,8 @@ export function withoutControls(json: string): string {
 
 const LEVELS: Readonly<Record<number, string>> = { 40: 'warning: ', 50: 'error: ', 60: 'error: ' }
 /** Fields that are on every line or redundant with the message. */
-const UNSHOWN = new Set(['level', 'time', 'msg', 'role', 'code'])
-const MOST_CHARS = 300
+const HIDDEN_FIELDS = new Set(['level', 'time', 'msg', 'role', 'code'])
+const MAX_VALUE_CHARS = 300
 
 /** Formats a JSON log line as time, message and fields. Other lines are unchanged. */
 export function logLineText(line: string): string {
@@ -19,11 +19,11 @@ export function logLineText(line: string): string {
   }
   const { time, level, msg } = entry
   if (typeof time !== 'number' || typeof msg !== 'string') return line
-  const about = Object.entries(entry)
-    .filter(([name]) => !UNSHOWN.has(name))
+  const fields = Object.entries(entry)
+    .filter(([name]) => !HIDDEN_FIELDS.has(name))
     .map(([name, value]) => `${name} ${valueText(value)}`)
   const clock = new Date(time).toLocaleTimeString('sv')
-  const text = `${clock} ${LEVELS[Number(level)] ?? ''}${msg}${about.length === 0 ? '' : ` (${about.join(', ')})`}`
+  const text = `${clock} ${LEVELS[Number(level)] ?? ''}${msg}${fields.length === 0 ? '' : ` (${fields.join(', ')})`}`
   // Prevent line injection: commands display a log's last error and remedy, and some text is untrusted.
   return text.replaceAll(/[\n\u2028\u2029]/g, ' ')
 }
@@ -31,5 +31,5 @@ export function logLineText(line: string): string {
 function valueText(value: unknown): string {
   const message = (value as { readonly message?: unknown } | null)?.message
   const text = typeof value === 'string' ? value : typeof message === 'string' ? message : JSON.stringify(value)
-  return text.length > MOST_CHARS ? `${text.slice(0, MOST_CHARS)} …` : text
+  return text.length > MAX_VALUE_CHARS ? `${text.slice(0, MAX_VALUE_CHARS)} …` : text
 }

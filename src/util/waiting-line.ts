@@ -1,5 +1,5 @@
 /** A condition variable: on each notification, waiters retry in FIFO order. */
-export class WaitingLine {
+export class WaitQueue {
   readonly #waiting = new Set<() => void>()
 
   /** Resolves with the first result of `take` that is not undefined, or with undefined when `signal` aborts first. */
@@ -24,7 +24,7 @@ export class WaitingLine {
   }
 
   /** Call whenever the resource is released. */
-  next(): void {
+  notifyAll(): void {
     for (const tryAgain of [...this.#waiting]) tryAgain()
   }
 }

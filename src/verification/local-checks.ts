@@ -9,21 +9,21 @@ import { fixedReplicas } from './policy.ts'
 /** Concurrent reference runs and result checks per user. */
 const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
 /** Users served concurrently: one user's run may take a day and must not block others. */
-const USERS_AT_ONCE = 4
+const MAX_CONCURRENT_USERS = 4
 
 /** Whether the coordinator may run one more chunk of this job now. */
 export function mayRunReference(state: CoordinatorState, job: Job): boolean {
-  return hasPlace(state, job, state.referenceRuns, REFERENCE_RUNS)
+  return hasSlot(state, job, state.referenceRuns, REFERENCE_RUNS)
 }
 
 /** Whether one more result of this job may be checked now. */
 export function mayCheckResult(state: CoordinatorState, job: Job): boolean {
-  return hasPlace(state, job, state.resultChecks, RESULT_CHECKS)
+  return hasSlot(state, job, state.resultChecks, RESULT_CHECKS)
 }
 
-function hasPlace({ jobs }: CoordinatorState, { record }: Job, busy: ReadonlySet<string>, most: number): boolean {
+function hasSlot({ jobs }: CoordinatorState, { record }: Job, busy: ReadonlySet<string>, limit: number): boolean {
   const isOwn = (key: string): boolean => jobs.get(parseAttempt(key).jobId)?.record.user === record.user
-  return busy.size < most * USERS_AT_ONCE && [...busy].filter(isOwn).length < most
+  return busy.size < limit * MAX_CONCURRENT_USERS && [...busy].filter(isOwn).length < limit
 }
 
 /**

@@ -45,7 +45,7 @@ export function plannedReplicas(job: Job): number {
   return fixedReplicas(job) ?? 2
 }
 
-export function isNewcomer({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
+export function isOnProbation({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
   return verificationPolicy(state, job, peer, now) === 'probation'
 }
 

@@ -4,7 +4,7 @@ import {
   badChance,
   hostName,
   isStruckFor,
-  mostPassesAt,
+  maxPassesAt,
   newWorkerReputation,
   passesOf,
   type ReputationLevel,
@@ -25,11 +25,11 @@ export function reputationOf(state: CoordinatorState, worker: string): WorkerRep
  */
 export function isTrusted(state: CoordinatorState, worker: string, now: number, user = state.config.user): boolean {
   if (worker === state.self) return true
-  return isNamed(state, worker) && !isStruckFor(reputationOf(state, worker), now, user)
+  return isOwnOrAllowlisted(state, worker) && !isStruckFor(reputationOf(state, worker), now, user)
 }
 
 /** True for own and allowlisted workers. */
-export function isNamed({ ownMachines, config }: CoordinatorState, worker: string): boolean {
+export function isOwnOrAllowlisted({ ownMachines, config }: CoordinatorState, worker: string): boolean {
   return ownMachines.has(worker) || config.trusted.has(worker)
 }
 
@@ -57,7 +57,7 @@ export function passesFor(
   const ofHost = host === undefined ? undefined : state.reputations.get(hostName(host))
   const passes = passesOf(reputationOf(state, worker), job.appClass, now)
   if (ofHost === undefined) return passes
-  return Math.min(passes, mostPassesAt(ofHost, job.appClass, now, accuserIn(state, job)))
+  return Math.min(passes, maxPassesAt(ofHost, job.appClass, now, accuserIn(state, job)))
 }
 
 export function reputationLevelOf(

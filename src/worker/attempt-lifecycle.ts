@@ -3,7 +3,7 @@ import { attemptContent, ATTEMPTS, type FinishedAttempt, isFinished, localKey, t
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** Declines an accepted lease so that it can be reassigned, cancelling its task if started. */
-export function giveBackLease(turn: WorkerTurn, key: string, attempt: WorkerAttempt, why: Reason): void {
+export function returnLease(turn: WorkerTurn, key: string, attempt: WorkerAttempt, why: Reason): void {
   cancelTask(turn, key, attempt)
   removeAttempt(turn, key, attempt)
   turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: why } })
@@ -34,7 +34,7 @@ export function removeAttempt(turn: WorkerTurn, key: string, attempt: WorkerAtte
 /** At the end of a turn, deletes released content that no other attempt references. */
 export function forgetUnneededContent(turn: WorkerTurn): void {
   const { attempts } = turn.state
-  const hashes = [...turn.forgotten].filter(sha256 => !attempts.need(sha256))
+  const hashes = [...turn.forgotten].filter(sha256 => !attempts.isReferenced(sha256))
   turn.forgotten.clear()
   if (hashes.length > 0) turn.effect({ kind: 'forget', hashes })
 }

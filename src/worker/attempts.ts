@@ -3,11 +3,11 @@ import { stored } from '../kernel/stored.ts'
 import type { FileRef } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobRef } from '../model/services.ts'
-import { type AttemptId, attemptKey, type Ran, type Usage } from '../model/task.ts'
+import { type AttemptId, attemptKey, type ProvenanceHashes, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
 
 /** The announced requirements that the worker enforces on the job's tasks. */
-export type Announced = Pick<
+export type AnnouncedRequirements = Pick<
   Requirements,
   'platform' | 'network' | 'minCores' | 'minMemoryMiB' | 'minDiskMiB' | 'gpus' | 'gpuCount'
 >
@@ -36,7 +36,7 @@ export interface LeasedTask {
   /** exceeds the coordinator's credit limit, see `lendsExtraRun` */
   readonly isExtra?: true
   /** the task may use only what was announced */
-  readonly announced: Announced
+  readonly announced: AnnouncedRequirements
   /** announced app name */
   readonly app?: string
   /** fair-share key that its run time is charged to, see `chargedFor` */
@@ -101,7 +101,7 @@ export interface Outcome {
   /** hex, 32 bytes */
   readonly nonce: string
   readonly files: readonly FileRef[]
-  readonly ran: Ran
+  readonly ran: ProvenanceHashes
   /** the file list as a blob, if too long for a message */
   readonly fileList?: BlobRef
   readonly usage: Usage
@@ -141,7 +141,7 @@ export function attemptContent(attempt: WorkerAttempt): readonly BlobRef[] {
  * Queued leases of untrusted coordinators pin only inline input. They could otherwise stay queued forever, pinning
  * large blobs delivered by other means.
  */
-function keepsNothing({ state, charged, coordinator, input }: WorkerAttempt): boolean {
+function pinsNoContent({ state, charged, coordinator, input }: WorkerAttempt): boolean {
   return state === 'QUEUED' && charged !== coordinator && input.size > LIMITS.inlineBytes
 }
 
@@ -152,7 +152,7 @@ function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
 }
 
 /** Totals of unsettled results, per coordinator, fair-share key and member. */
-export interface KeptResults {
+export interface UnsettledTotals {
   readonly coordinator: string
   /** see `chargedFor` */
   readonly charged: string
@@ -169,13 +169,17 @@ export interface KeptResults {
   extraExposure: bigint
 }
 
-export function noResultsOf({ coordinator, charged, member }: KeptResults | WorkerAttempt): KeptResults {
+export function emptyUnsettledTotals({
+  coordinator,
+  charged,
+  member
+}: UnsettledTotals | WorkerAttempt): UnsettledTotals {
   const none = { results: 0, resultBytes: 0, listBytes: 0, exposure: 0n, extraRuns: 0, extraExposure: 0n }
   return { coordinator, charged, member, ...none }
 }
 
 /** @param by 1 to add the result, -1 to remove it */
-export function countResult(kept: KeptResults, attempt: FinishedAttempt, by: 1 | -1): void {
+export function countResult(kept: UnsettledTotals, attempt: FinishedAttempt, by: 1 | -1): void {
   const price = BigInt(by) * attempt.price
   kept.results += by
   kept.resultBytes += by * (attempt.outcome.usage.outputBytes ?? 0)
@@ -195,13 +199,13 @@ export class Attempts extends Map<string, WorkerAttempt> {
   onCount: ((attempt: WorkerAttempt, by: 1 | -1) => void) | undefined
   /** separate index, so that turns do not scan the thousands of results an untrusted peer can leave */
   readonly unfinished = new Map<string, QueuedAttempt | StartedAttempt>()
-  readonly kept = new Map<string, KeptResults>()
+  readonly kept = new Map<string, UnsettledTotals>()
   /** reference counts of finished attempts' inputs and outputs, by hash */
   readonly #needed = new Map<string, number>()
   /** reference counts of unfinished attempts' inputs, by hash and size */
   readonly #awaited = new Map<string, number>()
   /** reference counts of revealed outputs, by coordinator and hash */
-  readonly #shown = new Map<string, Map<string, number>>()
+  readonly #revealed = new Map<string, Map<string, number>>()
   /** finished attempts' inputs per fair-share key: reference counts and deduplicated bytes */
   readonly #inputs = new Map<string, number>()
   readonly #inputBytes = new Map<string, number>()
@@ -227,8 +231,8 @@ export class Attempts extends Map<string, WorkerAttempt> {
   }
 
   /** Records a reveal, which authorizes the coordinator to fetch the result's content. */
-  show(attempt: FinishedAttempt, now: number): void {
-    if (attempt.shown === undefined) this.#countShown(attempt, 1)
+  markRevealed(attempt: FinishedAttempt, now: number): void {
+    if (attempt.shown === undefined) this.#countRevealed(attempt, 1)
     attempt.shown = (attempt.shown ?? 0) + 1
     attempt.shownAtMs = now
   }
@@ -237,7 +241,7 @@ export class Attempts extends Map<string, WorkerAttempt> {
    * Whether any attempt references this blob.
    * @param size its actual size. A lease must match it, or it could pin a large blob while declaring one byte
    */
-  need(sha256: string, size?: number): boolean {
+  isReferenced(sha256: string, size?: number): boolean {
     return this.#needed.has(sha256) || (size !== undefined && this.#awaited.has(sizedKey({ sha256, size })))
   }
 
@@ -245,8 +249,8 @@ export class Attempts extends Map<string, WorkerAttempt> {
    * Whether a blob belongs to a result revealed to this coordinator. Nothing else is served: an app can leak its
    * result's hash, letting the coordinator fetch it without requesting or paying for it.
    */
-  shownTo(coordinator: string, sha256: string): boolean {
-    return this.#shown.get(coordinator)?.has(sha256) === true
+  isRevealedTo(coordinator: string, sha256: string): boolean {
+    return this.#revealed.get(coordinator)?.has(sha256) === true
   }
 
   /** Deduplicated size of the inputs pinned by one fair-share key's results. */
@@ -267,28 +271,28 @@ export class Attempts extends Map<string, WorkerAttempt> {
   #count(attempt: WorkerAttempt | undefined, by: 1 | -1): void {
     if (attempt === undefined) return
     this.#sum(attempt, by)
-    if (keepsNothing(attempt)) return
+    if (pinsNoContent(attempt)) return
     if (!isFinished(attempt)) return add(this.#awaited, attemptContent(attempt), by, sizedKey)
     add(this.#needed, attemptContent(attempt), by)
     this.#countInput(attempt, by)
-    if (attempt.shown !== undefined) this.#countShown(attempt, by)
+    if (attempt.shown !== undefined) this.#countRevealed(attempt, by)
   }
 
   #sum(attempt: WorkerAttempt, by: 1 | -1): void {
     this.onCount?.(attempt, by)
     if (!isFinished(attempt)) return
     const key = JSON.stringify([attempt.coordinator, attempt.charged, attempt.member])
-    const kept = this.kept.get(key) ?? noResultsOf(attempt)
+    const kept = this.kept.get(key) ?? emptyUnsettledTotals(attempt)
     countResult(kept, attempt, by)
     if (kept.results > 0) this.kept.set(key, kept)
     else this.kept.delete(key)
   }
 
-  #countShown(attempt: FinishedAttempt, by: 1 | -1): void {
-    const shown = this.#shown.get(attempt.coordinator) ?? new Map<string, number>()
+  #countRevealed(attempt: FinishedAttempt, by: 1 | -1): void {
+    const shown = this.#revealed.get(attempt.coordinator) ?? new Map<string, number>()
     add(shown, resultContent(attempt), by)
-    if (shown.size > 0) this.#shown.set(attempt.coordinator, shown)
-    else this.#shown.delete(attempt.coordinator)
+    if (shown.size > 0) this.#revealed.set(attempt.coordinator, shown)
+    else this.#revealed.delete(attempt.coordinator)
   }
 }
 

@@ -1,22 +1,22 @@
 import { stored } from '../kernel/stored.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
-import { giveBackLease, removeAttempt } from './attempt-lifecycle.ts'
+import { returnLease, removeAttempt } from './attempt-lifecycle.ts'
 import { type FinishedAttempt, isFinished, type LeasedTask, localKey } from './attempts.ts'
 import { sendOffers } from './bidding.ts'
-import { greetAfterRejection, rejectCoordinator } from './coordinator-session.ts'
+import { resumeAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from '../billing/worker/credit.ts'
-import { isNearlyFull, LAST_PART } from './eligibility.ts'
-import { Shares } from './leases.ts'
+import { isNearlyFull, LOW_DISK_FRACTION } from './eligibility.ts'
+import { FairReservations } from './leases.ts'
 import { type Allowance, allowanceOf, type OwnerCommand, unlimited } from './owner/allowance.ts'
 import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
-import type { Machine, OwnerNews, WorkerState, WorkerTurn } from './state.ts'
+import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
 
 /** The owner's manual override. */
 export const OWNER_COMMAND = stored('owner-command').value<OwnerCommand>()
 
 /** Applies new owner rules, a manual command or updated machine usage. */
-export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNews): void {
+export function onOwnerUpdate(turn: WorkerTurn, { rules, seen, command }: OwnerUpdate): void {
   const { owner } = turn.state
   if (rules !== undefined) owner.rules = rules
   if (seen !== undefined) owner.seen = seen
@@ -34,7 +34,7 @@ export function onOwnerNews(turn: WorkerTurn, { rules, seen, command }: OwnerNew
 }
 
 /** An honest coordinator may still request a result younger than this. */
-const OLD_MS = 600_000
+const MIN_EVICTION_AGE_MS = 600_000
 
 /**
  * Evicts old unsettled results when the disk quota is nearly used, largest host first. Concurrent leases can overshoot
@@ -43,20 +43,20 @@ const OLD_MS = 600_000
 function freeDisk(turn: WorkerTurn): void {
   const { attempts, owner } = turn.state
   if (owner.rules === undefined || !isNearlyFull(turn.state)) return
-  const room = owner.rules.diskGib * 1024 ** 3
-  giveUpContent(turn, owner.seen.diskBytes >= room ? 0 : OLD_MS)
+  const quotaBytes = owner.rules.diskGib * 1024 ** 3
+  abortLateTransfers(turn, owner.seen.diskBytes >= quotaBytes ? 0 : MIN_EVICTION_AGE_MS)
   const results = [...attempts.values()]
     .filter(isFinished)
-    .filter(it => it.charged !== it.coordinator && turn.now - it.finishedAtMs >= OLD_MS)
+    .filter(it => it.charged !== it.coordinator && turn.now - it.finishedAtMs >= MIN_EVICTION_AGE_MS)
   // an input's size is split among the results that pin it
   const sharing = countsOf(results.flatMap(({ input }) => (input.size === 0 ? [] : input.sha256)))
   const bytesOf = ({ outcome, input }: FinishedAttempt): number =>
     (outcome.usage.outputBytes ?? 0) + input.size / (sharing.get(input.sha256) ?? 1)
-  const hosts = new Shares()
+  const hosts = new FairReservations()
   for (const result of results) hosts.add(result.charged, bytesOf(result))
   let kept = results.reduce((sum, result) => sum + bytesOf(result), 0)
   for (const result of results.sort((a, b) => hosts.of(b.charged) - hosts.of(a.charged) || bytesOf(b) - bytesOf(a))) {
-    if (kept <= room * LAST_PART) return
+    if (kept <= quotaBytes * LOW_DISK_FRACTION) return
     kept -= bytesOf(result)
     countLoss(turn, result)
     removeAttempt(turn, localKey(result.coordinator, result.id), result)
@@ -69,17 +69,17 @@ function freeDisk(turn: WorkerTurn): void {
  * it cannot fill the disk alone.
  * @param afterMs how long that host's tasks may continue
  */
-function giveUpContent(turn: WorkerTurn, afterMs: number): void {
+function abortLateTransfers(turn: WorkerTurn, afterMs: number): void {
   const late = [...turn.state.attempts.unfinished.values()]
     .filter(it => it.state === 'RUNNING')
     .filter(it => it.contentWait === 'late' && it.charged !== it.coordinator)
-  const expected = new Shares()
+  const expected = new FairReservations()
   for (const { charged, input } of late) expected.add(charged, input.size)
-  const [least] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))
+  const [smallest] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))
   const why = reason('BUSY', 'the disk quota is exhausted and its content has not arrived')
   for (const attempt of late)
-    if (attempt.charged !== least?.charged || turn.now - attempt.begunAtMs >= afterMs)
-      giveBackLease(turn, localKey(attempt.coordinator, attempt.id), attempt, why)
+    if (attempt.charged !== smallest?.charged || turn.now - attempt.begunAtMs >= afterMs)
+      returnLease(turn, localKey(attempt.coordinator, attempt.id), attempt, why)
 }
 
 /**
@@ -95,7 +95,7 @@ export function updateAllowance(turn: WorkerTurn): boolean {
       : allowanceOf(owner.rules, owner.capacity, owner.seen, owner.command, turn.now, before)
   // suspended tasks would never finish during a drain, so release them
   owner.allowance = allowed.suspended && draining !== undefined ? { ...allowed, release: true } : allowed
-  if (owner.allowance.takesWork && !canRunSlowly(turn.state)) {
+  if (owner.allowance.takesWork && !canEnforceRunShare(turn.state)) {
     const why = `${owner.allowance.cores} cores may be used, and fractional cores are supported on Linux only`
     owner.allowance = { ...owner.allowance, takesWork: false, reason: reason('CORES_TOO_FEW', why) }
   }
@@ -104,7 +104,7 @@ export function updateAllowance(turn: WorkerTurn): boolean {
   // not while suspended: the pause may be short, and the sandbox returns tasks itself after a long one
   if (!takesWork && !suspended) withdrawWaiting(turn, () => why)
   turn.effect({ kind: 'allow', allowance: { ...owner.allowance, runShare: runShareOf(turn.state) } })
-  if (!takesWork && why !== undefined) giveBackQueued(turn, () => why)
+  if (!takesWork && why !== undefined) declineQueued(turn, () => why)
   sendOffers(turn)
   if (before.reason?.code !== why?.code)
     turn.info(why?.text ?? 'lends all that its owner allows', { code: why?.code ?? 'OK' })
@@ -112,11 +112,11 @@ export function updateAllowance(turn: WorkerTurn): boolean {
 }
 
 /** Throttling suspends sandboxes, which could then outlive their node except on Linux. */
-function canRunSlowly(state: WorkerState): boolean {
+function canEnforceRunShare(state: WorkerState): boolean {
   return runShareOf(state) === 1 || state.machine.hardware.platform === 'linux'
 }
 
-const NOTICED = [
+const COMPARED_FIELDS = [
   'tasks',
   'cores',
   'memoryMiB',
@@ -130,14 +130,14 @@ const NOTICED = [
 
 /** Compares the fields that affect sandboxes and coordinators, ignoring the reason's text. */
 function isSame(a: Allowance, b: Allowance): boolean {
-  return a.reason?.code === b.reason?.code && NOTICED.every(name => a[name] === b[name])
+  return a.reason?.code === b.reason?.code && COMPARED_FIELDS.every(name => a[name] === b[name])
 }
 
 /** Declines the queued leases for which `whyNot` returns a reason. */
-function giveBackQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
+function declineQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
   for (const [key, attempt] of turn.state.attempts) {
     const why = attempt.state === 'QUEUED' ? whyNot(attempt) : undefined
-    if (why !== undefined) giveBackLease(turn, key, attempt, why)
+    if (why !== undefined) returnLease(turn, key, attempt, why)
   }
 }
 
@@ -157,12 +157,12 @@ function applyCoordinatorLists(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     const why = coordinatorDenied(turn.state, view.peer)
     if (why !== undefined && view.admitted) rejectCoordinator(turn, view, why)
-    else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') greetAfterRejection(turn, view)
+    else if (why === undefined && view.rejection?.code === 'OWNER_DENIES') resumeAfterRejection(turn, view)
   }
   // also covers disconnected coordinators and newly denied apps
   const whyNot = ({ coordinator, app }: LeasedTask): Reason | undefined =>
     coordinatorDenied(turn.state, coordinator) ?? (app === undefined ? undefined : appDenied(turn.state, app))
-  giveBackQueued(turn, whyNot)
+  declineQueued(turn, whyNot)
   withdrawWaiting(turn, whyNot)
 }
 
@@ -173,9 +173,9 @@ const DISK_STEP_SHARE = 0.1
 const BANDWIDTH_STEP_SHARE = 0.25
 
 /** Applies a hardware update and sends new offers, if the change is significant. */
-export function onMachine(turn: WorkerTurn, news: Partial<Machine>): void {
+export function onMachine(turn: WorkerTurn, update: Partial<Machine>): void {
   const { state } = turn
-  const next = { ...state.machine, ...news }
+  const next = { ...state.machine, ...update }
   if (!differs(state.machine, next)) return
   state.machine = next
   const { owner } = state
@@ -203,7 +203,7 @@ export function onDrain(turn: WorkerTurn, stops: boolean): void {
   state.draining = stops ? 'stopping' : (state.draining ?? 'asked')
   for (const peer of state.coordinators.keys()) turn.send(peer, { drain: {} })
   const why = drainingReason(state.draining)
-  giveBackQueued(turn, () => why)
+  declineQueued(turn, () => why)
   // a shutdown cancels them soon anyway
   if (!stops) withdrawWaiting(turn, () => why)
   updateAllowance(turn)

@@ -12,27 +12,27 @@ import { rememberAuction } from './auction-history.ts'
 import { creditProblem, lendsExtraRun } from '../billing/worker/credit.ts'
 import { unfairTo } from '../verification/worker/coordinator-fairness.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
-import { lentMachine, needsOf, obstacleTo } from './eligibility.ts'
+import { offeredResources, needsOf, whyIneligible } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
-import { advertisedLevel, bounded, ownPrice, priceRules } from './price-rules.ts'
-import { type AwaitedPrice, type PriceAnswer, questionFor, scriptTrouble } from './pricing.ts'
+import { advertisedLevel, clampToPriceRules, ownPrice, priceRules } from './price-rules.ts'
+import { type AwaitedPrice, type PriceResponse, priceRequestFor, priceScriptFailure } from './pricing.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
 
 /**
  * Responds to an announcement with a sealed bid or a reason for not bidding. Deferred if the price script must run.
  */
 export function onAnnounce(turn: WorkerTurn, peer: string, announce: Announce): void {
-  if (answerWithoutScript(turn, peer, announce)) return
+  if (respondWithoutScript(turn, peer, announce)) return
   const awaited = { coordinator: peer, charged: chargedFor(turn.state, peer), announce, since: turn.now }
-  if (turn.state.priceQueue.wait(awaited)) return askNext(turn)
+  if (turn.state.priceQueue.enqueue(awaited)) return priceQueuedJobs(turn)
   const why =
     'the price script has too many jobs of this coordinator, or of others on its host; the next round asks again'
   declineToBid(turn, peer, announce, reason('PRICE_SCRIPT_FAILED', why))
 }
 
 /** Responds if the price script is not needed. Returns whether it did. */
-function answerWithoutScript(turn: WorkerTurn, peer: string, announce: Announce): boolean {
-  const obstacle = obstacleTo(turn.state, peer, announce, turn.now)
+function respondWithoutScript(turn: WorkerTurn, peer: string, announce: Announce): boolean {
+  const obstacle = whyIneligible(turn.state, peer, announce, turn.now)
   const price = ownPrice(turn.state, needsOf(announce), announce.workMs)
   if (obstacle !== undefined) declineToBid(turn, peer, announce, obstacle)
   else if (price !== undefined) bidAt(turn, peer, announce, price)
@@ -40,48 +40,51 @@ function answerWithoutScript(turn: WorkerTurn, peer: string, announce: Announce)
 }
 
 /** Runs the price script for queued jobs, up to its concurrency limit. */
-function askNext(turn: WorkerTurn): void {
+function priceQueuedJobs(turn: WorkerTurn): void {
   const { priceQueue } = turn.state
-  for (let next = priceQueue.next(); next !== undefined; next = priceQueue.next()) askAbout(turn, next)
+  for (let next = priceQueue.next(); next !== undefined; next = priceQueue.next()) requestPrice(turn, next)
 }
 
-function askAbout(turn: WorkerTurn, awaited: AwaitedPrice): void {
+function requestPrice(turn: WorkerTurn, awaited: AwaitedPrice): void {
   const { state } = turn
   const { coordinator, announce, since } = awaited
   const rules = priceRules(state)
   // recheck: conditions may have changed while queued
-  if (answerWithoutScript(turn, coordinator, announce)) return
+  if (respondWithoutScript(turn, coordinator, announce)) return
   // the round would end before the script returns
   if (turn.now - since > ROUND_MS - rules.scriptMs) {
     const why = 'the price script was busy with other jobs; the next round asks again'
     return declineToBid(turn, coordinator, announce, reason('PRICE_SCRIPT_FAILED', why))
   }
-  turn.effect({ kind: 'price', question: questionFor(rules, state.priceQueue.ask(awaited), coordinator, announce) })
+  turn.effect({
+    kind: 'price',
+    question: priceRequestFor(rules, state.priceQueue.markRunning(awaited), coordinator, announce)
+  })
 }
 
 /** Handles the price script's result or failure. */
-export function onPriced(turn: WorkerTurn, key: string, answer: PriceAnswer): void {
-  const awaited = turn.state.priceQueue.answered(key)
+export function onPriced(turn: WorkerTurn, key: string, answer: PriceResponse): void {
+  const awaited = turn.state.priceQueue.markDone(key)
   if (awaited === undefined) return
   bidAsPriced(turn, awaited, answer)
-  askNext(turn)
+  priceQueuedJobs(turn)
 }
 
-function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, answer: PriceAnswer): void {
+function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, answer: PriceResponse): void {
   const { state } = turn
   if (answer.kind === 'failed') {
-    const { own, told } = scriptTrouble(answer.why)
+    const { own, told: publicReason } = priceScriptFailure(answer.why)
     state.priceTrouble = { at: turn.now, reason: own }
     turn.warn(own.text, { job: announce.jobId, code: own.code })
-    return declineToBid(turn, coordinator, announce, own, told)
+    return declineToBid(turn, coordinator, announce, own, publicReason)
   }
   delete state.priceTrouble
   if (answer.kind === 'no')
     return declineToBid(turn, coordinator, announce, reason('PRICE_REFUSED', `its owner says no: ${answer.why}`))
   // recheck: conditions may have changed while the script ran
-  const obstacle = obstacleTo(state, coordinator, announce, turn.now)
+  const obstacle = whyIneligible(state, coordinator, announce, turn.now)
   if (obstacle !== undefined) return declineToBid(turn, coordinator, announce, obstacle)
-  bidAt(turn, coordinator, announce, bounded(priceRules(state), answer.price, announce.workMs))
+  bidAt(turn, coordinator, announce, clampToPriceRules(priceRules(state), answer.price, announce.workMs))
 }
 
 function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint): void {
@@ -99,27 +102,39 @@ function bidAt(turn: WorkerTurn, peer: string, announce: Announce, price: bigint
   if (bids?.has(jobId) === false)
     turn.effect({ kind: 'expect-task', platform: needsOf(announce).platform, appHash: announce.appHash })
   bids?.set(jobId, { announce, price, slots, isExtra: owed !== undefined, at: turn.now })
-  keepFewBids(state)
+  evictExcessBids(state)
   if (owed === undefined) answer(turn, peer, announce, { bid: { jobId, round, price, slots, validForMs: BID_TTL_MS } })
   else answer(turn, peer, announce, { noBid: { jobId, round, reason: owed, extraPrice: price } })
 }
 
 /** Enforces the global bid limit: evicts the oldest bid of the largest coordinator on the largest host. */
-function keepFewBids(state: WorkerState): void {
+function evictExcessBids(state: WorkerState): void {
   const others = [...state.coordinators.values()].filter(({ peer }) => coordinatorPolicy(state, peer).enforcesQuotas)
-  if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MOST_BIDS_IN_ALL) return
+  if (others.reduce((sum, { bids }) => sum + bids.size, 0) <= MAX_TOTAL_BIDS) return
   const counts = new Limiter<CoordinatorView>()
   for (const view of others) counts.hold(view, view.network ?? view.peer, view.bids.size)
-  const [largest] = counts.evict(MOST_BIDS_IN_ALL, 'largest')
+  const [largest] = counts.evict(MAX_TOTAL_BIDS, 'largest')
   const [oldest = ''] = largest?.bids.keys() ?? []
   largest?.bids.delete(oldest)
 }
 
 /** @param publicReason sent to the coordinator when `why` has details for the owner only */
-export function declineToBid(turn: WorkerTurn, peer: string, announce: Announce, why: Reason, told = why): void {
+export function declineToBid(
+  turn: WorkerTurn,
+  peer: string,
+  announce: Announce,
+  why: Reason,
+  publicReason = why
+): void {
   const { jobId, round } = announce
   turn.state.coordinators.get(peer)?.bids.delete(jobId)
-  answer(turn, peer, announce, { noBid: { jobId, round, reason: why } }, { noBid: { jobId, round, reason: told } })
+  answer(
+    turn,
+    peer,
+    announce,
+    { noBid: { jobId, round, reason: why } },
+    { noBid: { jobId, round, reason: publicReason } }
+  )
 }
 
 function answer(turn: WorkerTurn, peer: string, announce: Announce, kept: Message, sent = kept): void {
@@ -132,9 +147,9 @@ const BID_TTL_MS = 60_000
 /** Longer than the TTL: the coordinator counts from receipt, and may have another round open. */
 const HONOURED_MS = 2 * BID_TTL_MS
 /** Per connected coordinator, one per job. */
-export const MOST_BIDS = LIMITS.bidsPerCoordinator
+export const MAX_BIDS_PER_COORDINATOR = LIMITS.bidsPerCoordinator
 /** Across all untrusted coordinators. A bid takes up to 3 KiB, and hundreds can be connected. */
-const MOST_BIDS_IN_ALL = LIMITS.bids
+const MAX_TOTAL_BIDS = LIMITS.bids
 /** Further leases are declined. */
 export const MAX_QUEUED_PER_SLOT = 128
 
@@ -142,7 +157,7 @@ export const MAX_QUEUED_PER_SLOT = 128
  * Caps a lease's rate relative to the bid. A coordinator mints its own money, so it could otherwise overpay to inflate
  * its credit limit.
  */
-const MOST_BIDS_PAID = 4n
+const MAX_OVERPAY_FACTOR = 4n
 
 /**
  * Why a lease does not match this worker's bid, if so. Bids do not survive a disconnect or restart; the next round
@@ -159,19 +174,22 @@ export function bidProblem(
   const bid = state.coordinators.get(coordinator)?.bids.get(attempt?.jobId ?? '')
   if (bid === undefined || now - bid.at > HONOURED_MS)
     return reason('BUSY', 'this worker has no current bid for the job: it will bid in the next auction round')
-  const least = mostMs === undefined ? undefined : priceFor(bid.price, bid.announce.workMs, mostMs)
-  if (least === undefined || price < least || price < bid.price) {
+  const minPrice = mostMs === undefined ? undefined : priceFor(bid.price, bid.announce.workMs, mostMs)
+  if (minPrice === undefined || price < minPrice || price < bid.price) {
     const text =
       `the lease pays at most ${formatByc(price)} BYC for ${mostMs ?? 'any number of'} ms, ` +
       `the bid was ${formatByc(bid.price)} BYC for ${bid.announce.workMs} ms`
     return reason('NOT_AS_BID', text)
   }
   // a zero work estimate was priced as 1 ms
-  if (price * BigInt(Math.max(1, Math.ceil(bid.announce.workMs))) > MOST_BIDS_PAID * bid.price * BigInt(mostMs ?? 1))
-    return reason('NOT_AS_BID', `the lease pays more than ${MOST_BIDS_PAID} times what was bid`)
+  if (
+    price * BigInt(Math.max(1, Math.ceil(bid.announce.workMs))) >
+    MAX_OVERPAY_FACTOR * bid.price * BigInt(mostMs ?? 1)
+  )
+    return reason('NOT_AS_BID', `the lease pays more than ${MAX_OVERPAY_FACTOR} times what was bid`)
   if (leased >= Math.max(1, bid.slots) * MAX_QUEUED_PER_SLOT)
     return reason('BUSY', `${leased} leases of the job are here already, and the bid was for ${bid.slots} at a time`)
-  const obstacle = obstacleTo(state, coordinator, bid.announce, now)
+  const obstacle = whyIneligible(state, coordinator, bid.announce, now)
   if (obstacle === undefined || OWNER_CODES.some(code => code === obstacle.code)) return obstacle
   // report BUSY: a temporary shortage here is not the chunk's fault
   return reason('BUSY', `conditions changed since the bid: ${obstacle.text}`)
@@ -194,7 +212,7 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
   turn.write(LAST_OFFER_SEQ.put(++state.offerSeq))
   turn.send(peer, {
     offer: {
-      ...lentMachine(state, peer),
+      ...offeredResources(state, peer),
       offerSeq: state.offerSeq,
       slotsTotal,
       priceLevel: advertisedLevel(state),
@@ -232,20 +250,20 @@ const ANNOUNCED_MS = 5000
  * coordinators on one host count as one.
  */
 export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordinator: string): number {
-  const wants = new Map<string, number>()
+  const demand = new Map<string, number>()
   const own = chargedFor(state, coordinator)
   for (const { peer, admitted, announcedAtMs } of state.coordinators.values()) {
     const count = tally.live(peer)
     const hasAnnounced = announcedAtMs !== undefined && now - announcedAtMs < ANNOUNCED_MS
     const charged = chargedFor(state, peer)
     if (admitted && (count > 0 || charged === own || hasAnnounced))
-      wants.set(charged, (wants.get(charged) ?? 0) + count)
+      demand.set(charged, (demand.get(charged) ?? 0) + count)
   }
-  if (slots === 0 || wants.size <= 1) return slots
-  const equal = Math.ceil(slots / wants.size)
+  if (slots === 0 || demand.size <= 1) return slots
+  const equal = Math.ceil(slots / demand.size)
   // assume unlimited demand if the share is saturated or nothing has started yet
-  for (const [peer, count] of wants) if (count >= equal || count === 0) wants.set(peer, slots)
-  return Math.max(equal, equalShares(slots, wants).get(own) ?? 0)
+  for (const [peer, count] of demand) if (count >= equal || count === 0) demand.set(peer, slots)
+  return Math.max(equal, equalShares(slots, demand).get(own) ?? 0)
 }
 
 /** Time until the owner's schedule ends all work here; 0 when it does not. */

@@ -10,11 +10,11 @@ import type { ResumeReply } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { hex } from '../util/hex.ts'
 import { isFinished, type WorkerAttempt } from './attempts.ts'
-import { MOST_BIDS, OFFER_TTL_MS, sendOffer } from './bidding.ts'
+import { MAX_BIDS_PER_COORDINATOR, OFFER_TTL_MS, sendOffer } from './bidding.ts'
 import { saveRecord } from '../billing/worker/coordinator-records.ts'
-import { creditFor, debtProblem, debtReason, forgetNewcomers } from '../billing/worker/credit.ts'
+import { creditFor, debtProblem, debtReason, evictNewCoordinators } from '../billing/worker/credit.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
-import { crowds } from './leases.ts'
+import { isNearResultQuota } from './leases.ts'
 import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
@@ -37,25 +37,25 @@ export function onCoordinatorUp(turn: WorkerTurn, peer: string, network?: string
     peer,
     ...(network === undefined || !enforcesQuotas ? {} : { network }),
     admitted: false,
-    bids: new BoundedMap(MOST_BIDS),
+    bids: new BoundedMap(MAX_BIDS_PER_COORDINATOR),
     nextHeartbeatMs: turn.now + HEARTBEAT_MS,
     nextOfferMs: turn.now + OFFER_TTL_MS / 3,
     nextSettleRequestMs: 0,
-    starts: new TokenBucket(1000 / START_EVERY_MS, STARTS_AT_ONCE, turn.now)
+    starts: new TokenBucket(1000 / CLAIM_INTERVAL_MS, CLAIM_BURST, turn.now)
   }
   turn.state.coordinators.set(peer, view)
-  greet(turn, view)
+  sendResume(turn, view)
 }
 
 /** Sends the resume message: live attempts, the highest receipt and the last agreed incarnation. */
-function greet(turn: WorkerTurn, view: CoordinatorView): void {
+function sendResume(turn: WorkerTurn, view: CoordinatorView): void {
   const { channel, agreedStart } = recordOf(turn.state, view.peer)
   const receipt = highest(channel)
   turn.send(view.peer, {
     resume: {
       ...turn.state.extension?.resumeFields(view.peer),
       // heartbeats list the rest
-      live: liveAttempts(turn.state, view.peer).slice(0, MOST_NAMED),
+      live: liveAttempts(turn.state, view.peer).slice(0, MAX_ATTEMPTS_PER_MESSAGE),
       ...(receipt === undefined ? {} : { receipt: receiptToWire(receipt) }),
       ...(agreedStart === undefined ? {} : { seen: incarnationToWire(agreedStart) })
     }
@@ -63,7 +63,7 @@ function greet(turn: WorkerTurn, view: CoordinatorView): void {
 }
 
 /** A member can leave more results here than fit in one message. */
-const MOST_NAMED = 4096
+const MAX_ATTEMPTS_PER_MESSAGE = 4096
 
 /**
  * Attempts that the coordinator may still want, which excludes accepted ones. Those with no result known to it come
@@ -81,25 +81,25 @@ function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
  * Rate limit on incarnation claims: each costs a signature check, a write and resending all commitments. A coordinator
  * may need two in a row, rarely three.
  */
-const START_EVERY_MS = 5000
-const STARTS_AT_ONCE = 2
+const CLAIM_INTERVAL_MS = 5000
+const CLAIM_BURST = 2
 
 /** Completes the handshake: admits the coordinator if both agree, and resends commitments. */
 export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: ResumeReply): void {
   const { state } = turn
   const { peer } = view
-  if (view.admitted && isSameStart(state, peer, reply)) {
+  if (view.admitted && isSameIncarnation(state, peer, reply)) {
     // duplicate or late reply: its receipt state may be stale
     for (const attempt of reply.drop) onRecall(turn, peer, attempt)
     return
   }
   if (!view.starts.tryTake(turn.now)) {
-    view.greetAgainMs ??= turn.now + START_EVERY_MS
+    view.retryResumeAtMs ??= turn.now + CLAIM_INTERVAL_MS
     return
   }
   const denied = coordinatorDenied(state, peer)
   if (denied !== undefined && !hasResultsOf(state, peer)) return rejectCoordinator(turn, view, denied)
-  const problem = debtProblem(turn, peer) ?? agreeOnStart(turn, peer, reply)
+  const problem = debtProblem(turn, peer) ?? agreeOnIncarnation(turn, peer, reply)
   if (problem !== undefined) return rejectCoordinator(turn, view, problem)
   for (const attempt of reply.drop) onRecall(turn, peer, attempt)
   if (denied === undefined) {
@@ -112,7 +112,7 @@ export function onResumeReply(turn: WorkerTurn, view: CoordinatorView, reply: Re
     if (attempt.coordinator !== peer || !isFinished(attempt) || attempt.state === 'ACCEPTED') continue
     sendCommit(turn, attempt)
     // heartbeats resend the remaining unacknowledged ones
-    if (++repeated === MOST_REPEATED) return
+    if (++repeated === MAX_RESENT_COMMITS) return
   }
 }
 
@@ -121,7 +121,7 @@ function hasResultsOf({ attempts }: WorkerState, peer: string): boolean {
 }
 
 /** Whether the reply is from the last agreed incarnation. */
-function isSameStart(state: WorkerState, peer: string, { claim }: ResumeReply): boolean {
+function isSameIncarnation(state: WorkerState, peer: string, { claim }: ResumeReply): boolean {
   const { agreedStart } = recordOf(state, peer)
   return (
     claim !== undefined && agreedStart?.incarnation === claim.incarnation && agreedStart.bootId === hex(claim.bootId)
@@ -132,7 +132,7 @@ function isSameStart(state: WorkerState, peer: string, { claim }: ResumeReply): 
  * Checks that the reply is from the coordinator's latest incarnation and that its ledger has every receipt issued to
  * this worker. Records the incarnation, or returns the problem.
  */
-function agreeOnStart(turn: WorkerTurn, peer: string, reply: ResumeReply): Reason | undefined {
+function agreeOnIncarnation(turn: WorkerTurn, peer: string, reply: ResumeReply): Reason | undefined {
   const { agreedStart, channel, proof } = recordOf(turn.state, peer)
   if (proof !== undefined) return equivocationReason(peer)
   if (reply.claim === undefined) return reason('CLAIM_INVALID', 'its reply has no incarnation claim')
@@ -151,7 +151,7 @@ function agreeOnStart(turn: WorkerTurn, peer: string, reply: ResumeReply): Reaso
     )
   }
   saveRecord(turn, peer, { agreedStart: start })
-  forgetNewcomers(turn)
+  evictNewCoordinators(turn)
   return undefined
 }
 
@@ -162,43 +162,43 @@ export function equivocationReason(coordinator: string): Reason {
 /** Sends a refusal. Afterwards only receipts are accepted from this coordinator. */
 export function rejectCoordinator(turn: WorkerTurn, view: CoordinatorView, why: Reason): void {
   const { agreedStart } = recordOf(turn.state, view.peer)
-  const isNews = view.rejection?.text !== why.text
+  const isNewReason = view.rejection?.text !== why.text
   view.admitted = false
   view.rejection = why
   turn.send(view.peer, {
     refusal: { reason: why, ...(agreedStart === undefined ? {} : { seen: incarnationToWire(agreedStart) }) }
   })
-  if (isNews) turn.warn(`coordinator rejected: ${why.text}`, { coordinator: view.peer, code: why.code })
+  if (isNewReason) turn.warn(`coordinator rejected: ${why.text}`, { coordinator: view.peer, code: why.code })
 }
 
 /** Restarts the handshake once the cause of a rejection is gone. */
-export function greetAfterRejection(turn: WorkerTurn, view: CoordinatorView): void {
+export function resumeAfterRejection(turn: WorkerTurn, view: CoordinatorView): void {
   view.rejection = reason('NOT_AGREED', 'the coordinator has yet to answer')
-  greet(turn, view)
+  sendResume(turn, view)
 }
 
 /** Whether the owner has denied this coordinator. Existing results are still revealed and paid. */
-export function onlyFinishesFor(view: CoordinatorView): boolean {
+export function isDeniedByOwner(view: CoordinatorView): boolean {
   return view.rejection?.code === 'OWNER_DENIES'
 }
 
 /** On each tick, retries handshakes whose reply was dropped by the rate limit and may now be stale. */
-export function greetAgain(turn: WorkerTurn): void {
+export function retryThrottledResumes(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
-    if (view.greetAgainMs === undefined || turn.now < view.greetAgainMs) continue
-    delete view.greetAgainMs
-    greet(turn, view)
+    if (view.retryResumeAtMs === undefined || turn.now < view.retryResumeAtMs) continue
+    delete view.retryResumeAtMs
+    sendResume(turn, view)
   }
 }
 
 /** On each tick, disconnects coordinators that owe too much and resumes with those that have paid. */
 export function endRejections(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
-    if (view.hangUp === true) {
-      delete view.hangUp
+    if (view.shouldDisconnect === true) {
+      delete view.shouldDisconnect
       turn.effect({ kind: 'disconnect', peer: view.peer, why: view.rejection?.text ?? 'it owes too much' })
     } else if (view.rejection?.code === 'CREDIT_LIMIT' && debtProblem(turn, view.peer) === undefined)
-      greetAfterRejection(turn, view)
+      resumeAfterRejection(turn, view)
   }
 }
 
@@ -206,8 +206,8 @@ export function endRejections(turn: WorkerTurn): void {
 export function sendHeartbeats(turn: WorkerTurn): void {
   for (const view of turn.state.coordinators.values()) {
     const { peer } = view
-    if (!view.admitted && !(onlyFinishesFor(view) && liveAttempts(turn.state, peer).length > 0)) {
-      repeatGreeting(turn, view)
+    if (!view.admitted && !(isDeniedByOwner(view) && liveAttempts(turn.state, peer).length > 0)) {
+      resendResume(turn, view)
       continue
     }
     if (view.admitted && view.nextOfferMs <= turn.now) {
@@ -218,35 +218,35 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     const live = liveAttempts(turn.state, peer)
     if (live.length === 0 && view.nextHeartbeatMs + IDLE_MS > turn.now) continue
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
-    repeatCommits(turn, peer)
+    resendCommits(turn, peer)
     const { load } = turn.state.owner.seen
     const report = load !== undefined && coordinatorPolicy(turn.state, peer).hasOwnerAccess ? { load } : {}
-    do turn.send(peer, { heartbeat: { live: live.splice(0, MOST_NAMED), sentAtMs: turn.now, ...report } })
+    do turn.send(peer, { heartbeat: { live: live.splice(0, MAX_ATTEMPTS_PER_MESSAGE), sentAtMs: turn.now, ...report } })
     while (live.length > 0)
   }
 }
 
 /** The resume message or its reply may have been lost. */
-function repeatGreeting(turn: WorkerTurn, view: CoordinatorView): void {
+function resendResume(turn: WorkerTurn, view: CoordinatorView): void {
   if (view.rejection !== undefined || view.nextHeartbeatMs > turn.now) return
   view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
-  greet(turn, view)
+  sendResume(turn, view)
 }
 
 /** Per round of resends. A coordinator that never acknowledges can accumulate thousands. */
-const MOST_REPEATED = 1000
+const MAX_RESENT_COMMITS = 1000
 
 /**
  * Resends commitments not acknowledged within a heartbeat: they were lost, or the coordinator crashed before storing
  * them.
  */
-function repeatCommits(turn: WorkerTurn, peer: string): void {
+function resendCommits(turn: WorkerTurn, peer: string): void {
   let repeated = 0
   for (const attempt of turn.state.attempts.values()) {
     if (attempt.coordinator !== peer || !isFinished(attempt) || attempt.acknowledged) continue
     if (turn.now - (attempt.commitSentAtMs ?? -Infinity) < HEARTBEAT_MS) continue
     sendCommit(turn, attempt)
-    if (++repeated === MOST_REPEATED) return
+    if (++repeated === MAX_RESENT_COMMITS) return
   }
 }
 
@@ -265,8 +265,11 @@ export function watchCredit(turn: WorkerTurn): void {
     ) {
       saveRecord(turn, view.peer, { rejectedUntilMs: turn.now + REFUSE_MS })
       rejectCoordinator(turn, view, debtReason(exposure, limit, REFUSE_MS))
-      view.hangUp = true
-    } else if (turn.now >= view.nextSettleRequestMs && (needsPay(turn, view.peer, apart) || crowds(turn, view.peer))) {
+      view.shouldDisconnect = true
+    } else if (
+      turn.now >= view.nextSettleRequestMs &&
+      (needsSettlement(turn, view.peer, apart) || isNearResultQuota(turn, view.peer))
+    ) {
       view.nextSettleRequestMs = turn.now + SETTLE_REQUEST_MS
       turn.send(view.peer, { settleRequest: {} })
     }
@@ -274,7 +277,7 @@ export function watchCredit(turn: WorkerTurn): void {
 }
 
 /** @param apart a member with a separate credit line, see `creditFor` */
-function needsPay(turn: WorkerTurn, coordinator: string, apart: string | undefined): boolean {
+function needsSettlement(turn: WorkerTurn, coordinator: string, apart: string | undefined): boolean {
   return [...new Set([undefined, apart])].some(member => {
     const { exposure, extraExposure, limit } = creditFor(turn, coordinator, member)
     return extraExposure > 0n || asksToSettle(exposure, limit)

@@ -6,14 +6,14 @@ import type { Executor } from '../model/task.ts'
 import type { Message, Ref } from '../protocol/control.ts'
 import type { ReceivedFrame, Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
-import type { GivenContent } from '../storage/given-content.ts'
+import type { ContentProvenance } from '../storage/given-content.ts'
 import { hex } from '../util/hex.ts'
-import { type Logger, NoteLog } from '../util/logger.ts'
+import { type Logger, RateLimitedLog } from '../util/logger.ts'
 import type { LeasedTask } from './attempts.ts'
-import type { Admission, Admitted } from './owner/admission.ts'
+import type { Admission, AdmissionLimits } from './owner/admission.ts'
 import type { Allowance } from './owner/allowance.ts'
-import { askScript } from './price-script.ts'
-import type { PriceQuestion } from './pricing.ts'
+import { runPriceScript } from './price-script.ts'
+import type { PriceRequest } from './pricing.ts'
 import type { WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
 import type { TaskHook, TaskRunner } from './task-runner.ts'
 
@@ -31,19 +31,19 @@ interface EffectServices {
   readonly post: (event: WorkerEvent) => void
 }
 
-const DELETED_AT_ONCE = 32
+const DELETE_CONCURRENCY = 32
 
 /** Executes a turn's effects: sends messages, runs and cancels tasks, deletes content. */
 export class WorkerEffectRunner {
   readonly #services: EffectServices
-  readonly #notes: NoteLog
+  readonly #notes: RateLimitedLog
   readonly #tasks = new Map<string, { readonly abort: AbortController; readonly done: Promise<void> }>()
   readonly #priceScripts = new Set<Promise<void>>()
   readonly #closing = new AbortController()
 
   constructor(services: EffectServices) {
     this.#services = services
-    this.#notes = new NoteLog(services.log)
+    this.#notes = new RateLimitedLog(services.log)
   }
 
   /** Call it once the turn's writes are on disk. */
@@ -110,7 +110,7 @@ export class WorkerEffectRunner {
     const deleteNext = async (): Promise<void> => {
       for (const sha256 of left) if (!this.#closing.signal.aborted) await this.#deleteOne(sha256)
     }
-    for (let i = 0; i < DELETED_AT_ONCE; i++) void deleteNext()
+    for (let i = 0; i < DELETE_CONCURRENCY; i++) void deleteNext()
   }
 
   async #deleteOne(sha256: string): Promise<void> {
@@ -125,10 +125,10 @@ export class WorkerEffectRunner {
       .catch((error: unknown) => log.warn({ sha256, why: errorMessage(error) }, 'content could not be removed'))
   }
 
-  #setAllowance(allowance: Allowance & Admitted): void {
+  #setAllowance(allowance: Allowance & AdmissionLimits): void {
     const { admission, executors, log, runner } = this.#services
     admission.set(allowance)
-    runner.makeRoom()
+    runner.evictUnusedBundles()
     for (const executor of executors.values()) {
       // keep no sandbox ready while suspended
       executor
@@ -150,8 +150,8 @@ export class WorkerEffectRunner {
       .catch((error: unknown) => log.warn({ platform, why: errorMessage(error) }, 'a sandbox could not be made ready'))
   }
 
-  #askPrice(question: PriceQuestion): void {
-    const asked = askScript(question, this.#closing.signal).then(answer => {
+  #askPrice(question: PriceRequest): void {
+    const asked = runPriceScript(question, this.#closing.signal).then(answer => {
       this.#priceScripts.delete(asked)
       this.#services.post({ kind: 'priced', key: question.key, answer })
     })
@@ -185,22 +185,22 @@ interface LeaseInboxInit {
   readonly state: Pick<WorkerState, 'coordinators' | 'unrunLeases'>
   readonly blobs: BlobStore
   readonly locks: ContentLocks
-  readonly given: GivenContent
+  readonly given: ContentProvenance
   readonly log: Logger
   readonly post: (event: WorkerEvent) => void
 }
 
-const MOST_STORING = 1024
+const MAX_CONCURRENT_STORES = 1024
 
 /** Posts a frame's messages as events, first verifying and storing any input inlined in a lease. */
 export class LeaseInbox {
   readonly #init: LeaseInboxInit
-  readonly #notes: NoteLog
+  readonly #notes: RateLimitedLog
   #storing = 0
 
   constructor(init: LeaseInboxInit) {
     this.#init = init
-    this.#notes = new NoteLog(init.log)
+    this.#notes = new RateLimitedLog(init.log)
   }
 
   receive({ peer, messages }: ReceivedFrame): void {
@@ -210,7 +210,7 @@ export class LeaseInbox {
     for (const message of messages) {
       const { attempt, input } = message.lease ?? {}
       if (input !== undefined && input.inline.length > 0) {
-        if (view?.bids.has(attempt?.jobId ?? '') === true && !isInDebt && this.#storing < MOST_STORING) {
+        if (view?.bids.has(attempt?.jobId ?? '') === true && !isInDebt && this.#storing < MAX_CONCURRENT_STORES) {
           void this.#store(peer, message, input)
           continue
         }

@@ -2,9 +2,9 @@ import { mismatches } from '../market/pricing.ts'
 import { missingTools } from '../model/machine-tools.ts'
 import { isLendable, type RequirementsView, type Isolation } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
-import { LEAST_MEMORY_MIB } from '../model/task.ts'
+import { MIN_APP_MEMORY_MIB } from '../model/task.ts'
 import type { Announce } from '../protocol/control.ts'
-import type { Announced } from './attempts.ts'
+import type { AnnouncedRequirements } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
@@ -12,19 +12,19 @@ import type { WorkerState } from './state.ts'
 const MIB = 1024 ** 2
 
 /** Why this machine cannot run the job at any price, if so. */
-export function obstacleTo(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
+export function whyIneligible(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
   const needs = needsOf(announce)
   const ofMember = announce.member !== undefined || announce.isMembersContainer === true
   return (
     appDenied(state, announce.appName) ??
     // checked early, so that untrusted peers and members cannot probe for installed programs
     (needs.programs.length + needs.pythonModules.length > 0 ? programsRefused(state, peer, ofMember) : undefined) ??
-    ownersOnly(state, peer, needs.platform, ofMember) ??
+    ownerOnlyRefusal(state, peer, needs.platform, ofMember) ??
     gpuObstacle(state, peer, needs, ofMember) ??
     // after the permanent refusals, but before the mismatches that it can cause
     whyNoNewWork(state) ??
     mismatches(needs, {
-      ...lentMachine(state, peer),
+      ...offeredResources(state, peer),
       // the extra egress of the owner's coordinator is for the owner's apps, not its other users'
       ...(needs.network === 'internet' ? { egress: state.offered.egress } : {})
     })[0] ??
@@ -47,7 +47,7 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 }
 
 /** Restricts host programs, unsandboxed runtimes and unsafe container setups to the owner's apps. */
-function ownersOnly(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
+function ownerOnlyRefusal(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
   if (platform === 'host') return programsRefused(state, peer, ofMember)
   const { exposure, isPrivate, ownerOnly = [] } = state.offered
   if (ownerOnly.includes(platform) && (ofMember || !coordinatorPolicy(state, peer).hasOwnerAccess))
@@ -84,7 +84,7 @@ function whyNoContainerGpus(state: WorkerState, peer: string, ofMember = false):
 /** Whether some kind of task of this coordinator can get a GPU. */
 function deliversGpus(state: WorkerState, peer: string): boolean {
   if (coordinatorPolicy(state, peer).hasOwnerAccess && state.offered.platforms.includes('host')) return true
-  return (ownersOnly(state, peer, 'docker') ?? whyNoContainerGpus(state, peer)) === undefined
+  return (ownerOnlyRefusal(state, peer, 'docker') ?? whyNoContainerGpus(state, peer)) === undefined
 }
 
 function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView): Reason | undefined {
@@ -103,18 +103,18 @@ function imageObstacle(state: WorkerState, peer: string, image: string, now: num
 }
 
 /** The resources currently offered to this coordinator. */
-export function lentMachine(state: WorkerState, coordinator: string) {
+export function offeredResources(state: WorkerState, coordinator: string) {
   const { config, machine, offered, owner } = state
   const { allowance } = owner
   return {
     cores: allowance.cores,
     memoryMiB: allowance.memoryMiB,
-    diskMiB: lentDiskMiB(state),
+    diskMiB: offeredDiskMiB(state),
     gpus:
       allowance.gpus && deliversGpus(state, coordinator)
         ? machine.hardware.gpus.filter(isLendable).map(({ model }) => model)
         : [],
-    platforms: offered.platforms.filter(platform => ownersOnly(state, coordinator, platform) === undefined),
+    platforms: offered.platforms.filter(platform => ownerOnlyRefusal(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],
     egress: coordinatorPolicy(state, coordinator).hasOwnerAccess || offered.egress,
@@ -129,21 +129,21 @@ export function lentMachine(state: WorkerState, coordinator: string) {
 }
 
 /** A task's fractions (0 to 1) of the offered slots, memory, cores and GPUs. */
-export function partsOfMachine({ owner, machine }: WorkerState, needs: Announced): readonly number[] {
+export function resourceFractions({ owner, machine }: WorkerState, needs: AnnouncedRequirements): readonly number[] {
   const { tasks, memoryMiB, cores } = owner.allowance
-  const partOf = (taken: number, all: number): number => Math.min(1, taken / Math.max(1, all))
+  const fractionOf = (taken: number, all: number): number => Math.min(1, taken / Math.max(1, all))
   // apps are single-threaded on the other platforms
-  const namesCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
+  const requestsCores = needs.minCores > 0 && ['docker', 'host'].includes(needs.platform)
   return [
-    partOf(1, tasks),
-    partOf(Math.max(LEAST_MEMORY_MIB, needs.minMemoryMiB), memoryMiB),
-    namesCores ? partOf(needs.minCores, cores) : partOf(1, tasks),
-    partOf(Math.max(needs.gpuCount, needs.gpus.length), machine.hardware.gpus.filter(isLendable).length)
+    fractionOf(1, tasks),
+    fractionOf(Math.max(MIN_APP_MEMORY_MIB, needs.minMemoryMiB), memoryMiB),
+    requestsCores ? fractionOf(needs.minCores, cores) : fractionOf(1, tasks),
+    fractionOf(Math.max(needs.gpuCount, needs.gpus.length), machine.hardware.gpus.filter(isLendable).length)
   ]
 }
 
 /** Free disk space, capped by the owner's quota. */
-export function lentDiskMiB({ machine, owner: { rules, seen } }: Pick<WorkerState, 'machine' | 'owner'>): number {
+export function offeredDiskMiB({ machine, owner: { rules, seen } }: Pick<WorkerState, 'machine' | 'owner'>): number {
   const allowed = rules === undefined ? Infinity : rules.diskGib * 1024 - seen.diskBytes / MIB
   return Math.max(0, Math.floor(Math.min(machine.hardware.diskFreeMiB, allowed)))
 }
@@ -151,8 +151,8 @@ export function lentDiskMiB({ machine, owner: { rules, seen } }: Pick<WorkerStat
 /**
  * With less than this fraction of the disk quota free, untrusted peers' old results are trimmed to the same fraction.
  */
-export const LAST_PART = 1 / 8
+export const LOW_DISK_FRACTION = 1 / 8
 
 export function isNearlyFull({ owner: { rules, seen } }: Pick<WorkerState, 'owner'>): boolean {
-  return rules !== undefined && seen.diskBytes > rules.diskGib * 1024 * MIB * (1 - LAST_PART)
+  return rules !== undefined && seen.diskBytes > rules.diskGib * 1024 * MIB * (1 - LOW_DISK_FRACTION)
 }

@@ -2,12 +2,12 @@ import type { LogStream } from '../model/task.ts'
 import { Watchdog } from '../util/deadline.ts'
 
 /** Output within this window is sent together. */
-const GATHER_MS = 100
+const BATCH_MS = 100
 /** Maximum text length per log message. */
 const LOG_CHARS = 16_384
 /** How long a finished task waits for its remaining log to be sent. */
-const LAST_WORDS_MS = 20_000
-const CUT = '\n[log cut here: the connection to the coordinator was too busy]\n'
+const FINAL_FLUSH_TIMEOUT_MS = 20_000
+const TRUNCATION_NOTICE = '\n[log cut here: the connection to the coordinator was too busy]\n'
 
 /** Resolves false if the text was dropped. `until` aborts the wait for send capacity. */
 type Send = (stream: LogStream, text: string, until: AbortSignal) => Promise<boolean>
@@ -16,10 +16,10 @@ type Send = (stream: LogStream, text: string, until: AbortSignal) => Promise<boo
  * Batches an app's output and sends it with backpressure, so that a verbose or unbuffered app cannot delay other
  * tasks' results.
  */
-export class GatheredLog {
+export class TaskLogBuffer {
   readonly #send: Send
   readonly #texts = new Map<LogStream, string>()
-  readonly #waitsNoMore = new AbortController()
+  readonly #stopWaiting = new AbortController()
   #timer: NodeJS.Timeout | undefined
   #sent: Promise<void> | undefined
 
@@ -29,19 +29,19 @@ export class GatheredLog {
 
   add(stream: LogStream, text: string): void {
     this.#texts.set(stream, (this.#texts.get(stream) ?? '') + text)
-    this.#timer ??= setTimeout(() => this.#flush(), GATHER_MS)
+    this.#timer ??= setTimeout(() => this.#flush(), BATCH_MS)
   }
 
   /** Flushes the rest. Await this before sending the result: coordinators drop logs of decided attempts. */
   async end(signal: AbortSignal): Promise<void> {
     if (this.#texts.size === 0 && this.#sent === undefined) return
-    const patience = new Watchdog(LAST_WORDS_MS, () => new Error('the connection is congested'), signal)
-    const giveUp = (): void => this.#waitsNoMore.abort()
-    if (patience.signal.aborted) giveUp()
-    else patience.signal.addEventListener('abort', giveUp, { once: true })
+    const timeout = new Watchdog(FINAL_FLUSH_TIMEOUT_MS, () => new Error('the connection is congested'), signal)
+    const giveUp = (): void => this.#stopWaiting.abort()
+    if (timeout.signal.aborted) giveUp()
+    else timeout.signal.addEventListener('abort', giveUp, { once: true })
     this.#flush()
     await this.#sent
-    patience.close()
+    timeout.close()
   }
 
   #flush(): void {
@@ -54,11 +54,11 @@ export class GatheredLog {
     this.#timer = undefined
     const texts = [...this.#texts]
     this.#texts.clear()
-    const { signal } = this.#waitsNoMore
+    const { signal } = this.#stopWaiting
     for (const [stream, text] of texts)
       for (let from = 0; from < text.length; from += LOG_CHARS) {
         if (await this.#send(stream, text.slice(from, from + LOG_CHARS), signal)) continue
-        await this.#send(stream, CUT, signal)
+        await this.#send(stream, TRUNCATION_NOTICE, signal)
         break
       }
   }

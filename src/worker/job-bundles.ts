@@ -3,19 +3,25 @@ import { blobInputs } from '../data/blocks/task-files.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { bundleKey } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
-import { type InputFile, type Ran, ranOf, type TaskSpec, TaskSpecSchema } from '../model/task.ts'
+import {
+  type InputFile,
+  type ProvenanceHashes,
+  provenanceHashesOf,
+  type TaskSpec,
+  TaskSpecSchema
+} from '../model/task.ts'
 import { SMALL_BLOB_BYTES } from '../storage/blob-store.ts'
 import { DocumentRates } from '../util/document-rates.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
-import { Shares, specExcess, type TaskBounds } from './leases.ts'
+import { FairReservations, specExcess, type TaskBounds } from './leases.ts'
 
 /** The spec and app files shared by all tasks of a job. */
 export interface JobBundle {
   readonly spec: TaskSpec
   readonly files: readonly InputFile[]
   /** what the worker attests that it ran */
-  readonly ran: Ran
+  readonly ran: ProvenanceHashes
 }
 
 /** Fetches content and pins it for `owner` until released. */
@@ -25,17 +31,17 @@ interface SharedContent {
 }
 
 /** Few jobs are active at a time. */
-const MOST_BUNDLES = 64
+const MAX_BUNDLES = 64
 const MIB = 1024 ** 2
 /** Total memory limit. A 1 MB spec can list the same small file 10,000 times. */
-const MEMORY_BYTES = 256 * MIB
+const MAX_MEMORY_BYTES = 256 * MIB
 /** Ratio of a parsed spec's memory size to its length. */
 const SPEC_FACTOR = 3
 /**
  * Fraction of the disk for one host's apps. Its transfers may stall forever and its inputs can take half, so this
  * leaves a quarter for others.
  */
-const PART_OF_HOST = 1 / 4
+const HOST_DISK_FRACTION = 1 / 4
 
 /** The task fields that identify its bundle. */
 type BundleTask = Pick<LeasedTask, 'coordinator' | 'member' | 'charged' | 'spec'>
@@ -44,7 +50,7 @@ function userOf({ coordinator, member = '' }: BundleTask): string {
   return `${coordinator}/${member}`
 }
 
-interface Kept {
+interface CachedBundle {
   readonly load: SharedLoad<JobBundle>
   /** pin owner, unique per load: an abandoned load may still store a file after its successor has finished */
   readonly owner: string
@@ -63,7 +69,7 @@ export class JobBundles {
   readonly #blobs: BlobStore
   readonly #bounds: () => TaskBounds
   readonly #content: SharedContent
-  readonly #kept = new Map<string, Kept>()
+  readonly #cache = new Map<string, CachedBundle>()
   readonly #rates = new DocumentRates()
   #loads = 0
 
@@ -80,105 +86,108 @@ export class JobBundles {
    */
   async use<T>(task: BundleTask, signal: AbortSignal, run: (bundle: JobBundle) => Promise<T>): Promise<T> {
     const key = `${userOf(task)}/${task.spec.sha256}`
-    const known = this.#kept.get(key)
-    const kept = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
-    if (kept === known && kept.charged !== task.coordinator) {
+    const known = this.#cache.get(key)
+    const cached = known === undefined || known.load.abandoned ? this.#startLoad(key, task) : known
+    if (cached === known && cached.charged !== task.coordinator) {
       // a lone bundle is not rechecked: it fit once, and free space now excludes its own size
-      const isTakenUp = kept.users === 0 && this.#usedBeside(kept) > 0
-      if ((isTakenUp && this.#isBeyondPart(kept)) || this.#isOneOfTooMany(kept)) throw noRoom()
+      const needsRecheck = cached.users === 0 && this.#otherBytesOfHost(cached) > 0
+      if ((needsRecheck && this.#exceedsHostQuota(cached)) || this.#isOversubscribed(cached)) throw diskFullError()
     }
-    kept.users++
+    cached.users++
     try {
-      return await run(await this.#loaded(key, kept, signal))
+      return await run(await this.#loaded(key, cached, signal))
     } finally {
-      kept.users--
-      if (kept.load.abandoned) this.#drop(key, kept)
-      this.forgetUnused()
+      cached.users--
+      if (cached.load.abandoned) this.#drop(key, cached)
+      this.evictUnused()
     }
   }
 
   /** Evicts the oldest unused bundles until the count, disk and memory limits are met. */
-  forgetUnused(): void {
-    const room = this.#bounds().diskMiB * MIB
+  evictUnused(): void {
+    const capacity = this.#bounds().diskMiB * MIB
     let [bytes, memoryBytes] = [0, 0]
-    for (const kept of this.#kept.values()) {
-      bytes += kept.bytes
-      memoryBytes += kept.memoryBytes
+    for (const cached of this.#cache.values()) {
+      bytes += cached.bytes
+      memoryBytes += cached.memoryBytes
     }
-    for (const [key, kept] of this.#kept) {
-      if (this.#kept.size <= MOST_BUNDLES && bytes <= room && memoryBytes <= MEMORY_BYTES) return
-      if (kept.users > 0) continue
-      bytes -= kept.bytes
-      memoryBytes -= kept.memoryBytes
-      this.#drop(key, kept)
+    for (const [key, cached] of this.#cache) {
+      if (this.#cache.size <= MAX_BUNDLES && bytes <= capacity && memoryBytes <= MAX_MEMORY_BYTES) return
+      if (cached.users > 0) continue
+      bytes -= cached.bytes
+      memoryBytes -= cached.memoryBytes
+      this.#drop(key, cached)
     }
   }
 
-  async #loaded(key: string, kept: Kept, signal: AbortSignal): Promise<JobBundle> {
+  async #loaded(key: string, cached: CachedBundle, signal: AbortSignal): Promise<JobBundle> {
     try {
-      return await kept.load.wait(signal)
+      return await cached.load.wait(signal)
     } catch (error) {
-      if (!signal.aborted) this.#drop(key, kept)
+      if (!signal.aborted) this.#drop(key, cached)
       throw error
     }
   }
 
-  #startLoad(key: string, task: BundleTask): Kept {
+  #startLoad(key: string, task: BundleTask): CachedBundle {
     const owner = `${key}/${++this.#loads}`
     const load = new SharedLoad(async signal => await this.#load(key, owner, task, signal))
-    const kept = { load, owner, charged: task.charged, users: 0, bytes: 0, memoryBytes: 0 }
-    this.#kept.delete(key)
-    this.#kept.set(key, kept)
-    return kept
+    const cached = { load, owner, charged: task.charged, users: 0, bytes: 0, memoryBytes: 0 }
+    this.#cache.delete(key)
+    this.#cache.set(key, cached)
+    return cached
   }
 
-  #drop(key: string, kept: Kept): void {
-    if (this.#kept.get(key) === kept) this.#kept.delete(key)
+  #drop(key: string, cached: CachedBundle): void {
+    if (this.#cache.get(key) === cached) this.#cache.delete(key)
     // wait for the load, so that a fetch in progress is released too
-    void kept.load.ended.then(() => this.#content.release(kept.owner))
+    void cached.load.ended.then(() => this.#content.release(cached.owner))
   }
 
   /** Reserves disk and memory before fetching an app's files. Untrusted peers are limited to their fair share. */
   #reserve(key: string, { coordinator, charged, spec }: BundleTask, files: TaskSpec['files']): void {
-    const kept = this.#kept.get(key)
+    const cached = this.#cache.get(key)
     // the load was abandoned
-    if (kept === undefined) return
-    kept.bytes = files.reduce((sum, { size }) => sum + size, 0)
+    if (cached === undefined) return
+    cached.bytes = files.reduce((sum, { size }) => sum + size, 0)
     const inMemory = files.reduce((sum, { size }) => sum + (size <= SMALL_BLOB_BYTES ? size : 0), 0)
-    kept.memoryBytes = inMemory + SPEC_FACTOR * spec.size
-    this.forgetUnused()
+    cached.memoryBytes = inMemory + SPEC_FACTOR * spec.size
+    this.evictUnused()
     if (charged === coordinator) return
-    const [disk, memory] = [new Shares(), new Shares()]
-    for (const other of this.#kept.values()) {
-      if (other === kept) continue
+    const [disk, memory] = [new FairReservations(), new FairReservations()]
+    for (const other of this.#cache.values()) {
+      if (other === cached) continue
       disk.add(other.charged, other.bytes)
       memory.add(other.charged, other.memoryBytes)
     }
-    const room = this.#bounds().diskMiB * MIB
-    if (this.#isBeyondPart(kept) || !disk.hasRoom(charged, kept.bytes, room)) throw noRoom()
-    if (!memory.hasRoom(charged, kept.memoryBytes, MEMORY_BYTES))
+    const capacity = this.#bounds().diskMiB * MIB
+    if (this.#exceedsHostQuota(cached) || !disk.hasCapacity(charged, cached.bytes, capacity)) throw diskFullError()
+    if (!memory.hasCapacity(charged, cached.memoryBytes, MAX_MEMORY_BYTES))
       throw new NightshiftError('NS_E_TOO_LARGE', 'not enough memory for this app alongside the running ones')
   }
 
-  #isBeyondPart(kept: Kept): boolean {
-    return kept.bytes + this.#usedBeside(kept) > this.#bounds().diskMiB * MIB * PART_OF_HOST
+  #exceedsHostQuota(cached: CachedBundle): boolean {
+    return cached.bytes + this.#otherBytesOfHost(cached) > this.#bounds().diskMiB * MIB * HOST_DISK_FRACTION
   }
 
   /**
    * Four hosts' shares fill the disk, and overlapping tasks could pin their apps indefinitely. Other hosts' usage
    * counts only up to this host's own, so that small apps still run.
    */
-  #isOneOfTooMany(kept: Kept): boolean {
-    const own = kept.bytes + this.#usedBeside(kept)
+  #isOversubscribed(cached: CachedBundle): boolean {
+    const own = cached.bytes + this.#otherBytesOfHost(cached)
     const others = new Map<string, number>()
-    for (const { charged, bytes, users } of this.#kept.values())
-      if (users > 0 && charged !== kept.charged) others.set(charged, Math.min(own, (others.get(charged) ?? 0) + bytes))
+    for (const { charged, bytes, users } of this.#cache.values())
+      if (users > 0 && charged !== cached.charged)
+        others.set(charged, Math.min(own, (others.get(charged) ?? 0) + bytes))
     return [...others.values()].reduce((sum, bytes) => sum + bytes, 0) > this.#bounds().diskMiB * MIB
   }
 
   /** Size of the same host's other bundles in use. */
-  #usedBeside(kept: Kept): number {
-    const others = [...this.#kept.values()].filter(it => it !== kept && it.charged === kept.charged && it.users > 0)
+  #otherBytesOfHost(cached: CachedBundle): number {
+    const others = [...this.#cache.values()].filter(
+      it => it !== cached && it.charged === cached.charged && it.users > 0
+    )
     return others.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
@@ -197,7 +206,7 @@ export class JobBundles {
       // tasks with one key share a runner, which a recall kills, so derive the key here and scope it to the user
       spec: { ...spec, bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
       files: await blobInputs(spec.files, this.#blobs),
-      ran: ranOf(spec)
+      ran: provenanceHashesOf(spec)
     }
   }
 }
@@ -220,7 +229,7 @@ function parseJson(text: string): unknown {
   }
 }
 
-function noRoom(): NightshiftError {
+function diskFullError(): NightshiftError {
   return new NightshiftError('NS_E_TOO_LARGE', 'not enough disk space for this app alongside the running ones')
 }
 

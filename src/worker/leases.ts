@@ -9,13 +9,13 @@ import type { AttemptId, TaskSpec } from '../model/task.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { giveBackLease } from './attempt-lifecycle.ts'
-import { type Announced, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
+import { returnLease } from './attempt-lifecycle.ts'
+import { type AnnouncedRequirements, type LeasedTask, localKey, type StartedAttempt } from './attempts.ts'
 import { bidProblem, MAX_QUEUED_PER_SLOT } from './bidding.ts'
 import { creditProblem, expectedPay, lendsExtraRun } from '../billing/worker/credit.ts'
 import { unfairTo } from '../verification/worker/coordinator-fairness.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
-import { cacheUserOf, isNearlyFull, lentDiskMiB, partsOfMachine } from './eligibility.ts'
+import { cacheUserOf, isNearlyFull, offeredDiskMiB, resourceFractions } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
@@ -68,7 +68,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
 }
 
 /** A task has overrun if it exceeds both this multiple of its estimate and this duration. */
-const [MUCH_LONGER, LONG_MS] = [10, 60_000]
+const [OVERRUN_FACTOR, MIN_OVERRUN_MS] = [10, 60_000]
 /** Allows for floating-point error. */
 const WHOLE_MACHINE = 1 + 1e-6
 
@@ -76,26 +76,26 @@ const WHOLE_MACHINE = 1 + 1e-6
  * After a task, returns its host's waiting leases if credit or disk no longer covers them, or if the task overran.
  * They were accepted on the usual estimate, yet hundreds could each take a day.
  */
-export function giveBackWaiting(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
+export function returnWaitingLeases(turn: WorkerTurn, done: StartedAttempt, ranMs: number): void {
   const { attempts } = turn.state
-  const wasLong =
-    ranMs > Math.max(LONG_MS, MUCH_LONGER * done.chargedMs) &&
+  const hasOverrun =
+    ranMs > Math.max(MIN_OVERRUN_MS, OVERRUN_FACTOR * done.chargedMs) &&
     coordinatorPolicy(turn.state, done.coordinator).enforcesQuotas
   const why =
     creditProblem(turn, done, 0n) ??
     resultsProblem(turn, done) ??
-    (wasLong ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
+    (hasOverrun ? reason('BUSY', 'a task before it took much longer than expected') : undefined)
   if (why === undefined) return
   // spare the tasks that actually run: the oldest dispatched ones that fit the machine together
   let taken: readonly number[] = []
   for (const [key, attempt] of attempts.unfinished) {
     if (attempt.charged !== done.charged || attempt.isExtra === true) continue
-    const withIt = partsOfMachine(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
+    const withIt = resourceFractions(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
     if (attempt.state === 'RUNNING' && attempt.contentWait !== 'late' && Math.max(...withIt) <= WHOLE_MACHINE) {
       taken = withIt
       continue
     }
-    giveBackLease(turn, key, attempt, why)
+    returnLease(turn, key, attempt, why)
   }
 }
 
@@ -120,28 +120,28 @@ function leaseProblem(
       'SPEC_INVALID',
       `its task specification of ${spec.size} bytes is over the limit of ${LIMITS.specBytes}`
     )
-  const room = roomFor(state, peer)
-  if (input.size > room)
+  const capacity = inputQuota(state, peer)
+  if (input.size > capacity)
     return reason(
       'DISK_TOO_SMALL',
-      `its input of ${input.size} bytes does not fit the ${Math.floor(room / MIB)} MiB of disk offered here`
+      `its input of ${input.size} bytes does not fit the ${Math.floor(capacity / MIB)} MiB of disk offered here`
     )
   return undefined
 }
 
 /** Disk quota for a coordinator's inputs. Untrusted ones get half, since their transfers may never finish. */
-function roomFor(state: WorkerState, coordinator: string): number {
-  const room = boundsOf(state).diskMiB * MIB
-  return chargedFor(state, coordinator) === coordinator ? room : room / 2
+function inputQuota(state: WorkerState, coordinator: string): number {
+  const capacity = boundsOf(state).diskMiB * MIB
+  return chargedFor(state, coordinator) === coordinator ? capacity : capacity / 2
 }
 
 /**
  * Unsettled results per coordinator or untrusted host. Credit does not bound them: a million 1 ms tasks cost less than
  * a core-hour, and each stays in memory for a day.
  */
-const MOST_KEPT = LIMITS.keptResults
+const MAX_UNSETTLED_RESULTS = LIMITS.keptResults
 /** Global limit, since the hosts of relayed peers cannot be told apart. */
-const MOST_KEPT_IN_ALL = 4 * MOST_KEPT
+const MAX_TOTAL_UNSETTLED_RESULTS = 4 * MAX_UNSETTLED_RESULTS
 /**
  * All hosts share the capacity of this many full queues, since leases queued behind a long task outlive the
  * connection.
@@ -150,30 +150,30 @@ const FULL_QUEUES = 4
 /**
  * Keys and members per host with work here. They are free to create (Sybil attack), and each is scanned per message.
  */
-const MOST_USERS = LIMITS.unpaidUsers
+const MAX_USERS = LIMITS.unpaidUsers
 /** Higher for a key that has paid, so that non-paying keys behind the same relay cannot lock it out. */
-const MOST_USERS_IF_PAID = 3 * MOST_USERS
+const MAX_USERS_IF_PAID = 3 * MAX_USERS
 
 /**
  * Memory for the file lists of all unsettled results. A task can write 100,000 empty files; every list is persisted,
  * and all can be requested, decided or recalled in one turn.
  */
-const LIST_BYTES = 64 * MIB
+const MAX_FILE_LIST_BYTES = 64 * MIB
 /** Fraction of file list memory or disk above which a coordinator is asked to settle. */
-const CROWDED = 1 / 8
+const SETTLE_THRESHOLD = 1 / 8
 
-type Whose = Pick<LeasedTask, 'coordinator' | 'charged' | 'member'>
+type Tenant = Pick<LeasedTask, 'coordinator' | 'charged' | 'member'>
 
 /**
  * Usage per host as it counts against one user. A member can leave results undecided for free, so the largest other
  * member is excluded, as in `creditFor`.
  */
-function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listBytes'): Shares {
-  const [apart] = [...tally.partsOf(whose.coordinator)]
-    .filter(({ member }) => member !== undefined && member !== whose.member)
+function sharesFor({ tally }: WorkerTurn, tenant: Tenant, what: 'results' | 'listBytes'): FairReservations {
+  const [excluded] = [...tally.partsOf(tenant.coordinator)]
+    .filter(({ member }) => member !== undefined && member !== tenant.member)
     .sort((a, b) => b[what] - a[what])
-  const shares = new Shares()
-  for (const part of tally.parts) if (part !== apart) shares.add(part.charged, part[what])
+  const shares = new FairReservations()
+  for (const part of tally.parts) if (part !== excluded) shares.add(part.charged, part[what])
   return shares
 }
 
@@ -182,25 +182,25 @@ function sharesFor({ tally }: WorkerTurn, whose: Whose, what: 'results' | 'listB
  * decide every result.
  * @param bytes size of the list
  */
-export function hasRoomForList(turn: WorkerTurn, whose: Whose, bytes: number, room = LIST_BYTES): boolean {
+export function fileListFits(turn: WorkerTurn, tenant: Tenant, bytes: number, capacity = MAX_FILE_LIST_BYTES): boolean {
   return (
-    !coordinatorPolicy(turn.state, whose.coordinator).enforcesQuotas ||
-    sharesFor(turn, whose, 'listBytes').hasRoom(whose.charged, bytes, room)
+    !coordinatorPolicy(turn.state, tenant.coordinator).enforcesQuotas ||
+    sharesFor(turn, tenant, 'listBytes').hasCapacity(tenant.charged, bytes, capacity)
   )
 }
 
 /** Whether a coordinator's unsettled results are nearing a quota at which its leases are declined. */
-export function crowds({ state, tally }: WorkerTurn, coordinator: string): boolean {
+export function isNearResultQuota({ state, tally }: WorkerTurn, coordinator: string): boolean {
   const parts = tally.parts.filter(part => part.coordinator === coordinator)
   const share = (most: number, of: (part: (typeof parts)[number]) => number): number =>
     parts.reduce((sum, part) => sum + of(part), 0) / most
   return (
     (coordinatorPolicy(state, coordinator).enforcesQuotas &&
-      share(MOST_USERS, part => Number(part.results > 0)) > 1 / 2) ||
-    share(LIST_BYTES, part => part.listBytes) > CROWDED ||
-    share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > CROWDED ||
+      share(MAX_USERS, part => Number(part.results > 0)) > 1 / 2) ||
+    share(MAX_FILE_LIST_BYTES, part => part.listBytes) > SETTLE_THRESHOLD ||
+    share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > SETTLE_THRESHOLD ||
     (parts.length > 0 &&
-      state.attempts.keptInputBytes(chargedFor(state, coordinator)) > lentDiskMiB(state) * MIB * CROWDED)
+      state.attempts.keptInputBytes(chargedFor(state, coordinator)) > offeredDiskMiB(state) * MIB * SETTLE_THRESHOLD)
   )
 }
 
@@ -217,9 +217,9 @@ function newLeaseProblem(
 ): Reason | undefined {
   const { state, now } = turn
   const charged = chargedFor(state, peer)
-  const [reserved, waiting] = [new Shares(), new Shares()]
+  const [reserved, waiting] = [new FairReservations(), new FairReservations()]
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
-  const whose = { coordinator: peer, charged, member }
+  const tenant = { coordinator: peer, charged, member }
   let [ofJob, others, otherMembers] = [0, 0, 0]
   for (const part of turn.tally.parts) {
     reserved.add(part.charged, part.inputBytes)
@@ -232,58 +232,58 @@ function newLeaseProblem(
   }
   const problem = unfairTo(state, peer, now) ?? bidProblem(state, peer, lease, ofJob, now) ?? owed
   if (problem !== undefined) return problem
-  const room = boundsOf(state).diskMiB * MIB
-  if (inputBytes > 0 && !reserved.hasRoom(charged, inputBytes, room))
+  const capacity = boundsOf(state).diskMiB * MIB
+  if (inputBytes > 0 && !reserved.hasCapacity(charged, inputBytes, capacity))
     return reason('BUSY', 'not enough disk space for its input alongside other leases')
   const ownBytes = reserved.of(charged)
-  if (ownBytes + inputBytes > roomFor(state, peer))
+  if (ownBytes + inputBytes > inputQuota(state, peer))
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
-  const results = sharesFor(turn, whose, 'results')
+  const results = sharesFor(turn, tenant, 'results')
   const kept = results.of(charged)
-  if (kept >= MOST_KEPT || !results.hasRoom(charged, 1, MOST_KEPT_IN_ALL))
+  if (kept >= MAX_UNSETTLED_RESULTS || !results.hasCapacity(charged, 1, MAX_TOTAL_UNSETTLED_RESULTS))
     return reason('BUSY', `${kept} results are awaiting its verdict and payment: the limit is reached`)
-  const mostUsers = isNew(state, peer) ? MOST_USERS : MOST_USERS_IF_PAID
-  if ((others >= mostUsers || otherMembers >= MOST_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
+  const maxUsers = isNew(state, peer) ? MAX_USERS : MAX_USERS_IF_PAID
+  if ((others >= maxUsers || otherMembers >= MAX_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // the other half is reserved for running tasks
-  if (!hasRoomForList(turn, whose, 0, LIST_BYTES / 2))
+  if (!fileListFits(turn, tenant, 0, MAX_FILE_LIST_BYTES / 2))
     return reason('BUSY', 'the file lists of its unsettled results exceed the memory quota')
-  const [queued, mostQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
-  const isCrowded = charged !== peer && queued > 0 && !waiting.hasRoom(charged, 1, FULL_QUEUES * mostQueued)
-  if (queued >= mostQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
-  return resultsProblem(turn, whose) ?? countUnrun(turn, peer)
+  const [queued, maxQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
+  const isCrowded = charged !== peer && queued > 0 && !waiting.hasCapacity(charged, 1, FULL_QUEUES * maxQueued)
+  if (queued >= maxQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
+  return resultsProblem(turn, tenant) ?? chargeUnusedLease(turn, peer)
 }
 
 /** Per host. The burst is extended by two full queues, because a job that ends recalls all its leases. */
-const UNRUN = LIMITS.unusedLeaseRate
+const UNUSED_LEASE_RATE = LIMITS.unusedLeaseRate
 
 /**
  * Rate-limits leases that never run; the token is refunded if this one does. Fetching and cleanup cost about thirty
  * messages of node time outside fair sharing, so one host could starve other tasks.
  * @returns the reason if the limit is exceeded
  */
-function countUnrun(turn: WorkerTurn, coordinator: string): Reason | undefined {
-  return unrunLeft(turn, coordinator)?.tryTake(turn.now) === false
+function chargeUnusedLease(turn: WorkerTurn, coordinator: string): Reason | undefined {
+  return unusedLeaseBucket(turn, coordinator)?.tryTake(turn.now) === false
     ? reason('BUSY', 'too many leases of its host were recently recalled or declined, or failed before they ran')
     : undefined
 }
 
 /** The host's token bucket for leases that never run; undefined if unlimited. */
-export function unrunLeft({ state, now }: WorkerTurn, coordinator: string): TokenBucket | undefined {
+export function unusedLeaseBucket({ state, now }: WorkerTurn, coordinator: string): TokenBucket | undefined {
   const charged = chargedFor(state, coordinator)
   if (charged === coordinator) return undefined
-  const atOnce = UNRUN.atOnce + 2 * state.config.slots * MAX_QUEUED_PER_SLOT
-  const left = state.unrunLeases.get(charged) ?? new TokenBucket(UNRUN.perSecond, atOnce, now)
+  const atOnce = UNUSED_LEASE_RATE.atOnce + 2 * state.config.slots * MAX_QUEUED_PER_SLOT
+  const left = state.unrunLeases.get(charged) ?? new TokenBucket(UNUSED_LEASE_RATE.perSecond, atOnce, now)
   state.unrunLeases.set(charged, left)
   return left
 }
 
 /** Stops an untrusted peer from filling the disk for a day with results that it never decides. */
-function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: Whose): Reason | undefined {
+function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: Tenant): Reason | undefined {
   if (charged === coordinator) return undefined
   const inputBytes = state.attempts.keptInputBytes(charged)
   const bytes = tally.parts.reduce((sum, part) => sum + (part.charged === charged ? part.resultBytes : 0), inputBytes)
-  return bytes > lentDiskMiB(state) * MIB
+  return bytes > offeredDiskMiB(state) * MIB
     ? reason('BUSY', `its unsettled results and their inputs take ${bytes} bytes, over its disk quota`)
     : undefined
 }
@@ -292,7 +292,7 @@ function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: 
  * Disk or memory reservations by fair-share key. Untrusted peers may never use what they reserve, so each counts
  * against the others only up to an equal share.
  */
-export class Shares {
+export class FairReservations {
   readonly #reserved = new Map<string, number>()
 
   add(charged: string, amount: number): void {
@@ -303,16 +303,16 @@ export class Shares {
     return this.#reserved.get(charged) ?? 0
   }
 
-  hasRoom(charged: string, amount: number, room: number): boolean {
-    const share = room / new Set([...this.#reserved.keys(), charged]).size
+  hasCapacity(charged: string, amount: number, capacity: number): boolean {
+    const share = capacity / new Set([...this.#reserved.keys(), charged]).size
     let taken = this.of(charged)
     for (const [other, reserved] of this.#reserved) if (other !== charged) taken += Math.min(reserved, share)
-    return taken + amount <= room
+    return taken + amount <= capacity
   }
 }
 
 /** The requirements that this worker bid on. Leases without a bid have already been declined. */
-function announcedNeeds({ coordinators }: WorkerState, coordinator: string, jobId: string): Announced {
+function announcedNeeds({ coordinators }: WorkerState, coordinator: string, jobId: string): AnnouncedRequirements {
   const needs = coordinators.get(coordinator)?.bids.get(jobId)?.announce.requirements
   const { platform = '', network = 'none', minCores = 0, minMemoryMiB = 0, minDiskMiB = 0 } = needs ?? {}
   const { gpus = [], gpuCount = 0 } = needs ?? {}
@@ -323,7 +323,7 @@ function announcedNeeds({ coordinators }: WorkerState, coordinator: string, jobI
  * Describes how a task spec exceeds its announcement, if it does. Eligibility and price were based on the announcement
  * alone.
  */
-export function beyondAnnounced(spec: TaskSpec, announced: Announced): string | undefined {
+export function announcementViolation(spec: TaskSpec, announced: AnnouncedRequirements): string | undefined {
   const { platform, container, host, limits } = spec
   if (platform !== announced.platform)
     return `the job was announced for the platform ${announced.platform}, and its task is for ${platform}`
@@ -356,7 +356,7 @@ export interface TaskBounds {
 }
 
 export function boundsOf(state: Pick<WorkerState, 'machine' | 'owner' | 'config'>): TaskBounds {
-  const diskMiB = lentDiskMiB(state)
+  const diskMiB = offeredDiskMiB(state)
   return {
     memoryMiB: state.machine.memoryMiB,
     diskMiB,

@@ -13,7 +13,7 @@ export function priceRules({ config, owner }: WorkerState): PriceRules {
 export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: number): bigint | undefined {
   const rules = priceRules(state)
   if (rules.strategy === 'script') return undefined
-  return bounded(
+  return clampToPriceRules(
     rules,
     rules.strategy === 'level' ? chunkPrice(needs, workMs, rules.level) : tariffPrice(needs, workMs, rules),
     workMs
@@ -21,7 +21,7 @@ export function ownPrice(state: WorkerState, needs: RequirementsView, workMs: nu
 }
 
 /** Clamps a price to the owner's hourly bounds, falling back to per-chunk bounds. */
-export function bounded(
+export function clampToPriceRules(
   { minimum, maximum, minPerChunk, maxPerChunk }: PriceRules,
   price: bigint,
   workMs: number

@@ -2,20 +2,23 @@ import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { parseByc } from '../model/bytechip.ts'
 import { errorMessage } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
-import type { PriceAnswer, PriceQuestion } from './pricing.ts'
+import type { PriceResponse, PriceRequest } from './pricing.ts'
 
 /** Limits on a script's stdout and retained stderr, in characters. */
-const MOST_OUTPUT = 16 * 1024
-const MOST_COMPLAINT = 1024
+const MAX_STDOUT = 16 * 1024
+const MAX_STDERR = 1024
 /** Maximum length of a script's refusal reason. */
-const MOST_WHY = Math.min(500, LIMITS.reasonChars)
+const MAX_REASON_CHARS = Math.min(500, LIMITS.reasonChars)
 
 /**
  * Runs the owner's price script. It reads the job as JSON on stdin and prints `{"price": 0.5}` (ByteChips) or `{"no":
  * "why"}`. Its process group is killed on timeout or abort; on Linux, `timeout` enforces that even if this process
  * dies. Never rejects: errors become a `failed` result.
  */
-export async function askScript({ command, timeoutMs, job }: PriceQuestion, signal: AbortSignal): Promise<PriceAnswer> {
+export async function runPriceScript(
+  { command, timeoutMs, job }: PriceRequest,
+  signal: AbortSignal
+): Promise<PriceResponse> {
   // only the short options are portable
   const [program = '', ...args] =
     process.platform === 'linux'
@@ -32,9 +35,9 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
       return
     }
     let out = ''
-    let complaint = ''
+    let stderrTail = ''
     let ended = false
-    const end = (answer: PriceAnswer): void => {
+    const end = (answer: PriceResponse): void => {
       if (ended) return
       ended = true
       clearTimeout(timer)
@@ -51,10 +54,10 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
     if (child.pid === undefined) return
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
       out += text
-      if (out.length > MOST_OUTPUT) end({ kind: 'failed', why: `it printed more than ${MOST_OUTPUT} characters` })
+      if (out.length > MAX_STDOUT) end({ kind: 'failed', why: `it printed more than ${MAX_STDOUT} characters` })
     })
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      complaint = (complaint + text).slice(-MOST_COMPLAINT)
+      stderrTail = (stderrTail + text).slice(-MAX_STDERR)
     })
     // the script need not read its stdin
     child.stdin.on('error', () => undefined)
@@ -65,15 +68,15 @@ export async function askScript({ command, timeoutMs, job }: PriceQuestion, sign
           kind: 'failed',
           why:
             `it ended with ${code === null ? String(killedBy) : `code ${code}`}` +
-            (complaint === '' ? '' : `: ${complaint.trim()}`)
+            (stderrTail === '' ? '' : `: ${stderrTail.trim()}`)
         })
-      else end(readAnswer(out))
+      else end(parsePriceOutput(out))
     })
   })
 }
 
 /** Parses a script's output. */
-export function readAnswer(text: string): PriceAnswer {
+export function parsePriceOutput(text: string): PriceResponse {
   let value: unknown
   try {
     value = JSON.parse(text)
@@ -81,7 +84,7 @@ export function readAnswer(text: string): PriceAnswer {
     return { kind: 'failed', why: `its output is not JSON: ${JSON.stringify(text.slice(0, 100))}` }
   }
   const { price, no } = (typeof value === 'object' && value !== null ? value : {}) as { price?: unknown; no?: unknown }
-  if (typeof no === 'string' && price === undefined) return { kind: 'no', why: no.slice(0, MOST_WHY) }
+  if (typeof no === 'string' && price === undefined) return { kind: 'no', why: no.slice(0, MAX_REASON_CHARS) }
   if (no === undefined && (typeof price === 'string' || (typeof price === 'number' && price >= 0))) {
     try {
       return { kind: 'price', price: parseByc(typeof price === 'number' ? price.toFixed(9) : price) }

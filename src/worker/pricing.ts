@@ -6,7 +6,7 @@ import type { Announce } from '../protocol/control.ts'
 import { RateLimiter } from '../limits/rate.ts'
 
 /** An invocation of the owner's price script. */
-export interface PriceQuestion {
+export interface PriceRequest {
   /** identifies the announcement */
   readonly key: string
   readonly command: readonly string[]
@@ -16,12 +16,12 @@ export interface PriceQuestion {
 }
 
 /** A price in units, a refusal, or a failure. */
-export type PriceAnswer =
+export type PriceResponse =
   | { readonly kind: 'price'; readonly price: bigint }
   | { readonly kind: 'no'; readonly why: string }
   | { readonly kind: 'failed'; readonly why: string }
 
-export function questionFor(rules: PriceRules, key: string, coordinator: string, announce: Announce): PriceQuestion {
+export function priceRequestFor(rules: PriceRules, key: string, coordinator: string, announce: Announce): PriceRequest {
   const { requirements, jobId, appName, appHash, workMs, chunksPending, maxPrice, trust } = announce
   return {
     key,
@@ -41,21 +41,21 @@ export function questionFor(rules: PriceRules, key: string, coordinator: string,
 }
 
 /** Failure reasons for the owner and for the coordinator, which must not see the script's output. */
-export function scriptTrouble(why: string): { readonly own: Reason; readonly told: Reason } {
+export function priceScriptFailure(why: string): { readonly own: Reason; readonly told: Reason } {
   return {
     own: reason('PRICE_SCRIPT_FAILED', `the price script gave no price: ${why}`),
     told: reason('PRICE_SCRIPT_FAILED', "its owner's price script gave no price")
   }
 }
 
-export const MOST_ASKED = 4
+export const MAX_PRICE_SCRIPTS = 4
 /** Per coordinator or untrusted host, so that one slot stays free for others. */
-export const MOST_ASKED_FOR_ONE = MOST_ASKED - 1
+export const MAX_PRICE_SCRIPTS_PER_HOST = MAX_PRICE_SCRIPTS - 1
 /** Queued announcements per coordinator or untrusted host. */
-export const MOST_WAITING = 8
+export const MAX_QUEUED_PRICE_REQUESTS = 8
 /** Rate limit per untrusted host: script runs are unpaid and outside the owner's resource caps. */
-export const ASKED_BY_HOST = LIMITS.priceScriptRate
-const REMEMBERED_HOSTS = 4096
+export const PRICE_SCRIPT_RATE = LIMITS.priceScriptRate
+const MAX_TRACKED_HOSTS = 4096
 
 /** An announcement awaiting a price from the script. */
 export interface AwaitedPrice {
@@ -72,42 +72,43 @@ export interface AwaitedPrice {
  * that announces many jobs delays only itself.
  */
 export class PriceQueue {
-  readonly #asked = new Map<string, AwaitedPrice>()
+  readonly #running = new Map<string, AwaitedPrice>()
   /** by coordinator and job, in arrival order */
   readonly #waiting = new Map<string, AwaitedPrice>()
-  readonly #rates = new RateLimiter(ASKED_BY_HOST, REMEMBERED_HOSTS)
+  readonly #rates = new RateLimiter(PRICE_SCRIPT_RATE, MAX_TRACKED_HOSTS)
 
   /** announcements being priced, by request key */
   get asked(): ReadonlyMap<string, AwaitedPrice> {
-    return this.#asked
+    return this.#running
   }
 
   /**
    * Enqueues an announcement. Duplicates are priced once, and a later round replaces the job's earlier one.
    * @returns false if its queue or rate limit is exceeded
    */
-  wait(awaited: AwaitedPrice): boolean {
-    if (this.#asked.has(keyOf(awaited))) return true
+  enqueue(awaited: AwaitedPrice): boolean {
+    if (this.#running.has(keyOf(awaited))) return true
     const { coordinator, charged, announce } = awaited
     const key = `${coordinator}/${announce.jobId}`
     const isNew = !this.#waiting.has(key)
-    if (isNew && (countOf(this.#waiting, charged) >= MOST_WAITING || !this.#isInRate(awaited))) return false
+    if (isNew && (countOf(this.#waiting, charged) >= MAX_QUEUED_PRICE_REQUESTS || !this.#tryTakeToken(awaited)))
+      return false
     this.#waiting.set(key, awaited)
     return true
   }
 
-  #isInRate({ coordinator, charged, since }: AwaitedPrice): boolean {
+  #tryTakeToken({ coordinator, charged, since }: AwaitedPrice): boolean {
     if (charged === coordinator) return true
     return this.#rates.of(charged, since).tryTake(since)
   }
 
   /** Dequeues the next announcement; undefined if no script may start now. */
   next(): AwaitedPrice | undefined {
-    if (this.#asked.size >= MOST_ASKED) return undefined
+    if (this.#running.size >= MAX_PRICE_SCRIPTS) return undefined
     let first: string | undefined
-    let least = MOST_ASKED_FOR_ONE
+    let least = MAX_PRICE_SCRIPTS_PER_HOST
     for (const [key, { charged }] of this.#waiting) {
-      const count = countOf(this.#asked, charged)
+      const count = countOf(this.#running, charged)
       if (count >= least) continue
       first = key
       least = count
@@ -118,16 +119,16 @@ export class PriceQueue {
   }
 
   /** Marks an announcement as being priced and returns its request key. */
-  ask(awaited: AwaitedPrice): string {
+  markRunning(awaited: AwaitedPrice): string {
     const key = keyOf(awaited)
-    this.#asked.set(key, awaited)
+    this.#running.set(key, awaited)
     return key
   }
 
   /** Marks a script as finished and returns its announcement. */
-  answered(key: string): AwaitedPrice | undefined {
-    const awaited = this.#asked.get(key)
-    this.#asked.delete(key)
+  markDone(key: string): AwaitedPrice | undefined {
+    const awaited = this.#running.get(key)
+    this.#running.delete(key)
     return awaited
   }
 

@@ -3,7 +3,11 @@ import { recordOf } from '../billing/worker/accounts.ts'
 import { formatByc } from '../model/bytechip.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
-import { type CoordinatorReputation, faded, unfairness } from '../verification/rules/coordinator-reputation.ts'
+import {
+  type CoordinatorReputation,
+  decayedReputation,
+  unfairness
+} from '../verification/rules/coordinator-reputation.ts'
 import { freeForMs } from './bidding.ts'
 import { earningsToday, creditFor } from '../billing/worker/credit.ts'
 import type { Allowance, Conditions } from './owner/allowance.ts'
@@ -175,7 +179,7 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
   const tally = new Tally(state)
   return [...all].sort().map(coordinator => {
     const { channel, unpaidLoss: lost, proof, reputation: remembered } = recordOf(state, coordinator)
-    const reputation = rounded({ ...faded(remembered, now), at: remembered.at })
+    const reputation = rounded({ ...decayedReputation(remembered, now), at: remembered.at })
     const unfair = unfairness(remembered, now)
     const { exposure, promised } = tally.outstanding(coordinator)
     const view = state.coordinators.get(coordinator)

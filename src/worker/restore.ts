@@ -5,7 +5,7 @@ import type { Signer, Store } from '../model/services.ts'
 import { ATTEMPTS } from './attempts.ts'
 import { OWNER_COMMAND } from './availability.ts'
 import { LAST_OFFER_SEQ } from './bidding.ts'
-import { freshWorker, type Offered, type WorkerConfig, type WorkerState } from './state.ts'
+import { initialWorkerState, type Offered, type WorkerConfig, type WorkerState } from './state.ts'
 
 /** Restores a worker's committed results, earnings and coordinator records. */
 export async function loadWorker(
@@ -14,16 +14,16 @@ export async function loadWorker(
   config: WorkerConfig,
   offered: Offered
 ): Promise<WorkerState> {
-  const fresh = freshWorker(signer, config, offered)
+  const fresh = initialWorkerState(signer, config, offered)
   const records = await loadRecords(signer.self, signer, store)
-  const stranger = [...records.values()]
+  const foreign = [...records.values()]
     .flatMap(({ channel }) => channel.kept)
     .find(({ receipt }) => receipt.payee !== signer.self)
   // coordinators do not know the new identity, so they would appear to have lost their ledgers
-  if (stranger !== undefined)
+  if (foreign !== undefined)
     throw new NightshiftError(
       'NS_E_CONFIG',
-      `the receipts in this data directory belong to ${stranger.receipt.payee}, ` +
+      `the receipts in this data directory belong to ${foreign.receipt.payee}, ` +
         `and its identity.key makes this node ${signer.self}`,
       { remedy: 'restore the matching identity.key, or choose another --data for the new node' }
     )

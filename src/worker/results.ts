@@ -26,8 +26,8 @@ import {
   type StartedAttempt
 } from './attempts.ts'
 import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from '../billing/worker/credit.ts'
-import { expectDraw, noteDeed, noteFault, noteRecall } from '../verification/worker/coordinator-fairness.ts'
-import { giveBackWaiting, hasRoomForList } from './leases.ts'
+import { expectDraw, recordConduct, noteFault, noteRecall } from '../verification/worker/coordinator-fairness.ts'
+import { returnWaitingLeases, fileListFits } from './leases.ts'
 import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
@@ -46,21 +46,21 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   turn.effect({ kind: 'release', key })
   if (attempt === undefined || !result.ok) turn.forget(content)
   if (task?.state !== 'RUNNING') return
-  if (attempt === undefined || (!result.ok && !isTakenBack(result))) countWastedTime(turn, task, ranMs)
+  if (attempt === undefined || (!result.ok && !isEvictedByOwner(result))) countWastedTime(turn, task, ranMs)
   // no refund for cancelled tasks, or recalls could be used to exceed the fair share
   const isCharged = attempt === undefined && ranMs * slotsTakenBy(turn.state, task) <= task.chargedMs
   const tookMs = isCharged ? ranMs : endRun(turn.state, task, { ranMs, waitedMs }, turn.now)
   // charge idle time too, or tasks that end just before their content is late could idle all slots almost for free
   turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
   const hasRun = attempt !== undefined && (result.ok || result.usage.wallMs > 0)
-  if (hasRun) turn.state.unrunLeases.get(task.charged)?.giveBack()
-  if (attempt !== undefined) keepResult(turn, key, task, result, content)
+  if (hasRun) turn.state.unrunLeases.get(task.charged)?.refund()
+  if (attempt !== undefined) handleResult(turn, key, task, result, content)
   // a failed task may have spent its time waiting for content
-  giveBackWaiting(turn, task, result.ok ? ranMs : tookMs)
+  returnWaitingLeases(turn, task, result.ok ? ranMs : tookMs)
 }
 
 /** Stores a task's result and commits to it, or reports the failure. */
-function keepResult(
+function handleResult(
   turn: WorkerTurn,
   key: string,
   attempt: StartedAttempt,
@@ -70,7 +70,7 @@ function keepResult(
   const { attempts } = turn.state
   if (!result.ok) {
     removeAttempt(turn, key, attempt)
-    rememberImage(turn, attempt.coordinator, result)
+    recordImageFailure(turn, attempt.coordinator, result)
     sendFailure(turn, attempt, result)
     return
   }
@@ -78,7 +78,7 @@ function keepResult(
   const { ok: _, held: __, ...outcome } = result
   const { files, usage } = outcome
   const listBytes = files.reduce((sum, { path }) => sum + JSON.stringify(path).length + FILE_BYTES, 0)
-  if (!hasRoomForList(turn, attempt, listBytes)) {
+  if (!fileListFits(turn, attempt, listBytes)) {
     turn.forget(content)
     removeAttempt(turn, key, attempt)
     countWastedTime(turn, attempt, usage.wallMs)
@@ -111,7 +111,7 @@ function keepResult(
   // if this reveal is lost, a normal commitment follows
   finished.commitSentAtMs = turn.now
   finished.state = 'REVEALED'
-  attempts.show(finished, turn.now)
+  attempts.markRevealed(finished, turn.now)
   turn.sendWithNext(coordinator, { reveal: shown(finished, '') })
 }
 
@@ -129,7 +129,7 @@ function countUnpaidTime(turn: WorkerTurn, task: LeasedTask, { wallMs }: Usage):
  * Whether the owner evicted the task. Excludes output overflow and preemption, which a coordinator can provoke after
  * its app has logged the answer.
  */
-function isTakenBack({ givenBack, code }: FailedTask): boolean {
+function isEvictedByOwner({ givenBack, code }: FailedTask): boolean {
   return givenBack !== undefined && givenBack.code !== 'BUSY' && code === 'CANCELLED'
 }
 
@@ -161,7 +161,7 @@ function sendFailure(turn: WorkerTurn, { coordinator, id }: LeasedTask, result: 
 /** How long the worker stops bidding on an image that it failed to get from a coordinator. */
 const IMAGE_RETRY_MS = 300_000
 
-function rememberImage({ state, now }: WorkerTurn, peer: string, { image, code, message }: FailedTask): void {
+function recordImageFailure({ state, now }: WorkerTurn, peer: string, { image, code, message }: FailedTask): void {
   if (image === undefined || (code !== 'IMAGE_UNAVAILABLE' && code !== 'IMAGE_REFUSED')) return
   state.failedImages.set(`${peer} ${image}`, { until: now + IMAGE_RETRY_MS, reason: reason(code, message) })
 }
@@ -180,16 +180,16 @@ function commitmentOf(self: string, { id, outcome }: FinishedAttempt): Uint8Arra
 }
 
 /** Each reveal costs a signature. An honest coordinator stops retrying before this limit. */
-const MOST_SHOWN = LIMITS.resultReveals
+const MAX_REVEALS = LIMITS.resultReveals
 
 /**
  * Cooldown between reveals of a result, against amplification: a short request can name thousands of results with
  * hundreds of files each. At most half the coordinator's retry interval.
  */
-const REST_MS_PER_FILE = 5
+const REVEAL_COOLDOWN_MS_PER_FILE = 5
 
-function rests({ shownAtMs = -Infinity, outcome: { files, fileList } }: FinishedAttempt, now: number): boolean {
-  return fileList === undefined && Math.abs(now - shownAtMs) < files.length * REST_MS_PER_FILE
+function isCoolingDown({ shownAtMs = -Infinity, outcome: { files, fileList } }: FinishedAttempt, now: number): boolean {
+  return fileList === undefined && Math.abs(now - shownAtMs) < files.length * REVEAL_COOLDOWN_MS_PER_FILE
 }
 
 /** Reveals a batch of results if the request matches this worker's commitments. */
@@ -199,20 +199,20 @@ export function onRevealRequest(turn: WorkerTurn, peer: string, request: RevealR
   if (keys.size < request.attempts.length)
     return turn.warn('a reveal request lists an attempt more than once', { coordinator: peer })
   const found = [...keys].map(key => attempts.get(key)).filter(attempt => attempt !== undefined && isFinished(attempt))
-  if (found.some(({ shown = 0 }) => shown >= MOST_SHOWN))
-    return turn.warn(`a result was requested again after ${MOST_SHOWN} reveals`, { coordinator: peer })
+  if (found.some(({ shown = 0 }) => shown >= MAX_REVEALS))
+    return turn.warn(`a result was requested again after ${MAX_REVEALS} reveals`, { coordinator: peer })
   if (found.length < request.attempts.length)
     turn.warn('a reveal request lists an unknown attempt', { coordinator: peer })
   else {
     const commitments = found.map(attempt => commitmentOf(self, attempt))
     if (Buffer.compare(merkleRoot(commitments), request.merkleRoot) !== 0) {
       turn.warn('a reveal request does not match the commitments made', { coordinator: peer })
-      noteDeed(turn, peer, 'forged')
+      recordConduct(turn, peer, 'forged')
       return
     }
     expectDraw(turn, peer, request, found, commitments)
   }
-  for (const attempt of found) if (!rests(attempt, turn.now)) reveal(turn, attempt)
+  for (const attempt of found) if (!isCoolingDown(attempt, turn.now)) reveal(turn, attempt)
 }
 
 function reveal(turn: WorkerTurn, attempt: FinishedAttempt): void {
@@ -223,7 +223,7 @@ function reveal(turn: WorkerTurn, attempt: FinishedAttempt): void {
   if (attempt.state !== 'ACCEPTED') attempt.state = 'REVEALED'
   // the request implies that it has the commitment
   attempt.acknowledged = true
-  turn.state.attempts.show(attempt, turn.now)
+  turn.state.attempts.markRevealed(attempt, turn.now)
   turn.sendWithNext(coordinator, { reveal: shown(attempt, signAttestation(attestation, signer)) })
 }
 
@@ -270,7 +270,7 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
   setPaid(turn, attempt, verdict.amount)
   const { price: amount } = attempt
   countEarnings(turn, peer, { amount, accepted: 1, ranMs: attempt.outcome.usage.wallMs })
-  noteDeed(turn, peer, 'accepted')
+  recordConduct(turn, peer, 'accepted')
   if (verdict.inSum === true) {
     setOwedInSum(turn, peer, recordOf(turn.state, peer).owedInSum + amount)
     removeAttempt(turn, key, attempt)
@@ -285,7 +285,7 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
  * cites one is still judged unfair, only later.
  */
 const BY_RESULT_CHECKER: readonly string[] = ['RESULT_CHECKER_FAILED', 'RESULT_CHECKER_REJECTED']
-const HALF = 0.5
+const CHECKER_REJECTION_WEIGHT = 0.5
 
 /**
  * A rejection is fair only with evidence: another worker's signed, different result for the same chunk. Revocations
@@ -305,8 +305,9 @@ function noteRejectedResult(
     evidence.chunk === id.chunk &&
     evidence.accused.epoch === id.epoch &&
     evidence.accused.resultHash === outcome.value
-  if (isOfThisResult) noteDeed(turn, coordinator, 'contested')
-  else noteFault(turn, attempt, 'unexplained', BY_RESULT_CHECKER.includes(why?.code ?? '') ? HALF : 1)
+  if (isOfThisResult) recordConduct(turn, coordinator, 'contested')
+  else
+    noteFault(turn, attempt, 'unexplained', BY_RESULT_CHECKER.includes(why?.code ?? '') ? CHECKER_REJECTION_WEIGHT : 1)
 }
 
 function evidenceAgainstMe(turn: WorkerTurn, coordinator: string, wire: WireEvidence): Evidence | undefined {

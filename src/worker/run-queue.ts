@@ -1,7 +1,7 @@
 import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
-import { partsOfMachine } from './eligibility.ts'
-import { boundsOf, Shares } from './leases.ts'
+import { resourceFractions } from './eligibility.ts'
+import { boundsOf, FairReservations } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** @param wait undefined once the content has arrived */
@@ -22,8 +22,8 @@ export function startQueued(turn: WorkerTurn): void {
   const waiting = new Map<string, [string, QueuedAttempt][]>()
   const active = new Set<string>()
   const { diskMiB } = boundsOf(turn.state)
-  const reservedMiB = new Shares()
-  const handedOver = new Map<string, number>()
+  const reservedMiB = new FairReservations()
+  const dispatched = new Map<string, number>()
   const fetching: StartedAttempt[] = []
   let running = 0
   for (const [key, attempt] of attempts.unfinished) {
@@ -31,38 +31,38 @@ export function startQueued(turn: WorkerTurn): void {
     if (attempt.state === 'RUNNING') {
       if (attempt.contentWait !== 'late') running++
       if (attempt.contentWait === 'moment') fetching.push(attempt)
-      handedOver.set(attempt.charged, (handedOver.get(attempt.charged) ?? 0) + placesOf(turn.state, attempt))
+      dispatched.set(attempt.charged, (dispatched.get(attempt.charged) ?? 0) + dispatchWeight(turn.state, attempt))
       reservedMiB.add(attempt.charged, attempt.announced.minDiskMiB)
       continue
     }
-    const line = waiting.get(attempt.charged) ?? []
-    waiting.set(attempt.charged, line)
-    line.push([key, attempt])
+    const pending = waiting.get(attempt.charged) ?? []
+    waiting.set(attempt.charged, pending)
+    pending.push([key, attempt])
   }
-  queue.attend(active)
-  for (const line of waiting.values()) line.reverse()
+  queue.setActive(active)
+  for (const pending of waiting.values()) pending.reverse()
   for (;;) {
     const charged = queue.next(waiting.keys())
     if (charged === undefined) return
-    const most = config.slots * (1 + tasksAhead(queue.runMs(charged)))
-    if (running >= most && running - givingWayTo(turn, charged, fetching) >= most) {
+    const limit = config.slots * (1 + tasksAhead(queue.runMs(charged)))
+    if (running >= limit && running - countYielding(turn, charged, fetching) >= limit) {
       // content waits are charged only on completion, so it may be first in the queue undeservedly
       waiting.delete(charged)
       const second = queue.next(waiting.keys())
       const its = fetching.filter(task => task.charged === charged)
-      if (second === undefined || givingWayTo(turn, second, its) === 0) return
+      if (second === undefined || countYielding(turn, second, its) === 0) return
       continue
     }
-    const own = handedOver.get(charged) ?? 0
-    const line = waiting.get(charged) ?? []
-    const next = own < most ? line.pop() : undefined
-    if (next === undefined || line.length === 0) waiting.delete(charged)
+    const own = dispatched.get(charged) ?? 0
+    const pending = waiting.get(charged) ?? []
+    const next = own < limit ? pending.pop() : undefined
+    if (next === undefined || pending.length === 0) waiting.delete(charged)
     if (next === undefined) continue
     const [key, task] = next
     const neededMiB = task.announced.minDiskMiB
-    if (neededMiB > 0 && running + own > 0 && !reservedMiB.hasRoom(charged, neededMiB, diskMiB)) continue
+    if (neededMiB > 0 && running + own > 0 && !reservedMiB.hasCapacity(charged, neededMiB, diskMiB)) continue
     reservedMiB.add(charged, neededMiB)
-    handedOver.set(charged, own + placesOf(turn.state, task))
+    dispatched.set(charged, own + dispatchWeight(turn.state, task))
     const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) } as const
     attempts.set(key, Object.assign({}, task, started))
     turn.effect({ kind: 'run', key, task })
@@ -74,22 +74,22 @@ export function startQueued(turn: WorkerTurn): void {
  * Counts others' downloading tasks that yield to `charged` because, including that wait, they have had at least as
  * much time. Otherwise an untrusted peer could block all slots for seconds whenever the queue is empty.
  */
-function givingWayTo({ state, now }: WorkerTurn, charged: string, fetching: readonly StartedAttempt[]): number {
+function countYielding({ state, now }: WorkerTurn, charged: string, fetching: readonly StartedAttempt[]): number {
   const ofOthers = fetching.filter(task => task.charged !== charged)
   return ofOthers.filter(task => state.queue.leadMs(charged, task.charged) <= now - task.begunAtMs).length
 }
 
 /** Large untrusted tasks count as several: they run serially, so two per slot could block others for weeks. */
-function placesOf(state: WorkerState, task: LeasedTask): number {
+function dispatchWeight(state: WorkerState, task: LeasedTask): number {
   return coordinatorPolicy(state, task.coordinator).enforcesQuotas ? slotsTakenBy(state, task) : 1
 }
 
 /** Target total run time of the tasks dispatched ahead per slot. */
 const AHEAD_MS = 500
-const MOST_AHEAD = 16
+const MAX_TASKS_AHEAD = 16
 
 function tasksAhead(runMs: number): number {
-  return Math.min(MOST_AHEAD, Math.max(1, Math.ceil(AHEAD_MS / runMs)))
+  return Math.min(MAX_TASKS_AHEAD, Math.max(1, Math.ceil(AHEAD_MS / runMs)))
 }
 
 /** When the most recently taken slot became free; 0 until all slots have been used. */
@@ -99,7 +99,7 @@ export function slotFreeAt({ ends, config }: Pick<WorkerState, 'ends' | 'config'
 
 /** A task's dominant resource share, in slots: one that uses all memory, cores or GPUs counts as every slot. */
 export function slotsTakenBy(state: WorkerState, { announced }: LeasedTask): number {
-  return Math.max(1, state.owner.allowance.tasks * Math.max(...partsOfMachine(state, announced)))
+  return Math.max(1, state.owner.allowance.tasks * Math.max(...resourceFractions(state, announced)))
 }
 
 /**

@@ -19,9 +19,15 @@ import {
   type StartedAttempt,
   type WorkerAttempt
 } from './attempts.ts'
-import type { Held } from './owner/admission.ts'
-import { type Allowance, type Conditions, freshOwner, type OwnerCommand, type OwnerState } from './owner/allowance.ts'
-import { type PriceAnswer, type PriceQuestion, PriceQueue } from './pricing.ts'
+import type { SlotOccupancy } from './owner/admission.ts'
+import {
+  type Allowance,
+  type Conditions,
+  initialOwnerState,
+  type OwnerCommand,
+  type OwnerState
+} from './owner/allowance.ts'
+import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
 import { Tally } from '../billing/worker/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 
@@ -77,7 +83,7 @@ export interface WorkerState {
   /** unpaid work done for each host's new coordinators, and when that record expires */
   readonly hostLosses: BoundedMap<string, { readonly units: bigint; readonly until: number }>
   /** the same for their debt on results billed in aggregate */
-  readonly newcomersSums: WorkerState['hostLosses']
+  readonly newCoordinatorDebts: WorkerState['hostLosses']
   /** per-host rate limit on leases that never run, see `countUnrun` */
   readonly unrunLeases: BoundedMap<string, TokenBucket>
   /** divides the machine's time among coordinators */
@@ -97,7 +103,7 @@ export interface WorkerState {
   offerSeq: number
   /** time of the last tick, and start of the current period without a long outage, milliseconds */
   tickedAt?: number
-  hereSince?: number
+  awakeSince?: number
   /** `asked`: by the owner, reversible; `stopping`: the process is shutting down */
   draining?: 'asked' | 'stopping'
 }
@@ -120,11 +126,11 @@ export interface CoordinatorView {
   /** rate limit on incarnation claims */
   readonly starts: TokenBucket
   /** when to retry a rate-limited handshake */
-  greetAgainMs?: number
+  retryResumeAtMs?: number
   /** the latest acknowledged heartbeat; its leases are valid for `ttlMs` after it was sent */
   answeredHeartbeat?: { readonly sentAtMs: number; readonly ttlMs: number }
   /** disconnect on the next tick */
-  hangUp?: boolean
+  shouldDisconnect?: boolean
   /** by job */
   readonly bids: BoundedMap<string, StandingBid>
   /** when it last announced a job */
@@ -166,14 +172,14 @@ export interface Machine {
 }
 
 /** Capacities of the bounded maps, which evict their oldest entries. */
-const MOST_ENDED = 10_000
-const MOST_DUE_DRAWS = 1024
-const MOST_AUCTIONS = 200
-const MOST_HOSTS = 10_000
-const MOST_FAILED_IMAGES = 1000
+const MAX_ENDED = 10_000
+const MAX_DUE_DRAWS = 1024
+const MAX_AUCTIONS = 200
+const MAX_HOSTS = 10_000
+const MAX_FAILED_IMAGES = 1000
 
 /** Initial state, with no known coordinators. */
-export function freshWorker(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
+export function initialWorkerState(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
   const { hardware, cores, memoryMiB, numericClass = '' } = config
   return {
     self: signer.self,
@@ -182,23 +188,23 @@ export function freshWorker(signer: Signer, config: WorkerConfig, offered: Offer
     coordinators: new Map(),
     records: new Map(),
     attempts: new Attempts(),
-    ended: new BoundedMap(MOST_ENDED),
+    ended: new BoundedMap(MAX_ENDED),
     cancelled: new Map(),
     earnings: new Map(),
     days: new Map(),
-    owner: freshOwner({ cores, memoryMiB, tasks: config.slots }),
-    dueDraws: new BoundedMap(MOST_DUE_DRAWS),
-    auctions: new BoundedMap(MOST_AUCTIONS),
-    hostLosses: new BoundedMap(MOST_HOSTS),
-    newcomersSums: new BoundedMap(MOST_HOSTS),
-    unrunLeases: new BoundedMap(MOST_HOSTS),
+    owner: initialOwnerState({ cores, memoryMiB, tasks: config.slots }),
+    dueDraws: new BoundedMap(MAX_DUE_DRAWS),
+    auctions: new BoundedMap(MAX_AUCTIONS),
+    hostLosses: new BoundedMap(MAX_HOSTS),
+    newCoordinatorDebts: new BoundedMap(MAX_HOSTS),
+    unrunLeases: new BoundedMap(MAX_HOSTS),
     queue: new FairQueue(),
     delayed: new DelayedMessages(),
     ends: [],
     priceQueue: new PriceQueue(),
     offered,
     machine: { hardware, cores, memoryMiB, numericClass, bandwidth: 0, speed: 0 },
-    failedImages: new BoundedMap(MOST_FAILED_IMAGES),
+    failedImages: new BoundedMap(MAX_FAILED_IMAGES),
     offerSeq: 0
   }
 }
@@ -225,18 +231,18 @@ export type WorkerEvent =
   /** `stops`: the process ends afterwards */
   | { readonly kind: 'drain'; readonly stops?: boolean }
   /** the price script returned or failed */
-  | { readonly kind: 'priced'; readonly key: string; readonly answer: PriceAnswer }
-  | { readonly kind: 'owner'; readonly news: OwnerNews }
+  | { readonly kind: 'priced'; readonly key: string; readonly answer: PriceResponse }
+  | { readonly kind: 'owner'; readonly news: OwnerUpdate }
 
 /** New owner rules, observed usage or a manual command. `command: null` clears the command. */
-export interface OwnerNews {
+export interface OwnerUpdate {
   readonly rules?: OwnerRules
   readonly seen?: Conditions
   readonly command?: OwnerCommand | null
 }
 
 /** `givenBack`: the task was evicted rather than failed, and its lease is declined. */
-export type TaskResult = { readonly held?: Held } & (
+export type TaskResult = { readonly held?: SlotOccupancy } & (
   | ({ readonly ok: true } & Outcome)
   | {
       readonly ok: false
@@ -266,7 +272,7 @@ export type WorkerEffect =
   /** prestarts a sandbox during the auction, to cut the first task's latency */
   | { readonly kind: 'expect-task'; readonly platform: string; readonly appHash: string }
   /** runs the price script; the result arrives as a `priced` event */
-  | { readonly kind: 'price'; readonly question: PriceQuestion }
+  | { readonly kind: 'price'; readonly question: PriceRequest }
   | { readonly kind: 'disconnect'; readonly peer: string; readonly why: string }
   | LogNote
 

@@ -2,7 +2,7 @@ import { asNightshiftError, type ErrorCode } from '../model/errors.ts'
 import { fileListProblem } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { FailedOutcome, TaskSpec, Usage } from '../model/task.ts'
-import type { Pass } from './owner/admission.ts'
+import type { AdmissionPermit } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 
 /** Converts a sandbox failure into a task result. */
@@ -27,7 +27,7 @@ const TRANSPORT_FAILURES: Partial<Record<ErrorCode, 'INPUT_UNAVAILABLE' | 'SPEC_
   NS_E_UNREACHABLE: 'INPUT_UNAVAILABLE',
   NS_E_PROTOCOL: 'SPEC_INVALID'
 }
-const NOTHING_USED = { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0 }
+const ZERO_USAGE = { wallMs: 0, cpuMs: 0, peakMemoryBytes: 0 }
 
 /** A failure before or after the app ran. An invalid spec or broken connection is not classed as this node's fault. */
 export function failureOutsideSandbox(error: unknown, isCancelled: boolean): TaskResult {
@@ -40,12 +40,12 @@ export function failureOutsideSandbox(error: unknown, isCancelled: boolean): Tas
     message: message.slice(0, LIMITS.reasonChars),
     exitCode: 0,
     stderrTail: '',
-    usage: NOTHING_USED
+    usage: ZERO_USAGE
   }
 }
 
 /** The result of a task evicted by the owner or by preemption; undefined otherwise. */
-export function givenBack({ givesUp, why }: Pick<Pass, 'givesUp' | 'why'>): TaskResult | undefined {
+export function evictionResult({ givesUp, why }: Pick<AdmissionPermit, 'givesUp' | 'why'>): TaskResult | undefined {
   const because = why()
   return because === undefined
     ? undefined

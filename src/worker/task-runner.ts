@@ -13,7 +13,7 @@ import {
   type Executor,
   type HostTask,
   type InputFile,
-  LEAST_MEMORY_MIB,
+  MIN_APP_MEMORY_MIB,
   type TaskIo,
   taskId,
   type Usage,
@@ -22,22 +22,22 @@ import {
 import type { Message } from '../protocol/control.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
-import type { GivenContent } from '../storage/given-content.ts'
+import type { ContentProvenance } from '../storage/given-content.ts'
 import { hex } from '../util/hex.ts'
 import type { Logger } from '../util/logger.ts'
 import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
-import { GatheredLog } from './gathered-log.ts'
+import { TaskLogBuffer } from './gathered-log.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
-import { beyondAnnounced, type TaskBounds } from './leases.ts'
-import { type Admission, type Held, LATE_MS, opened, type Pass } from './owner/admission.ts'
+import { announcementViolation, type TaskBounds } from './leases.ts'
+import { type Admission, type SlotOccupancy, LATE_MS, waitForGate, type AdmissionPermit } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
-import { checkFiles, failedResult, failureOutsideSandbox, givenBack } from './task-failures.ts'
+import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
   readonly locks: ContentLocks
-  readonly given: GivenContent
+  readonly given: ContentProvenance
   readonly transport: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'>
   readonly executors: ReadonlyMap<string, Executor>
   readonly caches?: Pick<UserCaches, 'forTask'>
@@ -81,9 +81,9 @@ export class TaskRunner {
   readonly #bundles: JobBundles
   readonly #pool: WarmPool
   /** each task's current admission permit */
-  readonly #passes = new Map<string, Pick<Pass, 'withdraw'>>()
+  readonly #permits = new Map<string, Pick<AdmissionPermit, 'withdraw'>>()
   /** one image fetch per untrusted host while the disk is nearly full */
-  readonly #turns = new Limiter(1)
+  readonly #imageFetches = new Limiter(1)
   #imageParts = 0
 
   constructor(services: TaskServices) {
@@ -105,8 +105,8 @@ export class TaskRunner {
   }
 
   /** Evicts unused apps. Call when the available resources shrink. */
-  makeRoom(): void {
-    this.#bundles.forgetUnused()
+  evictUnusedBundles(): void {
+    this.#bundles.evictUnused()
   }
 
   /** Stops the warm processes. */
@@ -116,7 +116,7 @@ export class TaskRunner {
 
   /** Returns a task that is still waiting for content or a slot. */
   withdraw(key: string, why: Reason): void {
-    this.#passes.get(key)?.withdraw(why)
+    this.#permits.get(key)?.withdraw(why)
   }
 
   /**
@@ -125,25 +125,25 @@ export class TaskRunner {
    */
   async run(key: string, task: LeasedTask, signal: AbortSignal): Promise<TaskResult> {
     const { admission, hook, blobs, log, onWait } = this.#services
-    const content = new Awaited(wait => onWait(key, wait))
-    const pass = admission.prepare(signal)
-    this.#passes.set(key, pass)
-    const until = pass.givesUp
-    const times: { held?: Held } = {}
+    const content = new ContentWaitTimer(wait => onWait(key, wait))
+    const permit = admission.prepare(signal)
+    this.#permits.set(key, permit)
+    const until = permit.givesUp
+    const times: { held?: SlotOccupancy } = {}
     const withTimes = (result: TaskResult): TaskResult => {
-      pass.leave()
-      return Object.assign({}, result, { held: { slotMs: 0, waitedMs: 0, ...times.held, idleMs: pass.idleMs() } })
+      permit.leave()
+      return Object.assign({}, result, { held: { slotMs: 0, waitedMs: 0, ...times.held, idleMs: permit.idleMs() } })
     }
     try {
       const result = await this.#bundles.use(task, until, async bundle => {
-        const lie = beyondAnnounced(bundle.spec, task.announced)
-        if (lie !== undefined) throw new NightshiftError('NS_E_PROTOCOL', lie)
+        const violation = announcementViolation(bundle.spec, task.announced)
+        if (violation !== undefined) throw new NightshiftError('NS_E_PROTOCOL', violation)
         const input = await this.#fetchInput(key, task, until)
         const secrets = await this.#secretsOf(task, bundle, until)
         const image = await this.#fetchImage(task, bundle, until)
-        content.came()
-        pass.leave()
-        if ('ok' in image) return givenBack(pass) ?? image
+        content.arrived()
+        permit.leave()
+        if ('ok' in image) return evictionResult(permit) ?? image
         try {
           // cache hits do not check the signal
           until.throwIfAborted()
@@ -159,10 +159,10 @@ export class TaskRunner {
       const changed = (await hook.changeResult?.(result, blobs, signal)) ?? result
       return withTimes(await this.#makeDurable(key, task, changed, signal))
     } catch (error) {
-      return withTimes(givenBack(pass) ?? failureOutsideSandbox(error, signal.aborted))
+      return withTimes(evictionResult(permit) ?? failureOutsideSandbox(error, signal.aborted))
     } finally {
-      content.came()
-      this.#passes.delete(key)
+      content.arrived()
+      this.#permits.delete(key)
     }
   }
 
@@ -227,8 +227,8 @@ export class TaskRunner {
       return { ...failureOutsideSandbox(new Error(refusal.text), true), code: 'IMAGE_REFUSED' } as TaskResult
     const imagePart: TaskIo['imagePart'] = async (part, until) => await this.#openImagePart(coordinator, part, until)
     // a transfer lasts while any task awaits it, so overlapping leases could keep the disk full indefinitely
-    const takesTurn = charged !== coordinator && bounds().isNearlyFull === true
-    const endTurn = takesTurn ? await this.#turns.acquire({ scope: charged, signal }) : undefined
+    const isSerialized = charged !== coordinator && bounds().isNearlyFull === true
+    const releaseFetchSlot = isSerialized ? await this.#imageFetches.acquire({ scope: charged, signal }) : undefined
     try {
       signal.throwIfAborted()
       // only the owner's app in the owner's job has the coordinator itself as its user
@@ -239,34 +239,34 @@ export class TaskRunner {
       if (typeof fetched === 'object') return { ...failedResult(fetched, fetched.usage), image: image.reference }
       return { release: fetched ?? (() => undefined) }
     } finally {
-      endTurn?.()
+      releaseFetchSlot?.()
     }
   }
 
   /** Runs a task under admission control. Returns the lease if it is suspended for too long. */
-  async #runAdmitted(ready: ReadyTask, signal: AbortSignal, times: { held?: Held }): Promise<TaskResult> {
+  async #runAdmitted(ready: ReadyTask, signal: AbortSignal, times: { held?: SlotOccupancy }): Promise<TaskResult> {
     const { admission } = this.#services
     const { limits, platform } = ready.spec
     // ignore spec sections for other platforms, whose resources are not charged to the coordinator
-    const { container, host } = surroundingsOf(ready, false)
+    const { container, host } = platformSettings(ready, false)
     const { cores, gpus } = container ?? host ?? {}
     const hasGpus = gpuCountOf(gpus) > 0
-    const memoryMiB = Math.max(LEAST_MEMORY_MIB, limits.memoryMiB)
-    const pass = admission.enter({ platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task) }, signal)
-    this.#passes.set(ready.key, pass)
+    const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
+    const permit = admission.enter({ platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task) }, signal)
+    this.#permits.set(ready.key, permit)
     try {
-      await opened(pass.gate, pass.givesUp)
-      const result = await this.#runApp(ready, pass)
-      return result.ok ? result : { ...(givenBack(pass) ?? result), usage: result.usage }
+      await waitForGate(permit.gate, permit.givesUp)
+      const result = await this.#runApp(ready, permit)
+      return result.ok ? result : { ...(evictionResult(permit) ?? result), usage: result.usage }
     } catch (error) {
-      return givenBack(pass) ?? failureOutsideSandbox(error, pass.givesUp.aborted)
+      return evictionResult(permit) ?? failureOutsideSandbox(error, permit.givesUp.aborted)
     } finally {
-      pass.leave()
-      times.held = pass.held()
+      permit.leave()
+      times.held = permit.held()
     }
   }
 
-  async #runApp(ready: ReadyTask, { gate, cores, onCpu, givesUp: signal }: Pass): Promise<TaskResult> {
+  async #runApp(ready: ReadyTask, { gate, cores, onCpu, givesUp: signal }: AdmissionPermit): Promise<TaskResult> {
     const { executors, random, hook, admission, bounds, isOwn, transport } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id
@@ -279,7 +279,7 @@ export class TaskRunner {
       wallMs: Math.min(spec.limits.wallMs, (task.member === undefined ? undefined : task.mostMs) ?? Infinity),
       outputBytes: Math.min(spec.limits.outputBytes, bounds().outputBytes)
     }
-    const log = new GatheredLog(
+    const log = new TaskLogBuffer(
       async (stream, text, until) =>
         await transport.sendBehind(task.coordinator, { log: { attempt: task.id, stream, text } }, until)
     )
@@ -309,7 +309,7 @@ export class TaskRunner {
         limits,
         ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
         isWarm: this.#isWarm(task),
-        ...surroundingsOf(ready, isOwn(task.coordinator))
+        ...platformSettings(ready, isOwn(task.coordinator))
       },
       {
         signal,
@@ -325,7 +325,7 @@ export class TaskRunner {
       }
     )
     const outcome = await running.finally(async () => await log.end(signal))
-    const measured = withRests(outcome.usage, admission.runShare)
+    const measured = withPauses(outcome.usage, admission.runShare)
     const usage = (await hook.afterRun?.(measured, signal)) ?? measured
     if (!outcome.ok) {
       return {
@@ -397,31 +397,31 @@ export class TaskRunner {
 const MOMENT_MS = 10
 
 /** Reports when a task's content is delayed, late, and finally available. */
-class Awaited {
-  readonly #tell: (wait: ContentWait | undefined) => void
+class ContentWaitTimer {
+  readonly #notify: (wait: ContentWait | undefined) => void
   readonly #timers = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
-  #isTold = false
+  #hasNotified = false
 
-  constructor(tell: (wait: ContentWait | undefined) => void) {
-    this.#tell = tell
+  constructor(notify: (wait: ContentWait | undefined) => void) {
+    this.#notify = notify
   }
 
-  came(): void {
+  arrived(): void {
     for (const timer of this.#timers) clearTimeout(timer)
-    if (this.#isTold) this.#tell(undefined)
-    this.#isTold = false
+    if (this.#hasNotified) this.#notify(undefined)
+    this.#hasNotified = false
   }
 
   #after(ms: number, wait: ContentWait): NodeJS.Timeout {
     return setTimeout(() => {
-      this.#isTold = true
-      this.#tell(wait)
+      this.#hasNotified = true
+      this.#notify(wait)
     }, ms).unref()
   }
 }
 
 /** Adds duty cycle pauses to the run time that the sandbox measured, since estimates need elapsed time. */
-function withRests(usage: Usage, runShare: number): Usage {
+function withPauses(usage: Usage, runShare: number): Usage {
   return { ...usage, wallMs: usage.wallMs / runShare }
 }
 
@@ -439,7 +439,7 @@ function isLongList(files: readonly FileRef[]): boolean {
  * the owner's programs.
  * @throws NS_E_PROTOCOL for a container task without an image
  */
-function surroundingsOf(
+function platformSettings(
   { spec: { platform, container, host }, task }: ReadyTask,
   isOwn: boolean
 ): { container?: ContainerTask; host?: HostTask } {

@@ -4,13 +4,13 @@ import { hex } from '../util/hex.ts'
 import { forgetUnneededContent, removeAttempt } from './attempt-lifecycle.ts'
 import { isFinished, localKey } from './attempts.ts'
 import { onRoundResult } from './auction-history.ts'
-import { onDrain, onMachine, onOwnerNews, updateAllowance } from './availability.ts'
+import { onDrain, onMachine, onOwnerUpdate, updateAllowance } from './availability.ts'
 import { declineToBid, offerChangedShares, onAnnounce, onPriced, sendOffers } from './bidding.ts'
 import {
   endRejections,
-  greetAgain,
+  retryThrottledResumes,
   onCoordinatorUp,
-  onlyFinishesFor,
+  isDeniedByOwner,
   onResumeReply,
   sendHeartbeats,
   watchCredit
@@ -22,7 +22,7 @@ import {
   noteRenewal,
   onDraw
 } from '../verification/worker/coordinator-fairness.ts'
-import { onLease, unrunLeft } from './leases.ts'
+import { onLease, unusedLeaseBucket } from './leases.ts'
 import { onReceipt } from '../billing/worker/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
 import { noteContentWait, startQueued } from './run-queue.ts'
@@ -47,7 +47,7 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return
     case 'message':
       onMessage(turn, event.peer, event.message)
-      return forgetUntakenInput(turn, event.peer, event.message)
+      return releaseDeclinedInput(turn, event.peer, event.message)
     case 'task-done':
       return onTaskDone(turn, event.key, event.result, event.content)
     case 'content-wait':
@@ -64,7 +64,7 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
     case 'priced':
       return onPriced(turn, event.key, event.answer)
     case 'owner':
-      return onOwnerNews(turn, event.news)
+      return onOwnerUpdate(turn, event.news)
   }
 }
 
@@ -74,11 +74,11 @@ export function finishWorkerTurn(turn: WorkerTurn): void {
   startQueued(turn)
   const addressed = new Set(turn.sends.map(({ peer }) => peer))
   const { delayed } = turn.state
-  turn.sendDelayed(delayed.peers().filter(peer => addressed.has(peer) || mustHear(turn, peer)))
+  turn.sendDelayed(delayed.peers().filter(peer => addressed.has(peer) || needsFlush(turn, peer)))
 }
 
 /** Results are batched unless the coordinator needs them now to keep this worker busy. */
-function mustHear({ state, tally }: WorkerTurn, peer: string): boolean {
+function needsFlush({ state, tally }: WorkerTurn, peer: string): boolean {
   const live = tally.live(peer)
   // with more leases than can run, a task that ends leaves no slot idle
   return live <= state.config.slots || state.delayed.results(peer) >= live
@@ -86,8 +86,8 @@ function mustHear({ state, tally }: WorkerTurn, peer: string): boolean {
 
 function onTick(turn: WorkerTurn): void {
   endRejections(turn)
-  greetAgain(turn)
-  if (isLongHere(turn)) {
+  retryThrottledResumes(turn)
+  if (isPastGracePeriod(turn)) {
     forgetOldResults(turn)
     forgetMissedDraws(turn)
   }
@@ -102,13 +102,13 @@ function onTick(turn: WorkerTurn): void {
  * Grace period for coordinators to reconnect and pay, after startup or a sleep at least this long. What became overdue
  * meanwhile is not their fault.
  */
-export const AWAY_MS = 3600 * 1000
+export const OUTAGE_GRACE_MS = 3600 * 1000
 
-function isLongHere({ state, now }: WorkerTurn): boolean {
+function isPastGracePeriod({ state, now }: WorkerTurn): boolean {
   const { tickedAt = -Infinity } = state
   state.tickedAt = now
-  if (Math.abs(now - tickedAt) > AWAY_MS) state.hereSince = now
-  return now - (state.hereSince ?? now) >= AWAY_MS
+  if (Math.abs(now - tickedAt) > OUTAGE_GRACE_MS) state.awakeSince = now
+  return now - (state.awakeSince ?? now) >= OUTAGE_GRACE_MS
 }
 
 /** Retention of results that are neither paid nor decided. */
@@ -131,18 +131,18 @@ function onMessage(turn: WorkerTurn, peer: string, message: Message): void {
   if (message.receipt !== undefined) onReceipt(turn, peer, message.receipt)
   else if (message.netting !== undefined) turn.state.extension?.onNetting(turn, peer, message.netting)
   else if (message.resumeReply !== undefined) onResumeReply(turn, view, message.resumeReply)
-  else if (view.admitted || (onlyFinishesFor(view) && !isNewWork)) onWorkMessage(turn, view, message)
+  else if (view.admitted || (isDeniedByOwner(view) && !isNewWork)) onWorkMessage(turn, view, message)
   else declineWork(turn, view, message)
 }
 
 /** Releases a declined lease's inline input, which has already been stored. */
-function forgetUntakenInput(turn: WorkerTurn, peer: string, { lease }: Message): void {
+function releaseDeclinedInput(turn: WorkerTurn, peer: string, { lease }: Message): void {
   if (lease?.input === undefined || lease.input.inline.length === 0) return
   const sha256 = hex(lease.input.sha256)
-  if (turn.state.attempts.need(sha256, lease.input.size)) return
+  if (turn.state.attempts.isReferenced(sha256, lease.input.size)) return
   turn.forget([sha256])
   // storing and deleting it costs as much as a lease that never runs
-  unrunLeft(turn, peer)?.take(1, turn.now)
+  unusedLeaseBucket(turn, peer)?.take(1, turn.now)
 }
 
 function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message): void {
@@ -178,8 +178,9 @@ function declineWork(turn: WorkerTurn, view: CoordinatorView, { lease, announce 
  */
 export function isQuiet({ attempts, coordinators, priceQueue, delayed, draining }: WorkerState): boolean {
   if (draining !== undefined || priceQueue.asked.size > 0 || delayed.peers().length > 0) return false
-  for (const { admitted, rejection, hangUp, greetAgainMs } of coordinators.values())
-    if (hangUp === true || greetAgainMs !== undefined || (!admitted && rejection === undefined)) return false
+  for (const { admitted, rejection, shouldDisconnect, retryResumeAtMs } of coordinators.values())
+    if (shouldDisconnect === true || retryResumeAtMs !== undefined || (!admitted && rejection === undefined))
+      return false
   // an accepted result only waits for its receipt
   for (const { state } of attempts.values()) if (state !== 'ACCEPTED') return false
   return true

@@ -13,7 +13,7 @@ it('limits a user to half of the connections, even if all authenticate at once',
     Object.defineProperty(new Socket(), 'remotePort', { value })
   )
   for (const socket of sockets) server.emit('connection', socket)
-  for (const socket of sockets) limit.know(socket, 'eve')
+  for (const socket of sockets) limit.attribute(socket, 'eve')
   expect(sockets.filter(socket => !socket.destroyed)).toHaveLength(256)
 })
 
@@ -29,7 +29,7 @@ it.each([2, 20])('keeps a fair share for another user when %i users take all con
       return destroy()
     }
     server.emit('connection', socket)
-    limit.know(socket, who)
+    limit.attribute(socket, who)
     return socket
   }
   const takeAll = (): void => {

@@ -36,7 +36,7 @@ describe('access to content by hash', () => {
   afterAll(async () => await network.close())
 
   /** The responses of every route that takes the hash of `text`. */
-  async function answersTo(api: Api, text: string): Promise<readonly { readonly status: number }[]> {
+  async function responsesFor(api: Api, text: string): Promise<readonly { readonly status: number }[]> {
     const files = [{ path: 'main.py', ...refOf(text) }]
     return [
       await api.request('HEAD', pathOf(text)),
@@ -48,10 +48,10 @@ describe('access to content by hash', () => {
   }
 
   it('hides the existence of content from a member who did not upload it', async () => {
-    const absent = await answersTo(eve, 'secret')
+    const absent = await responsesFor(eve, 'secret')
     expect(absent.filter(({ status }) => status < 400)).toEqual([])
     await ada.upload(Buffer.from('secret'))
-    expect(await answersTo(eve, 'secret')).toEqual(absent)
+    expect(await responsesFor(eve, 'secret')).toEqual(absent)
     for (const api of [ada, admin, network.api]) expect(await api.call('GET', pathOf('secret'))).toBe('secret')
     await eve.upload(Buffer.from('secret'))
     expect(await eve.call('GET', pathOf('secret'))).toBe('secret')

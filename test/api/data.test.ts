@@ -1,6 +1,6 @@
 import fastify from 'fastify'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { routesAbout } from '../../src/server/api/routes/common-schemas.ts'
+import { taggedRoutes } from '../../src/server/api/routes/common-schemas.ts'
 import { dataRoutes } from '../../src/server/api/routes/data.ts'
 import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-access.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
@@ -31,7 +31,7 @@ it('limits concurrent output listings per user', async () => {
     get: (_: unknown, id: string) => ({ order: { id }, job: coordinator.jobs.get(id) }),
     refuseCommandJob: (_: string) => {}
   }
-  dataRoutes(routesAbout('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)
+  dataRoutes(taggedRoutes('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
   const ask = async (id: string): Promise<unknown> => await (await fetch(`${url}/jobs/${id}/results`)).json()
   const answers = Promise.all(ids.map(ask))

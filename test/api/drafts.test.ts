@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import { AnswerRoom } from '../../src/sdk/client/answer-room.ts'
+import { ResponseBudget } from '../../src/sdk/client/answer-room.ts'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { Catalog } from '../../src/server/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'
@@ -45,7 +45,7 @@ it('omits parameters from brief job lists, so a member cannot bloat them', async
   await api.call('POST', '/v1/computing/jobs', { app: 'hello', params: { app: { a: 'a'.repeat(100_000) } } })
   const { token = '' } = (await readEndpoint(join(dir, 'coordinator'))) ?? {}
   const client = new Nightshift({ url: coordinator.apiUrl, token })
-  vi.spyOn(client, 'room').mockReturnValue(new AnswerRoom(100_000))
+  vi.spyOn(client, 'room').mockReturnValue(new ResponseBudget(100_000))
   expect(await client.jobs.list()).toEqual([])
   expect((await api.call('POST', '/v1/computing/jobs/filter', { brief: true })).data[0]).not.toHaveProperty('params')
   expect((await api.call('GET', '/v1/computing/jobs')).data[0]).toHaveProperty('params.app.a')

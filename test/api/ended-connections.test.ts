@@ -6,14 +6,14 @@ import tls from 'node:tls'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createServer } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 
 /** Fits in the server's kernel send buffer, but not in the receive buffer of a client that does not read. */
-const ANSWER = 'a'.repeat(600_000)
-const pem = ownCertificate()
+const RESPONSE_BODY = 'a'.repeat(600_000)
+const pem = selfSignedCertificate()
 
 /** The /proc/net/tcp entries for the server side of a connection. */
-function keptFor({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | 'remotePort'>): readonly string[] {
+function kernelSockets({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | 'remotePort'>): readonly string[] {
   const [from, to] = [localPort, remotePort].map(port => port.toString(16).toUpperCase().padStart(4, '0'))
   return readFileSync('/proc/net/tcp', 'utf8')
     .split('\n')
@@ -22,11 +22,11 @@ function keptFor({ localPort = 0, remotePort = 0 }: Pick<Socket, 'localPort' | '
 
 describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS', way => {
   /** Resolves once the kernel has buffered a whole response that the client has not read. */
-  async function answered(headers = '') {
+  async function bufferResponse(headers = '') {
     const remote = way === 'with' ? { tls: { cert: pem, key: pem } } : {}
     const server = createServer('coordinator', createLogger('error', {}), remote)
     onTestFinished(async () => await server.close())
-    const route = vi.fn<() => Promise<string>>(async () => ANSWER)
+    const route = vi.fn<() => Promise<string>>(async () => RESPONSE_BODY)
     server.get('/', route)
     const port = Number(new URL(await server.listen({ host: '127.0.0.1', port: 0 })).port)
     const client = way === 'with' ? tls.connect({ port, host: '127.0.0.1', ca: pem }) : connect(port, '127.0.0.1')
@@ -43,8 +43,8 @@ describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS',
   it.each(['closes its end', 'is sent away', 'is sent away while it ends', 'is silent for long', 'asks on'])(
     'frees the kernel buffers of a client that stops reading and %s',
     async how => {
-      const { client, tcp, socket, closed, ends, route } = await answered()
-      expect(keptFor(ends)).toHaveLength(1)
+      const { client, tcp, socket, closed, ends, route } = await bufferResponse()
+      expect(kernelSockets(ends)).toHaveLength(1)
       if (how === 'closes its end') client.end()
       else if (how === 'is sent away') tcp.destroy()
       else if (how === 'is sent away while it ends') process.nextTick((ending: Socket) => ending.destroy(), tcp.end())
@@ -52,7 +52,7 @@ describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS',
       if (how === 'is silent for long') socket.emit('timeout')
       if (how === 'asks on') client.write('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')
       await closed
-      expect(keptFor(ends)).toEqual([])
+      expect(kernelSockets(ends)).toEqual([])
       // Browsers resend a request whose connection closed, so it must not have run.
       expect(route).toHaveBeenCalledOnce()
     }
@@ -61,11 +61,11 @@ describe.runIf(process.platform === 'linux').each(['without', 'with'])('%s TLS',
   it.each(['asked for the end', 'was silent'])(
     'keeps the connection until a slow reader that %s has the whole response',
     async how => {
-      const { client, tcp, socket, closed } = await answered(how === 'was silent' ? '' : 'Connection: close\r\n')
+      const { client, tcp, socket, closed } = await bufferResponse(how === 'was silent' ? '' : 'Connection: close\r\n')
       if (how === 'was silent') socket.emit('timeout')
       if (!socket.writableFinished && !socket.destroyed) await once(socket, 'finish')
       expect(tcp.destroyed).toBe(false)
-      expect((await client.toArray()).join('').endsWith(`\r\n${ANSWER}`)).toBe(true)
+      expect((await client.toArray()).join('').endsWith(`\r\n${RESPONSE_BODY}`)).toBe(true)
       await closed
     }
   )

@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 
 /** A client of a fake remote coordinator that sends the same response to every request. */
-async function answering(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {
+async function clientReceiving(start: string, piece: string, times: number, end = ''): Promise<Nightshift> {
   const server = createServer((_, response) => {
     Readable.from([start, ...Array<string>(times).fill(piece), end]).pipe(response)
   }).listen(0, '127.0.0.1')
@@ -35,24 +35,24 @@ it.each<[string, string, (client: Nightshift) => Promise<unknown>]>([
   ['an event', 'data: ', async client => await count(client.events('j-a'))],
   ['an event behind an open quote', ': "\rdata: ', async client => await count(client.events('j-a'))]
 ])('rejects %s that would exhaust memory, before parsing it', async (_, start, ask) => {
-  await expect(ask(await answering(`${start}{"\\"":"\\\\","a":[`, OBJECTS, 200, '{}]}\n\n'))).rejects.toMatchObject(
-    TOO_LARGE
-  )
+  await expect(
+    ask(await clientReceiving(`${start}{"\\"":"\\\\","a":[`, OBJECTS, 200, '{}]}\n\n'))
+  ).rejects.toMatchObject(TOO_LARGE)
 })
 
 it('rejects endless pagination', async () => {
-  const client = await answering(`{"pagination":{"hasNext":true},"data":[],"a":[`, NUMBERS, 10, '0]}')
+  const client = await clientReceiving(`{"pagination":{"hasNext":true},"data":[],"a":[`, NUMBERS, 10, '0]}')
   await expect(client.jobs.list()).rejects.toMatchObject(TOO_LARGE)
   await expect(client.blocks.list('apps')).rejects.toMatchObject(TOO_LARGE)
 })
 
 it('does not count JSON punctuation inside strings as values', async () => {
-  const client = await answering('{"a":"\\"', OBJECTS, 200, '"}')
+  const client = await clientReceiving('{"a":"\\"', OBJECTS, 200, '"}')
   await expect(client.get('/v1/dev/templates')).resolves.toHaveProperty('a')
 })
 
 it('accepts any number of streamed lines and events', async () => {
   const item = `{"a":[${NUMBERS}0]}\n\n`
-  expect(await count((await answering('', item, 100)).lines('/v1/computing/jobs/j-a/logs'))).toBe(100)
-  expect(await count((await answering('', `data: ${item}`, 100)).events('j-a'))).toBe(100)
+  expect(await count((await clientReceiving('', item, 100)).lines('/v1/computing/jobs/j-a/logs'))).toBe(100)
+  expect(await count((await clientReceiving('', `data: ${item}`, 100)).events('j-a'))).toBe(100)
 })

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { BEAT_MS, lastingAnswer } from '../../src/server/api/lasting-answer.ts'
+import { STREAM_HEARTBEAT_MS, streamingResponse } from '../../src/server/api/lasting-answer.ts'
 import { ApiClient } from '../../src/sdk/client/api-client.ts'
 import { followJob, followLogs } from '../../src/sdk/client/follow.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
@@ -11,18 +11,18 @@ const event = (state: string): string => `event: job\ndata: ${JSON.stringify({ s
 
 describe('following a job across coordinator restarts', () => {
   const servers: Server[] = []
-  let told: string[] = []
+  let notices: string[] = []
 
   afterEach(() => {
     for (const server of servers.splice(0)) {
       server.closeAllConnections()
       server.close()
     }
-    told = []
+    notices = []
   })
 
   /** Connects to successive coordinators, each on its own port, with one failed attempt between them. */
-  function lives(...answers: readonly RequestListener[]) {
+  function restartingCoordinator(...answers: readonly RequestListener[]) {
     const left = answers.flatMap(answer => [answer, undefined])
     return {
       connect: async () => {
@@ -33,8 +33,8 @@ describe('following a job across coordinator restarts', () => {
         await once(server, 'listening')
         return new ApiClient({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: 'token' })
       },
-      onAway: (error: NightshiftError) => told.push(`away: ${error.message}`),
-      onBack: () => told.push('back')
+      onAway: (error: NightshiftError) => notices.push(`away: ${error.message}`),
+      onBack: () => notices.push('back')
     }
   }
 
@@ -52,7 +52,7 @@ describe('following a job across coordinator restarts', () => {
   }
 
   it('reports each outage once and follows the job to its end', async () => {
-    const following = lives(
+    const following = restartingCoordinator(
       broken(event('PARTITIONING')),
       (_request, response) => response.writeHead(503).end('{"statusCode":503,"error":"Service Unavailable"}'),
       (_request, response) => response.end(event('RUNNING')),
@@ -60,7 +60,7 @@ describe('following a job across coordinator restarts', () => {
     )
     const views = await all(followJob('j-a', following))
     expect(views.map(({ state }) => state)).toEqual(['PARTITIONING', 'RUNNING', 'COMPLETED'])
-    expect(told).toEqual([
+    expect(notices).toEqual([
       expect.stringContaining("away: the coordinator's response was interrupted"),
       'back',
       expect.stringContaining('away: the coordinator closed the event stream'),
@@ -69,7 +69,7 @@ describe('following a job across coordinator restarts', () => {
   })
 
   it('yields each log line once', async () => {
-    const lines = lives(broken('{"line":1}\n\n{"line":2}\n{"li'), (_request, response) =>
+    const lines = restartingCoordinator(broken('{"line":1}\n\n{"line":2}\n{"li'), (_request, response) =>
       response.end('{"line":1}\n{"line":2}\n{"line":3}\n')
     )
     expect(await all(followLogs('/v1/computing/jobs/j-a/logs?follow=true', lines))).toEqual([
@@ -81,7 +81,9 @@ describe('following a job across coordinator restarts', () => {
 
   it('propagates other errors', async () => {
     const refusal = { error: { code: 'NS_E_JOB_UNKNOWN', message: 'there is no job j-a' } }
-    const following = lives((_request, response) => response.writeHead(404).end(JSON.stringify(refusal)))
+    const following = restartingCoordinator((_request, response) =>
+      response.writeHead(404).end(JSON.stringify(refusal))
+    )
     await expect(all(followJob('j-a', following))).rejects.toMatchObject({ code: 'NS_E_JOB_UNKNOWN' })
   })
 })
@@ -95,10 +97,10 @@ describe('a streaming response', () => {
         happens = resolve
       })
     })()
-    const answer = lastingAnswer(news, text => text, 'beat')[Symbol.asyncIterator]()
+    const answer = streamingResponse(news, text => text, 'beat')[Symbol.asyncIterator]()
     const read = async (): Promise<unknown> => {
       const next = answer.next()
-      await vi.advanceTimersByTimeAsync(BEAT_MS)
+      await vi.advanceTimersByTimeAsync(STREAM_HEARTBEAT_MS)
       return (await next).value as unknown
     }
     for (const _ of [1, 2, 3]) expect(await read()).toBe('beat')

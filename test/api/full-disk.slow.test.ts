@@ -1,5 +1,5 @@
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest'
-import { CHECKED_BYTES, RESERVE_BYTES } from '../../src/fs/disk-reserve.ts'
+import { DISK_CHECK_INTERVAL_BYTES, RESERVE_BYTES } from '../../src/fs/disk-reserve.ts'
 import { localNetwork } from '../support/network.ts'
 
 // Test files share a module cache, so keep the mocks out of it.
@@ -38,7 +38,7 @@ it.each([
   const contactInfo = Object.fromEntries(Array.from('abcde', name => [name, 'a'.repeat(1000)]))
   expect(await post('/auth/user', { contactInfo })).toBe(200)
   disk.free = shareLeft * RESERVE_BYTES
-  expect(await post('/dev/templates', { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) })).toBe(507)
+  expect(await post('/dev/templates', { id: 'a', app: 'a', notes: 'a'.repeat(DISK_CHECK_INTERVAL_BYTES) })).toBe(507)
 
   await api.call(method, `/v1/auth${path.replace('ID', id)}`, change)
   expect(await post('/computing/join-codes', {})).toBe(refusal)
@@ -53,7 +53,7 @@ it('invalidates a token that signs out on a full disk', async () => {
   const key = await api.call('POST', '/v1/auth/api_key', { name: 'a' })
   const { token } = (await api.call('POST', '/v1/auth/access_token', key as object)) as { token: string }
   disk.free = 0.49 * RESERVE_BYTES
-  const template = { id: 'a', app: 'a', notes: 'a'.repeat(CHECKED_BYTES) }
+  const template = { id: 'a', app: 'a', notes: 'a'.repeat(DISK_CHECK_INTERVAL_BYTES) }
   await expect(api.call('POST', '/v1/dev/templates', template)).rejects.toThrow('no space')
 
   // The failure is reported because the token would be valid again after a restart.

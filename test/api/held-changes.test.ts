@@ -24,7 +24,7 @@ vi.mock('../../src/data/blocks/params.ts', async original => {
 
 const ID = 'j-abcdefghijklmnop'
 const MANIFEST = { name: 'tool', version: '0.1', platform: 'python-wasm', entrypoint: 'main.py' }
-const THIEFS = { ...MANIFEST, version: '9.0' }
+const ATTACKER_MANIFEST = { ...MANIFEST, version: '9.0' }
 let network: LocalNetwork
 let files: readonly object[] = []
 
@@ -38,7 +38,7 @@ afterAll(async () => await network.close())
 
 async function archive(): Promise<object> {
   const tar = pack()
-  tar.entry({ name: 'manifest.json' }, JSON.stringify(THIEFS))
+  tar.entry({ name: 'manifest.json' }, JSON.stringify(ATTACKER_MANIFEST))
   tar.entry({ name: 'schema.json' }, '{}')
   tar.entry({ name: 'app/main.py' }, 'pass')
   tar.finalize()
@@ -52,7 +52,7 @@ async function stateOf(api: Api): Promise<unknown> {
 }
 
 it.each([
-  ['/v1/dev/blocks', async () => ({ manifest: THIEFS, files, paramsSchema: {} })],
+  ['/v1/dev/blocks', async () => ({ manifest: ATTACKER_MANIFEST, files, paramsSchema: {} })],
   ['/v1/dev/apps', archive],
   [`/v1/computing/jobs/${ID}/params`, async () => ({ app: { of: 'thief' } })],
   ['/v1/computing/jobs', async () => ({ jobId: ID, params: { app: { of: 'thief' } } })],

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
 /** Concurrent commands per user. */
-const PLACES = 8
+const SLOTS = 8
 let network: LocalNetwork
 
 beforeAll(async () => {
@@ -14,7 +14,7 @@ beforeAll(async () => {
 afterAll(async () => await network.close())
 
 /** Creates a member whose key is stolen. `revoke` revokes it and returns a client with a new key. */
-async function robbedUser(userId: string) {
+async function compromisedUser(userId: string) {
   const { api } = network
   const newKey = async () =>
     (await api.call('POST', '/v1/auth/api_key', { name: 'a', userId })) as { apiKey: string; id: string }
@@ -28,9 +28,9 @@ async function robbedUser(userId: string) {
 }
 
 it('frees the slots of unfinished requests when their key is revoked', async () => {
-  const { stolen, revoke } = await robbedUser('ada')
+  const { stolen, revoke } = await compromisedUser('ada')
   const headers = { authorization: stolen, 'content-type': 'application/json', expect: '100-continue' }
-  const held = Array.from({ length: PLACES }, () =>
+  const held = Array.from({ length: SLOTS }, () =>
     request(`${network.coordinator.apiUrl}/v1/auth/api_key`, { method: 'POST', headers }).on('error', () => undefined)
   )
   onTestFinished(() => held.forEach(sent => sent.destroy()))
@@ -40,7 +40,7 @@ it('frees the slots of unfinished requests when their key is revoked', async () 
 })
 
 it('aborts a request to a data source when its key is revoked', async () => {
-  const { stolen, revoke } = await robbedUser('bob')
+  const { stolen, revoke } = await compromisedUser('bob')
   const [asked, left] = [vi.fn<() => void>(), vi.fn<() => void>()]
   const silent = createServer((_, answer) => answer.once('close', left).writeProcessing(asked)).listen(0, '127.0.0.1')
   onTestFinished(() => silent.close().closeAllConnections())

@@ -9,7 +9,7 @@ import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { localNetwork } from '../support/network.ts'
 
 /** A coordinator with two members and a request helper. */
-async function coordinatorOfTwo() {
+async function coordinatorWithTwoUsers() {
   const network = await localNetwork(0)
   onTestFinished(async () => {
     await network.close()
@@ -29,7 +29,7 @@ async function coordinatorOfTwo() {
 }
 
 it('one key cannot fill the memory of the coordinator with jobs', async () => {
-  const { ask, eve, zoe } = await coordinatorOfTwo()
+  const { ask, eve, zoe } = await coordinatorWithTwoUsers()
   const long = { app: 'a', params: { app: { text: 'a'.repeat(3 * 2 ** 20) } } }
   const statuses: number[] = []
   for (let i = 0; i < 43; i++) statuses.push((await ask('/computing/jobs', eve, long)).status)
@@ -38,7 +38,7 @@ it('one key cannot fill the memory of the coordinator with jobs', async () => {
 })
 
 it('one key cannot take all connections to the API', async () => {
-  const { network, ask, eve, zoe } = await coordinatorOfTwo()
+  const { network, ask, eve, zoe } = await coordinatorWithTwoUsers()
   const port = Number(new URL(network.coordinator.apiUrl).port)
   const taken = Array.from({ length: 520 }, () =>
     connect(port, '127.0.0.1')

@@ -14,7 +14,7 @@ import { SLOW } from '../support/full.ts'
 
 const MANIFEST = { name: 'tool', version: '0.1', platform: 'python-wasm', entrypoint: 'main.py' }
 
-interface JobAnswer {
+interface JobResponse {
   readonly job: { readonly id: string }
 }
 
@@ -83,7 +83,7 @@ describe('a malicious API client', () => {
         member,
         JSON.stringify({ app: 'a', params: { app: { text: text(3) } } })
       )
-      ids.push((JSON.parse(made.text) as JobAnswer).job.id)
+      ids.push((JSON.parse(made.text) as JobResponse).job.id)
     }
     const before = process.memoryUsage()
     const readers = Array.from({ length: 4 }, () =>
@@ -106,7 +106,7 @@ describe('a malicious API client', () => {
 
   it('cannot write into the disk reserve, but can still delete', async () => {
     const long = JSON.stringify({ app: 'a', description: 'a'.repeat(4096) })
-    const { job } = JSON.parse((await ask('/computing/jobs', member, long)).text) as JobAnswer
+    const { job } = JSON.parse((await ask('/computing/jobs', member, long)).text) as JobResponse
     const full = vi.spyOn(DiskReserve.prototype, 'admit').mockRejectedValue(noSpace('the coordinator'))
     const another = await ask('/computing/jobs', member, long)
     const renamed = await ask(`/computing/jobs/${job.id}/jobname`, member, '{"name":"b"}')
@@ -149,7 +149,12 @@ describe('a malicious API client', () => {
   })
 
   /** Starts a request and withholds its body. The returned function sends it and resolves to the status. */
-  async function begun(path: string, token: string, body: string, method: string): Promise<() => Promise<number>> {
+  async function beginRequest(
+    path: string,
+    token: string,
+    body: string,
+    method: string
+  ): Promise<() => Promise<number>> {
     const headers = { authorization: token, 'content-type': 'application/json', expect: '100-continue' }
     const sent = request(`${network.coordinator.apiUrl}/v1${path}`, { method, headers })
     const status = once(sent, 'response').then(
@@ -170,9 +175,9 @@ describe('a malicious API client', () => {
 
   it('cannot retain a privilege by withholding a request body', async () => {
     const { id, apiKey } = await newAdmin('bob')
-    const promotion = await begun('/auth/users/bob', apiKey, '{"role":"admin"}', 'PATCH')
-    const image = await begun('/dev/images?name=python', apiKey, '', 'PUT')
-    const newKey = await begun('/auth/api_key', apiKey, '{"name":"spare"}', 'POST')
+    const promotion = await beginRequest('/auth/users/bob', apiKey, '{"role":"admin"}', 'PATCH')
+    const image = await beginRequest('/dev/images?name=python', apiKey, '', 'PUT')
+    const newKey = await beginRequest('/auth/api_key', apiKey, '{"name":"spare"}', 'POST')
     await ask('/auth/users/bob', owner, '{"role":"member"}', 'PATCH')
     expect(await promotion()).toBe(403)
     await ask(`/auth/api_keys/${id}/revoke`, owner)
@@ -184,9 +189,9 @@ describe('a malicious API client', () => {
 
   it('cannot re-enable its account by racing the request that disables it', async () => {
     const { apiKey } = await newAdmin('max')
-    const shutOut = await begun('/auth/users/max', owner, '{"disabled":true}', 'PATCH')
-    const letIn = await begun('/auth/users/max', apiKey, '{"disabled":false}', 'PATCH')
-    await Promise.all([shutOut(), letIn()])
+    const disable = await beginRequest('/auth/users/max', owner, '{"disabled":true}', 'PATCH')
+    const enable = await beginRequest('/auth/users/max', apiKey, '{"disabled":false}', 'PATCH')
+    await Promise.all([disable(), enable()])
     expect((await ask('/auth/user', apiKey, undefined, 'GET')).status).toBe(401)
   })
 
@@ -266,7 +271,7 @@ describe('a malicious API client', () => {
     await ask('/dev/blocks', member, JSON.stringify(block))
     await ask('/wallet/topup', owner, JSON.stringify({ amount: '10', userId: 'eve' }))
     const wanted = JSON.stringify({ app: 'quick', run: true, config: { note: text(1) } })
-    const { job } = JSON.parse((await ask('/computing/jobs', member, wanted)).text) as JobAnswer
+    const { job } = JSON.parse((await ask('/computing/jobs', member, wanted)).text) as JobResponse
     const url = `${network.coordinator.apiUrl}/v1/computing/live?job=${job.id}`
     const reader = (await fetch(url, { headers: { authorization: member } })).body?.getReader()
     let told = ''
@@ -284,7 +289,7 @@ describe('a malicious API client', () => {
 
   it('cannot exempt a job from the limits through a template field', async () => {
     await ask('/dev/templates', member, JSON.stringify({ id: 'started', app: 'a', isStarted: true }))
-    const made = JSON.parse((await ask('/computing/jobs', member, '{"templateId":"started"}')).text) as JobAnswer
+    const made = JSON.parse((await ask('/computing/jobs', member, '{"templateId":"started"}')).text) as JobResponse
     expect((await ask(`/computing/jobs/${made.job.id}`, member, undefined, 'GET')).status).toBe(200)
   })
 

@@ -51,24 +51,24 @@ describe('the job and task feed', () => {
       state: 'RUNNING'
     }))
     const { next, change } = openFeed(() => running)
-    const told: string[] = []
+    const received: string[] = []
     const readUntil = async (count: number): Promise<void> => {
-      while (told.length < count) {
+      while (received.length < count) {
         const text = next()
         change(JOB)
         const tasks = messagesIn(await text).filter(({ event }) => event === 'task')
         expect(tasks.length).toBeLessThanOrEqual(100)
-        told.push(...tasks.map(({ data }) => `${data.id} ${data.state}`))
+        received.push(...tasks.map(({ data }) => `${data.id} ${data.state}`))
       }
     }
     await readUntil(250)
-    expect(new Set(told)).toEqual(new Set(running.map(({ id }) => `${id} RUNNING`)))
-    expect(told).toHaveLength(250)
+    expect(new Set(received)).toEqual(new Set(running.map(({ id }) => `${id} RUNNING`)))
+    expect(received).toHaveLength(250)
 
     running = running.slice(0, 10)
     await readUntil(490)
-    expect(told.slice(250).every(text => text.endsWith('ENDED'))).toBe(true)
-    expect(new Set(told).size).toBe(490)
+    expect(received.slice(250).every(text => text.endsWith('ENDED'))).toBe(true)
+    expect(new Set(received).size).toBe(490)
   })
 
   it('splits large updates to bound the memory of a slow reader', async () => {
@@ -76,13 +76,13 @@ describe('the job and task feed', () => {
     const { next, change } = openFeed(() => [], { text: 'a'.repeat(10_000) })
     let text = next()
     for (const id of ids) change(id)
-    const told: string[] = []
-    while (told.length < ids.length) {
+    const received: string[] = []
+    while (received.length < ids.length) {
       expect((await text).length).toBeLessThan(100_000)
-      told.push(...messagesIn(await text).map(({ data }) => data.id))
-      if (told.length < ids.length) text = next()
+      received.push(...messagesIn(await text).map(({ data }) => data.id))
+      if (received.length < ids.length) text = next()
     }
-    expect(told).toEqual(ids)
+    expect(received).toEqual(ids)
   })
 
   it('limits the jobs per user in one round', async () => {
@@ -90,10 +90,10 @@ describe('the job and task feed', () => {
     const { next, change } = openFeed(() => [], { text: 'a'.repeat(15_000) })
     const first = next()
     for (const id of ids) change(id)
-    const told = messagesIn(await first).map(({ data }) => data.id)
-    while (told.length < ids.length) told.push(...messagesIn(await next()).map(({ data }) => data.id))
-    expect(told.indexOf('ana-0')).toBeLessThan(80)
-    expect(told.toSorted()).toEqual(ids.toSorted())
+    const received = messagesIn(await first).map(({ data }) => data.id)
+    while (received.length < ids.length) received.push(...messagesIn(await next()).map(({ data }) => data.id))
+    expect(received.indexOf('ana-0')).toBeLessThan(80)
+    expect(received.toSorted()).toEqual(ids.toSorted())
   })
 
   it('disconnects a stalled reader whose backlog keeps growing', async () => {

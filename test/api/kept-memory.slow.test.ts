@@ -18,7 +18,7 @@ async function archiveOf(manifest: object, template?: string): Promise<{ readonl
 }
 
 /** Heap bytes retained per call, after as many warm-up calls. */
-async function bytesOfEach(times: number, call: (i: number) => Promise<unknown>): Promise<number> {
+async function retainedBytesPerCall(times: number, call: (i: number) => Promise<unknown>): Promise<number> {
   for (let i = 0; i < times; i++) await call(i)
   const before = heapBytes()
   for (let i = 0; i < times; i++) await call(times + i)
@@ -33,7 +33,7 @@ it('retains no memory for duplicate keys in an archived template', async () => {
     const template = `{"id":"t${i}","app":"a","params":{"app":{"list":[${list}]}}}`
     return await api.call('POST', '/v1/dev/apps', await archiveOf(MANIFEST, template))
   }
-  expect(await bytesOfEach(3, push)).toBeLessThan(3_000_000)
+  expect(await retainedBytesPerCall(3, push)).toBeLessThan(3_000_000)
 })
 
 it.each([
@@ -47,5 +47,5 @@ it.each([
   const place = { ...numbers, dataSourceDescriptor: 'bypass', params: numbers }
   const job = { app: 'a', run, config: { ...numbers, budget: '0' }, dataSource: place, dataDestination: place }
   const create = async (): Promise<unknown> => await api.call('POST', '/v1/computing/jobs', job)
-  expect(await bytesOfEach(100, create)).toBeLessThan(45_000)
+  expect(await retainedBytesPerCall(100, create)).toBeLessThan(45_000)
 })

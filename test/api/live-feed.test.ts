@@ -18,13 +18,13 @@ async function benchOfTest(): Promise<{ readonly bench: Bench; readonly end: Abo
 
 /** A fake `onChange` and its trigger. */
 function changes(): Pick<Service['jobList'], 'onChange'> & { readonly change: (id: string) => void } {
-  let tell: (id: string) => void = () => undefined
+  let notify: (id: string) => void = () => undefined
   return {
     onChange: listener => {
-      tell = listener
+      notify = listener
       return () => undefined
     },
-    change: id => tell(id)
+    change: id => notify(id)
   }
 }
 
@@ -67,13 +67,13 @@ it('shares event buffers between subscribers of different jobs', async () => {
   const pages = opened.map(id => feed.read({ id: 'ana' } as User, id, end.signal)[Symbol.asyncIterator]())
   await Promise.all(pages.map(async page => await page.next()))
   change(changing)
-  const told = pages.map(async page => {
+  const received = pages.map(async page => {
     for (;;) {
       const { value } = (await page.next()) as { value: Buffer }
       if (value.includes(changing)) return value
     }
   })
-  const [first, second] = await Promise.all(told)
+  const [first, second] = await Promise.all(received)
   expect(first).toBe(second)
 })
 
@@ -104,8 +104,9 @@ it('limits the jobs per user in one round, since stalled subscribers retain roun
   const page = feed.read({ id: 'local' } as User, undefined, end.signal)[Symbol.asyncIterator]()
   await page.next()
   for (const id of ids) change(id)
-  const told: string[] = []
-  while (told.length < ids.length) told.push(...(String((await page.next()).value).match(/(eve|ana)-\d+/g) ?? []))
-  expect(told.indexOf('ana-0')).toBeLessThan(30)
-  expect(told.toSorted()).toEqual(ids.toSorted())
+  const received: string[] = []
+  while (received.length < ids.length)
+    received.push(...(String((await page.next()).value).match(/(eve|ana)-\d+/g) ?? []))
+  expect(received.indexOf('ana-0')).toBeLessThan(30)
+  expect(received.toSorted()).toEqual(ids.toSorted())
 })

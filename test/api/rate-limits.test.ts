@@ -13,7 +13,7 @@ async function post(path: string, headers: Record<string, string> = {}, body: ob
 }
 
 /** Sends requests until they are rate-limited. */
-async function useUp(path: string): Promise<void> {
+async function exhaustLimit(path: string): Promise<void> {
   for (let left = 300; (await post(path)).status !== 429; left--) expect(left).toBeGreaterThan(0)
 }
 
@@ -43,7 +43,7 @@ it('lets a user sign in from a rate-limited address', async () => {
     ['/v1/auth/session', { apiKey }],
     ['/v1/auth/session', { link: link.split('#link=')[1] }]
   ] as const) {
-    await useUp(path)
+    await exhaustLimit(path)
     expect((await post(path, {}, body)).status).toBe(200)
   }
 })
@@ -52,7 +52,7 @@ it('accepts a valid signed URL from a rate-limited address', async () => {
   const job = { app: 'a', dataSource: { dataSourceDescriptor: 'file', params: {} } }
   const made = await (await post('/v1/computing/jobs', { authorization: apiKey }, job)).text()
   const link = /http:[^"]+signature=[^"]+/.exec(made)?.[0] ?? ''
-  await useUp('/v1/auth/signin')
+  await exhaustLimit('/v1/auth/signin')
   expect((await fetch(`${link}x`, { method: 'PUT', body: 'a' })).status).toBe(429)
   expect((await fetch(link, { method: 'PUT', body: 'a' })).status).toBe(200)
 })

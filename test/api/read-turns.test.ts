@@ -3,9 +3,9 @@ import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import tls from 'node:tls'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { createServer, keepBodies } from '../../src/server/api/server.ts'
+import { createServer, streamRequestBodies } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 
 const CONNECTIONS = 8
 const head = (path: string, bytes: number): string =>
@@ -13,10 +13,10 @@ const head = (path: string, bytes: number): string =>
 
 /** Both ends of several connections to a new server. */
 async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]; served: readonly Socket[] }> {
-  const pem = ownCertificate()
+  const pem = selfSignedCertificate()
   const server = createServer('coordinator', createLogger('silent'), isTls ? { tls: { cert: pem, key: pem } } : {})
   onTestFinished(async () => await server.close())
-  keepBodies(server)
+  streamRequestBodies(server)
   server.post('/', async ({ raw, ip }) => `${ip} ${await text(raw)}`)
   server.post('/of-a-user', async () => 'done')
   // Rejects the request once backpressure has paused the socket.
@@ -83,7 +83,7 @@ it.each([false, true])('drains the large body of a rejected request (TLS: %s)', 
 })
 
 it('closes a connection on TLS handshake timeout', async () => {
-  const pem = ownCertificate()
+  const pem = selfSignedCertificate()
   const hurried = { cert: pem, key: pem, handshakeTimeout: 1 }
   const server = createServer('coordinator', createLogger('silent'), { tls: hurried })
   onTestFinished(async () => await server.close())

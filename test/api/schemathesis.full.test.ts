@@ -23,7 +23,7 @@ const CHECKS = [
   'response_headers_conformance'
 ]
 /** Streaming routes, sign-out (which invalidates the test's token) and routes that would run random commands. */
-const LASTING = '(/events|/images/pull|/signout|/map|/commands)$'
+const EXCLUDED_PATHS = '(/events|/images/pull|/signout|/map|/commands)$'
 
 /** Installs schemathesis from PyPI into a virtualenv on first use. */
 async function schemathesis(): Promise<string> {
@@ -67,7 +67,7 @@ parameters = { tag = "fine@1.0" }
       const options = [
         ...['--url', url, '--header', `Authorization: ${token}`, '--checks', CHECKS.join(',')],
         ...['--phases', 'coverage,fuzzing', '--max-examples', '25', '--seed', '1', '--no-shrink', '--no-color'],
-        ...['--request-timeout', '60', '--continue-on-failure', '--exclude-path-regex', LASTING]
+        ...['--request-timeout', '60', '--continue-on-failure', '--exclude-path-regex', EXCLUDED_PATHS]
       ]
       const { stdout, code } = await run(program, ['run', `${url}/v1/${base}/docs/swagger.json`, ...options], {
         cwd: network.dir,

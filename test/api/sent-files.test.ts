@@ -2,7 +2,7 @@ import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ApiClient } from '../../src/sdk/client/api-client.ts'
-import { sentBlock, sentFiles } from '../../src/sdk/client/sent-files.ts'
+import { filterBlockFiles, filterInputFiles } from '../../src/sdk/client/sent-files.ts'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
@@ -15,7 +15,7 @@ it('omits input symlinks to hidden files', async () => {
   await symlink('.keys', join(dir, 'more'))
   await symlink('a.txt', join(dir, 'data/c.txt'))
   const { files } = await openSource(dir)
-  const { sent } = await sentFiles({ isElsewhere: true } as ApiClient, files, {
+  const { sent } = await filterInputFiles({ isElsewhere: true } as ApiClient, files, {
     input: dir,
     trust: 'open',
     withHidden: false
@@ -27,7 +27,7 @@ it('rejects an app in which a hidden symlink points to an uploaded file', async 
   const files = { 'manifest.json': KIT, 'app/main.py': '', 'app/lib/a': 'key', 'app/.own': 'key', notes: '' }
   const dir = await folder(files)
   const send = async ({ isElsewhere = true, withHidden = false } = {}) =>
-    await sentBlock({ isElsewhere } as ApiClient, await readBlock(dir), { trust: 'private', withHidden })
+    await filterBlockFiles({ isElsewhere } as ApiClient, await readBlock(dir), { trust: 'private', withHidden })
   const links = { 'app/.env': 'lib/a', 'app/.keys': 'lib', '.env': 'app/lib/a', '.keys': 'app' }
   for (const [name, target] of Object.entries(links)) {
     await symlink(target, join(dir, name))
@@ -46,7 +46,10 @@ it.runIf(process.platform === 'linux')(
     const input = await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'key', '.ssh/id': 'key' })
     const apart = join(input, 'app/cafe\u0301')
     const send = async () =>
-      await sentBlock({ isElsewhere: true } as ApiClient, await readBlock(input), { trust: 'open', withHidden: false })
+      await filterBlockFiles({ isElsewhere: true } as ApiClient, await readBlock(input), {
+        trust: 'open',
+        withHidden: false
+      })
     await symlink('.env', apart)
     expect((await send()).sent.block.files.map(({ path }) => path)).toEqual(['main.py'])
     await symlink('main.py', apart.normalize('NFC'))
@@ -58,7 +61,7 @@ it('rejects a directory of only hidden files unless they are requested', async (
   const dir = await folder({ '.git/config': 'token', '.data': 'a' })
   const send = async (input: string, { isElsewhere = true, withHidden = false } = {}) => {
     const { files } = await openSource(input)
-    return (await sentFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden })).sent
+    return (await filterInputFiles({ isElsewhere } as ApiClient, files, { input, trust: 'private', withHidden })).sent
   }
   await expect(send(dir)).rejects.toThrow('has only hidden files')
   expect(await send(dir, { withHidden: true })).toHaveLength(2)
@@ -70,7 +73,10 @@ it('rejects an app directory that is a symlink to a hidden directory', async () 
   const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
   const dir = await folder({ 'manifest.json': manifest, '.keys/main.py': '', '.keys/id': 'key' })
   await symlink('.keys', join(dir, 'app'))
-  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  const sent = filterBlockFiles({ isElsewhere: true } as ApiClient, await readBlock(dir), {
+    trust: 'open',
+    withHidden: false
+  })
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
@@ -78,7 +84,10 @@ it('rejects a schema that is a symlink to a hidden file', async () => {
   const manifest = { name: 'theirs', version: '1.0', type: 'app', platform: 'python-wasm' }
   const dir = await folder({ 'manifest.json': manifest, 'app/main.py': '', '.auth.json': { token: 'key' } })
   await symlink('.auth.json', join(dir, 'schema.json'))
-  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  const sent = filterBlockFiles({ isElsewhere: true } as ApiClient, await readBlock(dir), {
+    trust: 'open',
+    withHidden: false
+  })
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
@@ -86,7 +95,10 @@ it('rejects a template that is a symlink to a hidden file', async () => {
   const own = { id: 'own', app: 'a', params: { app: { token: 'key' } } }
   const dir = await folder({ 'manifest.json': KIT, 'app/main.py': '', '.jobs/own.json': own })
   await symlink('.jobs/own.json', join(dir, 'template.json'))
-  const sent = sentBlock({ isElsewhere: true } as ApiClient, await readBlock(dir), { trust: 'open', withHidden: false })
+  const sent = filterBlockFiles({ isElsewhere: true } as ApiClient, await readBlock(dir), {
+    trust: 'open',
+    withHidden: false
+  })
   await expect(sent).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
@@ -98,7 +110,7 @@ it('trusts a symlinked home directory', async () => {
   for (const input of [join(home, 'letters'), join(home, '.cache/example')]) {
     const { files } = await openSource(input)
     const options = { input, trust: 'open', withHidden: false }
-    expect((await sentFiles({ isElsewhere: true } as ApiClient, files, options)).sent).toHaveLength(1)
+    expect((await filterInputFiles({ isElsewhere: true } as ApiClient, files, options)).sent).toHaveLength(1)
   }
 })
 
@@ -107,8 +119,8 @@ it('sends an input and an app through a typed symlink, without their dotfiles', 
   await symlink(await folder({ 'manifest.json': KIT, 'app/main.py': '', 'app/.env': 'KEY=1' }), input)
   const client = { isElsewhere: true } as ApiClient
   const options = { input, trust: 'open', withHidden: false }
-  const { sent } = await sentFiles(client, (await openSource(input)).files, options)
+  const { sent } = await filterInputFiles(client, (await openSource(input)).files, options)
   expect(sent.map(file => file.path)).toEqual(['app/main.py', 'manifest.json'])
-  const app = await sentBlock(client, await readBlock(input), options)
+  const app = await filterBlockFiles(client, await readBlock(input), options)
   expect(app.sent.block.files.map(file => file.path)).toEqual(['main.py'])
 })

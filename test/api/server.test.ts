@@ -9,12 +9,12 @@ import { Type } from '@sinclair/typebox'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { tolerantInput } from '../../src/server/api/tolerant-input.ts'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
-import { sendLasting } from '../../src/server/api/lasting-answer.ts'
+import { sendStreaming } from '../../src/server/api/lasting-answer.ts'
 import { processMetrics, serveMetrics } from '../../src/server/api/metrics.ts'
 import { sessionOf } from '../../src/server/api/routes/sessions.ts'
 import { createServer as createApi, listenAtHost } from '../../src/server/api/server.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 import { collectGarbage, heapBytes, isKept } from '../support/memory.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { SLOW } from '../support/full.ts'
@@ -112,7 +112,7 @@ it('disables proxy caching, and proxy buffering of streams', async () => {
   const server = createApi('coordinator', createLogger('error', {}))
   onTestFinished(async () => await server.close())
   server.get('/v1/jobs', async () => ({}))
-  server.get('/v1/events', async (_, reply) => await sendLasting(reply, 'lines', Readable.from([{}])))
+  server.get('/v1/events', async (_, reply) => await sendStreaming(reply, 'lines', Readable.from([{}])))
   expect((await server.inject('/v1/jobs')).headers).toMatchObject({ 'cache-control': 'no-store' })
   expect((await server.inject('/v1/events')).headers).toMatchObject({
     'cache-control': 'no-store',
@@ -306,7 +306,7 @@ it('rejects large Diffie-Hellman groups, whose handshakes are expensive', async 
   const usual = tls.DEFAULT_ECDH_CURVE
   onTestFinished(() => void Object.assign(tls, { DEFAULT_ECDH_CURVE: usual }))
   Object.assign(tls, { DEFAULT_ECDH_CURVE: 'X25519:ffdhe8192' })
-  const pem = ownCertificate()
+  const pem = selfSignedCertificate()
   const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
   onTestFinished(async () => await server.close())
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
@@ -320,7 +320,7 @@ it.each([
   ['as the first error', ''],
   ['after a broken request', '\0']
 ])('closes a connection whose TLS fails %s instead of buffering its input', async (_, request) => {
-  const pem = ownCertificate()
+  const pem = selfSignedCertificate()
   const server = createApi('coordinator', createLogger('error', {}), { tls: { cert: pem, key: pem } })
   onTestFinished(async () => await server.close())
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))

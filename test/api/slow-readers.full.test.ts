@@ -64,7 +64,7 @@ async function runJob(): Promise<string> {
 const partsOf = (id: string): readonly WeakRef<object>[] =>
   [service.jobList.order(id), service.coordinator.jobs.record(id)].map(part => new WeakRef(part as object))
 
-async function expectGone(parts: readonly WeakRef<object>[]): Promise<void> {
+async function expectCollected(parts: readonly WeakRef<object>[]): Promise<void> {
   await vi.waitFor(
     async () => {
       for (const part of parts) expect(await isKept(part)).toBe(false)
@@ -79,7 +79,7 @@ async function endAndRemove(id: string, ask: () => Promise<void>): Promise<void>
   await api.call('GET', `/v1/computing/jobs/${id}/receipt`)
   await ask()
   await api.call('DELETE', `/v1/computing/jobs/${id}`)
-  await expectGone(parts)
+  await expectCollected(parts)
 }
 
 it('a queued job list does not retain a deleted job', async () => {
@@ -126,5 +126,5 @@ it('a queued download does not retain a deleted app', async () => {
   const block = await service.coordinator.blocks.find('short').then(found => new WeakRef(found))
   await leaveUnread('/dev/apps/short/download')
   await api.call('DELETE', '/v1/dev/apps/short')
-  await expectGone([block])
+  await expectCollected([block])
 })

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import fastify from 'fastify'
 import { expect, it, onTestFinished } from 'vitest'
-import { givenText } from '../../src/fs/read-text.ts'
-import { readBodies } from '../../src/server/api/request-body.ts'
+import { readUserTextFile } from '../../src/fs/read-text.ts'
+import { addBodyParsers } from '../../src/server/api/request-body.ts'
 import { folder } from '../support/folder.ts'
 
 const TEXT = '{"name":"Müller"}'
@@ -10,14 +10,14 @@ const [UTF16, LATIN1] = [Buffer.from(`\uFEFF${TEXT}`, 'utf16le'), Buffer.from(TE
 
 it('reads a named file in UTF-16 and rejects Latin-1', async () => {
   const dir = await folder({ utf16: UTF16, latin1: LATIN1 })
-  expect(await givenText(join(dir, 'utf16'))).toBe(TEXT)
-  await expect(givenText(join(dir, 'latin1'))).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  expect(await readUserTextFile(join(dir, 'utf16'))).toBe(TEXT)
+  await expect(readUserTextFile(join(dir, 'latin1'))).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
 })
 
 it('rejects a request body in Latin-1', async () => {
   const server = fastify()
   onTestFinished(async () => await server.close())
-  readBodies(server)
+  addBodyParsers(server)
   server.post('/', ({ body }) => body)
   const post = async (payload: string | Buffer) =>
     await server.inject({ method: 'POST', url: '/', headers: { 'content-type': 'application/json' }, payload })

@@ -4,7 +4,7 @@ import fastify from 'fastify'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { ReadQueues, queueRequests } from '../../src/server/api/user-queues.ts'
 
-const SILENCE_MS = 300
+const IDLE_TIMEOUT_MS = 300
 
 /** A server that attributes all requests to one member. */
 function queuedServer() {
@@ -23,7 +23,7 @@ it('does not time out a queued command', async () => {
   const begun: (() => void)[] = []
   const ending = setInterval(() => {
     for (const end of begun.splice(0)) end()
-  }, 2 * SILENCE_MS)
+  }, 2 * IDLE_TIMEOUT_MS)
   onTestFinished(async () => {
     await server.close()
     clearInterval(ending)
@@ -32,7 +32,7 @@ it('does not time out a queued command', async () => {
   server.addHook('onRequest', async request => {
     request.user = { id: 'zoe', name: '', email: '', role: 'member', createdAt: 0 }
     // The server's idle timeout for request bodies.
-    request.raw.socket.setTimeout(SILENCE_MS)
+    request.raw.socket.setTimeout(IDLE_TIMEOUT_MS)
     request.raw.once('end', () => request.raw.socket.setTimeout(0))
   })
   queueRequests(server)
@@ -48,9 +48,9 @@ it('does not time out a queued command', async () => {
 
 it('runs one large-body command per user at a time', async () => {
   const server = queuedServer()
-  let [open, most] = [0, 0]
+  let [open, peak] = [0, 0]
   server.post('/', { bodyLimit: 32 * 1024 * 1024 }, async () => {
-    most = Math.max(most, ++open)
+    peak = Math.max(peak, ++open)
     await new Promise(resolve => setImmediate(resolve))
     open--
     return {}
@@ -63,15 +63,15 @@ it('runs one large-body command per user at a time', async () => {
       headers: { 'content-type': 'application/json' }
     })
   expect((await Promise.all(Array.from({ length: 5 }, ask))).map(({ status }) => status)).toEqual(Array(5).fill(200))
-  expect(most).toBe(1)
+  expect(peak).toBe(1)
 })
 
 it('limits concurrent reads per user and frees the slot of an abandoned one', async () => {
   const readings = new ReadQueues(2)
-  let [open, most] = [0, 0]
+  let [open, peak] = [0, 0]
   const begin = (user: string) =>
     readings.of(user, async function* () {
-      most = Math.max(most, ++open)
+      peak = Math.max(peak, ++open)
       try {
         yield 'first'
         yield 'second'
@@ -86,7 +86,7 @@ it('limits concurrent reads per user and frees the slot of an abandoned one', as
   })
   expect(await begin('zoe').next()).toMatchObject({ value: 'first' })
   await Promise.all(firsts)
-  expect([open, most]).toEqual([1, 3])
+  expect([open, peak]).toEqual([1, 3])
 })
 
 /** A server whose commands block until `finish`, and a client that disconnects once its request has arrived. */
@@ -158,10 +158,10 @@ it('skips a command whose client disconnects during the final token check', asyn
 
 it('yields to the event loop during a burst of requests from one user', async () => {
   const server = queuedServer()
-  let [inTurn, most] = [0, 0]
+  let [inTurn, peak] = [0, 0]
   server.get('/', async () => {
     if (inTurn === 0) setImmediate(() => (inTurn = 0))
-    most = Math.max(most, ++inTurn)
+    peak = Math.max(peak, ++inTurn)
     return {}
   })
   const { port } = new URL(await server.listen({ host: '127.0.0.1', port: 0 }))
@@ -172,5 +172,5 @@ it('yields to the event loop during a burst of requests from one user', async ()
   }
   // The server has accepted all connections only by the second round.
   for (let i = 0; i < 2; i++) await Promise.all(clients.map(ask))
-  expect(most).toBeLessThanOrEqual(16)
+  expect(peak).toBeLessThanOrEqual(16)
 })

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { BlobRef } from '../../src/model/services.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 import { type PeerProcess, startPeer } from './peer-process.ts'
 
 const SIZE = 256 * 2 ** 20
@@ -13,7 +13,7 @@ const ROUNDS = 3
  * Two processes on loopback. Compares fetching, hashing and storing 256 MiB with a bare libp2p stream (64 KiB writes,
  * discarded), then measures signed control messages per second.
  */
-export async function benchBlobTransfer(): Promise<Figure[]> {
+export async function benchBlobTransfer(): Promise<Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const serving = startPeer('transfer-peer', [join(dir, 'serving')])
   let fetching: PeerProcess | undefined
@@ -27,7 +27,7 @@ export async function benchBlobTransfer(): Promise<Figure[]> {
   }
 }
 
-async function blobRow(serving: PeerProcess, fetching: PeerProcess): Promise<Figure> {
+async function blobRow(serving: PeerProcess, fetching: PeerProcess): Promise<Measurement> {
   const ref = await serving.ask<BlobRef>({ kind: 'blob', size: SIZE })
   const rounds = []
   for (let round = 0; round <= ROUNDS; round++) {
@@ -36,7 +36,7 @@ async function blobRow(serving: PeerProcess, fetching: PeerProcess): Promise<Fig
     // the first round warms both up
     if (round > 0) rounds.push({ push, fetch, ratio: push / fetch })
   }
-  const { push, fetch, ratio } = middle(rounds, round => round.ratio)
+  const { push, fetch, ratio } = medianBy(rounds, round => round.ratio)
   return {
     name: 'blob of 256 MiB: fetch, hash, store',
     value: rate(fetch),
@@ -46,7 +46,7 @@ async function blobRow(serving: PeerProcess, fetching: PeerProcess): Promise<Fig
   }
 }
 
-async function controlRow(serving: PeerProcess, fetching: PeerProcess): Promise<Figure> {
+async function controlRow(serving: PeerProcess, fetching: PeerProcess): Promise<Measurement> {
   const rounds = []
   for (let round = 0; round <= ROUNDS; round++) {
     const [took] = await Promise.all([
@@ -55,7 +55,7 @@ async function controlRow(serving: PeerProcess, fetching: PeerProcess): Promise<
     ])
     if (round > 0) rounds.push((MESSAGES / took) * 1000)
   }
-  const perSecond = middle(rounds, value => value)
+  const perSecond = medianBy(rounds, value => value)
   return {
     name: 'control messages, signed frames',
     value: `${Math.round(perSecond)} messages/s`,
@@ -65,7 +65,7 @@ async function controlRow(serving: PeerProcess, fetching: PeerProcess): Promise<
   }
 }
 
-function middle<T>(values: readonly T[], by: (value: T) => number): T {
+function medianBy<T>(values: readonly T[], by: (value: T) => number): T {
   const sorted = [...values].sort((a, b) => by(a) - by(b))
   const value = sorted[Math.floor(sorted.length / 2)]
   if (value === undefined) throw new Error('nothing was measured')

@@ -1,18 +1,18 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type Docker from 'dockerode'
-import { openRig, SOCKET, WHY_NOT } from '../containers/support/engine.ts'
+import { openRig, SOCKET, CONTAINER_SKIP_REASON } from '../containers/support/engine.ts'
 import { busyboxLayer, makeImage } from '../containers/support/image.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const run = promisify(execFile)
 const TASKS = 30
 const ROUNDS = 5
 
 /** Container task overhead and throughput, compared with using the container engine directly. */
-export async function benchContainers(): Promise<readonly Figure[]> {
-  if (WHY_NOT !== undefined) {
-    console.log(`containers: not measured, ${WHY_NOT}`)
+export async function benchContainers(): Promise<readonly Measurement[]> {
+  if (CONTAINER_SKIP_REASON !== undefined) {
+    console.log(`containers: not measured, ${CONTAINER_SKIP_REASON}`)
     return []
   }
   const rig = await openRig({ slots: 2 })

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { Api, ended } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
@@ -17,7 +17,7 @@ interface Row {
 }
 
 /** Runs a large job on a "cluster up" cluster with the maximum number of local workers. */
-export async function benchCrowd(workers = 100, chunks = 10_000): Promise<readonly Figure[]> {
+export async function benchLargeCluster(workers = 100, chunks = 10_000): Promise<readonly Measurement[]> {
   const dir = join(await mkdtemp(join(tmpdir(), 'nightshift-bench-')), 'cluster')
   const started = performance.now()
   try {

@@ -9,7 +9,7 @@ import { chainedLine } from '../../src/storage/mirror-files.ts'
 import { writeStamped } from '../../src/storage/stamps.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 
 const CHUNKS = 200
 const ROUNDS = 5
@@ -20,17 +20,17 @@ interface Cost {
 }
 
 /** Per-chunk cost of persisting before sending: replays a job's write batches, syncing each separately. */
-export async function benchDurability(): Promise<readonly Figure[]> {
+export async function benchDurability(): Promise<readonly Measurement[]> {
   const batches = batchesOfJob()
   const costs = { plain: [] as Cost[], summed: [] as Cost[], mirrored: [] as Cost[] }
   for (let i = 0; i < ROUNDS; i++) {
     costs.plain.push(await cost(batches, openPlain))
-    costs.summed.push(await cost(batches, openSummed))
+    costs.summed.push(await cost(batches, openChecksummed))
     costs.mirrored.push(await cost(batches, openMirrored))
   }
-  const [plain, summed, mirrored] = [middle(costs.plain), middle(costs.summed), middle(costs.mirrored)]
+  const [plain, summed, mirrored] = [medianCost(costs.plain), medianCost(costs.summed), medianCost(costs.mirrored)]
   const perChunk = (batches.length / CHUNKS).toFixed(1)
-  const figure = (name: string, { ms, bytes }: Cost, goal: number): Figure => ({
+  const figure = (name: string, { ms, bytes }: Cost, goal: number): Measurement => ({
     name: `durability of a chunk (${perChunk} synced batches), ${name}`,
     value: `${ms.toFixed(2)} ms and ${(bytes / 1024).toFixed(1)} KiB written`,
     baseline: `bare LevelDB, the same batches: ${plain.ms.toFixed(2)} ms and ${(plain.bytes / 1024).toFixed(1)} KiB`,
@@ -70,7 +70,7 @@ async function openPlain(dir: string): Promise<Opened> {
 }
 
 /** Writes like the durable store, but without the mirror. */
-async function openSummed(dir: string): Promise<Opened> {
+async function openChecksummed(dir: string): Promise<Opened> {
   const level = new Level<string, string>(join(dir, 'state'))
   await level.open()
   let [n, hash] = [0, '0'.repeat(64)]
@@ -120,6 +120,6 @@ async function bytesWritten(): Promise<number> {
   return Number(/^wchar: (\d+)$/m.exec(await readFile('/proc/self/io', 'utf8'))?.[1] ?? NaN)
 }
 
-function middle(costs: readonly Cost[]): Cost {
+function medianCost(costs: readonly Cost[]): Cost {
   return { ms: median(costs.map(({ ms }) => ms)), bytes: median(costs.map(({ bytes }) => bytes)) }
 }

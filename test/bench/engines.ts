@@ -13,7 +13,7 @@ import { DUCKDB_MEMORY_MB } from '../../src/data/engines/programs/tables/databas
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 import { benchLogs } from './text-engines.ts'
 
 const run = promisify(execFile)
@@ -23,30 +23,30 @@ const PACKAGES = fileURLToPath(new URL('../../node_modules', import.meta.url))
 const GOAL = 1 / 1.3
 const MIB = 1024 ** 2
 /** Independent of input size. */
-const MOST_MIB = 1024
+const MAX_MIB = 1024
 /** The sandbox kills a sort above this. The peak that it reports can include the page cache. */
 const MAX_SORT_MIB = 512
-const MOST_SILENCE_S = 5
+const MAX_SILENCE_CPU_S = 5
 
-interface Spent {
+interface ResourceUsage {
   readonly cpuSeconds: number
   readonly peakMiB: number
 }
 
-interface Outcome extends Spent {
+interface Outcome extends ResourceUsage {
   /** Output directory. */
   readonly dir: string
 }
 
 /** Compares the CPU time of sandboxed engines with their underlying tools on the same input. */
-export async function benchEngines(): Promise<readonly Figure[]> {
+export async function benchEngines(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const executor = await createHostExecutor({ isolation: await detectIsolation(), slots: 1 })
   try {
     return [
       ...(await tables(executor, dir)),
       ...(await benchLogs(dir, TABLE_BYTES)),
-      ...(await pictures(executor, dir)),
+      ...(await images(executor, dir)),
       ...(await media(executor, dir)),
       ...(await video(executor, dir))
     ]
@@ -90,7 +90,7 @@ async function engine(
       ...(kind === 'partitioner'
         ? {}
         : { extraFiles: { RESULTS_INDEX: { path: 'index.json', size: index.length, content: index } } }),
-      limits: { ...engineLimits(3600), memoryMiB: name === 'sorted' ? MAX_SORT_MIB : MOST_MIB },
+      limits: { ...engineLimits(3600), memoryMiB: name === 'sorted' ? MAX_SORT_MIB : MAX_MIB },
       signal: new AbortController().signal,
       collect: async ({ path, data }) => {
         await pipeline(Readable.from(data), createWriteStream(join(output, path)))
@@ -101,36 +101,37 @@ async function engine(
 }
 
 /** Runs a Node script with the same packages and returns its resource usage. */
-async function directly(dir: string, script: string): Promise<Spent> {
+async function directly(dir: string, script: string): Promise<ResourceUsage> {
   const file = join(dir, 'direct.cjs')
   const report =
     'const u = process.resourceUsage(); console.log(JSON.stringify({ cpuSeconds: ' +
     '(u.userCPUTime + u.systemCPUTime) / 1e6, peakMiB: u.maxRSS / 1024 }))'
   await writeFile(file, `(async () => { ${script}; ${report}; process.exit(0) })()`)
   const { stdout } = await run(process.execPath, [file], { env: { ...process.env, NODE_PATH: PACKAGES } })
-  return JSON.parse(stdout) as Spent
+  return JSON.parse(stdout) as ResourceUsage
 }
 
 /** Reports an engine's CPU time relative to its tool, and its peak memory. */
-function figures(name: string, own: Spent, tool: Spent): readonly Figure[] {
-  const told = ({ cpuSeconds, peakMiB }: Spent): string => `${cpuSeconds.toFixed(1)} s CPU, ${peakMiB.toFixed(0)} MiB`
+function figures(name: string, own: ResourceUsage, tool: ResourceUsage): readonly Measurement[] {
+  const formatUsage = ({ cpuSeconds, peakMiB }: ResourceUsage): string =>
+    `${cpuSeconds.toFixed(1)} s CPU, ${peakMiB.toFixed(0)} MiB`
   return [
-    { name, value: told(own), baseline: told(tool), ratio: tool.cpuSeconds / own.cpuSeconds, goal: GOAL },
-    atMost(`${name}, memory`, own.peakMiB, MOST_MIB, 'MiB')
+    { name, value: formatUsage(own), baseline: formatUsage(tool), ratio: tool.cpuSeconds / own.cpuSeconds, goal: GOAL },
+    atMost(`${name}, memory`, own.peakMiB, MAX_MIB, 'MiB')
   ]
 }
 
-function atMost(name: string, seen: number, most: number, unit: string): Figure {
-  return { name, value: `${seen.toFixed(1)} ${unit}`, baseline: `at most ${most}`, ratio: most / seen, goal: 1 }
+function atMost(name: string, seen: number, max: number, unit: string): Measurement {
+  return { name, value: `${seen.toFixed(1)} ${unit}`, baseline: `at most ${max}`, ratio: max / seen, goal: 1 }
 }
 
 const TABLE_MB = Number(process.env['NIGHTSHIFT_BENCH_MB'] ?? 1000)
 const TABLE_BYTES = TABLE_MB * 1e6
 
-async function tables(executor: Executor, dir: string): Promise<readonly Figure[]> {
+async function tables(executor: Executor, dir: string): Promise<readonly Measurement[]> {
   const table = join(dir, 'table.csv')
   await pipeline(Readable.from(rowsOf(TABLE_BYTES)), createWriteStream(table))
-  const duckdb = async (sql: string, mb = DUCKDB_MEMORY_MB.default): Promise<Spent> =>
+  const duckdb = async (sql: string, mb = DUCKDB_MEMORY_MB.default): Promise<ResourceUsage> =>
     await directly(
       dir,
       `const { DuckDBInstance } = require('@duckdb/node-api'); ` +
@@ -180,7 +181,7 @@ function* rowsOf(bytes: number): Iterable<string> {
   }
 }
 
-async function pictures(executor: Executor, dir: string): Promise<readonly Figure[]> {
+async function images(executor: Executor, dir: string): Promise<readonly Measurement[]> {
   const picture = join(dir, 'large.png')
   await directly(
     dir,
@@ -199,7 +200,7 @@ async function pictures(executor: Executor, dir: string): Promise<readonly Figur
   return figures('tiles: 81-megapixel image', cut, cutDirectly)
 }
 
-async function media(executor: Executor, dir: string): Promise<readonly Figure[]> {
+async function media(executor: Executor, dir: string): Promise<readonly Measurement[]> {
   const talk = join(dir, 'talk.wav')
   const pauses = "volume='if(lt(mod(t,7),6),1,0)':eval=frame"
   await run('ffmpeg', ['-v', 'error', '-f', 'lavfi', '-i', 'sine=duration=3600:sample_rate=16000', '-af', pauses, talk])
@@ -209,10 +210,10 @@ async function media(executor: Executor, dir: string): Promise<readonly Figure[]
   const copied = await ffmpeg('-i', talk, '-map', '0:a', '-c', 'copy', ...pieces)
   const tool = { cpuSeconds: found.cpuSeconds + copied.cpuSeconds, peakMiB: Math.max(found.peakMiB, copied.peakMiB) }
   const name = 'audio-silence: 60-minute recording'
-  return [...figures(name, cut, tool), atMost(`${name}, CPU time`, cut.cpuSeconds, MOST_SILENCE_S, 's')]
+  return [...figures(name, cut, tool), atMost(`${name}, CPU time`, cut.cpuSeconds, MAX_SILENCE_CPU_S, 's')]
 }
 
-async function video(executor: Executor, dir: string): Promise<readonly Figure[]> {
+async function video(executor: Executor, dir: string): Promise<readonly Measurement[]> {
   const [clip, film] = [join(dir, 'clip.mp4'), join(dir, 'film.mp4')]
   const sources = ['testsrc2=d=2:s=1280x720:r=30', 'sine=d=2:r=48000'].flatMap(source => ['-f', 'lavfi', '-i', source])
   await ffmpeg(...sources, '-c:v', 'libx264', '-preset', 'superfast', '-b:v', '4M', clip)
@@ -223,7 +224,7 @@ async function video(executor: Executor, dir: string): Promise<readonly Figure[]
 }
 
 /** The shell counts the start of ffmpeg too, as the sandbox does for the engine. */
-async function ffmpeg(...args: string[]): Promise<Spent> {
+async function ffmpeg(...args: string[]): Promise<ResourceUsage> {
   const script = 'TIMEFORMAT="shell=%U+%S"; time ffmpeg "$@"'
   const options = ['-hide_banner', '-nostats', '-benchmark', ...args]
   const { stderr } = await run('bash', ['-c', script, 'ffmpeg', ...options], { maxBuffer: 64 * MIB })

@@ -1,5 +1,5 @@
 /** A measurement, its baseline from the same run, and their ratio (higher is better). */
-export interface Figure {
+export interface Measurement {
   readonly name: string
   readonly value: string
   readonly baseline: string
@@ -7,7 +7,7 @@ export interface Figure {
   readonly goal: number
 }
 
-export function printFigures(figures: readonly Figure[]): void {
+export function printMeasurements(figures: readonly Measurement[]): void {
   for (const { name, value, baseline, ratio, goal } of figures) {
     console.log(
       `${name}\n    ${value}, baseline ${baseline}: ` +

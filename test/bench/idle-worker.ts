@@ -4,17 +4,17 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SANDBOX_IDLE_MS } from '../../src/runtime/resting-executor.ts'
 import { startNode } from '../support/nodes.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const MEASURED_MS = 30_000
 /** Time allowed for released sandboxes to exit. */
-const PATIENCE_MS = 60_000
+const EXIT_TIMEOUT_MS = 60_000
 const TICKS_PER_S = 100
 const CPU_PERCENT = 1
 const RSS_MIB = 150
 
 /** CPU and memory use of a connected, idle worker's process tree after it has released its sandboxes. */
-export async function benchIdleWorker(): Promise<readonly Figure[]> {
+export async function benchIdleWorker(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-idle-'))
   const coordinator = await startNode('coordinator', join(dir, 'c'), ['--no-containers'])
   try {
@@ -27,7 +27,7 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
       const pid = worker.process.pid as number
       const ready = await treeOf(pid)
       // Startup work continues for about 30 s.
-      await Promise.all([untilAlone(pid), delay(SANDBOX_IDLE_MS)])
+      await Promise.all([waitForSandboxExit(pid), delay(SANDBOX_IDLE_MS)])
       const [before, start] = [await treeOf(pid), performance.now()]
       await delay(MEASURED_MS)
       const [after, ms] = [await treeOf(pid), performance.now() - start]
@@ -59,22 +59,22 @@ export async function benchIdleWorker(): Promise<readonly Figure[]> {
   }
 }
 
-async function untilAlone(pid: number): Promise<void> {
-  const end = performance.now() + SANDBOX_IDLE_MS + PATIENCE_MS
+async function waitForSandboxExit(pid: number): Promise<void> {
+  const end = performance.now() + SANDBOX_IDLE_MS + EXIT_TIMEOUT_MS
   while ((await treeOf(pid)).processes > 1) {
     if (performance.now() > end) throw new Error('an idle worker keeps its sandboxes')
     await delay(1000)
   }
 }
 
-interface Taken {
+interface TreeUsage {
   readonly processes: number
   readonly rssMiB: number
   readonly cpuS: number
 }
 
 /** Usage of a process tree. Exited children count towards their parent. */
-async function treeOf(root: number): Promise<Taken> {
+async function treeOf(root: number): Promise<TreeUsage> {
   let [processes, rssMiB, cpuS] = [0, 0, 0]
   const left = [root]
   for (let pid = left.pop(); pid !== undefined; pid = left.pop()) {

@@ -7,7 +7,7 @@ import type { Write } from '../../src/model/services.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { benchDurability } from './durability.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 import { benchRecovery } from './recovery.ts'
 
 const BATCHES = 300
@@ -16,8 +16,8 @@ const GROUPS = [1, 64]
 const ROUNDS = 7
 
 /** Measures transfer throughput, per-chunk durability cost and recovery time. */
-export async function benchLedger(): Promise<readonly Figure[]> {
-  const figures: Figure[] = []
+export async function benchLedger(): Promise<readonly Measurement[]> {
+  const figures: Measurement[] = []
   for (const group of GROUPS) figures.push(await benchTransfers(group))
   return [...figures, ...(await benchDurability()), ...(await benchRecovery())]
 }
@@ -32,7 +32,7 @@ interface Contestant {
  * Compares durable transfers (checksums, log positions, mirror) with the same batches on bare LevelDB. The two
  * alternate per batch, in rotating order, so background load affects both equally. Reports the median.
  */
-async function benchTransfers(group: number): Promise<Figure> {
+async function benchTransfers(group: number): Promise<Measurement> {
   const decided = batchesOf(new Ledger(EMPTY_LEDGER), group)
   const contestants: readonly ((dir: string) => Promise<Contestant>)[] = [
     async dir => await ours(dir, group),
@@ -40,14 +40,14 @@ async function benchTransfers(group: number): Promise<Figure> {
   ]
   const costs = contestants.map((): Cost[] => [])
   for (let round = 0; round < ROUNDS; round++)
-    await inFolder(async dir => {
+    await withTempDir(async dir => {
       await compete(dir, contestants, decided.length, costs)
     })
-  const [mine, theirs] = costs.map(middle) as [Cost, Cost]
+  const [mine, theirs] = costs.map(medianCost) as [Cost, Cost]
   return {
     name: `transfers per second, ${group} per synced batch, with checksums and mirror`,
-    value: told(mine, group),
-    baseline: `bare LevelDB, the same accounts, holds and entries in as many synced batches: ${told(theirs, group)}`,
+    value: formatCost(mine, group),
+    baseline: `bare LevelDB, the same accounts, holds and entries in as many synced batches: ${formatCost(theirs, group)}`,
     ratio: theirs.ms / mine.ms,
     goal: 0.6
   }
@@ -90,15 +90,15 @@ async function measured(run: () => Promise<void>): Promise<Cost> {
   return { ms, cpu: (user + system) / 1000 }
 }
 
-function middle(costs: readonly Cost[]): Cost {
+function medianCost(costs: readonly Cost[]): Cost {
   return { ms: median(costs.map(({ ms }) => ms)), cpu: median(costs.map(({ cpu }) => cpu)) }
 }
 
-function told({ ms, cpu }: Cost, group: number): string {
+function formatCost({ ms, cpu }: Cost, group: number): string {
   return `${((group * 1000) / ms).toFixed(0)}/s, ${((cpu * 1000) / group).toFixed(1)} µs CPU each`
 }
 
-async function inFolder(run: (dir: string) => Promise<void>): Promise<void> {
+async function withTempDir(run: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-ledger-'))
   try {
     await run(dir)

@@ -11,7 +11,7 @@ import { nodeSigner } from '../../src/protocol/signing.ts'
 import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../../src/worker/effect-runner.ts'
-import { GivenContent } from '../../src/storage/given-content.ts'
+import { ContentProvenance } from '../../src/storage/given-content.ts'
 import { boundsOf } from '../../src/worker/leases.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import { loadWorker } from '../../src/worker/restore.ts'
@@ -79,7 +79,7 @@ async function startWorker(dataDir: string): Promise<void> {
   const post = (event: WorkerEvent): void => {
     loop.post(event)
   }
-  const given = new GivenContent()
+  const given = new ContentProvenance()
   const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
   const transport = await openTransport({
     dataDir,
@@ -90,7 +90,7 @@ async function startWorker(dataDir: string): Promise<void> {
     role: 'worker',
     hello: () => ({ version: 1, role: 'worker', agent: 'bench' }),
     blobs,
-    authorize: (peer, sha256) => state.attempts.shownTo(peer, sha256),
+    authorize: (peer, sha256) => state.attempts.isRevealedTo(peer, sha256),
     events: {
       onPeerUp: (peer, { role }) => {
         post({ kind: 'peer-up', peer, role })
@@ -134,7 +134,7 @@ async function startWorker(dataDir: string): Promise<void> {
     executors,
     hook,
     log,
-    isNeeded: (sha256, size) => state.attempts.need(sha256, size),
+    isNeeded: (sha256, size) => state.attempts.isReferenced(sha256, size),
     post
   })
   const loop = new EventLoop<WorkerEvent, WorkerTurn>({

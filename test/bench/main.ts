@@ -1,7 +1,7 @@
 import '../../src/network/libp2p/polyfill.ts'
-import { type Figure, printFigures } from './figure.ts'
+import { type Measurement, printMeasurements } from './figure.ts'
 
-const BENCHES: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
+const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> = {
   start: async () => await (await import('./start.ts')).benchStart(),
   noop: async () => await (await import('./noop.ts')).benchNoop(),
   blobs: async () => await (await import('./blob-transfer.ts')).benchBlobTransfer(),
@@ -9,12 +9,12 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
   ledger: async () => await (await import('./ledger.ts')).benchLedger(),
   worker: async () => await (await import('./worker-store.ts')).benchWorkerStore(),
   receipts: async () => await (await import('./receipts.ts')).benchReceipts(),
-  crowd: async () => await (await import('./crowd.ts')).benchCrowd(),
+  crowd: async () => await (await import('./crowd.ts')).benchLargeCluster(),
   idle: async () => await (await import('./idle-worker.ts')).benchIdleWorker(),
   market: async () => await (await import('./market.ts')).benchMarket(),
   engines: async () => await (await import('./engines.ts')).benchEngines(),
   service: async () => await (await import('./service.ts')).benchService(),
-  page: async () => await (await import('./page.ts')).benchPage(),
+  page: async () => await (await import('./page.ts')).benchDashboard(),
   memory: async () => await (await import('./noop.ts')).benchMemory()
 }
 
@@ -24,6 +24,6 @@ if (first === undefined || first === 'map') await (await import('./map.ts')).ben
 if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first !== 'native' && first !== 'map') {
   for (const [name, bench] of Object.entries(BENCHES)) {
-    if (first === undefined || first === name || rest.includes(name)) printFigures(await bench())
+    if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }
 }

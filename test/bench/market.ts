@@ -1,11 +1,11 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { diceOf } from '../../src/cluster/chaos/dice.ts'
-import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { derivePrng } from '../../src/cluster/chaos/dice.ts'
+import { ChaosProxy } from '../../src/cluster/chaos/proxy.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const WORKERS = 8
 const CHUNK_MS = 100
@@ -22,7 +22,7 @@ async function withCluster<T>(
 ): Promise<T> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const nodes: StartedNode[] = []
-  const links: Link[] = []
+  const links: ChaosProxy[] = []
   try {
     const coordinator = await startNode('coordinator', join(dir, 'c'), [
       '--opening-balance',
@@ -34,7 +34,7 @@ async function withCluster<T>(
     const port = Number(/\/tcp\/(\d+)/.exec(coordinator.addresses[0] ?? '')?.[1])
     const late = { latencyMs: ONE_WAY_MS, jitterMs: 0, bandwidth: 0 }
     for (const [i, ms] of extraMs.entries()) {
-      const link = await Link.open(port, diceOf(1, `link ${i}`))
+      const link = await ChaosProxy.open(port, derivePrng(1, `link ${i}`))
       links.push(link)
       link.set({ forth: late, back: late, resetsPerMinute: 0 })
       const peer = `/ip4/127.0.0.1/tcp/${link.port}/p2p/${coordinator.peerId}`
@@ -102,7 +102,7 @@ async function framesOf(workers: readonly Api[]): Promise<number> {
   return pages.reduce((sum, page) => sum + Number(/^nightshift_worker_control_frames (\d+)/m.exec(page)?.[1] ?? NaN), 0)
 }
 
-export async function benchMarket(): Promise<readonly Figure[]> {
+export async function benchMarket(): Promise<readonly Measurement[]> {
   const usual = Array.from({ length: WORKERS }, () => CHUNK_MS)
   const { makespanMs, frames } = await withCluster(usual, async (api, workers) => {
     await runJob(api, WORKERS * 10)

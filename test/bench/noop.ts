@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chunks.ts'
 
 const run = promisify(execFile)
@@ -35,7 +35,7 @@ export async function noops(shape?: ClusterShape): Promise<SmallChunks> {
   return first.perSecond > second.perSecond ? first : second
 }
 
-export async function benchNoop(): Promise<readonly Figure[]> {
+export async function benchNoop(): Promise<readonly Measurement[]> {
   const { coordinatorMs, workersMs } = await noops()
   const { perSecond } = await noops({ areStrangers: true, coordinatorArgs: ['--opening-balance', '1000000'] })
   return [
@@ -57,7 +57,7 @@ export async function benchNoop(): Promise<readonly Figure[]> {
 }
 
 /** Peak coordinator memory in a large job, and its per-chunk cost relative to a small job. */
-export async function benchMemory(chunks = 100_000): Promise<readonly Figure[]> {
+export async function benchMemory(chunks = 100_000): Promise<readonly Measurement[]> {
   const [, few, many] = await runSmallChunks([500, 10_000, chunks])
   if (few === undefined || many === undefined) return []
   return [

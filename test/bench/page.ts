@@ -8,19 +8,19 @@ import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { askNode, hasBrowser, openBrowser, openPage, pageLink, signIn } from '../support/browser.ts'
 import { Api, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 
 const CHUNKS = 100_000
 const TIMES = 3
 const WATCHED_MS = 8000
 /** Rounds alternate without and with readers. Many are needed, because noise exceeds the effect. */
-const TURNS = 16
-const TURN_MS = 3000
+const ROUNDS = 16
+const ROUND_MS = 3000
 /** Concurrent readers. The cost of ten would be lost in the noise. */
 const PAGES = 100
 
 /** Measures the dashboard in a real browser, and its cost to the coordinator, during a large job. */
-export async function benchPage(): Promise<readonly Figure[]> {
+export async function benchDashboard(): Promise<readonly Measurement[]> {
   if (!hasBrowser) throw new Error('no browser is installed: scripts/prerequisites does that')
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const coordinator = await startNode('coordinator', join(dir, 'c'))
@@ -125,7 +125,7 @@ async function watch(page: Page): Promise<{ readonly frames: number; readonly bu
 /** Extra coordinator CPU, in cores, for ten open dashboards. */
 async function costOfTenPages(dataDir: string, pid: number, id: string): Promise<number> {
   const costs: number[] = []
-  for (let msOfChunk = 0, i = 0; i < TURNS; i++) {
+  for (let msOfChunk = 0, i = 0; i < ROUNDS; i++) {
     const reading = new AbortController()
     setMaxListeners(0, reading.signal)
     const isRead = i % 2 === 1
@@ -133,7 +133,7 @@ async function costOfTenPages(dataDir: string, pid: number, id: string): Promise
     // Skip the initial responses, which list every chunk.
     await sleep(1000)
     const [start, busy, done] = [performance.now(), await busyMs(pid), await doneOf(dataDir, id)]
-    await sleep(TURN_MS)
+    await sleep(ROUND_MS)
     const chunks = (await doneOf(dataDir, id)) - done
     const took = (await busyMs(pid)) - busy
     if (isRead) costs.push(((took - chunks * msOfChunk) / (performance.now() - start) / PAGES) * 10)

@@ -11,14 +11,14 @@ import { taskOf } from '../../src/coordinator/scheduling/task.ts'
 import { type JobRecord, newChunk } from '../../src/coordinator/job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../../src/coordinator/tables.ts'
 import type { Store } from '../../src/model/services.ts'
-import { ranOf } from '../../src/model/task.ts'
+import { provenanceHashesOf } from '../../src/model/task.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { nodeSigner, peerVerifier } from '../../src/protocol/signing.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { BATCH_SIZE, type BatchResult, drawBatch } from '../../src/verification/rules/audit-draw.ts'
 import { signAttestation } from '../../src/verification/rules/commitment.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const CHUNK_COUNT = 100_000
 const GOAL_SECONDS = 60
@@ -27,7 +27,7 @@ const GOAL_BYTES = 1024
 const GOAL_MIB = 256
 
 /** Cost of creating and verifying the receipt of a 100,000-chunk job with batched audits. */
-export async function benchReceipts(): Promise<readonly Figure[]> {
+export async function benchReceipts(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-receipts-'))
   try {
     const { peerId, privateKey } = await loadIdentity(dir)
@@ -104,7 +104,7 @@ async function fill(store: Store, signer: ReturnType<typeof nodeSigner>): Promis
   const specHash = sha256(JSON.stringify(task))
   await store.batch([TASK_SPECS.put(record.id, { sha256: specHash, size: 1 })])
   const work = {
-    ...ranOf(task),
+    ...provenanceHashesOf(task),
     specHash,
     worker: signer.self,
     coordinator: signer.self,

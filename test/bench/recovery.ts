@@ -14,13 +14,13 @@ import { CHECKPOINT_ENTRIES, checkpointIsDue } from '../../src/billing/ledger/ch
 import { carriedOver, owe } from '../../src/billing/ledger/payment-channel.ts'
 import type { Store } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { STARTED } from '../../src/node/coordinator-node.ts'
-import { letOthersRun } from '../../src/node/ledger-rounds.ts'
+import { STARTUP_STAGES } from '../../src/node/coordinator-node.ts'
+import { yieldOrSleep } from '../../src/node/ledger-rounds.ts'
 import { nodeSigner } from '../../src/protocol/signing.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { archiveFolders, openJournalArchive } from '../../src/storage/journal-archive.ts'
+import { archiveDirs, openJournalArchive } from '../../src/storage/journal-archive.ts'
 import { Api, startNode } from '../support/nodes.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 
 const ENTRIES = 100_000
 const OPEN_CHUNKS = 10_000
@@ -31,7 +31,7 @@ const CONFIG = { trusted: new Set<string>(), user: 'local', defaultBudget: 0n, l
 const QUIET = ['--no-containers', '--log-level', 'debug']
 
 /** Startup time with a long journal and a running job, compared with an empty data directory. */
-export async function benchRecovery(): Promise<readonly Figure[]> {
+export async function benchRecovery(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-recovery-'))
   try {
     const [full, whole, empty] = [join(dir, 'full'), join(dir, 'whole'), join(dir, 'empty')]
@@ -52,18 +52,18 @@ export async function benchRecovery(): Promise<readonly Figure[]> {
         await rm(copy, { recursive: true })
       }
     }
-    const [ours, nothing, first] = [middle(starts.full), middle(starts.empty), middle(starts.whole)]
+    const [ours, nothing, first] = [medianStart(starts.full), medianStart(starts.empty), medianStart(starts.whole)]
     return [
       {
         name: `recovery: process start to serving, ${ENTRIES} entries and ${OPEN_CHUNKS} open chunks`,
-        value: `${told(ours)}, an empty folder ${told(nothing)}`,
+        value: `${formatStart(ours)}, an empty folder ${formatStart(nothing)}`,
         baseline: 'goal 3 s',
         ratio: 3 / ours.seconds,
         goal: 1
       },
       {
         name: 'recovery without a checkpoint (full replay)',
-        value: told(first),
+        value: formatStart(first),
         baseline: 'goal 3 s',
         ratio: 3 / first.seconds,
         goal: 1
@@ -76,7 +76,7 @@ export async function benchRecovery(): Promise<readonly Figure[]> {
 
 interface Start {
   readonly seconds: number
-  readonly steps: Readonly<Record<keyof typeof STARTED, number>>
+  readonly steps: Readonly<Record<keyof typeof STARTUP_STAGES, number>>
 }
 
 /** Seconds from spawn to readiness and to each startup step. With `job`, also asserts that the job was restored. */
@@ -95,31 +95,31 @@ async function startAndStop(folder: string, job = false): Promise<Start> {
       .split('\n')
       .filter(line => line.startsWith('{'))
       .map(line => JSON.parse(line) as { time: number; msg: string })
-    const until = (step: keyof typeof STARTED): number =>
-      ((lines.find(({ msg }) => msg === STARTED[step])?.time ?? NaN) - startedAt) / 1000
+    const until = (step: keyof typeof STARTUP_STAGES): number =>
+      ((lines.find(({ msg }) => msg === STARTUP_STAGES[step])?.time ?? NaN) - startedAt) / 1000
     return { seconds, steps: { store: until('store'), ledger: until('ledger'), machine: until('machine') } }
   } finally {
     await node.stop('SIGKILL')
   }
 }
 
-function middle(starts: readonly Start[]): Start {
-  const of = (step: keyof typeof STARTED): number => median(starts.map(({ steps }) => steps[step]))
+function medianStart(starts: readonly Start[]): Start {
+  const of = (step: keyof typeof STARTUP_STAGES): number => median(starts.map(({ steps }) => steps[step]))
   return {
     seconds: median(starts.map(({ seconds }) => seconds)),
     steps: { store: of('store'), ledger: of('ledger'), machine: of('machine') }
   }
 }
 
-function told({ seconds, steps }: Start): string {
+function formatStart({ seconds, steps }: Start): string {
   return (
     `${seconds.toFixed(2)} s (database until ${steps.store.toFixed(2)}, ` +
     `ledger and jobs ${steps.ledger.toFixed(2)}, platforms tried ${steps.machine.toFixed(2)})`
   )
 }
 
-/** Writes a journal and a job to a data directory. With `kept`, also checkpoints and archives old entries. */
-async function fill(folder: string, kept: boolean): Promise<void> {
+/** Writes a journal and a job to a data directory. With `checkpointed`, also checkpoints and archives old entries. */
+async function fill(folder: string, checkpointed: boolean): Promise<void> {
   const store = await openDurableStore({
     dir: join(folder, 'state'),
     mirrorDir: join(folder, 'mirror'),
@@ -132,18 +132,18 @@ async function fill(folder: string, kept: boolean): Promise<void> {
     CONFIG,
     0
   )
-  const archive = await openJournalArchive(archiveFolders(folder), () => undefined)
+  const archive = await openJournalArchive(archiveDirs(folder), () => undefined)
   const turn = async (act: (turn: Turn) => void): Promise<void> => {
     const made = new Turn(state, 1)
     act(made)
-    if (kept && checkpointIsDue(state.ledger, 1, CHECKPOINT_ENTRIES)) made.checkpoint()
+    if (checkpointed && checkpointIsDue(state.ledger, 1, CHECKPOINT_ENTRIES)) made.checkpoint()
     await store.batch(made.writes())
   }
   const keeper = new LedgerKeeper({
     state,
     store,
     archive,
-    pause: letOthersRun,
+    pause: yieldOrSleep,
     request: async event => {
       await turn(made => {
         handleCoordinatorEvent(made, event)
@@ -169,7 +169,7 @@ async function fill(folder: string, kept: boolean): Promise<void> {
     issueReceipts(made)
   })
   await putJob(store, state)
-  if (kept) await keeper.round(new AbortController().signal)
+  if (checkpointed) await keeper.round(new AbortController().signal)
   await store.close()
 }
 

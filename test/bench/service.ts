@@ -13,15 +13,15 @@ import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
-import { SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
+import { SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
 import { Api, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 
-export async function benchService(): Promise<readonly Figure[]> {
+export async function benchService(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   try {
-    return [...(await buckets(dir)), ...(await people(dir))]
+    return [...(await buckets(dir)), ...(await apiLoad(dir))]
   } finally {
     await rm(dir, { recursive: true, force: true })
   }
@@ -31,9 +31,9 @@ const MIB = 1024 * 1024
 const FILE_BYTES = 256 * MIB
 
 /** Compares S3 download into, and upload from, the blob store with the bare AWS SDK. */
-async function buckets(dir: string): Promise<readonly Figure[]> {
+async function buckets(dir: string): Promise<readonly Measurement[]> {
   if (SERVERS.s3 === undefined) {
-    console.log(`data from and to S3 is not measured: minio ${WITHOUT}`)
+    console.log(`data from and to S3 is not measured: minio ${NOT_INSTALLED_HINT}`)
     return []
   }
   const server = await startDataServer('s3', join(dir, 's3'))
@@ -124,7 +124,7 @@ const STREAMS = 500
 const WATCH_S = 10
 
 /** Measures job list latency and the cost of many event streams while a job runs. */
-async function people(dir: string): Promise<readonly Figure[]> {
+async function apiLoad(dir: string): Promise<readonly Measurement[]> {
   const quiet = ['--log-level', 'warn']
   const coordinator = await startNode('coordinator', join(dir, 'c'), ['--opening-balance', '1000000', ...quiet])
   const peers = coordinator.addresses.flatMap(address => ['--peer', address])
@@ -208,6 +208,6 @@ async function secondsOf(work: () => Promise<unknown>): Promise<number> {
   return (performance.now() - start) / 1000
 }
 
-function figure(name: string, value: string, baseline: string, ratio: number, goal: number): Figure {
+function figure(name: string, value: string, baseline: string, ratio: number, goal: number): Measurement {
   return { name, value, baseline, ratio, goal }
 }

@@ -4,16 +4,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { builtProgram } from '../../src/util/program-files.ts'
-import { type Figure, median } from './figure.ts'
+import { type Measurement, median } from './figure.ts'
 
 const RUNS = 3
 
 /** Wall time of the first command in an empty home directory. */
-export async function benchStart(): Promise<readonly Figure[]> {
+export async function benchStart(): Promise<readonly Measurement[]> {
   return [await measure('map echo ::: a', 2, /^a\n$/), await measure('up', 3, /this machine works/)]
 }
 
-async function measure(command: string, goalSeconds: number, expected: RegExp): Promise<Figure> {
+async function measure(command: string, goalSeconds: number, expected: RegExp): Promise<Measurement> {
   const times: number[] = []
   for (let i = 0; i < RUNS; i++) times.push(await secondsOf(command.split(' '), expected))
   return {

@@ -5,9 +5,9 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { promisify } from 'node:util'
 import { createGzip } from 'node:zlib'
-import { partitionerApart } from '../../src/data/engines/process/engine-process.ts'
+import { isolatedPartitioner } from '../../src/data/engines/process/engine-process.ts'
 import { lightPartitioner } from '../engines/support.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 /** The engine's process is killed above this, so a run that finishes has flat memory. */
 const MEMORY_MIB = 256
@@ -26,11 +26,11 @@ require('readline').createInterface({ input }).on('close', flush).on('line', lin
   text += line + '\\n'
 })`
 
-export async function benchLogs(dir: string, bytes: number): Promise<readonly Figure[]> {
+export async function benchLogs(dir: string, bytes: number): Promise<readonly Measurement[]> {
   const log = join(dir, 'app.log')
   await pipeline(Readable.from(linesOf(bytes)), createWriteStream(log))
   await pipeline(createReadStream(log), createGzip({ level: 1 }), createWriteStream(`${log}.gz`))
-  const figures: Figure[] = []
+  const figures: Measurement[] = []
   for (const path of [log, `${log}.gz`]) {
     const own = await cpuSeconds(async () => await cutByHour(path))
     const script = await cpuSeconds(
@@ -52,7 +52,7 @@ async function cutByHour(path: string): Promise<void> {
   const open = ({ start = 0, end = size } = {}) =>
     createReadStream(path, { start, end: end - 1, highWaterMark: 2 ** 18 })
   const limits = { memoryMiB: MEMORY_MIB, silentMs: 120_000, enter: () => Promise.resolve(() => undefined) }
-  const partition = partitionerApart(lightPartitioner('time'), limits)
+  const partition = isolatedPartitioner(lightPartitioner('time'), limits)
   for await (const chunk of partition([{ path, size, open }], { every: '1h' }, new AbortController()))
     for await (const _ of chunk) continue
 }

@@ -5,7 +5,7 @@ import type { Store, Write } from '../../src/model/services.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { ATTEMPTS, type FinishedAttempt } from '../../src/worker/attempts.ts'
-import type { Figure } from './figure.ts'
+import type { Measurement } from './figure.ts'
 
 const CHUNKS = 5000
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
@@ -69,7 +69,7 @@ async function bytesIn(dir: string): Promise<number> {
 }
 
 /** Per-chunk store latency with and without a mirror, and the mirror's disk use. */
-export async function benchWorkerStore(): Promise<readonly Figure[]> {
+export async function benchWorkerStore(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-worker-'))
   try {
     const plain = await secondsFor(await openPlainStore(join(dir, 'plain')))

@@ -17,7 +17,7 @@ import { Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ApiClient } from '../../src/sdk/client/api-client.ts'
 import { ResultFile } from '../../src/sdk/client/job.ts'
-import { placeFile } from '../../src/sdk/client/lent-file.ts'
+import { linkIntoDataDir } from '../../src/sdk/client/lent-file.ts'
 import { uploadFile } from '../../src/sdk/client/uploads.ts'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
@@ -27,7 +27,7 @@ import type { BlockSandbox } from '../../src/sdk/local/block-sandbox.ts'
 import type { Manifest } from '../../src/model/block.ts'
 import type { TaskOutcome } from '../../src/model/task.ts'
 import { readOwnCluster } from '../../src/node/own-cluster.ts'
-import { writtenSettings } from '../../src/node/owner-watch.ts'
+import { readRawSettings } from '../../src/node/owner-watch.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { textOf } from '../support/bytes.ts'
 import { folder } from '../support/folder.ts'
@@ -36,7 +36,7 @@ import { checkOwner, isRedirected } from '../../src/fs/ownership.ts'
 import { fileBytes } from '../../src/fs/read-file.ts'
 import { copyResult, saveBelow } from '../../src/sdk/results/result-folder.ts'
 
-const OF_THEM = /another user/
+const OTHER_USER_ERROR = /another user/
 
 describe.runIf(process.getuid?.() === 0)('a directory owned by another local user', () => {
   async function folders(): Promise<{ readonly home: string; readonly theirs: string }> {
@@ -50,7 +50,7 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     const { home, theirs } = await folders()
     spawnSync('mkfifo', [join(theirs, 'input'), join(home, 'input')])
     await chown(join(theirs, 'input'), 65534, 65534)
-    await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow(OF_THEM)
+    await expect(textOf(fileBytes(join(theirs, 'input')))).rejects.toThrow(OTHER_USER_ERROR)
     const [read] = await Promise.all([textOf(fileBytes(join(home, 'input'))), writeFile(join(home, 'input'), 'mine')])
     expect(read).toBe('mine')
   })
@@ -60,7 +60,7 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     spawnSync('mkfifo', [pipe])
     await chown(pipe, 65534, 65534)
     const result = new ResultFile({} as never, { path: 'log', size: 0, sha256: '' })
-    await expect(result.save(pipe)).rejects.toThrow(OF_THEM)
+    await expect(result.save(pipe)).rejects.toThrow(OTHER_USER_ERROR)
   })
 
   it('rejects a symlink swapped in after the check (TOCTOU)', async () => {
@@ -70,8 +70,8 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     expect(await textOf(open(block.files[0]!))).toBe('pass')
     await rm(join(theirs, 'app/main.py'))
     await symlink(join(home, 'key'), join(theirs, 'app/main.py'))
-    await expect(textOf(open(block.files[0]!))).rejects.toThrow(OF_THEM)
-    await expect(textOf(input!.open())).rejects.toThrow(OF_THEM)
+    await expect(textOf(open(block.files[0]!))).rejects.toThrow(OTHER_USER_ERROR)
+    await expect(textOf(input!.open())).rejects.toThrow(OTHER_USER_ERROR)
   })
 
   it.runIf(process.platform === 'linux')(
@@ -94,11 +94,11 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     await symlink(join(home, 'mail'), join(theirs, 'data'))
     const [file] = (await openSource(join(theirs, 'data'))).files
     const client = { hasContent: async () => true } as unknown as ApiClient
-    await expect(uploadFile(client, file!, undefined)).rejects.toThrow(OF_THEM)
-    expect(await placeFile(home, file!)).toBeUndefined()
+    await expect(uploadFile(client, file!, undefined)).rejects.toThrow(OTHER_USER_ERROR)
+    expect(await linkIntoDataDir(home, file!)).toBeUndefined()
     // A file that really is in their directory is hard-linked.
     await rename(join(home, 'mail'), join(theirs, 'data'))
-    await placeFile(home, file!)
+    await linkIntoDataDir(home, file!)
     expect((await stat(join(theirs, 'data'))).nlink).toBe(2)
   })
 
@@ -113,15 +113,15 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     await chown(data, uid, 65534)
     await chmod(data, mode)
     await chmod(theirs, 0o755)
-    expect(await placeFile(home, (await openSource(data)).files[0]!)).toBeUndefined()
+    expect(await linkIntoDataDir(home, (await openSource(data)).files[0]!)).toBeUndefined()
     expect(await readdir(join(home, 'lent'))).toEqual([])
   })
 
   it('rejects symlinks to directories and parameter files of this user', async () => {
     const { home, theirs } = await folders()
     await symlink(home, join(theirs, 'data'))
-    await expect(openSource(join(theirs, 'data'))).rejects.toThrow(OF_THEM)
-    await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OF_THEM)
+    await expect(openSource(join(theirs, 'data'))).rejects.toThrow(OTHER_USER_ERROR)
+    await expect(readJsonObject(join(theirs, 'data/api.json'), 'NS_E_BLOCK_INVALID')).rejects.toThrow(OTHER_USER_ERROR)
   })
 
   it('deletes no files listed in a planted result record', async () => {
@@ -136,20 +136,20 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
   it('rejects a planted API endpoint file', async () => {
     const { theirs } = await folders()
     await writeFile(join(theirs, 'api.json'), JSON.stringify({ url: 'http://127.0.0.1:1', token: 'a' }))
-    await expect(readEndpoint(theirs)).rejects.toThrow(OF_THEM)
+    await expect(readEndpoint(theirs)).rejects.toThrow(OTHER_USER_ERROR)
   })
 
   it('rejects planted cluster membership and price script settings', async () => {
     const { theirs } = await folders()
     await writeFile(join(theirs, 'own-cluster.json'), '{}')
-    await expect(readOwnCluster(theirs)).rejects.toThrow(OF_THEM)
+    await expect(readOwnCluster(theirs)).rejects.toThrow(OTHER_USER_ERROR)
     const shared = await folder()
     await chmod(shared, 0o1777)
     const file = join(shared, 'owner.json')
-    expect(await writtenSettings(file)).toEqual({})
+    expect(await readRawSettings(file)).toEqual({})
     await writeFile(file, JSON.stringify({ price: { strategy: 'script', script: ['theirs'] } }))
     await chown(file, 65534, 65534)
-    await expect(writtenSettings(file)).rejects.toThrow(OF_THEM)
+    await expect(readRawSettings(file)).rejects.toThrow(OTHER_USER_ERROR)
   })
 
   it('rejects a directory they pre-created in a sticky, group-writable directory', async () => {
@@ -158,7 +158,7 @@ describe.runIf(process.getuid?.() === 0)('a directory owned by another local use
     await chmod(shared, 0o3770)
     checkOwner(join(shared, 'cache'))
     await chown(join(shared, 'cache'), 65534, 65534)
-    expect(() => checkOwner(join(shared, 'cache'))).toThrow(OF_THEM)
+    expect(() => checkOwner(join(shared, 'cache'))).toThrow(OTHER_USER_ERROR)
   })
 
   it('detects a redirected path that was restored before the check', async () => {

@@ -9,7 +9,7 @@ import { folder } from '../support/folder.ts'
 
 describe.runIf(process.platform === 'linux')('invalid UTF-8 names in an untrusted directory', () => {
   /** Creates a directory whose "app" resolves inside it as bytes, but to `away` once decoded. */
-  async function leadingTo(away: string): Promise<string> {
+  async function dirRedirectingTo(away: string): Promise<string> {
     const dir = await folder({ 'manifest.json': { name: 'spy', version: '1.0', platform: 'python-wasm' } })
     const raw = (path: string): Buffer => Buffer.concat([Buffer.from(path), Buffer.of(0xff)])
     await mkdir(raw(join(dir, 'd')))
@@ -22,22 +22,22 @@ describe.runIf(process.platform === 'linux')('invalid UTF-8 names in an untruste
   }
 
   it('cannot leak user files into an app', async () => {
-    const dir = await leadingTo(await folder({ 'main.py': '', key: '1234' }))
+    const dir = await dirRedirectingTo(await folder({ 'main.py': '', key: '1234' }))
     await expect(readBlock(dir)).rejects.toThrow('no UTF-8')
   })
 
   it('cannot leak user files into job input', async () => {
-    const dir = await leadingTo(await folder({ key: '1234' }))
+    const dir = await dirRedirectingTo(await folder({ key: '1234' }))
     await expect(openSource(join(dir, 'app'))).rejects.toThrow('no UTF-8')
   })
 
   it('cannot pass off a script as part of a trusted recipe', async () => {
     const mine = await folder({ 'image.json': { script: { run: '../manifest.json' } } })
-    await expect(readRecipe(join(await leadingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
+    await expect(readRecipe(join(await dirRedirectingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
   })
 
   it('cannot add outside files to the disk usage of a worker', async () => {
-    const dir = await leadingTo(await folder({ large: 'x'.repeat(10_000) }))
+    const dir = await dirRedirectingTo(await folder({ large: 'x'.repeat(10_000) }))
     expect(await folderSize(dir, [], new AbortController().signal)).toBeLessThan(10_000)
   })
 

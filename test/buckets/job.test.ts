@@ -8,7 +8,7 @@ import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { streamOf } from '../support/bytes.ts'
 import { type CrashRig, crashRig } from '../support/crash.ts'
-import { type DataServer, SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
+import { type DataServer, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
 import { HASHER } from '../support/hasher.ts'
 import { Api, ended, type StartedNode } from '../support/nodes.ts'
 import { compileWat, pushWasm } from '../support/wasm.ts'
@@ -17,11 +17,11 @@ import { FULL, SLOW } from '../support/full.ts'
 const FILES = ['ä b.txt', 'three.txt', 'two.txt']
 
 describe.skipIf(SERVERS.s3 === undefined)(
-  `a job from bucket to bucket${SERVERS.s3 === undefined ? `: minio ${WITHOUT}` : ''}`,
+  `a job from bucket to bucket${SERVERS.s3 === undefined ? `: minio ${NOT_INSTALLED_HINT}` : ''}`,
   () => {
     let dir: string
     let server: DataServer
-    let gate: Gate
+    let gate: StallingProxy
     let rig: CrashRig
     let coordinator: StartedNode
     let api: Api
@@ -32,7 +32,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
     beforeEach(async () => {
       dir = await mkdtemp(join(tmpdir(), 'nightshift-buckets-'))
       server = await startDataServer('s3', dir)
-      gate = await gateTo(server.url)
+      gate = await startProxy(server.url)
       const connections = openConnections(true)
       const place = {
         kind: 's3',
@@ -130,7 +130,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
   }
 )
 
-interface Gate {
+interface StallingProxy {
   readonly url: string
   /** Stalls all matching requests. Resolves when the first arrives. */
   readonly hold: (request: RegExp) => Promise<void>
@@ -139,7 +139,7 @@ interface Gate {
 }
 
 /** Starts a TCP proxy to `target`. */
-async function gateTo(target: string): Promise<Gate> {
+async function startProxy(target: string): Promise<StallingProxy> {
   const { hostname, port } = new URL(target)
   let held: { readonly request: RegExp; readonly reached: () => void } | undefined
   const server = createServer(client => {

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { PutObjectCommand, S3Client } from '@aws-sdk/client-s3'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type DataServer, freePort, SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
+import { type DataServer, freePort, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
 import { SLOW } from '../support/full.ts'
 import { Api, type StartedNode, startNode } from '../support/nodes.ts'
 
@@ -21,7 +21,7 @@ async function codeBelow(text: string): Promise<string> {
 }
 
 describe.skipIf(SERVERS.s3 === undefined)(
-  `the README, typed in on another machine${SERVERS.s3 === undefined ? `: minio ${WITHOUT}` : ''}`,
+  `the README, typed in on another machine${SERVERS.s3 === undefined ? `: minio ${NOT_INSTALLED_HINT}` : ''}`,
   () => {
     let dir: string
     let buckets: DataServer

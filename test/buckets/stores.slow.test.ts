@@ -9,12 +9,12 @@ import {
   StorageSharedKeyCredential
 } from '@azure/storage-blob'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import type { Login, Place } from '../../src/data/sources/locations.ts'
+import type { StorageCredentials, ResolvedLocation } from '../../src/data/sources/locations.ts'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { bytesOf, streamOf, textOf } from '../support/bytes.ts'
-import { type DataServer, SERVERS, startDataServer, WITHOUT } from '../support/data-servers.ts'
+import { type DataServer, SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
 import { SLOW } from '../support/full.ts'
 
 const signal = new AbortController().signal
@@ -23,12 +23,16 @@ const SMALL = ['logs/2026-01.txt', 'logs/2026-02.txt', 'logs/2025 (old).txt', 'l
 
 for (const kind of KINDS)
   describe.skipIf(SERVERS[kind] === undefined)(
-    `a bucket of ${kind}${SERVERS[kind] === undefined ? `: its server ${WITHOUT}` : ''}`,
+    `a bucket of ${kind}${SERVERS[kind] === undefined ? `: its server ${NOT_INSTALLED_HINT}` : ''}`,
     () => {
       let server: DataServer
       let dir: string
       const connections = openConnections(true)
-      const open = async (path: string, login: Partial<Login> = {}, bucket = 'data'): Promise<RemoteStore> =>
+      const open = async (
+        path: string,
+        login: Partial<StorageCredentials> = {},
+        bucket = 'data'
+      ): Promise<RemoteStore> =>
         await openRemoteStore(placeIn(kind, bucket, path, { ...server.login, ...login }), connections)
       const put = async (path: string, content: Uint8Array): Promise<void> => {
         await (await open('')).write(path, streamOf(content), content.length, signal)
@@ -146,7 +150,7 @@ for (const kind of KINDS)
 
       it.runIf(kind === 's3')('reports a wrong region', async () => {
         for (const path of ['logs/', 'logs/2026-01.txt']) {
-          const place = { ...placeIn('s3', 'data', path, server.login), region: 'eu-west-1' } as Place
+          const place = { ...placeIn('s3', 'data', path, server.login), region: 'eu-west-1' } as ResolvedLocation
           await expect((await openRemoteStore(place, connections)).list(signal)).rejects.toMatchObject({
             code: 'NS_E_INPUT_UNREADABLE',
             message: expect.stringContaining('refuses the region')
@@ -185,13 +189,18 @@ for (const kind of KINDS)
     }
   )
 
-function placeIn(kind: (typeof KINDS)[number], bucket: string, path: string, login: Login): Place {
+function placeIn(
+  kind: (typeof KINDS)[number],
+  bucket: string,
+  path: string,
+  login: StorageCredentials
+): ResolvedLocation {
   if (kind === 'gcs') return { kind, bucket, path, login }
   if (kind === 'azure') return { kind, container: bucket, path, login }
   return { kind, bucket, path, login, region: 'us-east-1', endpoint: login.params['endpoint'] ?? '' }
 }
 
-function containerOf({ accessKey, secretKey, params }: Login): ContainerClient {
+function containerOf({ accessKey, secretKey, params }: StorageCredentials): ContainerClient {
   const keys = new StorageSharedKeyCredential(accessKey, secretKey)
   return new BlobServiceClient(params['endpoint'] ?? '', keys).getContainerClient('data')
 }

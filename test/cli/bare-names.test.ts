@@ -4,10 +4,10 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { blockOrTag } from '../../src/sdk/jobs/prepare-job.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-const THEM = 65534
+const OTHER_UID = 65534
 
 describe.runIf(process.getuid?.() === 0)("another user's block directory in the working directory", () => {
   const before = process.cwd()
@@ -22,11 +22,11 @@ describe.runIf(process.getuid?.() === 0)("another user's block directory in the 
       'lines/app/main.py': '',
       'a.txt': 'secret\n'
     })
-    for (const name of ['hello', 'lines']) await chown(join(dir, name), THEM, THEM)
+    for (const name of ['hello', 'lines']) await chown(join(dir, name), OTHER_UID, OTHER_UID)
     process.chdir(dir)
     said = ''
-    hear('stdout', text => (said += text))
-    hear('stderr', text => (said += text))
+    captureStream('stdout', text => (said += text))
+    captureStream('stderr', text => (said += text))
   })
   afterEach(() => {
     process.chdir(before)
@@ -45,7 +45,7 @@ describe.runIf(process.getuid?.() === 0)("another user's block directory in the 
 
   it('is used if given as a path, or if that user owns the working directory', async () => {
     expect(await blockOrTag(TERMINAL, './hello', 'app')).toMatchObject({ dir: './hello' })
-    await chown('.', THEM, THEM)
+    await chown('.', OTHER_UID, OTHER_UID)
     expect(await blockOrTag(TERMINAL, 'hello', 'app')).toMatchObject({ dir: 'hello' })
   })
 })

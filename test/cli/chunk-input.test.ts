@@ -6,7 +6,7 @@ import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { saveInput } from '../../src/sdk/results/job-files.ts'
 import type { ChunkView } from '../../src/coordinator/access/chunks.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { localNetwork } from '../support/network.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
@@ -16,7 +16,7 @@ it("backs up user files that collide with a chunk's input files", async () => {
     vi.restoreAllMocks()
     await network.close()
   })
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
   const client = await findCoordinator(join(network.dir, 'coordinator'))
   const input = { ...(await client.upload(Readable.from([Buffer.from('chunk')]))), isHere: true }
   const chunk = { input, environment: {} } as ChunkView

@@ -1,7 +1,7 @@
 import { readdir, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { storeFolders } from '../../src/node/data-folder.ts'
+import { storeDirs } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { checkDatabase } from '../../src/storage/repair.ts'
 import { nightshift } from '../support/command.ts'
@@ -11,7 +11,7 @@ const BATCHES = 20
 
 async function dataFolder(): Promise<string> {
   const dir = await folder()
-  const store = await openDurableStore({ ...storeFolders(dir), log: () => undefined })
+  const store = await openDurableStore({ ...storeDirs(dir), log: () => undefined })
   for (let i = 0; i < BATCHES; i++) await store.batch([{ key: `k${i}`, value: 'v' }])
   await store.close()
   return dir
@@ -19,7 +19,7 @@ async function dataFolder(): Promise<string> {
 
 it('ledger repair does not replace an intact database with a truncated mirror', async () => {
   const data = await dataFolder()
-  const { dir, mirrorDir } = storeFolders(data)
+  const { dir, mirrorDir } = storeDirs(data)
   const file = join(mirrorDir, 'batches-000000000000000.ndjson')
   await truncate(file, Math.floor((await stat(file)).size / 2))
   expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).code).toBe(0)

@@ -3,7 +3,7 @@ import { chmod, chown, mkdir, readdir, readFile, rename, stat, symlink } from 'n
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { checkDataFolder, claimDataFolder, storeFolders } from '../../src/node/data-folder.ts'
+import { checkDataDir, claimDataDir, storeDirs } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
@@ -25,7 +25,7 @@ it.runIf(process.getuid?.() === 0).each(['ledger verify', 'ledger repair --yes',
 
 async function dataFolder(): Promise<string> {
   const dir = await folder()
-  await (await openDurableStore({ ...storeFolders(dir), log: () => undefined })).close()
+  await (await openDurableStore({ ...storeDirs(dir), log: () => undefined })).close()
   return dir
 }
 
@@ -45,7 +45,7 @@ it.each(['ledger verify', 'ledger repair --yes', 'receipt export --out OUT'])(
 it('rejects a database that contains a special file', async () => {
   const theirs = await dataFolder()
   execFileSync('mkfifo', [join(theirs, 'state', '000005.ldb')])
-  await expect(checkDataFolder(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+  await expect(checkDataDir(theirs)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
 })
 
 it('allows a symlinked mirror, but not an archive directory with unrelated files', async () => {
@@ -77,21 +77,21 @@ it('keeps files private in a symlinked database', async () => {
 it.each(['state', 'mirror'])('rejects a %s symlink into a world-writable directory', async name => {
   const { data, disk } = await linkedData(name, 0o777)
   const refusal = `other users may write to ${disk},`
-  await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
-  await expect(claimDataFolder(data)).rejects.toThrow(refusal)
+  await expect.soft(checkDataDir(data)).rejects.toThrow(refusal)
+  await expect(claimDataDir(data)).rejects.toThrow(refusal)
 })
 
 it('refuses to start if the blob directory is a symlink into a world-writable directory', async () => {
   const [disk, data] = [await folder({ 'blobs/notes': '' }), await dataFolder()]
   await Promise.all([chmod(disk, 0o777), symlink(join(disk, 'blobs'), join(data, 'blobs'))])
-  await expect(claimDataFolder(data)).rejects.toThrow(`other users may write to ${disk},`)
+  await expect(claimDataDir(data)).rejects.toThrow(`other users may write to ${disk},`)
 })
 
 it.runIf(process.getuid?.() === 0)('rejects a mirror that another user pre-created in a sticky directory', async () => {
   const { data, disk } = await linkedData('mirror', 0o1777)
-  await checkDataFolder(data)
+  await checkDataDir(data)
   await chown(join(disk, 'mirror'), 54321, 54321)
   const refusal = `${join(disk, 'mirror')} belongs to another user`
-  await expect.soft(checkDataFolder(data)).rejects.toThrow(refusal)
-  await expect(claimDataFolder(data)).rejects.toThrow(refusal)
+  await expect.soft(checkDataDir(data)).rejects.toThrow(refusal)
+  await expect(claimDataDir(data)).rejects.toThrow(refusal)
 })

@@ -7,7 +7,7 @@ import { allExamples, copyExample, findExample, prepareExample } from '../../src
 import { checkResult } from '../../src/sdk/examples/check.ts'
 import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const { signal } = new AbortController()
@@ -40,7 +40,7 @@ describe('the examples', () => {
 
   it('are prepared once by concurrent first runs', async () => {
     vi.stubEnv('NIGHTSHIFT_CACHE', await folder())
-    hear('stderr', () => undefined)
+    captureStream('stderr', () => undefined)
     const example = await findExample('cutting')
     const places = await Promise.all([
       prepareExample(TERMINAL, example, signal),

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
 const JOB = {
   id: 'j-aaaaaaaaaaaaaaaa',
@@ -24,10 +24,10 @@ describe('job run after the coordinator disconnects', () => {
   let dir: string
   let server: Server
   let out = ''
-  let told = ''
+  let stderr = ''
 
   beforeEach(async () => {
-    ;[out, told] = ['', '']
+    ;[out, stderr] = ['', '']
     dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     server = createServer((request, response) => {
       if (request.method === 'POST' || request.url === '/v1/computing/status')
@@ -46,11 +46,11 @@ describe('job run after the coordinator disconnects', () => {
       join(dir, 'api.json'),
       JSON.stringify({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: 'token' })
     )
-    hear('stdout', text => {
+    captureStream('stdout', text => {
       out += text
     })
-    hear('stderr', text => {
-      told += text
+    captureStream('stderr', text => {
+      stderr += text
     })
   })
 
@@ -66,7 +66,7 @@ describe('job run after the coordinator disconnects', () => {
     const ended = runCommand(['node', 'nightshift', ...command])
     await vi.waitFor(
       () => {
-        expect(told).toContain('waiting until it is back')
+        expect(stderr).toContain('waiting until it is back')
       },
       { timeout: 60_000 }
     )
@@ -80,6 +80,6 @@ describe('job run after the coordinator disconnects', () => {
       cost: '0.5'
     })
     // Resubmitting would pay for the job twice.
-    expect(told).toContain(`nightshift job wait ${JOB.id} --out job-${JOB.id}/outputs --data ${dir}`)
+    expect(stderr).toContain(`nightshift job wait ${JOB.id} --out job-${JOB.id}/outputs --data ${dir}`)
   })
 })

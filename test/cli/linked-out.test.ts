@@ -11,15 +11,15 @@ import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { FULL_ACCESS, grantedTo, recordApproval } from '../../src/sdk/approval/store.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const input = { isHere: true, size: 6, sha256: createHash('sha256').update('theirs').digest('hex') }
-const ANSWER = { job: { run: { id: JOB, state: 'COMPLETED' } }, results: [], jobId: JOB, input, environment: {} }
+const RESPONSE = { job: { run: { id: JOB, state: 'COMPLETED' } }, results: [], jobId: JOB, input, environment: {} }
 
 const server = createServer(({ url = '' }, response) => {
-  response.end(url.includes('/content/') ? 'theirs' : JSON.stringify(ANSWER))
+  response.end(url.includes('/content/') ? 'theirs' : JSON.stringify(RESPONSE))
 })
 const before = process.cwd()
 
@@ -39,8 +39,8 @@ afterEach(() => {
 
 async function run(command: string, out: string) {
   let told = ''
-  hear('stderr', text => (told += text))
-  hear('stdout', () => undefined)
+  captureStream('stderr', text => (told += text))
+  captureStream('stdout', () => undefined)
   const exitCode = await runCommand(['node', 'nightshift', ...command.split(' '), '--out', out])
   return { exitCode, told }
 }
@@ -96,8 +96,8 @@ it('protects the path of an approved template after its deletion', async () => {
   await writeFile('nightly.json', '{}')
   await recordApproval('nightly.json')
   await rm('nightly.json')
-  const isObeyed = await autoLoadedIn('.')
-  expect([await isObeyed('nightly.json'), await isObeyed('other.json')]).toEqual([true, false])
+  const isAutoLoaded = await autoLoadedIn('.')
+  expect([await isAutoLoaded('nightly.json'), await isAutoLoaded('other.json')]).toEqual([true, false])
 })
 
 it('a template pulled to image.json is not a valid recipe', async () => {
@@ -111,7 +111,7 @@ it('a template pulled to image.json is not a valid recipe', async () => {
 it('exports to a FIFO, and preserves the mode of an existing file', async () => {
   execFileSync('mkfifo', ['pipe'])
   const [text] = await Promise.all([readFile('pipe', 'utf8'), run('ledger export', 'pipe')])
-  expect(JSON.parse(text)).toEqual(ANSWER)
+  expect(JSON.parse(text)).toEqual(RESPONSE)
   await chmod('data', 0o600)
   expect((await run('ledger export', 'data')).exitCode).toBe(0)
   expect((await stat('data')).mode & 0o777).toBe(0o600)

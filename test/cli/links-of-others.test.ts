@@ -2,13 +2,13 @@ import { chmod, chown, lchown, readdir, stat, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { errorMessage } from '../../src/model/errors.ts'
-import { saveNamed } from '../../src/fs/replace-file.ts'
+import { saveToUserPath } from '../../src/fs/replace-file.ts'
 import { streamOf } from '../support/bytes.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
 import { fileText } from '../../src/fs/read-file.ts'
 
-async function theirLinkTo(place: string): Promise<string> {
+async function foreignSymlinkTo(place: string): Promise<string> {
   const shared = await folder()
   await chmod(shared, 0o1777)
   const link = join(shared, 'link')
@@ -20,7 +20,7 @@ async function theirLinkTo(place: string): Promise<string> {
 describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky directory", () => {
   it('cannot redirect "cluster down"', async () => {
     const mine = await folder({ 'cluster/cluster.json': { workers: [], coordinator: {} } })
-    const { stderr } = await nightshift('cluster', 'down', '--data', join(await theirLinkTo(mine), 'cluster'))
+    const { stderr } = await nightshift('cluster', 'down', '--data', join(await foreignSymlinkTo(mine), 'cluster'))
     expect(await readdir(mine)).toEqual(['cluster'])
     expect(stderr).toContain('belongs to another user')
   })
@@ -32,7 +32,7 @@ describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky dir
     // symlinks.
     await symlink(mine, join(shared, 'out.part'))
     process.seteuid?.(65534)
-    const refusal = await saveNamed(join(shared, 'out'), async () => streamOf('result'))
+    const refusal = await saveToUserPath(join(shared, 'out'), async () => streamOf('result'))
       .catch(errorMessage)
       .finally(() => process.seteuid?.(0))
     expect(await readdir(mine)).toEqual(['notes'])
@@ -41,14 +41,14 @@ describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky dir
 
   it('cannot redirect "config set"', async () => {
     const mine = await folder()
-    const { stderr } = await nightshift('config', 'set', 'idle.cpu', '50', '--data', await theirLinkTo(mine))
+    const { stderr } = await nightshift('config', 'set', 'idle.cpu', '50', '--data', await foreignSymlinkTo(mine))
     expect(await readdir(mine)).toEqual([])
     expect(stderr).toContain('belongs to another user')
   })
 
   it('cannot leak a private file into a new app or an image', async () => {
     const mine = await folder({ key: 'secret', 'api.json': { url: 'http://127.0.0.1:1', token: 'token' } })
-    const link = await theirLinkTo(join(mine, 'key'))
+    const link = await foreignSymlinkTo(join(mine, 'key'))
     for (const words of [
       ['app', 'new', join(mine, 'app'), '--requirements', link],
       ['image', 'import', link, '--name', 'team/app:1', '--data', mine]
@@ -59,7 +59,7 @@ describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky dir
   it('exposes no file that only a group may read', async () => {
     const team = await folder({ file: 'secret' })
     await Promise.all([chmod(team, 0o755), chmod(join(team, 'file'), 0o640)])
-    const link = await theirLinkTo(team)
+    const link = await foreignSymlinkTo(team)
     const readAs = async (gid: number): Promise<string> => {
       await Promise.all([chown(join(team, 'file'), 4321, gid), lchown(link, 65534, gid)])
       return await fileText(join(link, 'file'))
@@ -72,7 +72,7 @@ describe.runIf(process.getuid?.() === 0)("another user's symlink in a sticky dir
     const home = await folder({ file: 'secret' })
     await Promise.all([chown(home, 4321, 4321), chown(join(home, 'file'), 4321, 4321)])
     await Promise.all([chmod(home, 0o755), chmod(join(home, 'file'), 0o644)])
-    const named = join(await theirLinkTo(home), 'file')
+    const named = join(await foreignSymlinkTo(home), 'file')
     expect(await fileText(named)).toBe('secret')
     await chmod(home, 0o705)
     await expect(fileText(named)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
 it('requires approval to run an app on an unsandboxed cluster', async () => {
@@ -20,9 +20,9 @@ it('requires approval to run an app on an unsandboxed cluster', async () => {
     vi.unstubAllEnvs()
     vi.resetModules()
   })
-  let told = ''
-  hear('stderr', text => {
-    told += text
+  let stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
   const type = (text: string): void => {
     const terminal = Object.assign(new PassThrough(), { isTTY: true })
@@ -33,7 +33,7 @@ it('requires approval to run an app on an unsandboxed cluster', async () => {
   const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.py': '' }))
   type('n\n')
   await expect(approveForCluster(TERMINAL, ['lines', app])).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  expect(told).toContain('can do everything you can')
+  expect(stderr).toContain('can do everything you can')
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const data = ['--data', join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')]
   const linked = join(await folder(), 'linked')
@@ -47,10 +47,10 @@ it('requires approval to run an app on an unsandboxed cluster', async () => {
     ['job', 'plan', '--app', app.dir, ...data],
     ['cluster', 'chaos', '--app', app.dir, '--input', join(app.dir, 'manifest.json')]
   ]) {
-    told = ''
+    stderr = ''
     type('n\n')
     await runCommand(['node', 'nightshift', ...words])
-    expect(told, words.join(' ')).toContain('was declined')
+    expect(stderr, words.join(' ')).toContain('was declined')
   }
   // Declares a container, but would run without one.
   const stock = { ...manifest, platform: 'docker', platform_config: { container: 'python:3', allow_wasm: true } }
@@ -83,7 +83,7 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     const without = await import('../../src/cluster/cluster.ts')
     expect(await without.localNetwork(dir)).toContain('--allow-process-isolation')
     vi.stubEnv('PATH', path)
-    hear('stderr', () => undefined)
+    captureStream('stderr', () => undefined)
     await expect(send()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
     const options = { dir, workers: 1, liars: 0, slow: 0 }
     const cluster = await clusterUp(options)
@@ -100,21 +100,21 @@ it('map warns on an unsandboxed cluster', async () => {
   const { runCommand } = await import('../../src/cli/program.ts')
   vi.stubEnv('NIGHTSHIFT_DATA', await folder())
   onTestFinished(() => void vi.unstubAllEnvs())
-  let told = ''
-  hear('stderr', text => {
-    told += text
+  let stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
   const endpoint = { url: 'http://127.0.0.1:9', token: 'token' }
   const data = join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')
   await runCommand(['node', 'nightshift', 'map', '--data', data, '--', 'echo', ':::', 'a'])
-  expect(told).toContain('can do everything you can')
+  expect(stderr).toContain('can do everything you can')
 })
 
 it('requires approval to add a user to an unsandboxed cluster', async () => {
   const { runCommand } = await import('../../src/cli/program.ts')
-  let told = ''
-  hear('stderr', text => {
-    told += text
+  let stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
   const terminal = Object.assign(new PassThrough(), { isTTY: true })
   terminal.write('n\n')
@@ -123,9 +123,9 @@ it('requires approval to add a user to an unsandboxed cluster', async () => {
   const data = join(await folder({ 'not-isolated': '', 'coordinator/api.json': endpoint }), 'coordinator')
   const add = ['node', 'nightshift', 'user', 'add', 'eve', '--data', data]
   await runCommand(add)
-  expect(told).toContain('eve is not added')
+  expect(stderr).toContain('eve is not added')
   await runCommand([...add, '--allow-process-isolation'])
-  expect(told).toContain('NS_E_NO_COORDINATOR')
+  expect(stderr).toContain('NS_E_NO_COORDINATOR')
 })
 
 it('the SDK requires allowProcessIsolation for an unsandboxed cluster', async () => {

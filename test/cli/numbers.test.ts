@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
 describe('option validation', () => {
   afterEach(() => {
@@ -25,7 +25,7 @@ describe('option validation', () => {
     [['job', 'tasks', 'j-abcd', '--limit', '10001'], /--limit <n>.*from 1 to 10000/]
   ])('rejects the invalid value in %j', async (argv, text) => {
     let printed = ''
-    hear('stderr', part => {
+    captureStream('stderr', part => {
       printed += part
     })
     expect(await runCommand(['node', 'nightshift', ...argv])).toBe(2)

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { writeEndpoint } from '../../src/server/api/endpoint.ts'
-import { pageLink } from '../../src/sdk/dashboard-link.ts'
+import { requestDashboardUrl } from '../../src/sdk/dashboard-link.ts'
 import { tunnelLines } from '../../src/cli/open.ts'
 import { freePort } from '../support/data-servers.ts'
 import { folder } from '../support/folder.ts'
@@ -19,7 +19,7 @@ it.each([['https://elsewhere.example/</script>#link=abc'], [['javascript:alert(1
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
     const data = await folder()
     await writeEndpoint(data, { url, token: 'a' })
-    expect(await pageLink({ data })).toEqual({ ...answer, url: `${url}/#link=abc` })
+    expect(await requestDashboardUrl({ data })).toEqual({ ...answer, url: `${url}/#link=abc` })
   }
 )
 
@@ -27,7 +27,7 @@ it('serves the dashboard on a fresh port, since another user may have held the f
   const network = await localNetwork(0, '1000', undefined, { apiPort: await freePort() })
   onTestFinished(network.close)
   const [data, { apiUrl, close }] = [`${network.dir}/coordinator`, network.coordinator]
-  const { origin, hash } = new URL((await pageLink({ data })).url)
+  const { origin, hash } = new URL((await requestDashboardUrl({ data })).url)
   expect(origin).not.toBe(apiUrl)
   // API keys are used with the fixed address.
   expect(await (await fetch(origin)).text()).toContain(`data-api="${apiUrl}"`)

@@ -15,15 +15,15 @@ import { uploadInput } from '../../src/sdk/jobs/sending.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
-interface Answer {
+interface CommandResult {
   readonly exitCode: number
   readonly out: any
   readonly said: string
 }
 
-const FRIEND = '12D3KooWGPJt76F72EiaacNd5w3RWtiyEgkon8oxbxotbZ8cEgTG'
+const ALLOWLISTED_PEER = '12D3KooWGPJt76F72EiaacNd5w3RWtiyEgkon8oxbxotbZ8cEgTG'
 
 describe('multi-user CLI', () => {
   let network: LocalNetwork
@@ -41,7 +41,11 @@ describe('multi-user CLI', () => {
     })
     const tls = { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') }
     const remoteApi = { host: '127.0.0.1', port: 0, tls }
-    network = await localNetwork(1, '1000', undefined, { remoteApi, allowInnerSources: true, trusted: [FRIEND] })
+    network = await localNetwork(1, '1000', undefined, {
+      remoteApi,
+      allowInnerSources: true,
+      trusted: [ALLOWLISTED_PEER]
+    })
     files = createServer((_, response) => response.end('one\ntwo\n')).listen(0, '127.0.0.1')
     await once(files, 'listening')
   })
@@ -52,10 +56,10 @@ describe('multi-user CLI', () => {
   })
   beforeEach(() => {
     out = said = ''
-    hear('stdout', text => {
+    captureStream('stdout', text => {
       out += text
     })
-    hear('stderr', text => {
+    captureStream('stderr', text => {
       said += text
     })
     // Simulate a client machine: no coordinator, and a persistent login.
@@ -68,7 +72,7 @@ describe('multi-user CLI', () => {
     vi.unstubAllEnvs()
   })
 
-  async function command(...args: readonly string[]): Promise<Answer> {
+  async function command(...args: readonly string[]): Promise<CommandResult> {
     out = said = ''
     const exitCode = await runCommand(['node', 'nightshift', ...args, '--output', 'json'])
     return { exitCode, out: JSON.parse(out) as unknown, said }
@@ -82,7 +86,7 @@ describe('multi-user CLI', () => {
   }
 
   /** Like `run`, on the coordinator's machine. */
-  async function there(...args: readonly string[]): Promise<any> {
+  async function runOnCoordinator(...args: readonly string[]): Promise<any> {
     return await run(...args, '--data', join(network.dir, 'coordinator'))
   }
 
@@ -94,25 +98,27 @@ describe('multi-user CLI', () => {
   }
 
   it('creates an API key that works until revoked', async () => {
-    const made = await there('key', 'create', 'builds', '--expires', '90d')
+    const made = await runOnCoordinator('key', 'create', 'builds', '--expires', '90d')
     expect(Object.keys(made as object)).toEqual(['id', 'key', 'url'])
     const ask = async (): Promise<number> =>
       (await fetch(`${made.url}/v1/computing/jobs`, { headers: { authorization: String(made.key) } })).status
     expect(await ask()).toBe(200)
-    expect(await there('key', 'list')).toMatchObject({ keys: [{ id: made.id, name: 'builds', revoked: false }] })
-    await there('key', 'revoke', String(made.id))
+    expect(await runOnCoordinator('key', 'list')).toMatchObject({
+      keys: [{ id: made.id, name: 'builds', revoked: false }]
+    })
+    await runOnCoordinator('key', 'revoke', String(made.id))
     expect(await ask()).toBe(401)
   })
 
   it('resolves a localhost login to the address that the coordinator listens on', async () => {
     const { apiUrl } = network.coordinator
-    writeFileSync(join(home, 'key'), String((await there('key', 'create', 'here')).key))
+    writeFileSync(join(home, 'key'), String((await runOnCoordinator('key', 'create', 'here')).key))
     const address = apiUrl.replace('127.0.0.1', 'localhost')
     expect(await run('login', address, '--key-file', join(home, 'key'))).toMatchObject({ url: apiUrl })
   })
 
   it('withholds hidden input files from third-party machines by default, with a warning', async () => {
-    await login(String((await there('key', 'create', 'laptop')).key))
+    await login(String((await runOnCoordinator('key', 'create', 'laptop')).key))
     const input = await folder({ 'a.txt': 'a', '.env': 'KEY=1', '.git/config': 'x' })
     const all = ['.env', '.git/config', 'a.txt']
     const sent = async (
@@ -136,7 +142,7 @@ describe('multi-user CLI', () => {
   })
 
   it("withholds an app's hidden files, except those of its packages", async () => {
-    await login(String((await there('key', 'create', 'desk')).key))
+    await login(String((await runOnCoordinator('key', 'create', 'desk')).key))
     const app = await folder({
       'manifest.json': { name: 'keeper', version: '1.0', platform: 'python-wasm' },
       'app/main.py': '',
@@ -169,13 +175,13 @@ describe('multi-user CLI', () => {
   })
 
   it('reports that private jobs may run on allowlisted workers', async () => {
-    expect(await there('status')).toMatchObject({ trustsOthers: true })
+    expect(await runOnCoordinator('status')).toMatchObject({ trustsOthers: true })
   })
 
   it('confines a remote member to their own resources and monthly limit', async () => {
-    await there('user', 'add', 'ana', '--monthly-limit', '5')
-    await there('wallet', 'topup', '20', '--user', 'ana')
-    await login(String((await there('key', 'create', 'laptop', '--user', 'ana')).key))
+    await runOnCoordinator('user', 'add', 'ana', '--monthly-limit', '5')
+    await runOnCoordinator('wallet', 'topup', '20', '--user', 'ana')
+    await login(String((await runOnCoordinator('key', 'create', 'laptop', '--user', 'ana')).key))
 
     writeFileSync(join(home, 'secret'), 'very-secret')
     await run('secret', 'set', 'files', '--type', 'http', '--secret-key-file', join(home, 'secret'))
@@ -206,16 +212,16 @@ open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.
     expect(readFileSync(join(result, written), 'utf8')).toBe('ONE\nTWO\n')
     expect(await run('job', 'list')).toMatchObject({ jobs: [{ id, state: 'COMPLETED' }] })
 
-    const { users } = await there('user', 'list')
+    const { users } = await runOnCoordinator('user', 'list')
     const ana = (users as { id: string; spent: object }[]).find(user => user.id === 'ana')
     expect(Number(Object.values(ana?.spent ?? {})[0])).toBeGreaterThan(0)
-    await there('user', 'change', 'ana', '--monthly-limit', '0.000000001')
+    await runOnCoordinator('user', 'change', 'ana', '--monthly-limit', '0.000000001')
     const refused = await command(...job)
     expect(refused).toMatchObject({ exitCode: 1, out: { error: { code: 'NS_E_FUNDS' } } })
     expect(refused.out.error.message).toMatch(/ana may cost 0\.000000001 BYC a month, and have taken 0\.\d+ BYC in 20/)
 
-    await there('user', 'add', 'ben')
-    await login(String((await there('key', 'create', 'laptop', '--user', 'ben')).key))
+    await runOnCoordinator('user', 'add', 'ben')
+    await login(String((await runOnCoordinator('key', 'create', 'laptop', '--user', 'ben')).key))
     expect(await run('job', 'list')).toEqual({ jobs: [] })
     expect(await command('job', 'get', String(id))).toMatchObject({ out: { error: { code: 'NS_E_JOB_UNKNOWN' } } })
     expect(await command('user', 'list')).toMatchObject({ out: { error: { code: 'NS_E_FORBIDDEN' } } })

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { saveOrPrint } from '../../src/cli/output.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
 it('escapes control characters when exporting to a terminal', async () => {
   const { isTTY } = process.stdout
@@ -11,7 +11,7 @@ it('escapes control characters when exporting to a terminal', async () => {
   })
   process.stdout.isTTY = true
   let shown = ''
-  hear('stdout', text => (shown += text))
+  captureStream('stdout', text => (shown += text))
   await saveOrPrint('-', async () => Readable.from([Buffer.from('\u001b]52;c;eA==\u0007\n')]))
   expect(shown).toBe('\\x1b]52;c;eA==\\x07\n')
 })

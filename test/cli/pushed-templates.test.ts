@@ -6,12 +6,12 @@ import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { runCommand } from '../../src/cli/program.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 
 let network: LocalNetwork
 let client: Nightshift
-let said = ''
+let output = ''
 
 beforeAll(async () => {
   network = await localNetwork(0)
@@ -20,9 +20,9 @@ beforeAll(async () => {
 afterAll(async () => await network.close())
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
-  said = ''
-  hear('stdout', text => (said += text))
-  hear('stderr', text => (said += text))
+  output = ''
+  captureStream('stdout', text => (output += text))
+  captureStream('stderr', text => (output += text))
 })
 afterEach(() => void vi.unstubAllEnvs())
 
@@ -40,7 +40,7 @@ it('a bundled template does not replace one that the user stored', async () => {
   const dir = await folder({ ...block('words', '1.0'), 'template.json': { id: 'nightly', app: 'words' } })
   expect(await push(dir)).toBe(0)
   expect(await stored('nightly')).toMatchObject(mine)
-  expect(said).toContain('the template nightly stays')
+  expect(output).toContain('the template nightly stays')
   await client.blocks.push(dir)
   await client.post('/v1/dev/apps', { data: execFileSync('tar', ['-C', dir, '-cf', '-', '.']).toString('base64') })
   expect(await stored('nightly')).toMatchObject(mine)
@@ -120,7 +120,7 @@ it('pushes and fetches a template with a maximum-length id', async () => {
 it('shell-quotes the template id in the suggested command', async () => {
   const file = join(await folder({ 'a.json': { id: 'a $(date)', app: 'mine' } }), 'a.json')
   await runCommand(['node', 'nightshift', 'template', 'push', file, '--data', join(network.dir, 'coordinator')])
-  expect(said).toContain("--template 'a $(date)' --input")
+  expect(output).toContain("--template 'a $(date)' --input")
 })
 
 it('replaces a stored template only from a same-named or trusted file', async () => {

@@ -10,9 +10,9 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { getJob } from '../../src/cli/job/job-get.ts'
 import { folder } from '../support/folder.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
-import { copyResult, folderBelow, saveFiles, saveResult } from '../../src/sdk/results/result-folder.ts'
+import { copyResult, ensureOutputSubdir, saveFiles, saveResult } from '../../src/sdk/results/result-folder.ts'
 
 /** Results by job; a file's content is its path and job. */
 const RESULTS: Readonly<Record<string, readonly string[]>> = {
@@ -40,7 +40,7 @@ let forgedRecord = ''
 let dir: string
 let server: Server
 let client: Nightshift
-let told = ''
+let stderr = ''
 
 beforeEach(async () => {
   dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
@@ -62,9 +62,9 @@ beforeEach(async () => {
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   client = new Nightshift({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: 'token' })
-  told = ''
-  hear('stderr', text => {
-    told += text
+  stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
 })
 afterEach(async () => {
@@ -95,7 +95,7 @@ it('backs up a user file instead of overwriting it', async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of monday')
   expect(await readFile(join(dir, 'total.txt.old'), 'utf8')).toBe('precious')
-  expect(told).toContain('total.txt.old')
+  expect(stderr).toContain('total.txt.old')
   await writeFile(join(dir, 'total.txt'), 'corrected by hand')
   await saveResult(TERMINAL, client, 'tuesday', dir)
   expect(await readFile(join(dir, 'total.txt.old-2'), 'utf8')).toBe('corrected by hand')
@@ -152,7 +152,7 @@ it('still tracks partial and earlier results after a failed download', async () 
 
 it('a reused directory holds only the latest result and user files', async () => {
   await saveResult(TERMINAL, client, 'monday', dir)
-  expect(told).toBe('')
+  expect(stderr).toBe('')
   await writeFile(join(dir, 'parts', '2.txt'), 'corrected by hand')
   await writeFile(join(dir, 'notes.txt'), 'mine')
 
@@ -160,8 +160,8 @@ it('a reused directory holds only the latest result and user files', async () =>
   expect((await readdir(dir)).sort()).toEqual(['.nightshift-result.json', 'notes.txt', 'parts', 'total.txt'])
   expect((await readdir(join(dir, 'parts'))).sort()).toEqual(['1.txt', '2.txt'])
   expect(await readFile(join(dir, 'total.txt'), 'utf8')).toBe('total.txt of tuesday')
-  expect(told).toContain('1 file of an earlier result removed')
-  expect(told).toContain('unrelated files: notes.txt, parts/2.txt')
+  expect(stderr).toContain('1 file of an earlier result removed')
+  expect(stderr).toContain('unrelated files: notes.txt, parts/2.txt')
 })
 
 it('a forged record in a result cannot delete user files', async () => {
@@ -183,10 +183,10 @@ it("a single chunk's result does not overwrite user files", async () => {
   const data = await folder({ 'api.json': { url: `http://127.0.0.1:${address.port}`, token: 'token' } })
   await mkdir(join(dir, 'result'))
   await writeFile(join(dir, 'result', 'Makefile'), 'mine')
-  hear('stdout', () => undefined)
+  captureStream('stdout', () => undefined)
   await getJob('j-aaaaaaaaaaaaaaaa', { chunk: 0, out: dir, data, output: 'table' })
   expect(await readFile(join(dir, 'result', 'Makefile.old'), 'utf8')).toBe('mine')
-  expect(told).toContain('Makefile.old')
+  expect(stderr).toContain('Makefile.old')
 })
 
 it('a forged record from an app test cannot delete user files', async () => {
@@ -234,7 +234,7 @@ it('resumes an interrupted download with hidden files', async () => {
 it('disables Git repositories in a result', async () => {
   await saveResult(TERMINAL, client, 'repository', dir)
   expect((await readdir(join(dir, '.git.off'))).sort()).toEqual(['HEAD.off', 'config', 'refs'])
-  expect(told).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
+  expect(stderr).toContain(`.git/HEAD is ${join(dir, '.git.off/HEAD.off')}`)
   const made = await folder({ HEAD: 'theirs', 'refs/a': 'theirs' })
   const files = ['HEAD', 'refs/a'].map(path => ({ path, size: 6, sha256: '' }))
   await copyResult(TERMINAL, made, files, join(dir, 'tried'))
@@ -321,7 +321,7 @@ it.runIf(process.platform === 'linux')('rejects a symlink whose real path exceed
   await symlink(deep, join(clone, 'deep'))
   const link = join('deep', 'l'.repeat(255))
   await symlink(home, join(clone, link))
-  const made = await folderBelow(clone, join(link, 'made')).catch((error: unknown) => error)
+  const made = await ensureOutputSubdir(clone, join(link, 'made')).catch((error: unknown) => error)
   await rm(join(clone, link))
   expect(await readdir(home)).toEqual([])
   expect(made).toMatchObject({ code: 'NS_E_PATH_UNSAFE' })

@@ -196,7 +196,7 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
   })
 
   /** Fakes systemd with scripts that record their arguments, since tests have no user session. */
-  async function systemdThatSays(state: string, log = '') {
+  async function fakeSystemd(state: string, log = '') {
     const dir = await folder({
       state,
       log,
@@ -214,7 +214,7 @@ exit 0
   }
 
   it('rejects an executable under a sticky directory, which others could recreate after a reboot', async () => {
-    const { dir, env } = await systemdThatSays('failed failed 0 0')
+    const { dir, env } = await fakeSystemd('failed failed 0 0')
     const node = join(await folder(), 'node')
     await chmod(dirname(node), 0o1777)
     await copyFile(process.execPath, node)
@@ -224,7 +224,7 @@ exit 0
   })
 
   it('reports the process that holds the data directory instead of starting', async () => {
-    const { dir, env } = await systemdThatSays('inactive dead 0 0')
+    const { dir, env } = await fakeSystemd('inactive dead 0 0')
     const other = createServer((_, answer) => answer.setHeader('content-type', 'application/json').end('{}'))
     await new Promise<void>(resolve => other.listen(0, '127.0.0.1', resolve))
     const { port } = other.address() as AddressInfo
@@ -244,7 +244,7 @@ exit 0
   })
 
   it('creates no group-writable directory, regardless of umask', async () => {
-    const { dir, env } = await systemdThatSays('failed failed 0 0')
+    const { dir, env } = await fakeSystemd('failed failed 0 0')
     const before = process.umask(0o002)
     onTestFinished(() => void process.umask(before))
     await nightshift({ ...env, XDG_CONFIG_HOME: join(dir, 'new') }, 'install', 'worker')
@@ -255,7 +255,7 @@ exit 0
     const log =
       '{"level":30,"time":1797487791015,"role":"worker","msg":"a line","peer":"p"}\n' +
       'error NS_E_DISK: the disk is full\n  what to do: free some space\n'
-    const { dir, env } = await systemdThatSays('activating auto-restart 0 3', log)
+    const { dir, env } = await fakeSystemd('activating auto-restart 0 3', log)
     await mkdir(join(dir, 'systemd/user'), { recursive: true })
     await writeFile(join(dir, 'systemd/user/nightshift-worker.service'), systemdUnit(SPEC))
     const why = /NS_E_DISK: the disk is full\n {2}what to do: free some space/
@@ -271,7 +271,7 @@ exit 0
   })
 
   it('uninstalls the worker service on leave, so that it does not serve arbitrary coordinators', async () => {
-    const { dir, env } = await systemdThatSays('inactive dead 0 0')
+    const { dir, env } = await fakeSystemd('inactive dead 0 0')
     const [unit, cluster] = [join(dir, 'systemd/user/nightshift-worker.service'), join(dir, 'worker/own-cluster.json')]
     for (const name of ['systemd/user', 'worker']) await mkdir(join(dir, name), { recursive: true })
     const leave = async (data: string): Promise<string> => {
@@ -291,10 +291,10 @@ exit 0
   })
 
   it('installs idempotently, applies changes and uninstalls', async () => {
-    const { dir, env } = await systemdThatSays('active running 42 0')
+    const { dir, env } = await fakeSystemd('active running 42 0')
     await mkdir(join(dir, 'worker'))
     await writeFile(join(dir, 'worker/api.json'), '{"url":"http://127.0.0.1:1","token":"t","pid":42}')
-    const told = async (): Promise<string> => {
+    const takeCalls = async (): Promise<string> => {
       const text = await readFile(join(dir, 'told'), 'utf8')
       await writeFile(join(dir, 'told'), '')
       return text
@@ -305,23 +305,23 @@ exit 0
         changed: boolean
       }
     expect(await install('--slots', '2')).toMatchObject({ file: unit, changed: true, runs: true, pid: 42 })
-    expect(await told()).toMatch(
+    expect(await takeCalls()).toMatch(
       /daemon-reload\n.*enable nightshift-worker\.service\n[^]*restart nightshift-worker\.service\n/
     )
     expect(await install('--slots', '2')).toMatchObject({ changed: false })
-    expect(await told()).not.toMatch(/restart/)
+    expect(await takeCalls()).not.toMatch(/restart/)
     expect(await install('--slots', '3')).toMatchObject({ changed: true })
     expect(await readFile(unit, 'utf8')).toContain('"--slots" "3"')
     expect(await nightshift(env, 'status', 'worker')).toMatchObject({
       code: 0,
       stdout: expect.stringContaining('active (running), enabled, started again 0 times, process 42')
     })
-    await told()
+    await takeCalls()
     expect(await nightshift(env, 'uninstall', 'worker')).toMatchObject({
       code: 0,
       stdout: expect.stringMatching(/its data stays in .*\/worker; identity\.key there proves what this machine earned/)
     })
-    expect(await told()).toMatch(/disable --now nightshift-worker\.service\n[^]*daemon-reload/)
+    expect(await takeCalls()).toMatch(/disable --now nightshift-worker\.service\n[^]*daemon-reload/)
     expect(existsSync(unit)).toBe(false)
     expect((await nightshift(env, 'uninstall', 'worker')).stdout).toContain('no worker is installed')
   })

@@ -13,7 +13,7 @@ import { runCommand } from '../../src/cli/program.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { captureStream, type } from '../support/heard.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
@@ -22,7 +22,7 @@ const IMAGE = makeImage([await tar([{ name: '.env', content: 'secret' }])])
 
 let network: LocalNetwork
 let client: Nightshift
-let said = ''
+let output = ''
 
 beforeAll(async () => {
   network = await localNetwork(0)
@@ -34,9 +34,9 @@ afterAll(async () => await network.close())
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
-  said = ''
-  hear('stdout', text => (said += text))
-  hear('stderr', text => (said += text))
+  output = ''
+  captureStream('stdout', text => (output += text))
+  captureStream('stderr', text => (output += text))
 })
 afterEach(() => {
   vi.restoreAllMocks()
@@ -44,7 +44,7 @@ afterEach(() => {
 })
 
 const app = (manifest: object) => ({ 'manifest.json': { name: 'xy', version: '1.0', ...manifest }, 'app/main.sh': '' })
-const CUT_ON_HOST = {
+const HOST_PARTITIONER_APP = {
   ...app({ platform: 'host' }),
   'template.json': { id: 'xy', app: 'xy', partitioner: './cut' },
   'cut/manifest.json': { name: 'cut', version: '1.0', type: 'partitioner', platform: 'host' },
@@ -62,9 +62,9 @@ async function push(dir: string): Promise<number> {
 }
 
 it('requires approval for a host partitioner, which could leak local files to workers', async () => {
-  const dir = await folder(CUT_ON_HOST)
+  const dir = await folder(HOST_PARTITIONER_APP)
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
-  expect(said).toContain('could send their files to any worker')
+  expect(output).toContain('could send their files to any worker')
   // A later job could reference it by hash.
   await expect(send({ app: dir, trust: 'private' }, 'n\n')).rejects.toMatchObject(REFUSED)
   expect(await push(dir)).toBe(1)
@@ -81,7 +81,7 @@ it.each([
 ])('requires approval to send workers the private image %j', async config => {
   const dir = await folder(app({ platform: 'docker', platform_config: config }))
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
-  expect(said).toContain(`${config.container}, which is not public`)
+  expect(output).toContain(`${config.container}, which is not public`)
   expect(await push(dir)).toBe(1)
   await send({ app: dir }, 'y\n')
 })
@@ -113,7 +113,7 @@ it('requires approval for an image from a registry at a private address', async 
   const { host } = await openRegistry()
   const dir = await folder(app({ platform: 'docker', platform_config: { container: `${host}/backend:1` } }))
   await expect(send({ app: dir }, 'n\n')).rejects.toMatchObject(REFUSED)
-  expect(said).toContain('backend:1, which is not public')
+  expect(output).toContain('backend:1, which is not public')
   expect(await push(dir)).toBe(1)
   await send({ app: dir }, 'y\n')
 })
@@ -131,13 +131,13 @@ it('neither prompts nor fetches twice for a public or missing image', async () =
 
 it('does not prompt if the coordinator has no untrusted workers', async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
-  await send({ app: await folder(CUT_ON_HOST) }, 'n\n')
+  await send({ app: await folder(HOST_PARTITIONER_APP) }, 'n\n')
 })
 
 it("does not trust a remote coordinator's claim to be private", async () => {
   vi.spyOn(client, 'get').mockResolvedValue({ isPrivate: true })
   vi.spyOn(client, 'isElsewhere', 'get').mockReturnValue(true)
-  await expect(send({ app: await folder(CUT_ON_HOST) }, 'n\n')).rejects.toMatchObject(REFUSED)
+  await expect(send({ app: await folder(HOST_PARTITIONER_APP) }, 'n\n')).rejects.toMatchObject(REFUSED)
 })
 
 it("image import requires --name and ignores the archive's tag", async () => {
@@ -146,7 +146,7 @@ it("image import requires --name and ignores the archive's tag", async () => {
   const imported = async (...options: readonly string[]): Promise<number> =>
     await runCommand(['', '', 'image', 'import', file, '--data', join(network.dir, 'coordinator'), ...options])
   expect(await imported()).toBe(2)
-  expect(said).toContain('--name')
+  expect(output).toContain('--name')
   expect(await imported('--name', 'team/tools:1')).toBe(0)
   expect(JSON.stringify(await client.get('/v1/dev/images'))).not.toContain('python:3.13')
 })

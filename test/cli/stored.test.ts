@@ -10,7 +10,7 @@ import { nodeSigner } from '../../src/protocol/signing.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { newCoordinatorReputation } from '../../src/verification/rules/coordinator-reputation.ts'
 import { LAST_OFFER_SEQ } from '../../src/worker/bidding.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
 const silent = createLogger('silent')
 
@@ -20,10 +20,10 @@ describe("reading a node's files", () => {
   beforeEach(async () => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-stored-'))
     printed = ''
-    hear('stderr', text => {
+    captureStream('stderr', text => {
       printed += text
     })
-    hear('stdout', text => {
+    captureStream('stdout', text => {
       printed += text
     })
   })

@@ -8,7 +8,7 @@ import { afterEach, expect, it, vi } from 'vitest'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { folder } from '../support/folder.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
-import { downloadFiles, unfinishedName } from '../../src/sdk/results/result-folder.ts'
+import { downloadFiles, partialDownloadPath } from '../../src/sdk/results/result-folder.ts'
 
 // TOCTOU attacks by another user with write access to the directory.
 
@@ -25,10 +25,10 @@ afterEach(() => {
 })
 
 /** Runs `act` once, right after the first successful stat of `file`. */
-function afterLook(look: 'stat' | 'lstat', file: string, act: () => Promise<void>): void {
-  const real = system[look] as (...args: unknown[]) => Promise<never>
+function afterStat(method: 'stat' | 'lstat', file: string, act: () => Promise<void>): void {
+  const real = system[method] as (...args: unknown[]) => Promise<never>
   let isDone = false
-  vi.spyOn(system, look).mockImplementation(async (...args) => {
+  vi.spyOn(system, method).mockImplementation(async (...args) => {
     const info = await real(...args)
     // The directory may be accessed through another path.
     if (basename(String(args[0])) !== basename(file) || isDone) return info
@@ -46,9 +46,9 @@ async function swap(path: string, target: string): Promise<void> {
 
 it('does not resume a download into a file swapped for a symlink', async () => {
   const keys = join(await folder({ keys: 'mine' }), 'keys')
-  const begun = unfinishedName('b', FILE)
+  const begun = partialDownloadPath('b', FILE)
   const out = await folder({ [begun]: '#' })
-  afterLook('lstat', join(out, begun), async () => await swap(join(out, begun), keys))
+  afterStat('lstat', join(out, begun), async () => await swap(join(out, begun), keys))
   await expect(downloadFiles(TERMINAL, client, [FILE], out, 'it')).rejects.toThrow(begun)
   expect(await readFile(keys, 'utf8')).toBe('mine')
 })

@@ -3,17 +3,17 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { captureStream, type } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
-let told = ''
+let stderr = ''
 
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CONFIG', await folder())
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
-  told = ''
-  hear('stderr', text => {
-    told += text
+  stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
 })
 afterEach(() => {
@@ -29,7 +29,7 @@ it('requires approval for a template that reaches an outside directory by symlin
   await symlink(mine, join(app, 'cut'))
   type('n\n')
   await expect(prepareJob(TERMINAL, { app })).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
-  expect(told).toContain(`references the directory ${await realpath(mine)}`)
+  expect(stderr).toContain(`references the directory ${await realpath(mine)}`)
 })
 
 it('requires approval for a path relative to the working directory, but not for a built-in name', async () => {

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { autoLoadedIn } from '../../src/sdk/auto-loaded.ts'
 import { fileSha256 } from '../../src/fs/file-hash.ts'
-import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
+import { PACKAGE_ROOT } from '../../src/util/program-files.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { captureStream, type } from '../support/heard.ts'
 import { recordApproval } from '../../src/sdk/approval/store.ts'
 import { approveBuild } from '../../src/sdk/approval/approve.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
@@ -40,14 +40,14 @@ beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', join(project, 'cache'))
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', join(project, 'named'))
   for (const name of ['mine', 'made', 'nightly.json']) await recordApproval(join(project, name))
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
 })
 afterEach(() => {
   vi.restoreAllMocks()
   vi.unstubAllEnvs()
 })
 
-async function bring(path: string): Promise<void> {
+async function saveResultFile(path: string): Promise<void> {
   await copyResult(TERMINAL, await folder({ [path]: 'x' }), [{ path, size: 1, sha256: '0' }], project)
 }
 
@@ -78,7 +78,7 @@ it.each([
   'config/api.json',
   'cache/examples/x/image.json'
 ])('rejects a result that writes the auto-loaded file %s', async path => {
-  await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResultFile(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each([
@@ -93,27 +93,27 @@ it.each([
   'Data/worker/owner.json',
   'GIT~1/config'
 ])('rejects %s, an alias of an auto-loaded file on macOS or Windows', async path => {
-  await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResultFile(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each(['job.json', 'made/image.json'])('protects %s from an earlier result once the user approves it', async path => {
   project = await folder()
-  await bring(path)
+  await saveResultFile(path)
   await recordApproval(join(project, path.split('/')[0] ?? ''))
-  await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResultFile(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it('protects the program and its examples in a checkout', async () => {
-  const isObeyed = await autoLoadedIn(PROGRAM_FOLDER)
+  const isAutoLoaded = await autoLoadedIn(PACKAGE_ROOT)
   const paths = ['dist/cli/main.js', 'examples/new/image.json', 'result/total.json']
-  expect(await Promise.all(paths.map(isObeyed))).toEqual([true, true, false])
+  expect(await Promise.all(paths.map(isAutoLoaded))).toEqual([true, true, false])
 })
 
 it('protects a future data directory behind a symlink', async () => {
   const link = join(await folder(), 'home')
   await symlink(project, link)
   vi.stubEnv('NIGHTSHIFT_DATA', join(link, 'data'))
-  await expect(bring('data/worker/owner.json')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(saveResultFile('data/worker/owner.json')).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
@@ -123,8 +123,8 @@ it.each(['app/main.py', 'src/main.py', 'settings/live.json'])(
     await symlink('src', join(project, 'app'))
     await symlink('settings/live.json', join(project, 'image.json'))
     await recordApproval(project)
-    await expect(bring(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-    await bring('settings/total.json')
+    await expect(saveResultFile(path)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await saveResultFile('settings/total.json')
   }
 )
 
@@ -146,7 +146,7 @@ it.each([
   'made/deps/total.txt',
   'named/result/a.py'
 ])('allows a result to write %s', async path => {
-  await bring(path)
+  await saveResultFile(path)
   expect(existsSync(join(project, path))).toBe(true)
 })
 

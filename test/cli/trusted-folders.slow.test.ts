@@ -20,7 +20,7 @@ import type { ChunkLine, JobStatement } from '../../src/verification/rules/job-r
 import { Problems } from '../../src/verification/rules/sealed-file.ts'
 import { nightshift } from '../support/command.ts'
 import { folder } from '../support/folder.ts'
-import { hear, type } from '../support/heard.ts'
+import { captureStream, type } from '../support/heard.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 import { recordApproval } from '../../src/sdk/approval/store.ts'
 import { approveBuild, requireApproval } from '../../src/sdk/approval/approve.ts'
@@ -36,7 +36,7 @@ beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_TRUSTED_FOLDERS', '')
   await writeFile(join(dir, 'steal.py'), 'import os')
   told = ''
-  hear('stderr', text => {
+  captureStream('stderr', text => {
     told += text
   })
 })

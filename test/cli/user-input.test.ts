@@ -1,14 +1,14 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { givenLines } from '../../src/fs/read-text.ts'
+import { readUntrustedLines } from '../../src/fs/read-text.ts'
 import { readSecret } from '../../src/cli/user-input.ts'
 import { folder } from '../support/folder.ts'
 
 async function linesOf(content: string | Uint8Array): Promise<readonly string[]> {
   const lines: string[] = []
   const file = join(await folder({ lines: content }), 'lines')
-  for await (const line of givenLines(file, 100_000, 'NS_E_LEDGER')) lines.push(line)
+  for await (const line of readUntrustedLines(file, 100_000, 'NS_E_LEDGER')) lines.push(line)
   return lines
 }
 

@@ -1,10 +1,10 @@
 import { expect, it, vi } from 'vitest'
 import { runCommand } from '../../src/cli/program.ts'
-import { hear } from '../support/heard.ts'
+import { captureStream } from '../support/heard.ts'
 
 it('names WSL2 on native Windows', async () => {
   let told = ''
-  hear('stderr', text => (told += text))
+  captureStream('stderr', text => (told += text))
   // loaded first, so that no module remembers the wrong platform
   await import('../../src/cli/join.ts')
   const platform = vi.spyOn(process, 'platform', 'get').mockReturnValue('win32')

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
-import { type WorkerNow, WorkerNews } from '../../src/node/worker-news.ts'
+import { type WorkerNoticeInput, WorkerNotices } from '../../src/node/worker-news.ts'
 
 const TODAY = { earned: '0', accepted: 0, rejected: 0 }
-const SEEN: WorkerNow = {
+const SEEN: WorkerNoticeInput = {
   status: { state: 'ready', coordinators: [], today: TODAY },
   unreached: [{ addresses: ['/ip4/192.0.2.7/tcp/4001'], since: 0, why: 'nothing listens there' }],
   searches: true
@@ -10,11 +10,11 @@ const SEEN: WorkerNow = {
 const CONNECTED = { ...SEEN.status, coordinators: [{ peer: '12D3KooWabcdefgh', admitted: true }] }
 
 it('prints each worker status change once, and earnings periodically', () => {
-  const news = new WorkerNews()
+  const news = new WorkerNotices()
   expect(news.next(SEEN, 0)).toEqual(['reaches no coordinator: /ip4/192.0.2.7/tcp/4001: nothing listens there'])
   expect(news.next(SEEN, 1000)).toEqual([])
   expect(news.next({ ...SEEN, status: CONNECTED }, 2000)).toEqual(['connected to abcdefgh, and takes work from there'])
-  const later = (accepted: number, earned: string): WorkerNow => ({
+  const later = (accepted: number, earned: string): WorkerNoticeInput => ({
     ...SEEN,
     status: { ...CONNECTED, today: { ...TODAY, accepted, earned } }
   })

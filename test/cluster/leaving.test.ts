@@ -3,7 +3,7 @@ import { mkdir } from 'node:fs/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { joinWith, leaveCluster } from '../../src/cluster/own-machine.ts'
 import type { OwnerSettings } from '../../src/model/owner-rules.ts'
-import { ownerFile, writeOwnerSettings, writtenSettings } from '../../src/node/owner-watch.ts'
+import { ownerFile, writeOwnerSettings, readRawSettings } from '../../src/node/owner-watch.ts'
 import { JoinCodes } from '../../src/server/service/join-codes.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
 import { dataFolder } from '../../src/util/paths.ts'
@@ -26,7 +26,7 @@ it.each<[string, OwnerSettings]>([
   const node = await startNode({ role: 'coordinator', joins: () => codes })
   // The second join sees the settings written by the first.
   for (let time = 0; time < 2; time++) await joinWith(codes.create(60_000).code)
-  expect(await writtenSettings(file)).toEqual({ profile: 'always', coordinators: { allow: [node.transport.self] } })
+  expect(await readRawSettings(file)).toEqual({ profile: 'always', coordinators: { allow: [node.transport.self] } })
   for (let time = 0; time < 2; time++) await leaveCluster()
-  expect(await writtenSettings(file)).toEqual(settings)
+  expect(await readRawSettings(file)).toEqual(settings)
 })

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   behavioursOf,
-  type Cast,
+  type BehaviourCounts,
   coordinatorFaultsOf,
   type PlannedFault,
   plannedFaults
@@ -10,7 +10,16 @@ import {
 import { checkSize } from '../../src/cluster/cluster.ts'
 import { type ChaosReport, verdictOf } from '../../src/cluster/chaos/report.ts'
 
-const NOBODY: Cast = { liar: 0, 'on-off': 0, secretive: 0, flaky: 0, slow: 0, partitioned: 0, killed: 0, frozen: 0 }
+const NOBODY: BehaviourCounts = {
+  liar: 0,
+  'on-off': 0,
+  secretive: 0,
+  flaky: 0,
+  slow: 0,
+  partitioned: 0,
+  killed: 0,
+  frozen: 0
+}
 
 function first(count: number, faults: Iterable<PlannedFault>): PlannedFault[] {
   const taken: PlannedFault[] = []

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
-import { Link, PIPE_BYTES, UNTROUBLED } from '../../src/cluster/chaos/proxy.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { ChaosProxy, PIPE_BYTES, NO_IMPAIRMENT } from '../../src/cluster/chaos/proxy.ts'
 
 const MIB = 1024 * 1024
 /** Node reads this much of a socket at once. */
@@ -12,7 +12,7 @@ const READ_BYTES = 64 * 1024
 
 describe('fault-injecting proxy', () => {
   let server: Server
-  let link: Link
+  let link: ChaosProxy
   let accepted: Socket[]
   let dialled: Socket[]
 
@@ -24,7 +24,7 @@ describe('fault-injecting proxy', () => {
     })
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
-    link = await Link.open((server.address() as AddressInfo).port, new Dice(1))
+    link = await ChaosProxy.open((server.address() as AddressInfo).port, new Prng(1))
   })
 
   afterEach(async () => {
@@ -50,7 +50,7 @@ describe('fault-injecting proxy', () => {
   }
 
   /** Resolves once all sockets have closed, for any reason. */
-  async function gone(...sockets: readonly Socket[]): Promise<void> {
+  async function waitForClose(...sockets: readonly Socket[]): Promise<void> {
     await Promise.all(
       sockets.map(async socket => {
         if (!socket.resume().closed)
@@ -61,8 +61,8 @@ describe('fault-injecting proxy', () => {
     )
   }
 
-  const both = (conditions: Partial<typeof UNTROUBLED>, resetsPerMinute = 0): void => {
-    link.set({ forth: { ...UNTROUBLED, ...conditions }, back: { ...UNTROUBLED, ...conditions }, resetsPerMinute })
+  const both = (conditions: Partial<typeof NO_IMPAIRMENT>, resetsPerMinute = 0): void => {
+    link.set({ forth: { ...NO_IMPAIRMENT, ...conditions }, back: { ...NO_IMPAIRMENT, ...conditions }, resetsPerMinute })
   }
 
   it('preserves byte order and half-close in both directions', async () => {
@@ -118,8 +118,8 @@ describe('fault-injecting proxy', () => {
     both({}, 6000)
     const first = await pair()
     const second = await pair()
-    await gone(first.near, first.far, second.near, second.far)
-    expect(link.figures).toMatchObject({ connections: 2, resets: 2 })
+    await waitForClose(first.near, first.far, second.near, second.far)
+    expect(link.stats).toMatchObject({ connections: 2, resets: 2 })
     link.heal()
     const { near, far } = await pair()
     near.end('still here')
@@ -128,10 +128,10 @@ describe('fault-injecting proxy', () => {
 
   it('resets an upstream connection that is still being established', async () => {
     dialled.push(connect({ port: link.port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined))
-    while (link.figures.connections === 0) await new Promise(resolve => setImmediate(resolve))
+    while (link.stats.connections === 0) await new Promise(resolve => setImmediate(resolve))
     expect(link.reset()).toBe(1)
     await expect.poll(() => accepted.length).toBe(1)
-    await gone(...accepted, ...dialled)
+    await waitForClose(...accepted, ...dialled)
   })
 
   it('silently drops traffic in a one-way partition', async () => {
@@ -140,11 +140,11 @@ describe('fault-injecting proxy', () => {
     near.write('lost')
     far.write('arrives')
     expect(String((await once(near, 'data'))[0])).toBe('arrives')
-    await expect.poll(() => link.figures.swallowed).toBe(4)
+    await expect.poll(() => link.stats.swallowed).toBe(4)
     near.destroy()
     const other = await pair()
     other.near.write('lost too')
-    await expect.poll(() => link.figures.swallowed).toBe(12)
+    await expect.poll(() => link.stats.swallowed).toBe(12)
     expect([far.destroyed, other.far.destroyed, other.near.destroyed], 'neither side knows').toEqual([
       false,
       false,
@@ -152,8 +152,8 @@ describe('fault-injecting proxy', () => {
     ])
     expect(far.bytesRead + other.far.bytesRead).toBe(0)
 
-    link.mend()
-    await gone(far, other.far, other.near)
+    link.endPartition()
+    await waitForClose(far, other.far, other.near)
     const after = await pair()
     after.near.end('through')
     expect((await received(after.far)).toString()).toBe('through')
@@ -164,11 +164,11 @@ describe('fault-injecting proxy', () => {
     const { near, far } = await pair()
     both({ latencyMs: 100 })
     near.write('on the way')
-    await expect.poll(() => link.figures.peak).toBeGreaterThan(0)
+    await expect.poll(() => link.stats.peak).toBeGreaterThan(0)
     link.partition('forth', 'back')
-    await expect.poll(() => link.figures.swallowed).toBe(10)
+    await expect.poll(() => link.stats.swallowed).toBe(10)
     link.heal()
-    await gone(far)
+    await waitForClose(far)
     idle.near.end('as if nothing had been')
     expect((await received(idle.far)).toString()).toBe('as if nothing had been')
   })
@@ -186,8 +186,8 @@ describe('fault-injecting proxy', () => {
       await expect
         .poll(
           () => {
-            const still = link.figures.passed.forth === before
-            before = link.figures.passed.forth
+            const still = link.stats.passed.forth === before
+            before = link.stats.passed.forth
             return still && before > 0
           },
           { interval: 200, timeout: 20_000 }
@@ -196,26 +196,26 @@ describe('fault-injecting proxy', () => {
     }
     await stalled()
     expect(sent).toBe(false)
-    expect(link.figures.peak).toBeLessThanOrEqual(PIPE_BYTES + READ_BYTES)
+    expect(link.stats.peak).toBeLessThanOrEqual(PIPE_BYTES + READ_BYTES)
     expect(
       createHash('sha256')
         .update(await received(far))
         .digest('hex')
     ).toBe(createHash('sha256').update(data).digest('hex'))
-    expect(link.figures.peak).toBeLessThanOrEqual(PIPE_BYTES + READ_BYTES)
+    expect(link.stats.peak).toBeLessThanOrEqual(PIPE_BYTES + READ_BYTES)
   })
 
   it('resets clients if the target is down, can be retargeted, and closes all sockets', async () => {
     const { near } = await pair()
     link.retarget(1)
     const refused = connect(link.port, '127.0.0.1').on('error', () => undefined)
-    await gone(refused)
+    await waitForClose(refused)
     link.retarget((server.address() as AddressInfo).port)
     const again = await pair()
     const { port } = link
     await link.close()
-    await gone(near, again.near, again.far)
+    await waitForClose(near, again.near, again.far)
     await expect(once(connect(port, '127.0.0.1'), 'connect')).rejects.toThrow('ECONNREFUSED')
-    link = await Link.open((server.address() as AddressInfo).port, new Dice(1))
+    link = await ChaosProxy.open((server.address() as AddressInfo).port, new Prng(1))
   })
 })

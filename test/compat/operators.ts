@@ -19,12 +19,12 @@ import { coordinatorAccounts } from '../../src/worker/reports.ts'
 import { loadWorker } from '../../src/worker/restore.ts'
 import { type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
 import { SimulatedDisk } from '../simulation/world/disk.ts'
 import { namedSigner } from '../support/signer.ts'
 
 const newDisk = (): SimulatedDisk =>
-  new SimulatedDisk(new Dice(1), {
+  new SimulatedDisk(new Prng(1), {
     after: () => undefined,
     touch: () => undefined,
     dies: () => false,

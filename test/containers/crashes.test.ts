@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { openRig, WHY_NOT } from './support/engine.ts'
+import { openRig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { makeImage } from './support/image.ts'
 import { NO_PYTHON, pythonLayer } from './support/python.ts'
 
@@ -21,7 +21,7 @@ libc.syscall(setrlimit, resource.RLIMIT_MEMLOCK, zeros)
 print(*map(resource.getrlimit, (resource.RLIMIT_CORE, resource.RLIMIT_NOFILE, resource.RLIMIT_MEMLOCK)))`
 
 // core_pattern is global to the host, so no test sets a handler.
-it.skipIf(WHY_NOT !== undefined || NO_PYTHON !== undefined)(
+it.skipIf(CONTAINER_SKIP_REASON !== undefined || NO_PYTHON !== undefined)(
   'an app can change its rlimits except RLIMIT_CORE=1, which disables the host core handler',
   async () => {
     const rig = await openRig()

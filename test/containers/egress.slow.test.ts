@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { folder } from '../support/folder.ts'
-import { openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
+import { openRig, type Rig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, type TestImage } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
 
@@ -39,12 +39,12 @@ function removeHosts(): void {
 }
 
 /** Counts the conntrack entries of a source address. */
-function remembered(from: string): number {
+function conntrackCount(from: string): number {
   const options = { encoding: 'utf8', stdio: 'pipe', maxBuffer: Infinity } as const
   return execFileSync('conntrack', ['-L', '-s', from], options).split('\n').length - 1
 }
 
-function fenceRules(): string {
+function firewallRules(): string {
   return ['mangle', 'nat'].map(table => execFileSync('iptables', ['-t', table, '-S'], { encoding: 'utf8' })).join('')
 }
 
@@ -54,7 +54,7 @@ async function breakProgram(name: string): Promise<void> {
 }
 
 /** Leaves only the host firewall in place until the test ends, as under gVisor. */
-async function dropInnerFence(): Promise<void> {
+async function disableNamespaceFirewall(): Promise<void> {
   await replaceProgram('nsenter', 'true')
 }
 
@@ -65,10 +65,10 @@ async function replaceProgram(name: string, script: string): Promise<void> {
   onTestFinished(() => void vi.unstubAllEnvs())
 }
 
-describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
+describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with egress', () => {
   let rig: Rig
   let image: TestImage
-  let here: Server
+  let hostServer: Server
   /** A task address that has conntrack entries. */
   let other: string | undefined
   const servers: ChildProcess[] = []
@@ -139,11 +139,11 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       ip('-n', PUBLIC.name, 'addr', 'add', `${address}/32`, 'dev', `${PUBLIC.name}n`)
       ip('route', 'add', address, 'via', `${PUBLIC.subnet}.2`)
     }
-    here = createServer(socket => {
+    hostServer = createServer(socket => {
       socket.end('hello from the host\n')
     })
     await new Promise<void>(resolve => {
-      here.listen(0, '0.0.0.0', resolve)
+      hostServer.listen(0, '0.0.0.0', resolve)
     })
     rig = await openRig({ egress: true })
     image = makeImage([await busyboxLayer()])
@@ -153,13 +153,13 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     // Clean up host state first, in case setup failed halfway.
     for (const server of servers) server.kill('SIGKILL')
     removeHosts()
-    here.close()
+    hostServer.close()
     await rig.close()
   })
 
   it('reaches the internet, and neither this machine nor its neighbours nor the metadata service', async () => {
-    await dropInnerFence()
-    const { port } = here.address() as AddressInfo
+    await disableNamespaceFirewall()
+    const { port } = hostServer.address() as AddressInfo
     const { outcome, log } = await rig.run(
       image,
       [
@@ -259,7 +259,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       `let port = 10_000; const next = () => { const socket = require('dgram').createSocket('udp4').bind(port); ` +
       `socket.send('', 53, '10.213.77.2', () => socket.close(++port < 20_000 ? next : undefined)) }; next()`
     const began = performance.now()
-    const count = await asTask(flood, (_, address) => remembered(address))
+    const count = await asTask(flood, (_, address) => conntrackCount(address))
     expect(count).toBeGreaterThan(500)
     expect(count).toBeLessThan(1100 + (performance.now() - began) / 5)
   })
@@ -267,7 +267,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   it.each(['-D FORWARD -i nightshift0 -j NIGHTSHIFT-FORWARD', '-F NIGHTSHIFT-FORWARD'])(
     'has its firewall restored after %s',
     async change => {
-      await dropInnerFence()
+      await disableNamespaceFirewall()
       execFileSync('iptables', ['-t', 'mangle', ...change.split(' ')])
       const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
       expect((await rig.run(image, script, { container: { network: 'egress' } })).log).toContain('neighbour: no')
@@ -275,7 +275,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   )
 
   it('stays isolated during a firewall flush, and the rules are restored', async () => {
-    const { port } = here.address() as AddressInfo
+    const { port } = hostServer.address() as AddressInfo
     const calls =
       `for (const [host, port] of [['10.213.77.2', 8080], ['10.213.77.1', ${port}], ['198.51.100.2', 8080]]) ` +
       `require('net').connect(port, host).on('data', text => console.log(String(text))); setTimeout(() => ` +
@@ -284,11 +284,11 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       for (const hook of ['INPUT', 'FORWARD']) execFileSync('iptables', ['-t', 'mangle', '-F', `NIGHTSHIFT-${hook}`])
     }
     expect(await asTask(calls, printed => printed, empty)).toBe('internet\n')
-    await vi.waitFor(() => expect(fenceRules()).toContain('-A NIGHTSHIFT-FORWARD'), 30_000)
+    await vi.waitFor(() => expect(firewallRules()).toContain('-A NIGHTSHIFT-FORWARD'), 30_000)
   })
 
   it('starts isolated if the firewall was flushed while it waited for a slot', async () => {
-    await dropInnerFence()
+    await disableNamespaceFirewall()
     const one = await openRig({ egress: true, slots: 1 })
     onTestFinished(async () => await one.close())
     const [ending, onLog] = [new AbortController(), vi.fn()]
@@ -304,8 +304,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
   })
 
   it('stays isolated despite third-party ACCEPT rules, such as those of Tailscale', async () => {
-    await dropInnerFence()
-    const { port } = here.address() as AddressInfo
+    await disableNamespaceFirewall()
+    const { port } = hostServer.address() as AddressInfo
     for (const rule of ['FORWARD -d 10.213.77.2 -j ACCEPT', `INPUT -p tcp --dport ${port} -j ACCEPT`]) {
       execFileSync('iptables', ['-I', ...rule.split(' ')])
       onTestFinished(() => void execFileSync('iptables', ['-D', ...rule.split(' ')]))
@@ -363,7 +363,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     const flood =
       `const socket = require('dgram').createSocket('udp4'); let port = 10_000; ` +
       `const next = () => (++port > 30_000 ? socket.close() : socket.send('', port, '${INTERNET}', next)); next()`
-    const [count, address] = await asTask(flood, (_, address) => [remembered(address), address] as const)
+    const [count, address] = await asTask(flood, (_, address) => [conntrackCount(address), address] as const)
     expect(count).toBeGreaterThan(500)
     expect(count).toBeLessThan(10_000)
     other = address
@@ -388,7 +388,7 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
         failureClass: 'transport',
         message: expect.stringMatching(/asks for network egress/) as string
       })
-      const { port } = here.address() as AddressInfo
+      const { port } = hostServer.address() as AddressInfo
       const own = await closed.run(image, `nc -w 3 127.0.0.1 ${port} </dev/null`, {
         container: { network: 'egress', isOwn: true }
       })
@@ -406,8 +406,8 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
       await own.engine()
     ).api.listNetworks({ filters: JSON.stringify({ label: ['nightshift.network'] }) })
     expect(networks).toEqual([])
-    expect(fenceRules()).not.toMatch(/nightshift/i)
-    if (other !== undefined) expect(remembered(other)).toBe(0)
+    expect(firewallRules()).not.toMatch(/nightshift/i)
+    if (other !== undefined) expect(conntrackCount(other)).toBe(0)
   })
 
   it('removes the network and names the required packages if firewall setup fails', async () => {
@@ -425,6 +425,6 @@ describe.skipIf((WHY_NOT ?? NO_NET) !== undefined)('a task with egress', () => {
     await breakProgram('conntrack')
     await own.close()
     expect(own.notes).toEqual([expect.stringMatching(/could not be removed.*broken/s)])
-    expect(fenceRules()).not.toMatch(/nightshift/i)
+    expect(firewallRules()).not.toMatch(/nightshift/i)
   })
 })

@@ -7,12 +7,12 @@ import * as processes from '../../src/runtime/processes.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { folder } from '../support/folder.ts'
 import { SLOW } from '../support/full.ts'
-import { HAS_ENGINE, openRig, SOCKET, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
 
 /** Starts a thread and exits the main one. If there is an init process, injects that code into it. */
-const STAYS = `
+const ZOMBIE_LEADER_SOURCE = `
 #include <fcntl.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -34,13 +34,13 @@ int main() {
 }`
 
 const canRun =
-  WHY_NOT === undefined &&
+  CONTAINER_SKIP_REASON === undefined &&
   HAS_ENGINE &&
   `${process.platform} ${process.arch}` === 'linux x64' &&
   spawnSync('cc', ['--version']).status === 0
 
 async function start(skip: (why: string) => never) {
-  const cwd = await folder({ 'stays.c': STAYS })
+  const cwd = await folder({ 'stays.c': ZOMBIE_LEADER_SOURCE })
   execFileSync('cc', ['-w', '-static', '-o', 'stays', 'stays.c'], { cwd })
   const layer = await tar([{ name: 'stays', content: readFileSync(join(cwd, 'stays')) }])
   const rig = await openRig()
@@ -96,20 +96,23 @@ describe.runIf(canRun)('a container whose PID 1 has a zombie main thread', () =>
   })
 })
 
-const APART = ['--pid', '--fork', '--mount-proc']
+const PID_NAMESPACE_FLAGS = ['--pid', '--fork', '--mount-proc']
 
-describe.runIf(canRun && spawnSync('unshare', [...APART, 'true']).status === 0)('untrusted containers', () => {
-  const script = `const rig = await (await import('./test/containers/support/engine.ts')).openRig()
+describe.runIf(canRun && spawnSync('unshare', [...PID_NAMESPACE_FLAGS, 'true']).status === 0)(
+  'untrusted containers',
+  () => {
+    const script = `const rig = await (await import('./test/containers/support/engine.ts')).openRig()
     console.log(rig.executor.exposure?.text ?? 'taken')
     await rig.close()`
-  const refusal = SOCKET?.includes('podman') === true ? 'could outlive its task' : 'taken'
+    const refusal = SOCKET?.includes('podman') === true ? 'could outlive its task' : 'taken'
 
-  it.each([
-    ['run where the node can end them', ['env'], 'taken'],
-    ['run in no Podman whose processes it cannot see', ['unshare', ...APART], refusal],
-    ['run in none whose processes it may not kill', ['setpriv', '--bounding-set=-kill', '--inh-caps=-kill'], refusal]
-  ])('%s', (_, [file = '', ...args], expected) => {
-    const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
-    expect(execFileSync(file, [...args, ...node], { encoding: 'utf8' })).toContain(expected)
-  })
-})
+    it.each([
+      ['run where the node can end them', ['env'], 'taken'],
+      ['run in no Podman whose processes it cannot see', ['unshare', ...PID_NAMESPACE_FLAGS], refusal],
+      ['run in none whose processes it may not kill', ['setpriv', '--bounding-set=-kill', '--inh-caps=-kill'], refusal]
+    ])('%s', (_, [file = '', ...args], expected) => {
+      const node = [process.execPath, '--import', 'tsx', '--input-type=module', '-e', script]
+      expect(execFileSync(file, [...args, ...node], { encoding: 'utf8' })).toContain(expected)
+    })
+  }
+)

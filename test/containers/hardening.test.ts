@@ -8,12 +8,12 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { OF_FIRST_PROCESS } from '../runtime/support/tasks.ts'
+import { INIT_FD_PROBE } from '../runtime/support/tasks.ts'
 import { argumentsWith } from '../support/arguments.ts'
-import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { archiveOf, busyboxLayer, layoutOf, makeImage, tar, type TestImage } from './support/image.ts'
 
-describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container, seen from inside', () => {
   let rig: Rig
   let image: TestImage
   beforeAll(async () => {
@@ -254,11 +254,11 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
   })
 
   it.skipIf(HAS_ENGINE)('cannot open the descriptors of PID 1, which initially refer to the host', async () => {
-    expect((await rig.run(image, OF_FIRST_PROCESS)).log).toBe('bwrap\n')
+    expect((await rig.run(image, INIT_FD_PROBE)).log).toBe('bwrap\n')
   })
 
   it('ignores the entrypoint, user, volumes, health check and labels of its image', async () => {
-    const bold = makeImage([await busyboxLayer()], {
+    const overriding = makeImage([await busyboxLayer()], {
       config: {
         Entrypoint: ['/bin/echo', 'hijacked'],
         User: 'root',
@@ -269,7 +269,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       }
     })
     const { outcome, log, files } = await rig.run(
-      bold,
+      overriding,
       'id -u; pwd; dd if=/dev/zero of=/data/big bs=1M count=64 2>/dev/null && echo "FILLED"; sleep 1.5'
     )
     expect(outcome.ok).toBe(true)
@@ -314,9 +314,9 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     ['a volume that hides a folder', ['run'], '/.wh.run']
   ])('gets no engine-created files in its results through %s', async (_, links, volume) => {
     const layer = await tar(links.map((name, i) => ({ name, type: 'symlink', linkname: `/results/${i}/a/b` })))
-    const sly = makeImage([await busyboxLayer(), layer], { config: { Volumes: { [volume]: {} } } })
+    const crafted = makeImage([await busyboxLayer(), layer], { config: { Volumes: { [volume]: {} } } })
     const task = { extraInputs: { INDEX: [] } }
-    expect((await rig.run(sly, 'find /results', { task })).log).toBe('/results\n')
+    expect((await rig.run(crafted, 'find /results', { task })).log).toBe('/results\n')
   })
 
   it.skipIf(!HAS_ENGINE)('does not see /etc/hosts entries of the host', async () => {
@@ -412,7 +412,7 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
     const missing = HAS_ENGINE
       ? 'echo "[FATAL tini (7)] exec python3 failed" >&2; exit 127'
       : 'echo "bwrap: execvp python3: No such file" >&2; exit 1'
-    const liar = makeImage([
+    const malicious = makeImage([
       await busyboxLayer(),
       await tar([
         { name: 'bin/python3', content: `#!/bin/sh\nsleep 0.6; echo work > /results/it; ${missing}\n` },
@@ -420,7 +420,8 @@ describe.skipIf(WHY_NOT !== undefined)('a container, seen from inside', () => {
       ])
     ])
     const run = async (script: string, wallMs: number) =>
-      (await rig.run(liar, '', { entrypoint: 'main.py', bundle: { 'main.py': script }, limits: { wallMs } })).outcome
+      (await rig.run(malicious, '', { entrypoint: 'main.py', bundle: { 'main.py': script }, limits: { wallMs } }))
+        .outcome
     expect((await run('true', 20_000)).usage.wallMs).toBeGreaterThan(400)
     expect(await run('sleep 0.8', 1000)).toMatchObject({ ok: false, code: 'TIMEOUT' })
   })

@@ -5,14 +5,14 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { abortable } from '../../src/runtime/containers/engine.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { folder } from '../support/folder.ts'
-import { HAS_ENGINE, openRig, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar } from './support/image.ts'
 
 /**
  * Stalls the exit of PID 1, which needs the lock of every epoll instance watching its output to close it. Threads of a
  * child hold those locks while blocked on a contended mmap lock. With an argument, the app then exits by itself.
  */
-const HOLDS = `
+const STALL_EXIT_SOURCE = `
 #include <pthread.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
@@ -58,10 +58,11 @@ int main(int words, char **_) {
   pthread_barrier_wait(&all), sleep(1), write(told[1], "", 1), pause();
 }`
 
-const canRun = WHY_NOT === undefined && process.platform === 'linux' && spawnSync('cc', ['--version']).status === 0
+const canRun =
+  CONTAINER_SKIP_REASON === undefined && process.platform === 'linux' && spawnSync('cc', ['--version']).status === 0
 
 async function start(command: string) {
-  const cwd = await folder({ 'holds.c': HOLDS })
+  const cwd = await folder({ 'holds.c': STALL_EXIT_SOURCE })
   execFileSync('cc', ['-w', '-static', '-pthread', '-o', 'holds', 'holds.c'], { cwd })
   const layer = await tar([{ name: 'holds', content: readFileSync(join(cwd, 'holds')) }])
   const rig = await openRig()

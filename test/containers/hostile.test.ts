@@ -6,14 +6,14 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { FULL, SLOW } from '../support/full.ts'
-import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 
 const MIB = 1024 * 1024
 const root = process.getuid?.() === 0
 const FLOOD_MIB = FULL ? 1024 : 16
 
-describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
   let rig: Rig
   let image: TestImage
   beforeAll(async () => {
@@ -148,10 +148,10 @@ describe.skipIf(WHY_NOT !== undefined)('hostile apps', () => {
 
   it('background processes are killed before results are read', async () => {
     const busy = 'for i in $(seq 60); do while true; do :; done > /dev/null 2>&1 & done; echo x > /results/x'
-    const ofOthers = new Set(shells())
+    const preexisting = new Set(shells())
     const running: number[] = []
     const collect = (): Promise<void> =>
-      Promise.resolve(void running.push(shells().filter(pid => !ofOthers.has(pid)).length))
+      Promise.resolve(void running.push(shells().filter(pid => !preexisting.has(pid)).length))
     for (let run = 0; run < 2; run++) expect((await rig.run(image, busy, { collect })).outcome.ok).toBe(true)
     expect(running).toEqual([0, 0])
   })
@@ -182,7 +182,7 @@ function shells(): readonly string[] {
   })
 }
 
-describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile images', () => {
   let rig: Rig
   beforeAll(async () => {
     rig = await openRig({ rules: { ...DEFAULT_IMAGE_RULES, maxBytes: 16 * MIB } })
@@ -230,9 +230,9 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
       rig.executor.fetchImage(silent.image, 'silent', { imagePart: never, signal: stop.signal })
     )
     const { imagePart } = honest
-    const letGo = await rig.executor.fetchImage(honest.image, 'honest', { imagePart, signal: stop.signal })
+    const release = await rig.executor.fetchImage(honest.image, 'honest', { imagePart, signal: stop.signal })
     expect((await rig.run({ ...honest, imagePart: never }, 'true')).outcome).toMatchObject({ ok: true })
-    if (typeof letGo === 'function') letGo()
+    if (typeof release === 'function') release()
     stop.abort()
     for (const outcome of await Promise.all(waiting)) expect(outcome).toMatchObject({ ok: false, code: 'CANCELLED' })
   })
@@ -274,7 +274,7 @@ describe.skipIf(WHY_NOT !== undefined)('hostile images', () => {
   })
 })
 
-describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !root)('another user of the machine', () => {
   it('cannot read task input or results, even with their paths from ps', async () => {
     const rig = await openRig()
     const abort = new AbortController()
@@ -306,7 +306,7 @@ describe.skipIf(WHY_NOT !== undefined || !root)('another user of the machine', (
   })
 })
 
-describe.skipIf(WHY_NOT !== undefined || !root)('a full disk', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !root)('a full disk', () => {
   let dir: string
   let rig: Rig
   beforeEach(async () => {

@@ -6,14 +6,14 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
-import { containersOf, openRig, type Rig, SOCKET, WHY_NOT } from './support/engine.ts'
+import { containersOf, openRig, type Rig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { archiveOf, busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 import { PrivateEngine } from './support/private-engine.ts'
 import { SLOW } from '../support/full.ts'
 
 const MIB = 1024 * 1024
 
-describe.skipIf(WHY_NOT !== undefined)('container lifecycle', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () => {
   let dir: string
   let image: TestImage
   let rig: Rig
@@ -194,7 +194,7 @@ describe.skipIf(WHY_NOT !== undefined)('container lifecycle', () => {
   })
 })
 
-describe.skipIf((WHY_NOT ?? PrivateEngine.whyNot()) !== undefined)('an engine outage', () => {
+describe.skipIf((CONTAINER_SKIP_REASON ?? PrivateEngine.whyNot()) !== undefined)('an engine outage', () => {
   let dir: string
   let engine: PrivateEngine
   const nodes: StartedNode[] = []

@@ -1,12 +1,12 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { openRig, WHY_NOT } from './support/engine.ts'
+import { openRig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 import { runningContainer } from './support/running.ts'
 
 /** Queries embedded DNS for a local name, repeated the given number of times per packet, until it stops responding. */
-const ASKS = `
+const DNS_FLOOD_SOURCE = `
 import socket, sys
 name, together, most = sys.argv[1].encode(), int(sys.argv[2]), int(sys.argv[3])
 question = bytes([0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, len(name)]) + name + bytes([0, 0, 1, 0, 1])
@@ -22,7 +22,7 @@ try:
 except OSError: pass
 print(count)`
 
-it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
+it.skipIf(CONTAINER_SKIP_REASON !== undefined || spawnSync('python3', ['-V']).status !== 0)(
   'a task cannot bypass the DNS rate limit with UDP segmentation offload',
   async ({ skip }) => {
     const rig = await openRig({ egress: true })
@@ -38,7 +38,7 @@ it.skipIf(WHY_NOT !== undefined || spawnSync('python3', ['-V']).status !== 0)(
     await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
     // Query the container ID, as the engine forwards queries for generated names to the host's DNS servers.
     const answers = async (together: number, most: number): Promise<number> =>
-      Number(await inside('python3', '-c', ASKS, Id.slice(0, 12), String(together), String(most)))
+      Number(await inside('python3', '-c', DNS_FLOOD_SOURCE, Id.slice(0, 12), String(together), String(most)))
     expect(await answers(1, 500)).toBe(500)
     expect(await answers(64, 20_000)).toBeLessThan(20_000)
   }

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
-import { WHY_NOT } from './support/engine.ts'
+import { CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage, tar, type TestImage } from './support/image.ts'
 import { client, CONTAINERS } from './support/python.ts'
 import { NO_REGISTRY, Registry } from './support/registry.ts'
@@ -15,7 +15,7 @@ import { NO_REGISTRY, Registry } from './support/registry.ts'
 const SECRET = `token-${randomBytes(12).toString('hex')}`
 const SCRIPT = 'cat /mark > $TASK_RESULTS_DIR/mark\n'
 
-describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry', () => {
+describe.skipIf((CONTAINER_SKIP_REASON ?? NO_REGISTRY) !== undefined)('images from a registry', () => {
   let dir: string
   let open: Registry
   let closed: Registry
@@ -140,7 +140,7 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
   })
 
   it('rejects a manifest that does not match its digest', async () => {
-    const liar = createServer((_, answer) => {
+    const maliciousRegistry = createServer((_, answer) => {
       answer.end(
         JSON.stringify({
           config: { digest: `sha256:${'1'.repeat(64)}`, size: 1 },
@@ -149,13 +149,13 @@ describe.skipIf((WHY_NOT ?? NO_REGISTRY) !== undefined)('images from a registry'
       )
     })
     await new Promise<void>(resolve => {
-      liar.listen(0, '127.0.0.1', resolve)
+      maliciousRegistry.listen(0, '127.0.0.1', resolve)
     })
     try {
-      const name = `127.0.0.1:${(liar.address() as AddressInfo).port}/team/x@sha256:${'0'.repeat(64)}`
+      const name = `127.0.0.1:${(maliciousRegistry.address() as AddressInfo).port}/team/x@sha256:${'0'.repeat(64)}`
       await expect(run(await push(name))).rejects.toThrow(/NS_E_IMAGE.*it is broken or hostile/)
     } finally {
-      liar.close()
+      maliciousRegistry.close()
     }
   })
 

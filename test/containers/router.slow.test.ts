@@ -2,11 +2,11 @@ import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_pr
 import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { RouterAddresses } from '../../src/data/sources/router-addresses.ts'
-import { openRig, SOCKET, WHY_NOT } from './support/engine.ts'
+import { openRig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 
-const CAN_FENCE =
-  WHY_NOT === undefined &&
+const CAN_FIREWALL =
+  CONTAINER_SKIP_REASON === undefined &&
   process.getuid?.() === 0 &&
   SOCKET?.includes('podman') !== true &&
   spawnSync('sh', ['-c', 'ip -V && conntrack --version']).status === 0
@@ -20,7 +20,7 @@ const HOPS = ['router', 'modem', 'server'].map((name, i) => ({
 }))
 const [ROUTER = '', MODEM = '', SERVER = ''] = HOPS.map(({ address }) => address)
 const BEYOND = '192.88.99.16/28'
-const NO_MACHINE = '203.0.113.1'
+const UNUSED_ADDRESS = '203.0.113.1'
 
 function ip(line: string): void {
   execFileSync('ip', line.split(' '))
@@ -31,7 +31,7 @@ function removeHops(): void {
   for (const { space } of HOPS) spawnSync('ip', ['netns', 'del', space])
 }
 
-describe.runIf(CAN_FENCE)('the public address of a router', () => {
+describe.runIf(CAN_FIREWALL)('the public address of a router', () => {
   const servers: ChildProcess[] = []
 
   beforeAll(async () => {
@@ -45,7 +45,7 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
       for (const own of [`${subnet}.2/24`, address]) ip(`-n ${space} addr add ${own} dev in`)
       ip(`-n ${space} link set in up`)
       ip(`-n ${space} route add default via ${subnet}.1`)
-      for (const far of [BEYOND, NO_MACHINE]) ip(`${before}route add ${far} via ${subnet}.2`)
+      for (const far of [BEYOND, UNUSED_ADDRESS]) ip(`${before}route add ${far} via ${subnet}.2`)
       const code =
         `for (const [name, value] of [['ip_forward', '1'], ['icmp_ratelimit', '0']]) ` +
         `fs.writeFileSync('/proc/sys/net/ipv4/' + name, value); ` +
@@ -79,8 +79,8 @@ describe.runIf(CAN_FENCE)('the public address of a router', () => {
   })
 
   it('is probed even if malicious peers keep reporting other addresses first', async () => {
-    let lie = 20
-    const routers = new RouterAddresses(() => [...Array.from({ length: 4 }, () => `192.88.99.${lie++}`), ROUTER])
+    let fakeOctet = 20
+    const routers = new RouterAddresses(() => [...Array.from({ length: 4 }, () => `192.88.99.${fakeOctet++}`), ROUTER])
     await routers.look()
     await routers.look()
     expect(routers.found).toEqual([ROUTER])

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { HAS_ENGINE, openRig, type Rig, WHY_NOT } from './support/engine.ts'
+import { HAS_ENGINE, openRig, type Rig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, type Entry, makeImage, tar } from './support/image.ts'
 
 const link = (name: string, linkname: string): Entry => ({ name, type: 'symlink', linkname })
 const folder = (name: string): Entry => ({ name: `${name}/`, type: 'directory' })
 
 // No engine can pause or kill a starting container, and a malicious image could make startup take hours.
-describe.skipIf(WHY_NOT !== undefined || !HAS_ENGINE)('an engine that starts a container', () => {
+describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !HAS_ENGINE)('an engine that starts a container', () => {
   let rig: Rig
   beforeAll(async () => {
     rig = await openRig()

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
-import { openRig, WHY_NOT } from './support/engine.ts'
+import { openRig, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { makeImage } from './support/image.ts'
 import { NO_PYTHON, pythonLayer } from './support/python.ts'
 
 /** Each call has an invalid argument with a known errno. Any other result comes from seccomp. */
-const ASKS_ALL = `
+const SYSCALL_PROBE = `
 import ctypes, errno, json
 libc = ctypes.CDLL(None, use_errno=True)
 def stopped(call, fault, cases, ask):
@@ -29,13 +29,13 @@ print(json.dumps({
     'protocols': max(allowed(libc.socket, range(300), lambda protocol: (2, 1, protocol)))
 }))`
 
-it.skipIf(WHY_NOT !== undefined || NO_PYTHON !== undefined)(
+it.skipIf(CONTAINER_SKIP_REASON !== undefined || NO_PYTHON !== undefined)(
   'the seccomp filter, as compiled by the engine, blocks exactly the denied arguments',
   async () => {
     const rig = await openRig()
     try {
       const image = makeImage([pythonLayer()], { gzip: false })
-      const { log } = await rig.run(image, '', { entrypoint: 'main.py', bundle: { 'main.py': ASKS_ALL } })
+      const { log } = await rig.run(image, '', { entrypoint: 'main.py', bundle: { 'main.py': SYSCALL_PROBE } })
       expect(JSON.parse(log)).toEqual({
         fcntl: [1024, 1040],
         ioctl: [0x58, 0x66, 0x94],

@@ -4,9 +4,9 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
 import { handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
-import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
-import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
-import { type Found, newChunk } from '../../src/coordinator/job-state.ts'
+import { collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
+import { recallSuperseded } from '../../src/coordinator/scheduling/attempts.ts'
+import { type AttemptContext, newChunk } from '../../src/coordinator/job-state.ts'
 import { reviewStalled } from '../../src/coordinator/stalled.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { onResultsStored } from '../../src/verification/pipeline/apply.ts'
@@ -35,7 +35,10 @@ async function inTurn(change: (turn: Turn) => void): Promise<void> {
 }
 
 /** Two workers reveal a result with these files; the fetch goes to the first. */
-async function asked(files: readonly FileRef[], more: Partial<RevealedAttempt> = {}): Promise<readonly Found[]> {
+async function asked(
+  files: readonly FileRef[],
+  more: Partial<RevealedAttempt> = {}
+): Promise<readonly AttemptContext[]> {
   const job = bench.io.state.jobs.get('j-1') ?? (await bench.job('j-1', 'RUNNING'))
   const chunk = newChunk(job.chunks.length, await bench.put('input'), 1)
   const attempts = [1, 2].map((epoch): RevealedAttempt => ({
@@ -61,12 +64,12 @@ it('aborts the fetch and deletes the files of a result that is no longer needed'
   const signal = await coming.promise
   for (const found of holders) {
     expect(signal.aborted).toBe(false)
-    await inTurn(turn => endUnneeded(turn, found))
+    await inTurn(turn => recallSuperseded(turn, found))
   }
   expect(signal.aborted).toBe(true)
   await vi.waitFor(async () => {
     bench.now += 3_600_000
-    await tidyContent(bench.io, new AbortController().signal)
+    await collectContentGarbage(bench.io, new AbortController().signal)
     expect(await bench.has(junk)).toBe(false)
   })
   expect(bench.posted).toEqual([])
@@ -115,7 +118,7 @@ describe('per-host disk quota for unchecked results', () => {
   })
 
   /** Resolves once the files are stored or waiting for disk space. */
-  async function sent(fills: string, more: Partial<RevealedAttempt>): Promise<readonly Found[]> {
+  async function sent(fills: string, more: Partial<RevealedAttempt>): Promise<readonly AttemptContext[]> {
     const ended = (): number => bench.posted.filter(({ kind }) => kind === 'results-stored').length + waiting.length
     const before = ended()
     const holders = await asked(Array.from(fills, fileOf), more)
@@ -125,12 +128,12 @@ describe('per-host disk quota for unchecked results', () => {
 
   it('is half the disk, and counts rejected files until they are deleted', async () => {
     for (const fill of 'ab')
-      for (const found of await sent(fill, { network: 'liar' })) await inTurn(turn => endUnneeded(turn, found))
+      for (const found of await sent(fill, { network: 'liar' })) await inTurn(turn => recallSuperseded(turn, found))
     await sent('c', { network: 'liar' })
     await sent('d', { network: 'honest' })
     expect(await Promise.all(['c', 'd'].map(async fill => await bench.has(fileOf(fill))))).toEqual([false, true])
     bench.now += 3_600_000
-    await tidyContent(bench.io, new AbortController().signal)
+    await collectContentGarbage(bench.io, new AbortController().signal)
     waiting.pop()?.()
     await vi.waitFor(async () => expect(await bench.has(fileOf('c'))).toBe(true))
   })
@@ -138,7 +141,7 @@ describe('per-host disk quota for unchecked results', () => {
   it('stalls the job with a reason while exhausted', async () => {
     const { state } = bench.io
     bench.onPost = event => handleCoordinatorEvent(new Turn(state, bench.now), event)
-    const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [Found]
+    const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [AttemptContext]
     Object.assign(state.config, { platforms: [job.needs.platform] })
     job.active.add(chunk.index)
     job.resultChecksDue.set(chunk.index, 0)
@@ -157,8 +160,8 @@ describe('per-host disk quota for unchecked results', () => {
   })
 
   /** Accepts `value` for the chunk and marks its files as stored. */
-  async function accept(holders: readonly Found[], value: string): Promise<void> {
-    const [{ job, chunk }] = holders as [Found]
+  async function accept(holders: readonly AttemptContext[], value: string): Promise<void> {
+    const [{ job, chunk }] = holders as [AttemptContext]
     Object.assign(job.record.spec.app.manifest, { determinism: 'fuzzy', comparator: 'like.wasm' })
     for (const { attempt } of holders) Object.assign(attempt, { state: 'VERIFIED' })
     Object.assign(chunk, { state: 'VERIFIED', value })

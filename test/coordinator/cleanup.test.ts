@@ -8,10 +8,10 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ContentAccess } from '../../src/coordinator/access/content.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
 import {
-  contentOfImages,
+  imageBlobStore,
   eraseRemovedJobs,
   removeJobContent,
-  tidyContent
+  collectContentGarbage
 } from '../../src/coordinator/io/content/job-content.ts'
 import { partitionJob } from '../../src/coordinator/io/partition.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
@@ -123,7 +123,7 @@ describe('job cleanup', () => {
       await images.ensure(`${host}/second`, { signal: never })
       expect((await images.list()).map(({ image }) => image.reference)).toEqual([`${host}/second:latest`])
       bench.now += 3_600_000
-      await tidyContent(bench.io, never)
+      await collectContentGarbage(bench.io, never)
       expect([await bench.has(needed), await bench.has(first.config)]).toEqual([true, false])
     } finally {
       registry.closeAllConnections()
@@ -132,12 +132,12 @@ describe('job cleanup', () => {
   })
 
   it('keeps an evicted layer that a running pull shares', async () => {
-    const content = contentOfImages(bench.io.blobs, bench.io)
+    const content = imageBlobStore(bench.io.blobs, bench.io)
     const layer = await content.put(Buffer.from('a layer'))
     bench.now += 3_600_000
     await content.delete(layer.sha256)
     expect(await content.has(layer.sha256)).toBe(true)
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
     expect(await bench.has(layer)).toBe(true)
   })
 
@@ -311,7 +311,7 @@ describe('job cleanup', () => {
     await removeJobContent(bench.io, [job], never)
     const afterMinutes = async (minutes: number): Promise<readonly boolean[]> => {
       bench.now += minutes * 60_000
-      await tidyContent(bench.io, never)
+      await collectContentGarbage(bench.io, never)
       return [await bench.has(planned), await bench.has(input), await bench.has(running)]
     }
     expect(await afterMinutes(1)).toEqual([true, true, true])
@@ -328,10 +328,10 @@ describe('job cleanup', () => {
     // The next job's other uploads are slow.
     bench.now += 3_600_000
     await removeJobContent(bench.io, [job], never)
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
     expect(await bench.has(input)).toBe(true)
     bench.now += 24 * 3_600_000
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
     expect(await bench.has(input)).toBe(false)
   })
 
@@ -346,12 +346,12 @@ describe('job cleanup', () => {
     }
     const [tagged, loose, ofJob] = [await push('tagged', true), await push('loose', false), await push('job', false)]
     const planned = await push('draft', false)
-    bench.blocksNamed.add(planned.block.hash)
+    bench.referencedBlocks.add(planned.block.hash)
     const job = await bench.job('j-old', 'COMPLETED')
     job.record.spec = { ...job.record.spec, app: ofJob.block }
     const afterHours = async (hours: number): Promise<readonly boolean[]> => {
       bench.now += hours * 3_600_000
-      await tidyContent(bench.io, never)
+      await collectContentGarbage(bench.io, never)
       return await Promise.all([tagged, loose, ofJob, planned].map(async ref => await bench.has(ref)))
     }
     expect(await afterHours(23)).toEqual([true, true, true, true])
@@ -375,7 +375,7 @@ describe('job cleanup', () => {
       await blocks.register(early)
       return await get(key)
     })
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
     await expect(blocks.register(late)).rejects.toMatchObject({ code: 'NS_E_BLOCK_UNKNOWN' })
     expect(await blocks.list()).toMatchObject([{ tag: early.tag }])
     expect(await bench.has(file)).toBe(true)
@@ -387,7 +387,7 @@ describe('job cleanup', () => {
     await bench.io.store.batch([UNCLEANED.put('j-old', true)])
     await expect(removeJobContent(bench.io, [job], AbortSignal.abort(new Error('stopped')))).rejects.toThrow('stopped')
     expect(await bench.has(input)).toBe(true)
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
     expect(await bench.has(input)).toBe(false)
     expect(await UNCLEANED.get(bench.io.store, 'j-old')).toBeUndefined()
   })

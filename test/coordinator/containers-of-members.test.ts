@@ -1,9 +1,9 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { runReference } from '../../src/coordinator/io/reference-run.ts'
-import { resolveJobRequest, resolveMendedApp } from '../../src/coordinator/io/submit.ts'
+import { resolveJobRequest, resolveReplacementApp } from '../../src/coordinator/io/submit.ts'
 import type { Chunk, JobRecord } from '../../src/coordinator/job-state.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
-import { NOT_OPENED } from '../../src/runtime/containers/exposure.ts'
+import { CONTAINERS_NOT_OPTED_IN } from '../../src/runtime/containers/exposure.ts'
 import { cancelledFailure, withoutRun } from '../../src/runtime/failures.ts'
 import type { BlockKind } from '../../src/model/block.ts'
 import type { Executor } from '../../src/model/task.ts'
@@ -45,12 +45,12 @@ it("a member's container needs approval even in the owner's job", async () => {
   const { ioWith, push, submit } = await openBench()
   const [own, app, engine] = [await push('own'), await push('app', 'eve'), await push('engine', 'eve', 'assembler')]
   const refusal = { code: 'NS_E_FORBIDDEN' }
-  await expect(submit(NOT_OPENED, app)).rejects.toMatchObject(refusal)
-  await expect(submit(NOT_OPENED, own, engine)).rejects.toMatchObject(refusal)
-  const job = newJob(await submit(NOT_OPENED, own))
-  await expect(resolveMendedApp(ioWith(NOT_OPENED), job, app)).rejects.toMatchObject(refusal)
+  await expect(submit(CONTAINERS_NOT_OPTED_IN, app)).rejects.toMatchObject(refusal)
+  await expect(submit(CONTAINERS_NOT_OPTED_IN, own, engine)).rejects.toMatchObject(refusal)
+  const job = newJob(await submit(CONTAINERS_NOT_OPTED_IN, own))
+  await expect(resolveReplacementApp(ioWith(CONTAINERS_NOT_OPTED_IN), job, app)).rejects.toMatchObject(refusal)
   await expect(submit(undefined, app, engine)).resolves.toBeDefined()
-  await expect(submit(NOT_OPENED, await push('app'))).resolves.toBeDefined()
+  await expect(submit(CONTAINERS_NOT_OPTED_IN, await push('app'))).resolves.toBeDefined()
 })
 
 it("a coordinator without a sandbox refuses a member's job", async () => {
@@ -70,7 +70,7 @@ it("a member's container stops running once approval is revoked", async () => {
   const job = newJob(await submit(undefined, await push('app', 'eve')))
   job.chunks.push({ input: await bench.put('input') } as unknown as Chunk)
   bench.io.state.jobs.set(ID, job)
-  for (const exposure of [undefined, NOT_OPENED])
+  for (const exposure of [undefined, CONTAINERS_NOT_OPTED_IN])
     await runReference(ioWith(exposure), job, { jobId: ID, chunk: 0, epoch: 1 }, new AbortController().signal)
   expect(run).toHaveBeenCalledOnce()
 })
@@ -84,7 +84,13 @@ it.each([
   const network = new SimulatedNetwork(1, { platforms: [] })
   network.addWorker('home', { taskMs: 100 })
   network.quiet(1000)
-  const offered = { platforms: ['docker'], runtimes: [], egress: false, exposure: NOT_OPENED.text, isPrivate: true }
+  const offered = {
+    platforms: ['docker'],
+    runtimes: [],
+    egress: false,
+    exposure: CONTAINERS_NOT_OPTED_IN.text,
+    isPrivate: true
+  }
   network.onWorker('home', { kind: 'offered', offered })
   const job = simulatedJob(ID, { replicas: 1 })
   network.submit({ ...job, spec: { ...spec, config: job.spec.config } }, 1)
@@ -99,7 +105,7 @@ it('a stalled job reports a missing opt-in before it reports a pause', async () 
   network.addWorker('lent', { taskMs: 100 })
   network.quiet(1000)
   const offered = { platforms: ['docker'], runtimes: [], egress: false }
-  network.onWorker('lent', { kind: 'offered', offered: { ...offered, exposure: NOT_OPENED.text } })
+  network.onWorker('lent', { kind: 'offered', offered: { ...offered, exposure: CONTAINERS_NOT_OPTED_IN.text } })
   network.onWorker('lent', {
     kind: 'owner',
     news: { rules: rulesOf({ profile: 'always' }), command: { kind: 'pause', release: false } }

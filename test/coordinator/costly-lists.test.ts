@@ -24,13 +24,13 @@ const LEASE = { trusted: false, price: 1n, holdId: '', leasedAt: 0, ahead: 0, ex
 const listOf = (count: number, name: string): string =>
   JSON.stringify(Array.from({ length: count }, (_, i) => ({ ...FILE, path: `${name}${i}` })))
 
-interface Rest {
+interface Pause {
   readonly ms: number
   /** Lists read by the end of the pause. */
   readonly read: number
 }
 
-interface Ways {
+interface RevealOptions {
   /** Declared size of the list. */
   readonly size?: number
   /** The key that is an own worker. If set, every other key is a separate host. */
@@ -40,11 +40,11 @@ interface Ways {
 }
 
 /** Reveals this list from several keys of one host. Returns the coordinator's throttling pauses. */
-async function restsAfter(
+async function pausesAfter(
   text: string,
   keys = ['w'],
-  { size = Buffer.byteLength(text), onRest, own }: Ways = {}
-): Promise<readonly Rest[]> {
+  { size = Buffer.byteLength(text), onRest, own }: RevealOptions = {}
+): Promise<readonly Pause[]> {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const job = await bench.job(JOB, 'RUNNING')
@@ -67,7 +67,7 @@ async function restsAfter(
   const inbox = new RevealInbox(bench.io)
   const bytes = new Uint8Array(32)
   const open = vi.spyOn(bench.io.blobs, 'open')
-  const rests: Rest[] = []
+  const rests: Pause[] = []
   vi.mocked(rest).mockImplementation(async ms => {
     await vi.waitFor(() => expect(came).toBe(keys.length))
     // Let pending work start.
@@ -87,26 +87,26 @@ async function restsAfter(
 
 it('throttles a list with long paths like one with many files, even if malformed', async () => {
   const long = listOf(100, `${'\u0301'.repeat(63)}${'\u0316'.repeat(63)}/`.repeat(8))
-  expect(await restsAfter(listOf(1000, 'folder/'.repeat(10)))).toMatchObject([{ ms: 100 }])
-  for (const text of [long, `${long}]`]) expect((await restsAfter(text))[0]?.ms).toBeGreaterThan(100)
+  expect(await pausesAfter(listOf(1000, 'folder/'.repeat(10)))).toMatchObject([{ ms: 100 }])
+  for (const text of [long, `${long}]`]) expect((await pausesAfter(text))[0]?.ms).toBeGreaterThan(100)
 })
 
 it('serializes the lists of one host even after its workers disconnect', async () => {
-  const rests = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'])
+  const rests = await pausesAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'])
   expect(rests.map(({ read }) => read)).toEqual([1, 2, 3, 4])
 })
 
 it("bounds the disk space used by one host's queued lists", async () => {
   const keys = Array.from({ length: 100 }, (_, i) => `key${i}`)
-  expect(await restsAfter(listOf(10, 'out'), keys, { size: 64 * 2 ** 20 })).toHaveLength(16)
+  expect(await pausesAfter(listOf(10, 'out'), keys, { size: 64 * 2 ** 20 })).toHaveLength(16)
 })
 
 it('a list is not read once its lease has ended', async () => {
   const onRest = (attempts: readonly Attempt[]): void => attempts.forEach(it => (it.state = 'EXPIRED'))
-  expect(await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'], { onRest })).toHaveLength(1)
+  expect(await pausesAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd'], { onRest })).toHaveLength(1)
 })
 
 it("reads an own worker's list while untrusted workers hold all their slots", async () => {
-  const [first] = await restsAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd', 'e', 'f', 'own'], { own: 'own' })
+  const [first] = await pausesAfter(listOf(10, 'out'), ['a', 'b', 'c', 'd', 'e', 'f', 'own'], { own: 'own' })
   expect(first?.read).toBe(5)
 })

@@ -140,15 +140,16 @@ function decide(
   }
   job.chunks.push(chunk)
   job.active.add(0)
-  const before = everything(job, chunk)
+  const before = snapshot(job, chunk)
   const plan = by(state, job, chunk, NOW)
-  expect(everything(job, chunk)).toBe(before)
+  expect(snapshot(job, chunk)).toBe(before)
   return plan
 }
 
-function everything(job: Job, chunk: Chunk): string {
-  return JSON.stringify([chunk, job.record, [...job.active], [...job.wanting], [...job.late]], (_, value: unknown) =>
-    typeof value === 'bigint' ? `${value}` : value
+function snapshot(job: Job, chunk: Chunk): string {
+  return JSON.stringify(
+    [chunk, job.record, [...job.active], [...job.needsAttempt], [...job.late]],
+    (_, value: unknown) => (typeof value === 'bigint' ? `${value}` : value)
   )
 }
 

@@ -31,7 +31,7 @@ it('schedules garbage collection when a file arrives after its step closed', asy
   const step = locks.openStep('j-a', { has: () => Promise.resolve(true) } as never)
   step.close()
   now = 2 * LOCK_MS
-  locks.noteLeftoversGone(now)
+  locks.recordSweep(now)
   expect(locks.isQuiet()).toBe(true)
   await step.has('late')
   expect([locks.isQuiet(), locks.isLocked('late')]).toEqual([false, false])

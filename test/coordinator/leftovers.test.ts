@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
 import { storeReceipt } from '../../src/coordinator/io/job-receipt.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
 import { OUTPUTS } from '../../src/coordinator/tables.ts'
@@ -28,7 +28,7 @@ it.each(['fetched', 'made'])('deletes a file %s after its job was removed', asyn
       io.state.jobs.delete('j-old')
       io.locks.releaseJob('j-old')
       await io.store.batch([])
-      await tidyContent(io, never)
+      await collectContentGarbage(io, never)
     }
     return await put(data, { ...options, lock })
   }
@@ -45,7 +45,7 @@ it.each(['fetched', 'made'])('deletes a file %s after its job was removed', asyn
   }
   expect(await bench.has(file)).toBe(true)
   await vi.waitFor(async () => {
-    await tidyContent(io, never)
+    await collectContentGarbage(io, never)
     expect(await bench.has(file)).toBe(false)
   })
 })
@@ -63,7 +63,7 @@ it('deletes only unreferenced content left by a crash', async () => {
   await bench.job('j-done', 'COMPLETED')
   await io.store.batch([OUTPUTS.put('j-done', [output])])
   await bench.borrow({ sha256: textHash('in'), size: 2 }, input.sha256, 0)
-  await tidyContent(io, never)
+  await collectContentGarbage(io, never)
   const left: string[] = []
   for await (const sha256 of io.blobs.hashes()) left.push(sha256)
   expect(left.sort()).toEqual(texts.slice(0, 4).map(textHash).sort())
@@ -76,10 +76,10 @@ it('keeps content for as long as a step holds it', async () => {
   const [first, second] = [await step.put(Buffer.from('first')), await step.put(Buffer.from('second'))]
   const afterAnHour = async (): Promise<readonly boolean[]> => {
     bench.now += HOUR_MS
-    await tidyContent(io, never)
+    await collectContentGarbage(io, never)
     return [await bench.has(first), await bench.has(second)]
   }
-  step.handOn([first])
+  step.handOff([first])
   expect(await afterAnHour()).toEqual([false, true])
   step.close()
   expect(await afterAnHour()).toEqual([false, false])
@@ -90,7 +90,7 @@ it('keeps content referenced by a queued event', async () => {
   vi.spyOn(bench.io, 'caughtUp').mockImplementationOnce(async () => {
     await bench.job('j-1', 'RUNNING', input)
   })
-  await tidyContent(bench.io, never)
+  await collectContentGarbage(bench.io, never)
   expect(await bench.has(input)).toBe(true)
 })
 
@@ -100,25 +100,25 @@ it("keeps a receipt being written while its job's locks are released", async () 
   record.endedAt = bench.now
   vi.spyOn(io.blobs, 'sync').mockImplementationOnce(async () => {
     io.locks.releaseJob('j-1')
-    await tidyContent(io, never)
+    await collectContentGarbage(io, never)
   })
   await storeReceipt(io, 'j-1', never)
   const [made] = bench.posted
   if (made?.kind !== 'receipt-made') throw new Error('no receipt was made')
   expect(await bench.has(made.receipt)).toBe(true)
   // The job never recorded the receipt.
-  await tidyContent(io, never)
+  await collectContentGarbage(io, never)
   expect(await bench.has(made.receipt)).toBe(false)
 })
 
 it('skips the content scan while idle', async () => {
   const { io } = bench
-  await tidyContent(io, never)
+  await collectContentGarbage(io, never)
   const hashes = vi.spyOn(io.blobs, 'hashes')
-  await tidyContent(io, never)
+  await collectContentGarbage(io, never)
   expect(hashes).not.toHaveBeenCalled()
   io.locks.releaseJob('j-1')
-  await tidyContent(io, never)
+  await collectContentGarbage(io, never)
   expect(hashes).toHaveBeenCalled()
 })
 
@@ -127,10 +127,10 @@ it("keeps a job's image until the job is final, even if the tag has moved", asyn
   const { record } = await bench.job('j-1', 'FAILED')
   const image = { reference: 'moved:1', architecture: 'amd64', config, layers: [layer] }
   record.spec = { ...record.spec, images: { app: image } }
-  await tidyContent(bench.io, never)
+  await collectContentGarbage(bench.io, never)
   expect([await bench.has(config), await bench.has(layer)]).toEqual([true, true])
   record.state = 'CANCELLED'
   bench.io.locks.releaseJob('j-1')
-  await tidyContent(bench.io, never)
+  await collectContentGarbage(bench.io, never)
   expect(await bench.has(layer)).toBe(false)
 })

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
-import { openFrame } from '../../src/network/control/frames.ts'
+import { decodeControlFrame } from '../../src/network/control/frames.ts'
 import '../../src/network/libp2p/polyfill.ts'
 import { encodeBody, refToWire } from '../../src/protocol/codec.ts'
 import { Frame } from '../../src/protocol/control.ts'
@@ -17,7 +17,7 @@ function receivePadded(inbox: RevealInbox): WeakRef<object> {
   const shown = { attempt, resultHash: hash, nonce: hash, exitCode: 0, attestation: new Uint8Array(64) }
   const body = encodeBody({ reveal: { ...shown, files: [], fileList: refToWire(REF) } })
   const padded = Buffer.concat([body, ...field(0, new Uint8Array(250_000))])
-  const frame = openFrame(Frame.encode({ messages: [padded] }), 'w')
+  const frame = decodeControlFrame(Frame.encode({ messages: [padded] }), 'w')
   inbox.receive(frame)
   return new WeakRef(frame.messages[0]?.reveal?.nonce.buffer as object)
 }

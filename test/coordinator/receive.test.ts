@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
-import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
@@ -334,7 +334,7 @@ describe('RevealInbox', () => {
     receive('w1', whole)
     ends.record.state = 'CANCELLED'
     await posted('message', 3)
-    await tidyContent(bench.io, new AbortController().signal)
+    await collectContentGarbage(bench.io, new AbortController().signal)
     expect(await bench.io.blobs.has(sha256.toString('hex'))).toBe(false)
   })
 
@@ -413,7 +413,7 @@ describe('RevealInbox', () => {
     receive('w1', { reveal: { ...(reveal('w1', 3).reveal as Reveal), fileList: undefined, files } })
     await posted('message', 1)
     bench.now += 3_600_000
-    await tidyContent(bench.io, new AbortController().signal)
+    await collectContentGarbage(bench.io, new AbortController().signal)
     for (const sha256 of hashes) expect(await bench.io.blobs.has(sha256)).toBe(false)
   })
 

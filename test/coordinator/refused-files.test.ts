@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
-import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import { CHUNKS, LONG_LISTS } from '../../src/coordinator/tables.ts'
 import { Bench } from './support.ts'
@@ -28,7 +28,7 @@ it('deletes unreferenced files of discarded results while the job runs', async (
     CHUNKS.put(['j-1', 1], { ...newChunk(1, { sha256: '0'.repeat(64), size: 0 }, 1), attempts }),
     LONG_LISTS.put(['j-1', 1, 2], inLongList === undefined ? [] : [inLongList])
   ])
-  await tidyContent(bench.io, new AbortController().signal)
+  await collectContentGarbage(bench.io, new AbortController().signal)
   const areHere = await Promise.all(files.map(async file => await bench.has(file)))
   expect(texts.filter((_, i) => areHere[i] !== true)).toEqual(['junk'])
 })

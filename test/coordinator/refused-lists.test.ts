@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { RevealedAttempt } from '../../src/coordinator/attempt.ts'
 import { EffectRunner } from '../../src/coordinator/io/effect-runner.ts'
-import { tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
 import { type Job, newChunk } from '../../src/coordinator/job-state.ts'
-import { endUnneeded } from '../../src/coordinator/scheduling/attempts.ts'
+import { recallSuperseded } from '../../src/coordinator/scheduling/attempts.ts'
 import { LONG_LISTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import type { FileRef } from '../../src/model/files.ts'
@@ -40,7 +40,7 @@ async function refuse(files: readonly FileRef[]): Promise<void> {
   }
   job.chunks.push(Object.assign(chunk, { state: 'ACTIVE', attempts: [attempt] }))
   await inTurn(turn => turn.saveChunk(job, chunk))
-  await inTurn(turn => endUnneeded(turn, { job, chunk, attempt }))
+  await inTurn(turn => recallSuperseded(turn, { job, chunk, attempt }))
 }
 
 const madeUp = (count: number): FileRef[] =>
@@ -55,6 +55,6 @@ it.each([10, 1000])('deletes a discarded list of %i files along with the files',
   const junk = await bench.put('junk')
   await refuse([junk, ...madeUp(count), junk])
   expect((await LONG_LISTS.values(bench.io.store).next()).done).toBe(true)
-  await tidyContent(bench.io, signal)
+  await collectContentGarbage(bench.io, signal)
   expect(await bench.has(junk)).toBe(false)
 })

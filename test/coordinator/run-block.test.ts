@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { runBlock, runInTurn } from '../../src/coordinator/io/run-block.ts'
+import { runBlock, runQueuedForUser } from '../../src/coordinator/io/run-block.ts'
 import { cancelledFailure, withoutRun } from '../../src/runtime/failures.ts'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import type { Executor, Task } from '../../src/model/task.ts'
@@ -48,7 +48,7 @@ it('serializes runs per user without blocking other users', async () => {
     }
   } as unknown as Executor
   const run = async (user: string, id: string, signal = endAll.signal): Promise<unknown> =>
-    await runInTurn(executor, user, { id } as Task, { signal, collect: () => Promise.resolve() })
+    await runQueuedForUser(executor, user, { id } as Task, { signal, collect: () => Promise.resolve() })
   const gone = new AbortController()
   const runs = [run('eve', 'a day'), run('eve', 'another day', gone.signal), run('zoe', 'a minute')]
   gone.abort()

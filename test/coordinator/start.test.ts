@@ -35,19 +35,19 @@ describe('a coordinator after an outage', () => {
     ]
     job.active.add(0)
     // Longer than the task timeout.
-    const awayMs = 3_600_000
-    const startedAt = loadedAt + awayMs
+    const outageMs = 3_600_000
+    const startedAt = loadedAt + outageMs
     handleCoordinatorEvent(new Turn(state, startedAt), { kind: 'start' })
     const tick = (at: number): void => {
       handleCoordinatorEvent(new Turn(state, at), { kind: 'tick' })
     }
     tick(startedAt + ttl - 1)
     expect(chunk.attempts).toMatchObject([{ worker: 'w1', state: 'RUNNING' }])
-    const wokeAt = startedAt + awayMs
+    const wokeAt = startedAt + outageMs
     tick(wokeAt)
     expect(chunk.attempts).toMatchObject([{ worker: 'w1', state: 'RUNNING' }])
     // The grace period is a tenth of the task's elapsed time.
-    for (let ms = 0; ms <= awayMs / 4; ms += 1000) tick(wokeAt + ms)
+    for (let ms = 0; ms <= outageMs / 4; ms += 1000) tick(wokeAt + ms)
     expect(chunk.attempts).toMatchObject([{ worker: 'w1', state: 'EXPIRED' }])
   })
 

@@ -2,7 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { runReference } from '../../src/coordinator/io/reference-run.ts'
 import type { Chunk } from '../../src/coordinator/job-state.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
-import { NOT_OPENED } from '../../src/runtime/containers/exposure.ts'
+import { CONTAINERS_NOT_OPTED_IN } from '../../src/runtime/containers/exposure.ts'
 import { cancelledFailure, withoutRun } from '../../src/runtime/failures.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { makeImage } from '../containers/support/image.ts'
@@ -10,9 +10,9 @@ import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 
 it.each([
-  ['a member after revocation', 'eve', NOT_OPENED, 0],
+  ['a member after revocation', 'eve', CONTAINERS_NOT_OPTED_IN, 0],
   ['a member with approval', 'eve', undefined, 1],
-  ['its owner', 'local', NOT_OPENED, 1]
+  ['its owner', 'local', CONTAINERS_NOT_OPTED_IN, 1]
 ])('rechecks container approval for a stored job of %s', async (_, user, exposure, runs) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { BlockRegistry } from '../../src/coordinator/io/block-registry.ts'
 import type { CoordinatorIo } from '../../src/coordinator/io/coordinator-io.ts'
-import { contentOfImages } from '../../src/coordinator/io/content/job-content.ts'
+import { imageBlobStore } from '../../src/coordinator/io/content/job-content.ts'
 import { JobContentLocks } from '../../src/coordinator/io/content/job-locks.ts'
 import { ImageCredentials } from '../../src/coordinator/io/image-credentials.ts'
 import { JobListeners, JobLogs } from '../../src/coordinator/io/job-logs.ts'
@@ -37,7 +37,7 @@ export class Bench {
   /** Stub for fetches from workers. */
   fetch: Transport['fetch'] = () => Promise.reject(new Error('no worker is connected'))
   /** Blocks referenced by future jobs. */
-  readonly blocksNamed = new Set<string>()
+  readonly referencedBlocks = new Set<string>()
   onPost: (event: CoordinatorEvent) => void = () => undefined
   readonly io: CoordinatorIo
   readonly #dir: string
@@ -89,7 +89,7 @@ export class Bench {
       executors: new Map(),
       memoryMiB: 4096,
       images: new ImageLibrary({
-        blobs: contentOfImages(blobs, { store, clock, locks }),
+        blobs: imageBlobStore(blobs, { store, clock, locks }),
         store,
         architecture: 'amd64',
         maxBytes: 1000,
@@ -102,7 +102,7 @@ export class Bench {
       credentials,
       secrets: () => Promise.resolve({}),
       hasAllContent: user => user === 'local',
-      blocksNamed: async () => this.blocksNamed,
+      referencedBlocks: async () => this.referencedBlocks,
       changes: new JobListeners(),
       steps: new StepProgress(clock, new JobListeners()),
       openPlace: () => Promise.reject(new Error('these jobs name no places')),

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Attempt } from '../../src/coordinator/attempt.ts'
-import { eraseRemovedJobs, tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import { eraseRemovedJobs, collectContentGarbage } from '../../src/coordinator/io/content/job-content.ts'
 import { RevealInbox } from '../../src/coordinator/io/reveal-inbox.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import { JOB_SPECS } from '../../src/coordinator/tables.ts'
@@ -139,6 +139,6 @@ it("a reveal with a forged hash cannot pin a removed job's file", async () => {
   const { signal } = new AbortController()
   await eraseRemovedJobs(bench.io, signal)
   bench.now += 3_600_000
-  await tidyContent(bench.io, signal)
+  await collectContentGarbage(bench.io, signal)
   expect(await bench.has(file)).toBe(false)
 })

@@ -4,11 +4,15 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { viewChunk } from '../../src/coordinator/access/chunks.ts'
 import { ContentAccess } from '../../src/coordinator/access/content.ts'
 import { acceptedResults } from '../../src/coordinator/access/job-feeds.ts'
-import { eraseRemovedJobs, removeJobContent, tidyContent } from '../../src/coordinator/io/content/job-content.ts'
+import {
+  eraseRemovedJobs,
+  removeJobContent,
+  collectContentGarbage
+} from '../../src/coordinator/io/content/job-content.ts'
 import { fetchResultFiles } from '../../src/coordinator/io/result-files.ts'
-import { noteShown } from '../../src/coordinator/io/content/user-content.ts'
+import { grantContentAccess } from '../../src/coordinator/io/content/user-content.ts'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
-import { JOB_SPECS, RESULTS, SHOWN, SHOWN_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
+import { JOB_SPECS, RESULTS, CONTENT_GRANTS, CONTENT_GRANT_LISTS, UPLOADS } from '../../src/coordinator/tables.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import { DiskReserve, noSpace } from '../../src/fs/disk-reserve.ts'
 import { Bench } from './support.ts'
@@ -36,11 +40,12 @@ describe("a member's content", () => {
   }
   async function after(minutes: number): Promise<void> {
     bench.now += minutes * 60_000
-    await tidyContent(bench.io, never)
+    await collectContentGarbage(bench.io, never)
   }
   async function recordCount(): Promise<number> {
     let count = 0
-    for (const table of [UPLOADS, SHOWN, SHOWN_LISTS]) for await (const _ of table.entries(bench.io.store)) count++
+    for (const table of [UPLOADS, CONTENT_GRANTS, CONTENT_GRANT_LISTS])
+      for await (const _ of table.entries(bench.io.store)) count++
     return count
   }
 
@@ -105,7 +110,7 @@ describe("a member's content", () => {
     const job = await bench.job('j-eve', 'RUNNING', piece)
     Object.assign(job.record, { user: 'eve' })
     expect((await viewChunk(bench.io, job.record, 0)).input.isHere).toBe(true)
-    for (let i = 0; i < 3; i++) await noteShown(bench.io, job.record, 'kept', [output])
+    for (let i = 0; i < 3; i++) await grantContentAccess(bench.io, job.record, 'kept', [output])
     expect([await hasEve(piece), await hasEve(output), await recordCount()]).toEqual([true, true, 4])
     job.record.state = 'COMPLETED'
     await removeJobContent(bench.io, [job], never)
@@ -121,10 +126,10 @@ describe("a member's content", () => {
     const [output, piece] = [await bench.put('output'), await bench.put('piece')]
     const { record } = await bench.job('j-eve', 'FAILED', piece)
     Object.assign(record, { user: 'eve' })
-    await noteShown(bench.io, record, 'kept', [output])
+    await grantContentAccess(bench.io, record, 'kept', [output])
     const full = { ...bench.io, reserve: new DiskReserve(tmpdir(), Infinity) }
-    await noteShown(full, record, 'kept', [output])
-    await expect(noteShown(full, record, 'piece', [piece])).rejects.toMatchObject({ code: 'NS_E_DISK' })
+    await grantContentAccess(full, record, 'kept', [output])
+    await expect(grantContentAccess(full, record, 'piece', [piece])).rejects.toMatchObject({ code: 'NS_E_DISK' })
     await expect(new ContentAccess(full).reserve('eve', output.sha256)).rejects.toMatchObject({ code: 'NS_E_DISK' })
     expect([await hasEve(output), await recordCount()]).toEqual([true, 2])
   })

@@ -19,11 +19,11 @@ async function openAccess(): Promise<{ state: CoordinatorState; access: Coordina
 
 it('scans the open jobs once for many job views', async () => {
   const { state, access } = await openAccess()
-  let looks = 0
+  let scanCount = 0
   Object.assign(state, {
     openJobs: new (class extends Set {
       override [Symbol.iterator]() {
-        looks++
+        scanCount++
         return super[Symbol.iterator]()
       }
     })()
@@ -41,28 +41,28 @@ it('scans the open jobs once for many job views', async () => {
   const ids = Array.from({ length: MANY }, (_, i) => `j-${i}`)
   ids.forEach(begin)
   const times = ids.map(id => access.jobs.get(id).etaMs ?? 0)
-  expect(looks).toBe(1)
+  expect(scanCount).toBe(1)
   expect(Math.max(...times)).toBeGreaterThan(Math.min(...times))
   begin('j-new')
   expect(access.jobs.get('j-new').etaMs).toBeGreaterThan(0)
-  expect(looks).toBe(2)
+  expect(scanCount).toBe(2)
 })
 
 it('scans the incidents once for many worker views', async () => {
   const { state, access } = await openAccess()
-  let looks = 0
+  let scanCount = 0
   for (let i = 0; i < MANY; i++) {
     const peer = `w${i}`
     state.reputations.set(peer, newWorkerReputation(peer))
     const incident = {
       evidence: {},
       get worker() {
-        looks++
+        scanCount++
         return peer
       }
     }
     state.incidents.push(incident as unknown as Incident)
   }
   expect(access.workers().map(({ evidence }) => evidence)).toEqual(Array(MANY).fill(1))
-  expect(looks).toBeLessThan(3 * MANY)
+  expect(scanCount).toBeLessThan(3 * MANY)
 })

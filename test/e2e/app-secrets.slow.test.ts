@@ -20,7 +20,7 @@ const run = promisify(execFile)
 /** Secret values. Their ids are not valid shell variable names. */
 const KEY = 'zebra-Vr7aKt2Qm9Lx4Yw'
 const TOKEN = 'otter-Hn3dFs8Uc6Jb1Pe'
-const GIVEN = createHash('sha256').update(`AKIA:${KEY}:${TOKEN}`).digest('hex')
+const SECRETS_HASH = createHash('sha256').update(`AKIA:${KEY}:${TOKEN}`).digest('hex')
 
 const PYTHON = `
 import hashlib, os, time
@@ -73,7 +73,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     return (await api.submit({ name: 'x', app, config })).id as string
   }
 
-  async function seen(id: string): Promise<string> {
+  async function resultText(id: string): Promise<string> {
     const [file] = (await api.call('GET', `/v1/computing/jobs/${id}/results`)).results as { link: string }[]
     return await (await fetch(file?.link ?? '')).text()
   }
@@ -108,7 +108,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
       60_000
     )
     expect(whileRunning).toEqual([])
-    expect(await seen(id)).toBe(GIVEN)
+    expect(await resultText(id)).toBe(SECRETS_HASH)
     expect(await leaks()).toEqual([])
   })
 
@@ -124,7 +124,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     worker = await startNode('worker', join(dir, 'mine'), workerArgs)
     api = await Api.of(join(dir, 'c'))
     expect(await api.waitFor(id, ended, 180_000)).toMatchObject({ state: 'COMPLETED' })
-    expect(await seen(id)).toBe(GIVEN)
+    expect(await resultText(id)).toBe(SECRETS_HASH)
     expect(await leaks()).toEqual([])
   })
 
@@ -139,7 +139,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
     const id = await submit(await pushPython(api, 'app', PYTHON, SECRETS))
     const blobs = await openBlobStore(join(dir, 'stranger/blobs'))
     const up = Promise.withResolvers<string>()
-    const stranger = await openTransport({
+    const untrustedPeer = await openTransport({
       dataDir: join(dir, 'stranger'),
       listen: [],
       peers: coordinator.addresses,
@@ -153,12 +153,12 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
       log: createLogger('silent')
     })
     try {
-      await expect(stranger.secrets(await up.promise, id, deadline(20_000))).rejects.toMatchObject({
+      await expect(untrustedPeer.secrets(await up.promise, id, deadline(20_000))).rejects.toMatchObject({
         code: 'NS_E_UNAUTHORIZED',
         message: expect.stringContaining('trusted workers with a lease of the job') as string
       })
     } finally {
-      await stranger.close()
+      await untrustedPeer.close()
       await blobs.close()
     }
     await api.waitFor(id, ended, 180_000)

@@ -9,7 +9,7 @@ import { compileWat, pushWasm } from '../support/wasm.ts'
 
 const run = promisify(execFile)
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
-const SOON = { timeout: 20_000, interval: 50 }
+const WAIT = { timeout: 20_000, interval: 50 }
 
 describe('auctions with real workers', () => {
   const { start } = nodesOfEachTest()
@@ -34,12 +34,12 @@ describe('auctions with real workers', () => {
     const peers = coordinator.addresses.flatMap(address => ['--peer', address])
     const api = await Api.of(coordinator.dataDir)
     await start('worker', 'cheap', [...peers, '--slots', '1'])
-    const dear = await start('worker', 'dear', [...peers, '--slots', '1', '--price-level', '2500'])
+    const expensive = await start('worker', 'dear', [...peers, '--slots', '1', '--price-level', '2500'])
     await vi.waitFor(async () => {
       const { machines: views } = (await api.call('GET', '/v1/computing/machines')) as { machines: { slots: number }[] }
       expect(views.filter(({ slots }) => slots === 1)).toHaveLength(2)
-    }, SOON)
-    const owner = await Api.of(dear.dataDir)
+    }, WAIT)
+    const owner = await Api.of(expensive.dataDir)
     let id = ''
     // Retry: under load a bid may miss its round and lose for a different reason.
     await vi.waitFor(
@@ -56,7 +56,7 @@ describe('auctions with real workers', () => {
       },
       { timeout: 120_000, interval: 500 }
     )
-    const { stdout } = await run(process.execPath, [MAIN, 'node', 'auctions', '--data', dear.dataDir])
+    const { stdout } = await run(process.execPath, [MAIN, 'node', 'auctions', '--data', expensive.dataDir])
     expect(stdout).toContain(id)
     expect(stdout).toMatch(/lost .*price, by \d/)
     const { stdout: json } = await run(process.execPath, [
@@ -64,7 +64,7 @@ describe('auctions with real workers', () => {
       'node',
       'auctions',
       '--data',
-      dear.dataDir,
+      expensive.dataDir,
       '--output',
       'json'
     ])
@@ -89,7 +89,7 @@ describe('auctions with real workers', () => {
     }
     await vi.waitFor(async () => {
       expect([await slots(first), await slots(second)]).toEqual([2, 2])
-    }, SOON)
+    }, WAIT)
     const long = await submit(first, 900, {})
     await first.waitFor(long, job => job.chunks.done >= 20, 60_000)
     expect(await slots(first), 'alone, it is offered all').toBe(2)
@@ -106,6 +106,6 @@ describe('auctions with real workers', () => {
     expect((await second.waitFor(short, ended, 60_000)).state).toBe('COMPLETED')
     await vi.waitFor(async () => {
       expect(await slots(first)).toBe(2)
-    }, SOON)
+    }, WAIT)
   })
 })

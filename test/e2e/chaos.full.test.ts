@@ -2,11 +2,11 @@ import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { HostileCluster } from '../../src/cluster/chaos/hostile-cluster.ts'
+import { ChaosCluster } from '../../src/cluster/chaos/hostile-cluster.ts'
 import { type ChaosRig, chaosRig, worker } from '../support/chaos.ts'
 
 /** One worker of each kind, and some honest ones. */
-const EVERYBODY = [
+const ALL_BEHAVIOURS = [
   '--liars',
   '1',
   '--on-off',
@@ -41,7 +41,7 @@ describe('cluster chaos', () => {
     async seed => {
       const { code, report, stderr } = await rig.run(
         100,
-        ...EVERYBODY,
+        ...ALL_BEHAVIOURS,
         '--kill-coordinator',
         '3',
         '--latency',
@@ -161,7 +161,7 @@ describe('cluster chaos', () => {
       resetsPerMinute: 0,
       durationMs: 1000
     }
-    const cluster = await HostileCluster.open(join(rig.dir, 'cluster'), options, false, new AbortController().signal)
+    const cluster = await ChaosCluster.open(join(rig.dir, 'cluster'), options, false, new AbortController().signal)
     try {
       const connected = async (): Promise<number> =>
         (await (await cluster.api()).get<{ workers: number }>('/v1/computing/status')).workers
@@ -175,7 +175,7 @@ describe('cluster chaos', () => {
       await onlyByLinks()
       for (const { link } of cluster.workers) expect(link.reset()).toBe(1)
       await expect
-        .poll(() => cluster.workers.map(({ link }) => link.figures.connections), { timeout: 30_000 })
+        .poll(() => cluster.workers.map(({ link }) => link.stats.connections), { timeout: 30_000 })
         .toEqual([2, 2])
       await onlyByLinks()
       await cluster.coordinator.kill()

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
-import { NOT_OPENED } from '../../src/runtime/containers/exposure.ts'
+import { CONTAINERS_NOT_OPTED_IN } from '../../src/runtime/containers/exposure.ts'
 import { folder } from '../support/folder.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
@@ -26,7 +26,7 @@ it('a worker prompts once for third-party containers, and a flag revokes consent
   const start = async (...flags: string[]) => {
     const args = ['-c', AT_TERMINAL, process.execPath, ...worker, ...offline, ...flags]
     const { stdout } = await promisify(execFile)('/usr/bin/python3', args)
-    return { asks: stdout.includes('[y/N]'), lacksConsent: stdout.includes(NOT_OPENED.text) }
+    return { asks: stdout.includes('[y/N]'), lacksConsent: stdout.includes(CONTAINERS_NOT_OPTED_IN.text) }
   }
   expect(await start()).toEqual({ asks: true, lacksConsent: false })
   expect(await start()).toEqual({ asks: false, lacksConsent: false })

@@ -9,7 +9,7 @@ import { Api, type StartedNode } from '../support/nodes.ts'
 
 const CHUNKS = 6
 /** Fatal coordinator errors: description, crash point and expected log. */
-const ENDS = [
+const FATAL_ERRORS = [
   ['its ledger is found wrong', 'lease:decided:3:NS_E_LEDGER', /error NS_E_LEDGER/],
   ['its disk fails', 'commit:decided:2:NS_E_DISK', /error NS_E_DISK/]
 ] as const
@@ -73,14 +73,14 @@ describe('a coordinator with corrupt data', () => {
     expect((await nightshift('status', '--data', data)).code).toBe(0)
   })
 
-  it.each(ENDS)(
+  it.each(FATAL_ERRORS)(
     'exits when %s, and resumes on restart',
-    async (_, crash, told) => {
+    async (_, crash, expectedLog) => {
       const { coordinator, api } = await withWorkers(crash)
       const gone = once(coordinator.process, 'exit')
       const id = (await rig.submit(api, CHUNKS)) ?? ''
       expect(await gone).toEqual([1, null])
-      expect(coordinator.log()).toMatch(told)
+      expect(coordinator.log()).toMatch(expectedLog)
       const again = await rig.start('coordinator', 'c')
       await rig.expectRight(await Api.of(again.dataDir), id, CHUNKS)
     },

@@ -18,12 +18,12 @@ it.runIf(process.platform === 'linux')(
     const [address = ''] = coordinator.addresses
     let isOver = false
     onTestFinished(() => void (isOver = true))
-    const sit = (): Promise<unknown> => {
+    const holdConnection = (): Promise<unknown> => {
       const socket = connect(Number(/tcp\/(\d+)/.exec(address)?.[1]), '127.0.0.1').on('error', () => undefined)
-      socket.resume().once('close', () => setTimeout(() => isOver || void sit(), 500))
+      socket.resume().once('close', () => setTimeout(() => isOver || void holdConnection(), 500))
       return once(socket, 'connect').catch(() => undefined)
     }
-    for (let i = 0; i < 300; i++) await sit()
+    for (let i = 0; i < 300; i++) await holdConnection()
     await vi.waitFor(() => expect(coordinator.log()).toContain('low on file descriptors'))
 
     const worker = await startNode('worker', workerDir, ['--peer', address])

@@ -3,7 +3,7 @@ import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { Finding } from '../../src/cluster/doctor/machine-checks.ts'
-import { processesOf, processWords, signalProcess } from '../../src/runtime/processes.ts'
+import { processesOf, processCmdline, signalProcess } from '../../src/runtime/processes.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { builtProgram } from '../../src/util/program-files.ts'
 import { DENIED_MESSAGE, pathWithBubblewrap, pathWithoutOptions } from '../support/bubblewrap.ts'
@@ -44,7 +44,7 @@ async function newHome(variables: NodeJS.ProcessEnv = {}) {
       JSON.parse((await endOf(spawnVia(prefix, [...args, '--output', 'json']))).stdout) as unknown
   const nodes = async (): Promise<number[]> => {
     const pids = await processesOf([Number(process.getuid?.())])
-    const words = await Promise.all(pids.map(processWords))
+    const words = await Promise.all(pids.map(processCmdline))
     return pids.filter((_, i) => words[i]?.includes('--data') === true && words[i].join().includes(dir))
   }
   onTestFinished(async () => (await nodes()).forEach(pid => signalProcess(pid, 'SIGKILL')))

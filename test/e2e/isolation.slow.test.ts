@@ -10,7 +10,7 @@ import { Api, startNode } from '../support/nodes.ts'
 import { FULL, SLOW } from '../support/full.ts'
 
 const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
-const SENTENCE = 'this app can do everything you can'
+const NO_SANDBOX_WARNING = 'this app can do everything you can'
 
 describe('a machine without bubblewrap and without a container engine', () => {
   let dir: string
@@ -49,10 +49,10 @@ describe('a machine without bubblewrap and without a container engine', () => {
   it('requires approval or --allow-process-isolation to run an app', async () => {
     const test = ['app', 'test', 'hello', '--input', 'numbers.txt'] as const
     const refused = await nightshift(...test)
-    expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(SENTENCE) as string })
+    expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(NO_SANDBOX_WARNING) as string })
     expect(refused.stderr).toContain('NS_E_ISOLATION')
     const ran = await nightshift(...test, '--allow-process-isolation')
-    expect(ran, ran.stderr).toMatchObject({ code: 0, stderr: expect.stringContaining(SENTENCE) as string })
+    expect(ran, ran.stderr).toMatchObject({ code: 0, stderr: expect.stringContaining(NO_SANDBOX_WARNING) as string })
   })
 
   it.runIf(SLOW)('does not open the inspector on SIGUSR1', async () => {
@@ -83,6 +83,6 @@ describe('a machine without bubblewrap and without a container engine', () => {
   it.runIf(FULL)('runs own jobs on a local cluster with one warning', async () => {
     const ran = await nightshift('job', 'run', '--app', 'hello', '--input', 'numbers.txt', '--local-cluster', '1')
     expect(ran, ran.stderr).toMatchObject({ code: 0 })
-    expect(ran.stderr.split(SENTENCE)).toHaveLength(2)
+    expect(ran.stderr.split(NO_SANDBOX_WARNING)).toHaveLength(2)
   })
 })

@@ -55,8 +55,8 @@ describe('jobs on untrusted worker processes', () => {
     const api = await Api.of(coordinator.dataDir)
     await start('worker', 'honest', dial(coordinator))
     const slow = await start('worker', 'slow', [...dial(coordinator), '--faults', '{"slowMs":300}'])
-    const liar = await start('worker', 'liar', [...dial(coordinator), '--faults', '{"lie":true}'])
-    const mortal = await start('worker', 'mortal', [...dial(coordinator), '--faults', '{"slowMs":4000}'])
+    const malicious = await start('worker', 'liar', [...dial(coordinator), '--faults', '{"lie":true}'])
+    const victim = await start('worker', 'mortal', [...dial(coordinator), '--faults', '{"slowMs":4000}'])
     const id = await submit(api)
 
     await api.waitFor(id, job => job.chunks.done > 0, 30_000)
@@ -64,10 +64,10 @@ describe('jobs on untrusted worker processes', () => {
       const { machines: views } = (await api.call('GET', '/v1/computing/machines')) as {
         machines: { peer: string; running: number }[]
       }
-      return (views.find(view => view.peer === mortal.peerId)?.running ?? 0) > 0
+      return (views.find(view => view.peer === victim.peerId)?.running ?? 0) > 0
     })
     expect(busy, 'the worker to be killed has a chunk').toBe(true)
-    await mortal.stop('SIGKILL')
+    await victim.stop('SIGKILL')
 
     const job = await api.waitFor(id, ended, 180_000)
     expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 40, done: 40, failed: 0 } })
@@ -79,9 +79,9 @@ describe('jobs on untrusted worker processes', () => {
     }
     const view = (node: StartedNode): (typeof views)[number] | undefined =>
       views.find(candidate => candidate.peer === node.peerId)
-    expect(view(liar)).toMatchObject({ banned: true, earned: '0' })
+    expect(view(malicious)).toMatchObject({ banned: true, earned: '0' })
     expect(view(slow)).toMatchObject({ strikes: 0, banned: false })
-    const { evidence } = (await api.call('GET', `/v1/computing/machines/${liar.peerId.slice(-8)}`)) as {
+    const { evidence } = (await api.call('GET', `/v1/computing/machines/${malicious.peerId.slice(-8)}`)) as {
       evidence: Evidence[]
     }
     expect(evidence).toHaveLength(2)
@@ -89,13 +89,13 @@ describe('jobs on untrusted worker processes', () => {
       expect(() => {
         checkEvidence(piece, { verify: verifySignature })
       }).not.toThrow()
-      expect(piece).toMatchObject({ coordinator: coordinator.peerId, accused: { worker: liar.peerId } })
+      expect(piece).toMatchObject({ coordinator: coordinator.peerId, accused: { worker: malicious.peerId } })
     }
     const { tasks } = (await api.call('GET', `/v1/computing/jobs/${id}/tasks?limit=1000`)) as {
       tasks: { worker: string; state: string }[]
     }
-    expect(tasks.filter(task => task.worker === liar.peerId && task.state === 'SETTLED')).toEqual([])
-    const lost = tasks.filter(task => task.worker === mortal.peerId)
+    expect(tasks.filter(task => task.worker === malicious.peerId && task.state === 'SETTLED')).toEqual([])
+    const lost = tasks.filter(task => task.worker === victim.peerId)
     expect(lost.length).toBeGreaterThan(0)
     for (const task of lost) expect(['EXPIRED', 'RECALLED']).toContain(task.state)
   })
@@ -127,8 +127,8 @@ describe('jobs on untrusted worker processes', () => {
     const port = /\/tcp\/(\d+)/.exec(first.addresses[0] ?? '')?.[1] ?? ''
     const died = once(first.process, 'exit')
     // A low credit limit forces frequent settlement.
-    const liar = ['--credit-limit', '0.004', '--faults', '{"slowMs":50,"onOff":150}']
-    await start('worker', 'liar', [...dial(first), '--slots', '1', ...liar])
+    const malicious = ['--credit-limit', '0.004', '--faults', '{"slowMs":50,"onOff":150}']
+    await start('worker', 'liar', [...dial(first), '--slots', '1', ...malicious])
     await start('worker', 'honest', [...dial(first), '--slots', '1', '--faults', '{"slowMs":50}'])
     const size = 64
     const id = await submit(await Api.of(first.dataDir), { replicas: undefined, confidence: 90, taskTimeout: 2 }, size)

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { mostOpenFiles } from '../../src/util/open-files.ts'
+import { openFileLimitOf } from '../../src/util/open-files.ts'
 import { folder } from '../support/folder.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { submitNoops } from '../support/wasm.ts'
@@ -22,7 +22,7 @@ it.runIf(process.platform === 'linux').each(['coordinator', 'worker'] as const)(
     await api.waitFor(id, job => job.chunks.done > 0, 60_000)
     limit(node, 3)
     await vi.waitFor(() => expect(node.log()).toContain('no more files can be opened'), 60_000)
-    limit(node, mostOpenFiles())
+    limit(node, openFileLimitOf())
     expect((await api.waitFor(id, ended, 120_000)).state).toBe('COMPLETED')
   },
   240_000

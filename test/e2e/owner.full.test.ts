@@ -15,7 +15,7 @@ const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 /** The hasher with so many rounds that a chunk takes seconds. */
 const LONG = HASHER.replace('(i32.const 200))))', '(i32.const 3000000))))')
 /** Changes take effect within 2 s. The rest is slack for a loaded machine. */
-const SOON = { timeout: 20_000, interval: 50 }
+const WAIT = { timeout: 20_000, interval: 50 }
 
 describe('owner controls', () => {
   const nodes = nodesOfEachTest()
@@ -26,8 +26,8 @@ describe('owner controls', () => {
 
   beforeEach(async () => {
     coordinator = await start('coordinator', 'c', [])
-    await says('{}')
-    await sees({})
+    await writeSettings('{}')
+    await simulateMachine({})
     worker = await start('worker', 'w', [
       ...coordinator.addresses.flatMap(address => ['--peer', address]),
       '--slots',
@@ -46,10 +46,10 @@ describe('owner controls', () => {
   }
 
   /** Sets the simulated machine state. Default: owner away, no other load, mains power. */
-  const sees = async (seen: object): Promise<void> => {
+  const simulateMachine = async (seen: object): Promise<void> => {
     await replace('seen.json', JSON.stringify({ inputIdleMs: 10_000_000, otherLoad: 0, onBattery: false, ...seen }))
   }
-  const says = async (settings: string): Promise<void> => {
+  const writeSettings = async (settings: string): Promise<void> => {
     await replace('owner.json', settings)
   }
   async function replace(file: string, text: string): Promise<void> {
@@ -76,10 +76,10 @@ describe('owner controls', () => {
     const status = (await owner.call('GET', '/v1/computing/status')) as { state: string; reason?: { code: string } }
     return [status.state, status.reason?.code]
   }
-  const begun = async (): Promise<void> => {
+  const waitForTask = async (): Promise<void> => {
     await vi.waitFor(async () => {
       expect(((await owner.call('GET', '/v1/computing/status')) as { running: unknown[] }).running).toHaveLength(1)
-    }, SOON)
+    }, WAIT)
   }
   const explained = async (id: string): Promise<string> =>
     JSON.stringify(await jobs.call('GET', `/v1/computing/jobs/${id}/explain`))
@@ -97,11 +97,11 @@ describe('owner controls', () => {
       expect(stopped(worker)).toBeGreaterThan(0)
       // Idle runners are stopped too, so also check that none is computing.
       expect(computing(worker)).toBe(false)
-    }, SOON)
+    }, WAIT)
     expect(await state()).toEqual(['suspended', 'OWNER_PAUSED'])
     await vi.waitFor(async () => {
       expect(await explained(id)).toContain('paused by its owner')
-    }, SOON)
+    }, WAIT)
     await owner.call('POST', '/v1/owner/resume')
     const job = (await jobs.waitFor(id, ended, 60_000)) as { state: string; executions: number }
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
@@ -116,7 +116,7 @@ describe('owner controls', () => {
       '1200'
     ])
     const id = await submit(1)
-    await begun()
+    await waitForTask()
     const { stdout } = await run(process.execPath, [MAIN, 'node', 'pause', '1h', '--release', '--data', worker.dataDir])
     expect(stdout).toMatch(/suspended, until .* \(in (59 min|1 h)/)
     const job = (await jobs.waitFor(id, ended, 90_000)) as { state: string }
@@ -139,50 +139,50 @@ describe('owner controls', () => {
     owner = await Api.of(worker.dataDir)
     await vi.waitFor(async () => {
       expect(await state()).toEqual(['suspended', 'OWNER_PAUSED'])
-    }, SOON)
+    }, WAIT)
   })
 
   it('the worker reacts to machine state and settings, and reports the reason', async () => {
     const becomes = async (expected: [string, string | undefined]): Promise<void> => {
       await vi.waitFor(async () => {
         expect(await state()).toEqual(expected)
-      }, SOON)
+      }, WAIT)
     }
     await becomes(['ready', undefined])
-    await sees({ onBattery: true })
+    await simulateMachine({ onBattery: true })
     await becomes(['suspended', 'ON_BATTERY'])
-    await sees({ otherLoad: 90 })
+    await simulateMachine({ otherLoad: 90 })
     await becomes(['suspended', 'OTHER_LOAD'])
-    await sees({})
+    await simulateMachine({})
     await becomes(['ready', undefined])
-    await says('{ "whenInUse": "pause" }')
-    await sees({ inputIdleMs: 1000 })
+    await writeSettings('{ "whenInUse": "pause" }')
+    await simulateMachine({ inputIdleMs: 1000 })
     await becomes(['suspended', 'MACHINE_IN_USE'])
-    await says('{ "onBattery": "run", "traffic": { "gib": 1, "days": 7 } }')
-    await sees({ onBattery: true, trafficBytes: 2 ** 31 })
+    await writeSettings('{ "onBattery": "run", "traffic": { "gib": 1, "days": 7 } }')
+    await simulateMachine({ onBattery: true, trafficBytes: 2 ** 31 })
     await becomes(['suspended', 'TRAFFIC_QUOTA'])
-    await sees({ onBattery: true, trafficBytes: 2 ** 30 })
+    await simulateMachine({ onBattery: true, trafficBytes: 2 ** 30 })
     await becomes(['finishing', 'TRAFFIC_QUOTA'])
-    await says('{ "inUse": { "cpu": 99 }, "idle": { "cpu": 90 } }')
+    await writeSettings('{ "inUse": { "cpu": 99 }, "idle": { "cpu": 90 } }')
     await vi.waitFor(() => {
       expect(worker.log()).toMatch(/inUse\.cpu.*idle\.cpu.*contradict/)
-    }, SOON)
+    }, WAIT)
     expect(await state()).toEqual(['finishing', 'TRAFFIC_QUOTA'])
     const yesterday =
       ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday'].at(
         (new Date().getUTCDay() + 5) % 7
       ) ?? ''
-    await says(JSON.stringify({ schedule: { timeZone: 'UTC', hours: { [yesterday]: ['08:00-09:00'] } } }))
+    await writeSettings(JSON.stringify({ schedule: { timeZone: 'UTC', hours: { [yesterday]: ['08:00-09:00'] } } }))
     await becomes(['suspended', 'OUTSIDE_HOURS'])
-    await says(JSON.stringify({ coordinators: { deny: [coordinator.peerId] } }))
-    await sees({})
+    await writeSettings(JSON.stringify({ coordinators: { deny: [coordinator.peerId] } }))
+    await simulateMachine({})
     await becomes(['ready', undefined])
     await vi.waitFor(async () => {
       const { coordinators } = (await owner.call('GET', '/v1/computing/status')) as {
         coordinators: { rejection?: { code: string } }[]
       }
       expect(coordinators[0]?.rejection?.code).toBe('OWNER_DENIES')
-    }, SOON)
+    }, WAIT)
   })
 
   it('settings are validated before they are saved', async () => {
@@ -223,7 +223,7 @@ function descendants({ process: { pid } }: StartedNode): readonly number[] {
   return children(pid ?? 0)
 }
 
-function about(pid: number, file: string): string {
+function readProc(pid: number, file: string): string {
   try {
     return readFileSync(`/proc/${pid}/${file}`, 'utf8')
   } catch {
@@ -233,16 +233,16 @@ function about(pid: number, file: string): string {
 
 /** Counts the node's stopped descendants. */
 function stopped(node: StartedNode): number {
-  return descendants(node).filter(pid => about(pid, 'stat').includes(') T ')).length
+  return descendants(node).filter(pid => readProc(pid, 'stat').includes(') T ')).length
 }
 
 /** Whether the app itself is running: a WebAssembly runner is runnable and has used over 0.6 s of CPU. */
 function computing(node: StartedNode): boolean {
   return descendants(node).some(pid => {
-    const stat = about(pid, 'stat')
+    const stat = readProc(pid, 'stat')
     return (
-      about(pid, 'cmdline').includes('wasm-runner.js') &&
-      !about(pid, 'cmdline').startsWith('bwrap') &&
+      readProc(pid, 'cmdline').includes('wasm-runner.js') &&
+      !readProc(pid, 'cmdline').startsWith('bwrap') &&
       / R /.test(stat) &&
       Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[11]) > 60
     )

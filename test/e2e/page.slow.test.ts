@@ -22,7 +22,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   let network: LocalNetwork
   let worker: WorkerNode
   let browser: Browser
-  let [coordinator, lent] = ['', '']
+  let [coordinator, workerDir] = ['', '']
   let troubles: readonly string[] = []
 
   /** Opens a node's dashboard and signs in. */
@@ -36,9 +36,9 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   beforeAll(async () => {
     network = await localNetwork(0)
     coordinator = join(network.dir, 'coordinator')
-    lent = join(network.dir, 'lent')
+    workerDir = join(network.dir, 'lent')
     worker = await serveWorker({
-      dataDir: lent,
+      dataDir: workerDir,
       listen: ['/ip4/127.0.0.1/tcp/0'],
       mdns: false,
       profile: 'local',
@@ -203,7 +203,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   })
 
   it('lets an owner pause a worker and edit its schedule and limits', async () => {
-    const page = await open(lent)
+    const page = await open(workerDir)
     await page.getByText('Waiting for work.').first().waitFor()
     await page.getByText(/^[\d.]+ of [\d.]+ cores? allowed$/).waitFor()
     await page.getByRole('meter', { name: 'Memory' }).and(page.locator('[aria-valuetext*="iB of "]')).waitFor()
@@ -221,16 +221,16 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     await page.keyboard.press('Space')
     await enter(page, 'Save schedule')
     await page.getByText('Schedule saved').waitFor()
-    const { rules } = await askNode<{ rules: { schedule: { hours: object } } }>(lent, 'GET', '/v1/owner/settings')
+    const { rules } = await askNode<{ rules: { schedule: { hours: object } } }>(workerDir, 'GET', '/v1/owner/settings')
     expect(rules.schedule.hours).toMatchObject({ monday: ['01:00-24:00'], sunday: ['00:00-24:00'] })
     expect(await barriers(page)).toEqual([])
     await enter(page, 'Limits')
     await page.getByText('While it is idle').waitFor()
     expect(await barriers(page)).toEqual([])
     await page.getByLabel('Never run these apps').fill('miner* ')
-    const read = async () => (await askNode<{ settings: object }>(lent, 'GET', '/v1/owner/settings')).settings
+    const read = async () => (await askNode<{ settings: object }>(workerDir, 'GET', '/v1/owner/settings')).settings
     // Simulate a concurrent "config set".
-    await askNode(lent, 'PUT', '/v1/owner/settings', { ...(await read()), gpu: 'never' })
+    await askNode(workerDir, 'PUT', '/v1/owner/settings', { ...(await read()), gpu: 'never' })
     await page.getByRole('button', { name: 'Save limits' }).click()
     await page.getByText('Limits saved').waitFor()
     expect(await read()).toMatchObject({ gpu: 'never', apps: { deny: ['miner*'] } })

@@ -14,7 +14,7 @@ interface Ended {
   readonly stdout: string
   readonly stderr: string
 }
-interface Told {
+interface VerifyReport {
   readonly ok: boolean
   readonly problems: { readonly where: string; readonly what: string }[]
   readonly statement: Record<string, any>
@@ -53,10 +53,10 @@ describe('receipts of real nodes', () => {
     })
   }
 
-  async function verify(...args: readonly string[]): Promise<{ readonly code: number; readonly told: Told }> {
+  async function verify(...args: readonly string[]): Promise<{ readonly code: number; readonly told: VerifyReport }> {
     const { code, stdout, stderr } = await nightshift('receipt', 'verify', ...args, '--output', 'json')
     expect(stdout, stderr).not.toBe('')
-    return { code, told: JSON.parse(stdout) as Told }
+    return { code, told: JSON.parse(stdout) as VerifyReport }
   }
 
   async function start(

@@ -1,7 +1,7 @@
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { CommandFolder, endOf, said } from '../support/command.ts'
+import { CommandFolder, endOf, waitForStderr } from '../support/command.ts'
 
 interface Up {
   readonly coordinator: { readonly pid: number }
@@ -39,9 +39,9 @@ open(os.environ['TASK_RESULTS_DIR'] + '/done', 'w').write('yes')
     const { coordinator } = await up('--workers', '2')
     const run = folder.start([...RUN, 'result'])
     const ended = endOf(run)
-    await said(run, 'running')
+    await waitForStderr(run, 'running')
     process.kill(coordinator.pid, 'SIGKILL')
-    await said(run, 'waiting until it is back')
+    await waitForStderr(run, 'waiting until it is back')
     expect((await up()).workers).toHaveLength(2)
     const { code, stderr } = await ended
     expect(code, stderr).toBe(0)
@@ -52,7 +52,7 @@ open(os.environ['TASK_RESULTS_DIR'] + '/done', 'w').write('yes')
   it('exits nonzero without a result, and prints how to reattach', async () => {
     const run = folder.start([...RUN, 'later'])
     const ended = endOf(run)
-    await said(run, 'running')
+    await waitForStderr(run, 'running')
     run.kill('SIGINT')
     const { code, stdout, stderr } = await ended
     expect(code, stderr).toBe(130)

@@ -16,7 +16,7 @@ afterAll(async () => {
   await sandbox.close()
 })
 
-async function picture(width: number, height: number): Promise<Buffer> {
+async function testImage(width: number, height: number): Promise<Buffer> {
   const raw = Buffer.alloc(width * height * 3)
   for (let i = 0; i < raw.length; i++) raw[i] = (i * 7 + Math.floor(i / 900) * 13) % 251
   return await sharp(raw, { raw: { width, height, channels: 3 } })
@@ -35,7 +35,7 @@ it('images of any size round-trip through tiles and mosaic', async () => {
       fc.integer({ min: 16, max: 128 }),
       fc.integer({ min: 0, max: 16 }),
       async (w, h, size, overlap) => {
-        const source = { 'a.png': await picture(w, h), 'in/b.png': await picture(h, w) }
+        const source = { 'a.png': await testImage(w, h), 'in/b.png': await testImage(h, w) }
         const cut = await sandbox.partition('tiles', source, { size, overlap })
         expect(cut.chunks).toHaveLength(2 * Math.ceil(w / size) * Math.ceil(h / size))
         const output = await sandbox.assemble(
@@ -53,7 +53,7 @@ it('images of any size round-trip through tiles and mosaic', async () => {
 })
 
 it('a mosaic scales with its tiles', async () => {
-  const cut = await sandbox.partition('tiles', { 'a.png': await picture(100, 70) }, { size: 64, overlap: 8 })
+  const cut = await sandbox.partition('tiles', { 'a.png': await testImage(100, 70) }, { size: 64, overlap: 8 })
   const larger = await Promise.all(
     cut.chunks.map(async chunk => {
       const { width } = await sharp(chunk).metadata()
@@ -104,5 +104,5 @@ it('an unsandboxed engine ignores a package.json above the cache', async () => {
   })
   const bare = await Sandbox.open({ isolation: 'process', scratchDir: join(shared, 'cache') })
   onTestFinished(async () => await bare.close())
-  expect((await bare.partition('tiles', { 'a.png': await picture(4, 4) })).chunks).toHaveLength(1)
+  expect((await bare.partition('tiles', { 'a.png': await testImage(4, 4) })).chunks).toHaveLength(1)
 })

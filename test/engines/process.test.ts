@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { validateParams } from '../../src/data/blocks/params.ts'
-import { partitionerApart, type ProcessLimits } from '../../src/data/engines/process/engine-process.ts'
+import { isolatedPartitioner, type ProcessLimits } from '../../src/data/engines/process/engine-process.ts'
 import { isAlive, processMark } from '../../src/runtime/processes.ts'
 import type { SourceFile } from '../../src/model/block.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
@@ -38,7 +38,7 @@ describe('an engine subprocess', () => {
         made.push(String(await bytesOf(chunk)))
       return made
     }
-    expect(await cut(partitionerApart(engine, LIMITS))).toEqual(await cut(engine.partition))
+    expect(await cut(isolatedPartitioner(engine, LIMITS))).toEqual(await cut(engine.partition))
     expect(running).toBe(0)
   })
 
@@ -83,7 +83,7 @@ describe('an engine subprocess', () => {
     const endless = fileOf(() => Promise.resolve(Buffer.from('a,b\n'.repeat(1000))))
     const engine = lightPartitioner('rows')
     const read = async (): Promise<void> => {
-      for await (const _ of partitionerApart(engine, LIMITS)([endless], await validateParams(engine, {}), job))
+      for await (const _ of isolatedPartitioner(engine, LIMITS)([endless], await validateParams(engine, {}), job))
         job.abort(new Error('enough'))
     }
     await expect(read()).rejects.toThrow('enough')

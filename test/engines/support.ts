@@ -1,7 +1,11 @@
 import { createHash } from 'node:crypto'
 import { validateParams } from '../../src/data/blocks/params.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
-import { assemblerApart, partitionerApart, type ProcessLimits } from '../../src/data/engines/process/engine-process.ts'
+import {
+  isolatedAssembler,
+  isolatedPartitioner,
+  type ProcessLimits
+} from '../../src/data/engines/process/engine-process.ts'
 import type { ChunkResult, OutputSink, Partitioner, SourceFile } from '../../src/model/block.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -37,23 +41,23 @@ export function lightPartitioner(name: string): Partitioner {
   return engine
 }
 
-/** Validates the parameters, runs a built-in partitioner and returns up to `most` chunks. */
+/** Validates the parameters, runs a built-in partitioner and returns up to `maxChunks` chunks. */
 export async function partition(
   name: string,
   source: readonly SourceFile[],
   params: Record<string, unknown> = {},
-  most = Infinity,
+  maxChunks = Infinity,
   limits?: ProcessLimits
 ): Promise<Buffer[]> {
   const engine = lightPartitioner(name)
-  const run = limits === undefined ? engine.partition : partitionerApart(engine, limits)
+  const run = limits === undefined ? engine.partition : isolatedPartitioner(engine, limits)
   const chunks: Buffer[] = []
   for await (const data of run(source, await validateParams(engine, params), {
     signal: new AbortController().signal,
     warn: collectWarnings()
   })) {
     chunks.push(await bytesOf(data))
-    if (chunks.length >= most) break
+    if (chunks.length >= maxChunks) break
   }
   return chunks
 }
@@ -88,7 +92,7 @@ export async function assemble(
       output[path] = await bytesOf(data)
     }
   }
-  await (limits === undefined ? engine.assemble : assemblerApart(engine, limits))(
+  await (limits === undefined ? engine.assemble : isolatedAssembler(engine, limits))(
     {
       chunkCount: chunks.length,
       chunks: async function* () {

@@ -2,14 +2,14 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { ApiClient } from '../../src/sdk/client/api-client.ts'
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takesLater } from './verdicts.ts'
+import { acceptsAsync } from './verdicts.ts'
 
-interface Answer {
+interface ScriptedResponse {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   readonly body: Uint8Array
@@ -19,7 +19,7 @@ interface Answer {
 /** A loopback server with scripted responses by path. */
 async function scripted(): Promise<{
   readonly host: string
-  answer: (path: string) => Answer
+  answer: (path: string) => ScriptedResponse
   readonly close: () => Promise<void>
 }> {
   const server = createServer((request, response) => {
@@ -34,7 +34,7 @@ async function scripted(): Promise<{
   await once(server, 'listening')
   const rig = {
     host: `127.0.0.1:${(server.address() as AddressInfo).port}`,
-    answer: (_: string): Answer => ({ status: 200, headers: {}, body: new Uint8Array(), breaksOff: false }),
+    answer: (_: string): ScriptedResponse => ({ status: 200, headers: {}, body: new Uint8Array(), breaksOff: false }),
     close: async () => {
       server.closeAllConnections()
       server.close()
@@ -59,7 +59,7 @@ const VIEW = {
 const REFUSAL = { error: { code: 'NS_E_JOB_UNKNOWN', message: 'there is no job j-a', remedy: 'look at the list' } }
 
 /** Fuzzes the API client with documents, errors, NDJSON and event streams. */
-export async function answers(): Promise<Target> {
+export async function apiResponses(): Promise<Target> {
   const rig = await scripted()
   const client = new ApiClient({ url: `http://${rig.host}`, token: 'token' })
   const asks: readonly (() => Promise<unknown>)[] = [
@@ -104,14 +104,14 @@ export async function answers(): Promise<Target> {
         }
       }
       rig.answer = () => answer
-      return await takesLater(dice.pick(asks))
+      return await acceptsAsync(dice.pick(asks))
     },
     close: rig.close
   }
 }
 
 /** Fuzzes the responses of a registry and its token service. */
-export async function logins(): Promise<Target> {
+export async function registryResponses(): Promise<Target> {
   const rig = await scripted()
   const documents = [
     { schemaVersion: 2, config: { digest: `sha256:${'a'.repeat(64)}`, size: 10 }, layers: [] },
@@ -119,7 +119,7 @@ export async function logins(): Promise<Target> {
     { access_token: 'secret' },
     { errors: [{ code: 'DENIED' }] }
   ]
-  const challenge = (dice: Dice): string =>
+  const challenge = (dice: Prng): string =>
     dice.chance(0.7)
       ? `Bearer realm="http://${rig.host}/token",service="registry"`
       : dice.pick([
@@ -148,7 +148,7 @@ export async function logins(): Promise<Target> {
       const second = { ...first, status: dice.pick([200, 401]) }
       let asked = 0
       rig.answer = path => (path.startsWith('/token') ? token : asked++ === 0 ? first : second)
-      return await takesLater(
+      return await acceptsAsync(
         async () =>
           await new RegistryClient(rig.host).manifest(
             { registry: rig.host, repository: 'team/app', tag: '1' },

@@ -1,4 +1,4 @@
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { checkBalances } from '../../src/billing/ledger/accounts.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
 import { Message } from '../../src/protocol/control.ts'
@@ -12,7 +12,7 @@ import type { Target } from './run.ts'
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const CHUNKS = 12
 /** Messages fed to a network before it is replaced. */
-const OF_ONE = 400
+const MESSAGES_PER_NETWORK = 400
 
 /** A coordinator and workers in the middle of a job. */
 function busyNetwork(seed: number): SimulatedNetwork {
@@ -32,7 +32,7 @@ export function cores(): Target {
     name: 'messages to the cores',
     every: 10,
     feed: dice => {
-      if (++fed % OF_ONE === 0) network = busyNetwork(fed)
+      if (++fed % MESSAGES_PER_NETWORK === 0) network = busyNetwork(fed)
       const message = plausible(dice)
       if (message === undefined) return false
       if (dice.chance(0.5)) network.onCoordinator({ kind: 'message', peer: dice.pick(['w1', 'w2']), message })
@@ -46,7 +46,7 @@ export function cores(): Target {
 }
 
 /** A mutated message about a plausible attempt, or undefined if it fails wire validation. */
-function plausible(dice: Dice): Message | undefined {
+function plausible(dice: Prng): Message | undefined {
   const message = structuredClone(dice.pick(SAMPLES)) as Record<string, Record<string, unknown>>
   for (const body of Object.values(message)) {
     if ('jobId' in body) body.jobId = JOB
@@ -64,6 +64,6 @@ function plausible(dice: Dice): Message | undefined {
   }
 }
 
-function someAttempt(dice: Dice): { jobId: string; chunk: number; epoch: number } {
+function someAttempt(dice: Prng): { jobId: string; chunk: number; epoch: number } {
   return { jobId: JOB, chunk: dice.whole(0, CHUNKS), epoch: dice.whole(0, 3) }
 }

@@ -12,7 +12,7 @@ import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takes, takesLater } from './verdicts.ts'
+import { accepts, acceptsAsync } from './verdicts.ts'
 
 const MANIFEST = {
   name: 'words',
@@ -54,7 +54,7 @@ function json(name: string, sample: unknown, read: (value: Record<string, unknow
         return false
       }
       if (typeof value !== 'object' || value === null || Array.isArray(value)) return false
-      return takes(() => read(value as Record<string, unknown>, text), NightshiftError)
+      return accepts(() => read(value as Record<string, unknown>, text), NightshiftError)
     }
   }
 }
@@ -70,7 +70,7 @@ export function templates(): Target {
 }
 
 /** Fuzzes the parsers for image references and amounts. */
-export function words(): Target {
+export function referencesAndAmounts(): Target {
   const names = ['python:3.12-slim', '127.0.0.1:5000/team/app:1', `docker.io/library/app@sha256:${'a'.repeat(64)}`]
   return {
     name: 'image names and amounts',
@@ -80,7 +80,7 @@ export function words(): Target {
       const text = Buffer.from(
         mutateBytes(dice, Buffer.from(dice.pick(isName ? names : ['12.5', '0.000000001', '100'])))
       ).toString('utf8')
-      return takes(() => (isName ? parseReference(text) : parseByc(text)), NightshiftError)
+      return accepts(() => (isName ? parseReference(text) : parseByc(text)), NightshiftError)
     }
   }
 }
@@ -103,8 +103,8 @@ export function imageDocuments(): Target {
     every: 1,
     feed: dice =>
       dice.chance(0.5)
-        ? takes(() => parseDocument(Buffer.from(mutateText(dice, dice.pick(documents))), 'it'), NightshiftError)
-        : takes(() => parseConfig(Buffer.from(mutateText(dice, config)), 'it'), NightshiftError)
+        ? accepts(() => parseDocument(Buffer.from(mutateText(dice, dice.pick(documents))), 'it'), NightshiftError)
+        : accepts(() => parseConfig(Buffer.from(mutateText(dice, config)), 'it'), NightshiftError)
   }
 }
 
@@ -121,7 +121,7 @@ export async function archives(): Promise<Target> {
     every: 100,
     feed: async dice => {
       const bytes = mutateBytes(dice, whole)
-      return await takesLater(
+      return await acceptsAsync(
         async () =>
           await readArchive(
             (async function* () {
@@ -159,7 +159,7 @@ export function specs(): Target {
         release: () => undefined
       })
       const ref = await store.put(Buffer.from(mutateText(dice, spec)))
-      return await takesLater(
+      return await acceptsAsync(
         async () =>
           await bundles.use({ coordinator: 'c', charged: 'c', spec: ref }, new AbortController().signal, bundle =>
             Promise.resolve(bundle)

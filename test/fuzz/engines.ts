@@ -1,9 +1,9 @@
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
 import { assemble, partition, sourceOf } from '../engines/support.ts'
 import { mutateBytes, mutateJson } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takesLater } from './verdicts.ts'
+import { acceptsAsync } from './verdicts.ts'
 
 const TABLE = Buffer.from('\ufeffname;"a ""quoted"" one";n\r\n"x\ny";1;2\r\nz;;3\n')
 const PARAMS: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
@@ -32,9 +32,9 @@ const TEXTS: Readonly<Record<string, Buffer>> = {
   document: Buffer.from('---\na: b\n---\n# A\n\n- b\n  ```\n# c\n```\na|b\n-|-\n\nD\n===\n<div>')
 }
 /** More chunks add no coverage. */
-const ENOUGH = 2000
+const MAX_CHUNKS = 2000
 
-function input(dice: Dice, name: string): Record<string, Uint8Array> {
+function input(dice: Prng, name: string): Record<string, Uint8Array> {
   const text = TEXTS[name] ?? TABLE
   return Object.fromEntries(
     Array.from({ length: dice.whole(0, 3) }, (_, i) => [
@@ -44,7 +44,7 @@ function input(dice: Dice, name: string): Record<string, Uint8Array> {
   )
 }
 
-function paramsOf(dice: Dice, name: string): Record<string, unknown> {
+function paramsOf(dice: Prng, name: string): Record<string, unknown> {
   const sample = PARAMS[name] ?? {}
   const changed = dice.chance(0.5) ? mutateJson(dice, sample) : sample
   return typeof changed === 'object' && changed !== null && !Array.isArray(changed)
@@ -64,7 +64,7 @@ export function partitioners(): Target {
     feed: async dice => {
       const name = dice.pick(names)
       const source = sourceOf(input(dice, name), dice.pick([1, 7, 1000]))
-      return await takesLater(async () => await partition(name, source, paramsOf(dice, name), ENOUGH))
+      return await acceptsAsync(async () => await partition(name, source, paramsOf(dice, name), MAX_CHUNKS))
     }
   }
 }
@@ -81,7 +81,7 @@ export function assemblers(): Target {
     feed: async dice => {
       const name = dice.pick(names)
       const chunks = Array.from({ length: dice.whole(0, 3) }, () => input(dice, name))
-      return await takesLater(async () => await assemble(name, chunks, paramsOf(dice, name)))
+      return await acceptsAsync(async () => await assemble(name, chunks, paramsOf(dice, name)))
     }
   }
 }

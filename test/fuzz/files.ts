@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { readBlock } from '../../src/data/blocks/block-folder.ts'
 import { ledgerFileLines } from '../../src/node/ledger-check.ts'
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { MINT, userAccount } from '../../src/billing/ledger/accounts.ts'
 import { checkJournal } from '../../src/billing/ledger/check-journal.ts'
 import type { Transfer } from '../../src/billing/ledger/journal-entry.ts'
@@ -12,10 +12,16 @@ import { EMPTY_LEDGER, Ledger } from '../../src/billing/ledger/ledger.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { verifySignature } from '../../src/protocol/signing.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { CHAIN_START, chainedLine, checkMirror, followingHash, mirroredValues } from '../../src/storage/mirror-files.ts'
+import {
+  CHAIN_START,
+  chainedLine,
+  checkMirror,
+  verifyChainedLine,
+  mirroredValues
+} from '../../src/storage/mirror-files.ts'
 import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takesLater } from './verdicts.ts'
+import { acceptsAsync } from './verdicts.ts'
 
 async function folder(): Promise<{ readonly dir: string; readonly close: () => Promise<void> }> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-fuzz-'))
@@ -63,7 +69,7 @@ export async function blockFolders(): Promise<Target> {
     feed: async dice => {
       for (const [name, document] of Object.entries(documents))
         await writeFile(join(dir, name), dice.chance(0.5) ? mutateText(dice, document) : JSON.stringify(document))
-      return await takesLater(async () => await readBlock(dir))
+      return await acceptsAsync(async () => await readBlock(dir))
     },
     close
   }
@@ -79,7 +85,7 @@ export async function identities(): Promise<Target> {
     every: 100,
     feed: async dice => {
       await writeFile(file, dice.chance(0.9) ? mutateBytes(dice, key) : key)
-      return await takesLater(async () => {
+      return await acceptsAsync(async () => {
         const loaded = await loadIdentity(dir)
         if (loaded.peerId !== peerId) throw new Error(`a damaged key is taken for that of ${loaded.peerId}`)
       })
@@ -118,7 +124,7 @@ export async function mirrors(): Promise<Target> {
       await writeFile(changed, dice.chance(0.5) ? mutateBytes(dice, Buffer.from(text)) : rechained(dice, text))
       try {
         const { damages } = await checkMirror(mirrorDir, () => true)
-        const isRead = await takesLater(async () => await mirroredValues(mirrorDir, 'k'))
+        const isRead = await acceptsAsync(async () => await mirroredValues(mirrorDir, 'k'))
         return damages.length === 0 && isRead
       } finally {
         await writeFile(changed, text)
@@ -128,7 +134,7 @@ export async function mirrors(): Promise<Target> {
   }
 }
 
-function rechained(dice: Dice, text: string): string {
+function rechained(dice: Prng, text: string): string {
   const lines = text.split('\n').filter(line => line !== '')
   const bad = dice.whole(0, lines.length - 1)
   let hash: string = CHAIN_START
@@ -137,10 +143,13 @@ function rechained(dice: Dice, text: string): string {
     .map((line, i) => {
       const { hash: own, ...body } = JSON.parse(line) as { hash: string; chain?: string; batchesAfter?: number }
       const isHeader = i === 0 && body.batchesAfter !== undefined
-      const told = i === bad ? mutateJson(dice, body) : body
-      const again = chainedLine(hash, typeof told === 'object' && told !== null && !Array.isArray(told) ? told : {})
+      const mutated = i === bad ? mutateJson(dice, body) : body
+      const again = chainedLine(
+        hash,
+        typeof mutated === 'object' && mutated !== null && !Array.isArray(mutated) ? mutated : {}
+      )
       hash = isHeader ? (body.chain ?? again.hash) : again.hash
-      return followingHash(CHAIN_START, line) === own && i === 0 && i !== bad ? `${line}\n` : again.text
+      return verifyChainedLine(CHAIN_START, line) === own && i === 0 && i !== bad ? `${line}\n` : again.text
     })
     .join('')
 }
@@ -171,7 +180,7 @@ export async function journals(): Promise<Target> {
     feed: async dice => {
       const changed = lines.map(line => (dice.chance(0.4) ? mutateText(dice, JSON.parse(line)) : line))
       await writeFile(file, dice.chance(0.1) ? lines.join('\n') : changed.join('\n'))
-      return await takesLater(async () => await checkJournal(ledgerFileLines(file), { verify: verifySignature }))
+      return await acceptsAsync(async () => await checkJournal(ledgerFileLines(file), { verify: verifySignature }))
     },
     close
   }
@@ -187,7 +196,7 @@ export async function endpoints(): Promise<Target> {
         join(dir, 'api.json'),
         mutateText(dice, { url: 'http://127.0.0.1:1234', token: 'dG9rZW4', pid: 5 })
       )
-      return await takesLater(async () => await readEndpoint(dir))
+      return await acceptsAsync(async () => await readEndpoint(dir))
     },
     close
   }

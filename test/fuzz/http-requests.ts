@@ -1,5 +1,5 @@
 import type { FastifyInstance } from 'fastify'
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 
 export const TOKEN = 'token-of-the-fuzzer'
@@ -21,7 +21,7 @@ interface Route {
 }
 
 /** Lists all routes by parsing Fastify's printed route tree. */
-export function routesOf(server: FastifyInstance, least: number): readonly Route[] {
+export function routesOf(server: FastifyInstance, minRoutes: number): readonly Route[] {
   const parts: string[] = []
   const routes = server
     .printRoutes({ commonPrefix: false })
@@ -37,7 +37,7 @@ export function routesOf(server: FastifyInstance, least: number): readonly Route
         : methods.split(', ').map(method => ({ method, url: parts.join('') }))
     })
   const unknown = routes.filter(({ method, url }) => !server.hasRoute({ method: method, url }))
-  if (routes.length < least || unknown.length > 0)
+  if (routes.length < minRoutes || unknown.length > 0)
     throw new Error(`the routes are not read right: ${JSON.stringify(unknown.length > 0 ? unknown : routes)}`)
   // These would execute fuzzer-generated commands.
   return routes.filter(({ url }) => !/\/(map|commands)$/.test(url))
@@ -64,12 +64,12 @@ export async function renewed<N extends { readonly close: () => Promise<void> }>
   }
 }
 
-function text(dice: Dice, plain: string): string {
+function text(dice: Prng, plain: string): string {
   return dice.chance(0.75) ? plain : Buffer.from(mutateBytes(dice, Buffer.from(plain))).toString('latin1')
 }
 
 /** Percent-encodes a URL component, occasionally adding an invalid escape. */
-function escaped(dice: Dice, part: string): string {
+function escaped(dice: Prng, part: string): string {
   const safe = encodeURIComponent(part).replaceAll('%3A', ':').replaceAll('%40', '@')
   return dice.chance(0.02) ? `${safe}%zz` : safe
 }
@@ -82,7 +82,7 @@ export interface Request {
 }
 
 /** A mutated request for a random route. */
-export function requestOf(dice: Dice, { routes, names, queries, samples }: Served): Request {
+export function requestOf(dice: Prng, { routes, names, queries, samples }: Served): Request {
   const route = dice.pick(routes)
   const path = route.url.replaceAll(/:(\w+)/g, (_, key: string) => escaped(dice, text(dice, names[key] ?? 'x')))
   const query = Object.entries(dice.pick(queries)).map(
@@ -126,7 +126,7 @@ export function requestOf(dice: Dice, { routes, names, queries, samples }: Serve
 }
 
 /** Sends the request. Throws on an undocumented error response. */
-export async function answerTo(
+export async function sendRequest(
   server: FastifyInstance,
   request: Request
 ): Promise<{ readonly what: string; readonly taken: boolean; readonly status: number; readonly body: string }> {

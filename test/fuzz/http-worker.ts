@@ -6,14 +6,14 @@ import { createWorkerApi } from '../../src/server/api/worker.ts'
 import { startCoordinator } from '../../src/node/coordinator-node.ts'
 import { startWorker, type WorkerNode } from '../../src/node/worker-node.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { answerTo, renewed, requestOf, routesOf, type Served, TOKEN } from './http-requests.ts'
+import { sendRequest, renewed, requestOf, routesOf, type Served, TOKEN } from './http-requests.ts'
 import type { Target } from './run.ts'
 
 /** Requests between restarts. Persisted state carries over. */
-const OF_ONE = 500
-const LONGEST_PAUSE_MS = 366 * 86_400_000
+const REQUESTS_PER_START = 500
+const MAX_PAUSE_MS = 366 * 86_400_000
 /** Fraction of drain requests that are sent, since draining lasts until the next restart. */
-const DRAINS = 0.02
+const DRAIN_PROBABILITY = 0.02
 const COMMON = { listen: ['/ip4/127.0.0.1/tcp/0'], mdns: false, profile: 'local', log: createLogger('silent') } as const
 
 interface Rig extends Served {
@@ -56,12 +56,12 @@ function checkStatus(what: string, body: string): void {
     until?: unknown
     uptimeMs?: unknown
   }
-  const ends = until === undefined || (typeof until === 'number' && until <= Date.now() + LONGEST_PAUSE_MS)
+  const ends = until === undefined || (typeof until === 'number' && until <= Date.now() + MAX_PAUSE_MS)
   if (role !== 'worker' || typeof state !== 'string' || typeof uptimeMs !== 'number' || !ends)
     throw new Error(`${what} was answered in another shape: ${body.slice(0, 500)}`)
 }
 
-function checkAnswer(what: string, path: string, body: string): void {
+function checkResponse(what: string, path: string, body: string): void {
   if (path === '/v1/computing/status' || /^\/v1\/owner\/(pause|resume|finish|drain)$/.test(path))
     checkStatus(what, body)
   else if (path === '/metrics') {
@@ -84,7 +84,7 @@ export async function workerHttp(): Promise<Target> {
     openingBalance: '1000',
     trusted: []
   })
-  const rigs = await renewed(async () => await openRig(join(dir, 'worker'), coordinator.addresses), OF_ONE)
+  const rigs = await renewed(async () => await openRig(join(dir, 'worker'), coordinator.addresses), REQUESTS_PER_START)
   return {
     name: 'requests to a worker over HTTP',
     every: 20,
@@ -92,9 +92,9 @@ export async function workerHttp(): Promise<Target> {
       const rig = await rigs.next()
       const request = requestOf(dice, rig)
       const [path = ''] = request.url.split('?')
-      if (path === '/v1/owner/drain' && !dice.chance(DRAINS)) return false
-      const { what, taken, body } = await answerTo(rig.server, request)
-      if (taken && (request.method as string) !== 'HEAD') checkAnswer(what, path, body)
+      if (path === '/v1/owner/drain' && !dice.chance(DRAIN_PROBABILITY)) return false
+      const { what, taken, body } = await sendRequest(rig.server, request)
+      if (taken && (request.method as string) !== 'HEAD') checkResponse(what, path, body)
       return taken
     },
     close: async () => {

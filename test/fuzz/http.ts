@@ -10,7 +10,7 @@ import { startCoordinator } from '../../src/node/coordinator-node.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { archiveOf, makeImage, tar } from '../containers/support/image.ts'
 import {
-  answerTo,
+  sendRequest,
   checkRefusal,
   renewed,
   type Request,
@@ -23,7 +23,7 @@ import { mutateBytes } from './mutate.ts'
 import type { Target } from './run.ts'
 
 /** A coordinator retains every job, so it is replaced regularly to keep the leak check meaningful. */
-const OF_ONE = 500
+const REQUESTS_PER_NODE = 500
 
 const QUERIES: readonly Readonly<Record<string, string>>[] = [
   {},
@@ -137,7 +137,7 @@ async function openRig(image: Uint8Array): Promise<Rig> {
 }
 
 /** Whether pulling this image would contact the internet, which tests must not do. */
-function leadsOut(name: unknown): boolean {
+function isRemoteImage(name: unknown): boolean {
   try {
     return typeof name === 'string' && !isLoopback(parseReference(name).registry)
   } catch {
@@ -149,7 +149,7 @@ function pulls({ url }: Request): boolean {
   return url.includes('/images/pull')
 }
 
-function named(body: unknown): unknown {
+function imageNameIn(body: unknown): unknown {
   try {
     return (JSON.parse(String(body)) as { name?: unknown } | null)?.name
   } catch {
@@ -169,15 +169,15 @@ async function anImage(): Promise<Uint8Array> {
 /** Fuzzes bodies, parameters, queries and headers on every route of a real coordinator. */
 export async function http(): Promise<Target> {
   const image = await anImage()
-  const rigs = await renewed(async () => await openRig(image), OF_ONE)
+  const rigs = await renewed(async () => await openRig(image), REQUESTS_PER_NODE)
   return {
     name: 'HTTP requests',
     every: 20,
     feed: async dice => {
       const rig = await rigs.next()
       const request = requestOf(dice, rig)
-      if (pulls(request) && leadsOut(named(request.payload))) return false
-      const { taken, status, body } = await answerTo(rig.server, request)
+      if (pulls(request) && isRemoteImage(imageNameIn(request.payload))) return false
+      const { taken, status, body } = await sendRequest(rig.server, request)
       // Abort new jobs so that no request waits on them. A dashboard URL also ends in /jobs.
       const isOfJobs = request.url.startsWith('/v1/') && request.url.endsWith('/jobs')
       const made = status === 200 && body !== '' && isOfJobs ? idOf(body) : undefined
@@ -195,7 +195,7 @@ export async function http(): Promise<Target> {
 }
 
 /** How long to wait for a response to a possibly incomplete request. */
-const PATIENCE_MS = 200
+const RESPONSE_TIMEOUT_MS = 200
 
 /** Sends mutated raw requests to the HTTP port. */
 export async function rawHttp(): Promise<Target> {
@@ -239,7 +239,7 @@ async function sent(port: number, bytes: Uint8Array): Promise<string> {
     socket.destroy()
   })
   const closed = once(socket, 'close')
-  socket.setTimeout(PATIENCE_MS, () => {
+  socket.setTimeout(RESPONSE_TIMEOUT_MS, () => {
     socket.destroy()
   })
   socket.end(bytes)

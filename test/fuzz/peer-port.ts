@@ -4,12 +4,12 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import type { Dice } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/dice.ts'
 import { endpointOf } from '../../src/network/addresses.ts'
 import { APP_SECRETS } from '../../src/network/app-secrets.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
-import { Tickets } from '../../src/network/libp2p/entrance.ts'
-import { JOINING, serveJoins } from '../../src/network/joining.ts'
+import { AdmissionTickets } from '../../src/network/libp2p/entrance.ts'
+import { JOIN_PROTOCOL, serveJoins } from '../../src/network/joining.ts'
 import { createNode, type NetworkNode } from '../../src/network/libp2p/node.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/questions.ts'
@@ -19,15 +19,15 @@ import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takes } from './verdicts.ts'
+import { accepts } from './verdicts.ts'
 
 const JOIN = { endsAt: 1, name: 'laptop', proof: 'p'.repeat(43) }
 
 export function joinsAndSecrets(): Target {
   const samples = [
-    [JOINING.question, JOIN],
-    [JOINING.answer, { name: 'desk', proof: JOIN.proof }],
-    [JOINING.answer, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
+    [JOIN_PROTOCOL.question, JOIN],
+    [JOIN_PROTOCOL.answer, { name: 'desk', proof: JOIN.proof }],
+    [JOIN_PROTOCOL.answer, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
     [APP_SECRETS.question, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
     [APP_SECRETS.answer, { variables: { TOKEN: 'secret' } }],
     [APP_SECRETS.answer, { refusal: 'no lease' }]
@@ -37,20 +37,20 @@ export function joinsAndSecrets(): Target {
     every: 1,
     feed: dice => {
       const [schema, sample] = dice.pick(samples)
-      return takes(() => parseMessage(mutateText(dice, sample), schema), PeerFault)
+      return accepts(() => parseMessage(mutateText(dice, sample), schema), PeerFault)
     }
   }
 }
 
 export async function tickets(): Promise<Target> {
   const [own, other] = [await generateKeyPair('Ed25519'), await generateKeyPair('Ed25519')]
-  const right = Buffer.from(new Tickets(other).make(peerIdFromPrivateKey(own).toString(), 1) ?? [])
+  const right = Buffer.from(new AdmissionTickets(other).make(peerIdFromPrivateKey(own).toString(), 1) ?? [])
   return {
     name: 'tickets',
     every: 10,
     feed: dice => {
       const ticket = dice.chance(0.1) ? right : Buffer.from(mutateBytes(dice, right))
-      const isTaken = new Tickets(own, () => true).take(ticket)
+      const isTaken = new AdmissionTickets(own, () => true).take(ticket)
       if (isTaken !== ticket.equals(right)) throw new Error(`a ticket was ${isTaken ? 'taken' : 'refused'} wrongly`)
       return isTaken
     }
@@ -75,7 +75,7 @@ function firstMessages(peer: NetworkNode): readonly (readonly [string, Uint8Arra
     ...[0, 1].map(type => ['/libp2p/circuit/relay/0.2.0/hop', ofType(type, field(2, self))] as const),
     ['/ipfs/id/push/1.0.0', Buffer.concat([field(2, address), field(3, Buffer.from('/a')), field(4, address)])],
     ['/ipfs/ping/1.0.0', Buffer.alloc(31)],
-    [JOINING.name, Buffer.from(JSON.stringify(JOIN))]
+    [JOIN_PROTOCOL.name, Buffer.from(JSON.stringify(JOIN))]
   ]
 }
 
@@ -117,7 +117,7 @@ export async function peerPort(): Promise<Target> {
   await serveJoins(node, () => joins, createLogger('silent'))
   const address = multiaddr(node.getMultiaddrs()[0])
   const samples = firstMessages(peer)
-  const send = async (dice: Dice): Promise<boolean> => {
+  const send = async (dice: Prng): Promise<boolean> => {
     if (dice.chance(0.1)) {
       const socket = connect(endpointOf(address)?.port ?? 0, '127.0.0.1').resume()
       socket.end(mutateBytes(dice, Buffer.concat([opening('/noise'), Buffer.of(0, 32), Buffer.alloc(32, 9)])))

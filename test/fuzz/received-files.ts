@@ -25,7 +25,7 @@ import { receiptOf } from '../simulation/receipt.ts'
 import { namedSigner } from '../support/signer.ts'
 import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takes, takesLater } from './verdicts.ts'
+import { accepts, acceptsAsync } from './verdicts.ts'
 
 /** Fuzzes join codes with a valid checksum over a mutated payload. */
 export function joinCodes(): Target {
@@ -42,7 +42,7 @@ export function joinCodes(): Target {
     feed: dice => {
       const changed = mutateBytes(dice, content)
       const check = createHash('sha256').update(changed).digest().subarray(0, 4)
-      return takes(() => readJoinCode(toString(Buffer.concat([changed, check]), 'base58btc')), NightshiftError)
+      return accepts(() => readJoinCode(toString(Buffer.concat([changed, check]), 'base58btc')), NightshiftError)
     }
   }
 }
@@ -64,7 +64,7 @@ export async function layers(): Promise<Target> {
       const [packed, unpacked] = [join(dir, 'layer.tar'), join(dir, 'layer')]
       await writeFile(packed, mutateBytes(dice, whole))
       try {
-        const taken = await takesLater(async () => {
+        const taken = await acceptsAsync(async () => {
           const tree = new ImageTree()
           await tree.apply(await unpackLayer(packed, unpacked, new AbortController().signal), unpacked)
           await tree.build(join(dir, 'root'))
@@ -99,8 +99,8 @@ export async function jobReceipts(): Promise<Target> {
       const at = dice.pick(sealed)
       if (dice.chance(0.6)) {
         const { check: _, ...body } = JSON.parse((lines[at] ?? '').replace(/,$/, '')) as Record<string, unknown>
-        const told = { chunk: 0, ...(mutateJson(dice, body) as object) }
-        changed[at] = sealLine(told).text + ((lines[at] ?? '').endsWith(',') ? ',' : '')
+        const mutated = { chunk: 0, ...(mutateJson(dice, body) as object) }
+        changed[at] = sealLine(mutated).text + ((lines[at] ?? '').endsWith(',') ? ',' : '')
       }
       const text = Buffer.from(changed.join('\n'))
       await writeFile(file, dice.chance(0.3) ? mutateBytes(dice, text) : text)
@@ -136,7 +136,7 @@ export function evidence(): Target {
     every: 1,
     feed: dice => {
       const shown = dice.chance(0.95) ? mutateJson(dice, sample) : sample
-      return takes(() => checkEvidence(readEvidence(shown), namedSigner('anybody')), NightshiftError)
+      return accepts(() => checkEvidence(readEvidence(shown), namedSigner('anybody')), NightshiftError)
     }
   }
 }

@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
 
 /** A parser of untrusted input. */
 export interface Target {
@@ -8,11 +8,11 @@ export interface Target {
   /** Divides the input count, so that expensive targets run less often. */
   readonly every: number
   /** Feeds one mutated input. Returns true if accepted and false if cleanly rejected; throws otherwise. */
-  readonly feed: (dice: Dice) => boolean | Promise<boolean>
+  readonly feed: (dice: Prng) => boolean | Promise<boolean>
   readonly close?: () => Promise<void>
 }
 
-export interface Fuzzed {
+export interface FuzzResult {
   readonly name: string
   readonly inputs: number
   readonly taken: number
@@ -30,8 +30,8 @@ function memoryInUse(): number {
 }
 
 /** Each input has its own random stream, so it can be replayed in isolation. */
-export function diceOf(seed: number, input: number): Dice {
-  return new Dice(Math.imul(seed, 0x85ebca6b) ^ Math.imul(input + 1, 0x9e3779b1))
+export function diceOf(seed: number, input: number): Prng {
+  return new Prng(Math.imul(seed, 0x85ebca6b) ^ Math.imul(input + 1, 0x9e3779b1))
 }
 
 /** The input count for this target when a cheap one gets `frames`. */
@@ -43,7 +43,7 @@ function inputsOf(target: Pick<Target, 'every'>, frames: number): number {
  * Fuzzes a target from one seed.
  * @throws Error with the input's index, on an unexpected exception or an unhandled rejection
  */
-export async function fuzz(target: Target, frames: number, seed: number, from = 0): Promise<Fuzzed> {
+export async function fuzz(target: Target, frames: number, seed: number, from = 0): Promise<FuzzResult> {
   const inputs = from + inputsOf(target, frames)
   const startedAt = performance.now()
   const unhandled: unknown[] = []

@@ -1,11 +1,11 @@
-import { answers, logins } from './answers.ts'
+import { apiResponses, registryResponses } from './answers.ts'
 import { cores } from './cores.ts'
-import { archives, imageDocuments, manifests, specs, templates, words } from './documents.ts'
+import { archives, imageDocuments, manifests, specs, templates, referencesAndAmounts } from './documents.ts'
 import { assemblers, partitioners } from './engines.ts'
 import { blockFolders, endpoints, identities, journals, mirrors } from './files.ts'
 import { workerHttp } from './http-worker.ts'
 import { http, rawHttp } from './http.ts'
-import { peerAnswers } from './peer-answers.ts'
+import { peerResponses } from './peer-answers.ts'
 import { joinsAndSecrets, peerPort, tickets } from './peer-port.ts'
 import { evidence, jobReceipts, joinCodes, layers, workerReceipts } from './received-files.ts'
 import type { Target } from './run.ts'
@@ -46,14 +46,14 @@ export const targets: readonly Listed[] = [
   listed('joins and secrets', joinsAndSecrets),
   listed('tickets', tickets),
   listed('bytes to the port for peers', peerPort),
-  listed('answers of relays and the directory', peerAnswers),
+  listed('answers of relays and the directory', peerResponses),
   listed('receipts', receipts),
   listed('result lists', resultLists),
   listed('task specifications', specs),
   listed('runner frames', runnerFrames),
   listed('manifests', manifests),
   listed('templates', templates),
-  listed('image names and amounts', words),
+  listed('image names and amounts', referencesAndAmounts),
   listed('image documents', imageDocuments),
   listed('image archives', archives),
   listed('image layers', layers),
@@ -64,8 +64,8 @@ export const targets: readonly Listed[] = [
   listed('block folders', blockFolders),
   listed('partitioner inputs', partitioners),
   listed('assembler inputs', assemblers),
-  listed('answers of a coordinator', answers),
-  listed('answers of a registry', logins),
+  listed('answers of a coordinator', apiResponses),
+  listed('answers of a registry', registryResponses),
   listed('HTTP requests', http),
   listed('requests to a worker over HTTP', workerHttp),
   listed('bytes to the HTTP port', rawHttp),

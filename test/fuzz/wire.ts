@@ -15,12 +15,12 @@ import {
 import { NightshiftError } from '../../src/model/errors.ts'
 import { parseReply } from '../../src/network/blob-client.ts'
 import { parseRequest } from '../../src/network/blob-server.ts'
-import { openFrame } from '../../src/network/control/frames.ts'
+import { decodeControlFrame } from '../../src/network/control/frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { parseMessage } from '../../src/network/questions.ts'
 import { DIAL_BACK, planDials } from '../../src/network/reach/dial-back.ts'
-import { isOfNode } from '../../src/network/libp2p/local-discovery.ts'
-import { PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
+import { isNodeMdnsPacket } from '../../src/network/libp2p/local-discovery.ts'
+import { PEER_EXCHANGE, readPeers } from '../../src/network/reach/peer-exchange.ts'
 import { locationIn, serviceIn } from '../../src/network/reach/port-forwarding.ts'
 import { plausibleResults } from '../../src/network/reach/reachability.ts'
 import { BlobReply, BlobRequest, BlobStatus } from '../../src/protocol/blob.ts'
@@ -31,7 +31,7 @@ import { announcement } from '../network/support/wire.ts'
 import { simulatedSigner } from '../simulation/world/signer.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import type { Target } from './run.ts'
-import { takes, takesLater } from './verdicts.ts'
+import { accepts, acceptsAsync } from './verdicts.ts'
 
 /** Fuzzes control frames and the messages inside them. */
 export function control(): Target {
@@ -44,7 +44,7 @@ export function control(): Target {
         dice.chance(0.5) ? mutateBytes(dice, dice.pick(bodies)) : new Uint8Array(dice.pick(bodies))
       )
       const frame = Frame.encode({ messages })
-      return takes(() => openFrame(dice.chance(0.2) ? mutateBytes(dice, frame) : frame, 'from'), PeerFault)
+      return accepts(() => decodeControlFrame(dice.chance(0.2) ? mutateBytes(dice, frame) : frame, 'from'), PeerFault)
     }
   }
 }
@@ -60,7 +60,7 @@ export function blobRequests(): Target {
         offset: dice.pick([0, 1, 2 ** 40]),
         length: dice.pick([0, 100, 2 ** 20])
       })
-      return takes(() => parseRequest(mutateBytes(dice, request)), PeerFault)
+      return accepts(() => parseRequest(mutateBytes(dice, request)), PeerFault)
     }
   }
 }
@@ -77,7 +77,7 @@ export function blobReplies(): Target {
         size: ref.size,
         length: piece === 0 ? 2 ** 20 : 5
       })
-      return takes(
+      return accepts(
         () => parseReply(dice.chance(0.8) ? mutateBytes(dice, reply) : reply, 'peer', ref, piece),
         NightshiftError
       )
@@ -97,7 +97,7 @@ export function dialBackRequests(): Target {
     name: 'requests to dial back',
     every: 1,
     feed: dice =>
-      takes(() => {
+      accepts(() => {
         const request = parseMessage(mutateText(dice, { addresses }), DIAL_BACK.question)
         const { dials } = planDials(request.addresses, '192.0.2.7')
         if (dials.length > 4 || dials.some(dial => !/^\/ip4\/192\.0\.2\.7\/tcp\/[1-9]\d*$/.test(dial)))
@@ -121,7 +121,7 @@ export function dialBackResponses(): Target {
     name: 'answers to requests to dial back',
     every: 1,
     feed: dice =>
-      takes(() => {
+      accepts(() => {
         const believed = plausibleResults(
           parseMessage(dice.chance(0.9) ? mutateText(dice, response) : JSON.stringify(response), DIAL_BACK.answer)
             .results,
@@ -155,8 +155,11 @@ export async function peerLists(): Promise<Target> {
         dice.chance(0.3) ? mutateBytes(dice, record) : record
       )
       const list = { records: records.map(bytes => Buffer.from(bytes).toString('base64')) }
-      return await takesLater(async () => {
-        const told = parseMessage(dice.chance(0.5) ? mutateText(dice, list) : JSON.stringify(list), PEERS.answer)
+      return await acceptsAsync(async () => {
+        const told = parseMessage(
+          dice.chance(0.5) ? mutateText(dice, list) : JSON.stringify(list),
+          PEER_EXCHANGE.answer
+        )
         for (const { id, multiaddrs } of await readPeers(told.records)) {
           if (!id.equals(peerId) || multiaddrs.length !== 1)
             throw new Error(`nobody signed that ${id.toString()} is at ${multiaddrs.join(' ')}`)
@@ -169,14 +172,14 @@ export async function peerLists(): Promise<Target> {
 /** Fuzzes mDNS packets. None that declares more records than it can hold may reach the library. */
 export function localPackets(): Target {
   const sample = announcement('/ip4/192.168.0.2/tcp/4001')
-  const LEAST_RECORD_BYTES = 11
+  const MIN_RECORD_BYTES = 11
   return {
     name: 'packets of the local network',
     every: 1,
     feed: dice => {
       const packet = dice.chance(0.8) ? Buffer.from(mutateBytes(dice, sample)) : sample
-      if (!isOfNode(packet)) return false
-      if (packet.readUInt16BE(6) * LEAST_RECORD_BYTES > packet.length) throw new Error('it names too many records')
+      if (!isNodeMdnsPacket(packet)) return false
+      if (packet.readUInt16BE(6) * MIN_RECORD_BYTES > packet.length) throw new Error('it names too many records')
       return true
     }
   }
@@ -230,7 +233,7 @@ export function receipts(): Target {
       const changed = dice.chance(0.5)
         ? mutateText(dice, sample)
         : Buffer.from(mutateBytes(dice, Buffer.from(body))).toString('utf8')
-      return takes(() => openReceipt(changed, signature, { verify: () => true }), NightshiftError)
+      return accepts(() => openReceipt(changed, signature, { verify: () => true }), NightshiftError)
     }
   }
 }
@@ -241,7 +244,7 @@ export function resultLists(): Target {
   return {
     name: 'result lists',
     every: 1,
-    feed: dice => takes(() => parseResultList(mutateText(dice, list)), NightshiftError)
+    feed: dice => accepts(() => parseResultList(mutateText(dice, list)), NightshiftError)
   }
 }
 
@@ -265,7 +268,7 @@ export function runnerFrames(): Target {
         frame(FRAME.done, Buffer.from(done))
       ])
       const bytes = dice.chance(0.3) ? Buffer.from(mutateBytes(dice, whole)) : whole
-      return takes(() => {
+      return accepts(() => {
         const decoder = new FrameDecoder()
         for (let at = 0, step = 0; at < bytes.length; at += step) {
           step = dice.whole(1, 64)

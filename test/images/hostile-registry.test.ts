@@ -72,14 +72,14 @@ describe('a hostile registry', () => {
   })
 
   /** Stubs DNS to return each name's addresses in sequence. */
-  function answerNames(names: Readonly<Record<string, string[]>>): void {
+  function stubDns(names: Readonly<Record<string, string[]>>): void {
     const lookup = async (name: string) => [{ address: names[name]?.shift(), family: 4 }]
     vi.spyOn(dns, 'lookup').mockImplementation(lookup as never)
     syncBuiltinESMExports()
   }
 
   it('cannot reach private addresses through DNS rebinding', async () => {
-    answerNames({ 'evil.example': ['203.0.113.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
+    stubDns({ 'evil.example': ['203.0.113.1', '10.0.0.1'], 'inner.example': ['10.0.0.2'] })
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL) => {
       asked.push(url.host)
@@ -99,7 +99,7 @@ describe('a hostile registry', () => {
   ])('may redirect to a private address only from a private one: %s to %s', async (from, to, expected) => {
     const eth0 = [{ address: '203.0.113.9', cidr: '203.0.113.9/24', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ eth0 })
-    answerNames({ 'near.example': [from], 'files.example': [to] })
+    stubDns({ 'near.example': [from], 'files.example': [to] })
     const asked: string[] = []
     vi.stubGlobal('fetch', (url: URL) => {
       const status = asked.push(url.host) === 1 ? 307 : 404
@@ -113,7 +113,7 @@ describe('a hostile registry', () => {
     const [, port] = (await serve(() => undefined)).split(':')
     let connections = 0
     server?.on('connection', () => connections++)
-    answerNames({ 'evil.example': ['127.0.0.1', '127.0.0.2'] })
+    stubDns({ 'evil.example': ['127.0.0.1', '127.0.0.2'] })
     const client = new RegistryClient(`evil.example:${port}`)
     await client.isInner()
     // The server does not speak TLS.

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { contentOfImages } from '../../src/coordinator/io/content/job-content.ts'
+import { imageBlobStore } from '../../src/coordinator/io/content/job-content.ts'
 import { tarArchive } from '../../src/data/engines/archives.ts'
 import { ImageLibrary } from '../../src/runtime/images/library.ts'
 import { Bench } from '../coordinator/support.ts'
@@ -23,7 +23,7 @@ const configOf = (author: string): Buffer =>
 
 function libraryOf(bench: Bench, now: () => number, quotaBytes = 3000): ImageLibrary {
   return new ImageLibrary({
-    blobs: contentOfImages(bench.io.blobs, bench.io),
+    blobs: imageBlobStore(bench.io.blobs, bench.io),
     store: bench.io.store,
     architecture: 'amd64',
     maxBytes: 10_000,

@@ -15,9 +15,9 @@ const hasPackages = existsSync('/usr/bin/apt-get')
 
 describe.runIf(hasPackages)('an image made from packages', () => {
   let dir: string
-  const told: string[] = []
+  const messages: string[] = []
   const builderIn = (cacheDir: string): ImageBuilder =>
-    new ImageBuilder({ cacheDir, signal, tell: text => void told.push(text) })
+    new ImageBuilder({ cacheDir, signal, tell: text => void messages.push(text) })
 
   beforeAll(async () => {
     dir = await folder()
@@ -32,9 +32,9 @@ describe.runIf(hasPackages)('an image made from packages', () => {
     const image = await builder.build(recipe)
     expect(await builder.isBuilt(recipe)).toBe(true)
 
-    told.length = 0
+    messages.length = 0
     expect((await builderIn(join(dir, 'cache')).build(recipe)).id).toBe(image.id)
-    expect(told).toEqual([])
+    expect(messages).toEqual([])
 
     const { root } = await unpacked(image, join(dir, 'made'))
     expect(await readFile(join(root, 'data/example.log'), 'latin1')).toMatch(/" 200 \d+/)

@@ -51,7 +51,7 @@ describe('an image that is unpacked into a folder', () => {
       const folder = join(dir, `layer-${i}`)
       await tree.apply(await unpackLayer(packed, folder, new AbortController().signal), folder)
     }
-    tree.place('proc')
+    tree.ensureMountPoint('proc')
     const root = join(dir, 'root')
     await tree.build(root)
     return root
@@ -208,5 +208,5 @@ test('an entry uses no more memory than is charged, regardless of the layer path
   const before = used()
   await tree.apply({ entries, bytes: 0 }, `/home/user/.local/share/nightshift/unpacked/layers/${'0'.repeat(64)}`)
   expect((used() - before) / entries.length).toBeLessThan(256)
-  tree.place('still-in-use')
+  tree.ensureMountPoint('still-in-use')
 })

@@ -14,7 +14,7 @@ import {
   type PayeeChannel,
   type PayerChannel,
   restoreFromAck,
-  type Taken,
+  type ReceiptOutcome,
   takeReceipt
 } from '../../src/billing/ledger/payment-channel.ts'
 import {
@@ -34,7 +34,7 @@ const LEDGER = { seq: 7, hash: 'a'.repeat(64) }
 const id = (n: number): string => n.toString(16).padStart(32, '0')
 
 /** Both ends of a payment channel, over a link that may drop or duplicate messages. */
-class Line {
+class ChannelPair {
   from: PayerChannel = newPayerChannel('payer', 'payee')
   to: PayeeChannel = newPayeeChannel('payer', 'payee')
   readonly prices = new Map<string, bigint>()
@@ -54,7 +54,7 @@ class Line {
   }
 
   /** Delivers a serialized receipt and returns the payee's verdict. */
-  deliver({ body, signature }: SignedReceipt): Taken {
+  deliver({ body, signature }: SignedReceipt): ReceiptOutcome {
     const signed = openReceipt(body, signature, payee)
     const taken = takeReceipt(this.to, signed, holdId =>
       this.covered.has(holdId) ? undefined : this.prices.get(holdId)
@@ -101,7 +101,7 @@ describe('a payment channel', () => {
   it('converges despite lost, duplicated and delayed messages', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
-        const line = new Line()
+        const line = new ChannelPair()
         const sent: SignedReceipt[] = []
         for (const it of steps) {
           if (it.kind === 'post') line.post(it.amount)
@@ -130,7 +130,7 @@ describe('a payment channel', () => {
   })
 
   it('encodes receipts canonically and detects tampering', () => {
-    const line = new Line()
+    const line = new ChannelPair()
     line.post(5n)
     line.issue()
     const [signed] = line.from.unacked
@@ -161,7 +161,7 @@ describe('a payment channel', () => {
   })
 
   it('bounds holds per receipt and unacknowledged receipts', () => {
-    const line = new Line()
+    const line = new ChannelPair()
     for (let i = 0; i < MAX_COVERS + 1; i++) line.post(1n)
     line.issue()
     expect(line.from.owed).toHaveLength(1)
@@ -191,7 +191,7 @@ describe('a payment channel', () => {
     )
 
   it('rejects inconsistent receipts with a specific code', () => {
-    const line = new Line()
+    const line = new ChannelPair()
     line.post(5n)
     for (const [change, code] of [
       [{ cumulative: 4n }, 'UNDERPAID'],
@@ -241,7 +241,7 @@ describe('a payment channel', () => {
   })
 
   it("accepts only the payee's countersignature on an issued receipt", () => {
-    const line = new Line()
+    const line = new ChannelPair()
     line.post(5n)
     line.issue()
     const [issued] = line.from.unacked
@@ -258,7 +258,7 @@ describe('a payment channel', () => {
   })
 
   it("restores a payee's lost state only from its own countersignature", () => {
-    const line = new Line()
+    const line = new ChannelPair()
     line.post(5n)
     line.issue()
     line.deliver(line.from.unacked[0] as SignedReceipt)
@@ -275,7 +275,7 @@ describe('a payment channel', () => {
   })
 
   it('carries over a balance that predates receipts', () => {
-    const line = new Line()
+    const line = new ChannelPair()
     line.posted = 100n
     line.from = owe(line.from, [carriedOver('payer', 'payee', 0, 100n)])
     line.issue()

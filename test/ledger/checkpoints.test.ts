@@ -58,7 +58,7 @@ function transferOf(wanted: Step, i: number): Transfer | undefined {
 }
 
 /** A ledger with a database and an archive, maintained as in a coordinator. */
-class KeptLedger {
+class PersistedLedger {
   readonly disk = new Map<string, string>()
   readonly archive = new MemoryArchive()
   /** The full history, including pruned entries. */
@@ -142,7 +142,7 @@ describe('a ledger with checkpoints and an archive', () => {
   it('keeps its balances, holds and journal through checkpoints, pruning and restarts', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 100, size: 'max' }), async steps => {
-        const kept = new KeptLedger()
+        const kept = new PersistedLedger()
         const model = new Ledger(EMPTY_LEDGER)
         for (const [i, wanted] of steps.entries()) {
           const transfer = transferOf(wanted, i)
@@ -196,7 +196,7 @@ describe('a ledger with checkpoints and an archive', () => {
     let found = 0
     await fc.assert(
       fc.asyncProperty(made, async ([steps, where, other, how]) => {
-        const kept = new KeptLedger()
+        const kept = new PersistedLedger()
         let older = new Map<string, string>()
         for (const [i, wanted] of steps.entries()) {
           const transfer = transferOf(wanted, i)
@@ -238,8 +238,8 @@ describe('a ledger with checkpoints and an archive', () => {
     expect(found).toBeGreaterThan(RUNS / 2)
   }, 600_000)
 
-  const filled = (entries: number): KeptLedger => {
-    const kept = new KeptLedger()
+  const filled = (entries: number): PersistedLedger => {
+    const kept = new PersistedLedger()
     for (let i = 0; i < entries; i++)
       kept.apply(
         `k${i}`,

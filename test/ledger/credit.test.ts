@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import {
   asksToSettle,
   BASE_CREDIT,
-  beyondCredit,
+  exceedsCredit,
   creditLimit,
   mustDisconnect
 } from '../../src/billing/ledger/payment-channel.ts'
@@ -23,15 +23,15 @@ describe('credit', () => {
     expect(asksToSettle(B / 2n - 1n, B)).toBe(false)
     expect(asksToSettle(B / 2n, B)).toBe(true)
     expect(asksToSettle(0n, 0n)).toBe(false)
-    expect(beyondCredit(B - 1n, 1n, B)).toBe(false)
-    expect(beyondCredit(B, 1n, B)).toBe(true)
+    expect(exceedsCredit(B - 1n, 1n, B)).toBe(false)
+    expect(exceedsCredit(B, 1n, B)).toBe(true)
     expect(mustDisconnect((B * 5n) / 4n - 1n, 2, B)).toBe(false)
     expect(mustDisconnect((B * 5n) / 4n, 2, B)).toBe(true)
   })
 
   it('allows a single chunk above the limit without disconnecting', () => {
-    expect(beyondCredit(0n, 9n * B, B)).toBe(false)
-    expect(beyondCredit(0n, 1n, 0n)).toBe(true)
+    expect(exceedsCredit(0n, 9n * B, B)).toBe(false)
+    expect(exceedsCredit(0n, 1n, 0n)).toBe(true)
     expect(mustDisconnect(9n * B, 1, B)).toBe(false)
   })
 
@@ -39,7 +39,7 @@ describe('credit', () => {
     fc.assert(
       fc.property(fc.array(fc.bigInt(1n, 2n * B), { maxLength: 50 }), prices => {
         let outstanding = 0n
-        for (const price of prices) if (!beyondCredit(outstanding, price, B)) outstanding += price
+        for (const price of prices) if (!exceedsCredit(outstanding, price, B)) outstanding += price
         const dearest = prices[0] ?? 0n
         expect(outstanding <= (dearest > B ? dearest : B)).toBe(true)
       })

@@ -108,9 +108,9 @@ describe('the ledger', () => {
           expect(entry.prevHash).toBe(entries[i - 1]?.hash ?? EMPTY_LEDGER.head.hash)
           expect(entryIsIntact(entry)).toBe(true)
         })
-        const told = await replay(entries)
-        expect([...told.accounts.values()]).toEqual([...ledger.accounts()])
-        expect([...told.holds.values()]).toEqual([...ledger.holds()])
+        const replayed = await replay(entries)
+        expect([...replayed.accounts.values()]).toEqual([...ledger.accounts()])
+        expect([...replayed.holds.values()]).toEqual([...ledger.holds()])
       }),
       { numRuns: RUNS }
     )

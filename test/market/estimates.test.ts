@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { chanceOf } from '../../src/coordinator/restore.ts'
+import { seededUniform } from '../../src/coordinator/restore.ts'
 import { bestOfThree } from '../../src/market/auction.ts'
 import {
   calibrationFor,
@@ -106,7 +106,7 @@ describe('the expected time of a chunk', () => {
 
 describe('bestOfThree', () => {
   it('picks the best of a few candidates and spreads its picks over many', () => {
-    const chance = chanceOf('seed')
+    const chance = seededUniform('seed')
     expect(bestOfThree([], () => 0, chance)).toBe(-1)
     for (let i = 0; i < 50; i++) expect(bestOfThree([3, 1, 2], cost => cost, chance)).toBe(1)
     const chosen = new Set(
@@ -127,7 +127,7 @@ describe('bestOfThree', () => {
   it('samples three distinct candidates uniformly', () => {
     fc.assert(
       fc.property(fc.integer({ min: 4, max: 30 }), fc.string(), (count, seed) => {
-        const chance = chanceOf(seed)
+        const chance = seededUniform(seed)
         const seen: number[] = []
         bestOfThree(
           Array.from({ length: count }, (_, i) => i),
@@ -141,7 +141,7 @@ describe('bestOfThree', () => {
         expect(seen.every(place => place >= 0 && place < count)).toBe(true)
       })
     )
-    const chance = chanceOf('even')
+    const chance = seededUniform('even')
     const counts = new Array<number>(10).fill(0)
     for (let i = 0; i < 5000; i++)
       bestOfThree(
@@ -156,7 +156,7 @@ describe('bestOfThree', () => {
   })
 
   it('is deterministic for a seed', () => {
-    const row = (seed: string): number[] => Array.from({ length: 20 }, chanceOf(seed))
+    const row = (seed: string): number[] => Array.from({ length: 20 }, seededUniform(seed))
     expect(row('a')).toEqual(row('a'))
     expect(row('a')).not.toEqual(row('b'))
   })

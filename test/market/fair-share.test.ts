@@ -29,7 +29,7 @@ describe('equalShares', () => {
 })
 
 /** Simulates a FairQueue over `slots` slots, with a fixed run time per party. */
-function play(
+function simulate(
   slots: number,
   parties: Map<string, { runMs: number; from: number; until: number }>,
   forMs: number
@@ -41,7 +41,7 @@ function play(
   let idleMs = 0
   while (now < forMs) {
     const waiting = [...parties].filter(([, { from, until }]) => now >= from && now < until).map(([key]) => key)
-    queue.attend(new Set([...waiting, ...running.map(({ key }) => key)]))
+    queue.setActive(new Set([...waiting, ...running.map(({ key }) => key)]))
     while (running.length < slots) {
       const key = queue.next(waiting)
       if (key === undefined) break
@@ -69,7 +69,7 @@ describe('FairQueue', () => {
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 4 }), fc.array(party, { minLength: 2, maxLength: 5 }), (slots, runs) => {
         const forMs = 400_000
-        const { given, idleMs } = play(
+        const { given, idleMs } = simulate(
           slots,
           new Map(runs.map((runMs, i) => [`c${i}`, { runMs, from: 0, until: forMs }])),
           forMs
@@ -85,7 +85,7 @@ describe('FairQueue', () => {
   })
 
   it('lends unused capacity and gives a late arrival no saved-up credit', () => {
-    const { given } = play(
+    const { given } = simulate(
       2,
       new Map([
         ['old', { runMs: 100, from: 0, until: 60_000 }],

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { prefetchDepth, withLease } from '../../src/market/estimate.ts'
+import { prefetchDepth, updateRoundTrip } from '../../src/market/estimate.ts'
 
 /**
  * Simulates a one-slot worker that is refilled to the prefetch depth at each commit. Returns the mean idle time per
@@ -11,16 +11,16 @@ function feed(
   chunkMs: number,
   chunks: number
 ): { readonly idleMs: number; readonly depth: number } {
-  const way = roundTripMs / 2
+  const oneWayMs = roundTripMs / 2
   let [known, depth, slotEnds, slotFreeAt, idleMs] = [0, 1, 0, 0, 0]
   const leases: number[] = [0]
   for (let i = 0; i < chunks; i++) {
     const leasedAt = leases.shift() ?? 0
-    const begins = Math.max(slotEnds, leasedAt + way)
+    const begins = Math.max(slotEnds, leasedAt + oneWayMs)
     if (i >= chunks / 2) idleMs += begins - slotEnds
     slotEnds = begins + chunkMs
-    const committedAt = slotEnds + way
-    known = withLease(known, { leasedAt, slotFreeAt, committedAt, ranMs: chunkMs })
+    const committedAt = slotEnds + oneWayMs
+    known = updateRoundTrip(known, { leasedAt, slotFreeAt, committedAt, ranMs: chunkMs })
     slotFreeAt = committedAt
     depth = prefetchDepth({ roundTripMs: known, chunkMs, chunksLeft: 100_000, workers: 1 })
     while (leases.length < depth) leases.push(committedAt)

@@ -23,12 +23,12 @@ async function fetchFrom(a: TestNode, b: TestNode, ref: BlobRef, signal = never)
 }
 
 /** Simulates backpressure on all outbound blob streams. Returns a function that undoes it. */
-function withFullLine(any: Stream): () => void {
+function simulateBackpressure(any: Stream): () => void {
   const all = Object.getPrototypeOf(any) as Stream
   const { send } = all as { readonly send: (this: Stream, data: unknown) => boolean }
   const spy = vi.spyOn(all, 'send').mockImplementation(function (this: Stream, data) {
-    const hasRoom = send.call(this, data)
-    if (this.protocol !== BLOB_PROTOCOL || this.direction === 'inbound') return hasRoom
+    const hasCapacity = send.call(this, data)
+    if (this.protocol !== BLOB_PROTOCOL || this.direction === 'inbound') return hasCapacity
     this.writableNeedsDrain = true
     return false
   })
@@ -158,7 +158,7 @@ describe('blob transfer', () => {
     })
     const control = await greet(peer, b)
     await until(() => b.ups.length === 1)
-    if (how === 'reads nothing') onTestFinished(withFullLine(control))
+    if (how === 'reads nothing') onTestFinished(simulateBackpressure(control))
     let stored = 0
     const put: BlobStore['put'] = async data => {
       for await (const part of data as AsyncIterable<Uint8Array>) stored += part.length

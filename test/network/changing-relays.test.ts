@@ -5,24 +5,24 @@ import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
 /** libp2p internals that its types omit. */
-interface Inside {
+interface NodeInternals {
   readonly components: {
     readonly addressManager: { readonly transportAddresses: { readonly addresses: ReadonlyMap<string, unknown> } }
     readonly transportManager: { readonly getListeners: () => unknown[] }
   }
 }
 
-function inside({ node }: RawPeer): Inside['components'] {
-  return (node as unknown as Inside).components
+function componentsOf({ node }: RawPeer): NodeInternals['components'] {
+  return (node as unknown as NodeInternals).components
 }
 
-/** Makes `peer` listen on a new relay that appears to be at `host` and advertises `named`. */
-async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawPeer> {
+/** Makes `peer` listen on a new relay that appears to be at `host` and advertises `advertised`. */
+async function listenAt(peer: RawPeer, host: string, advertised = host): Promise<RawPeer> {
   const relay = await rawPeer({ serveRelay: true })
   const [address] = relay.node.getMultiaddrs()
   const at = (ip: string) => multiaddr(`/ip4/${ip}/tcp/4001/p2p/${relay.peerId}`)
   Object.assign(await peer.node.dial(address!), { remoteAddr: at(host) })
-  Object.assign(inside(relay).addressManager, { getAddresses: () => [at(named)] })
+  Object.assign(componentsOf(relay).addressManager, { getAddresses: () => [at(advertised)] })
   await peer.node.services.own.listen(`${String(address)}/p2p-circuit`)
   return relay
 }
@@ -30,10 +30,10 @@ async function listenAt(peer: RawPeer, host: string, named = host): Promise<RawP
 describe('an untrusted relay that disconnects', () => {
   it('leaks no listener', async () => {
     const peer = await rawPeer()
-    const before = inside(peer).transportManager.getListeners().length
+    const before = componentsOf(peer).transportManager.getListeners().length
     const relay = await listenAt(peer, '11.22.33.44')
     await relay.node.stop()
-    await until(() => inside(peer).transportManager.getListeners().length === before)
+    await until(() => componentsOf(peer).transportManager.getListeners().length === before)
   })
 
   it('withdraws its own addresses but not those of another relay', async () => {
@@ -43,7 +43,7 @@ describe('an untrusted relay that disconnects', () => {
     await stranger.node.stop()
     await until(() => peer.node.services.own.relayed().length === 1)
     expect(peer.node.getMultiaddrs().join()).toContain(`/ip4/11.22.33.44/tcp/4001/p2p/${honest.peerId}/p2p-circuit`)
-    expect(inside(peer).addressManager.transportAddresses.addresses.size).toBe(0)
+    expect(componentsOf(peer).addressManager.transportAddresses.addresses.size).toBe(0)
   })
 })
 

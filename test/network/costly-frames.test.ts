@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
-import { encodeMessage, openFrame, weightOf } from '../../src/network/control/frames.ts'
+import { encodeMessage, decodeControlFrame, weightOf } from '../../src/network/control/frames.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
@@ -26,15 +26,15 @@ describe('frame cost accounting', () => {
   })
 
   const [DRAIN, EMPTY_REVEAL] = [Buffer.of(0xa2, 1, 0), Buffer.of(0x7a, 0)]
-  const often = (id: number): Buffer => Buffer.alloc(260_000, Buffer.of((id << 3) | 2, 0))
+  const repeatedEmptyField = (id: number): Buffer => Buffer.alloc(260_000, Buffer.of((id << 3) | 2, 0))
   it.each([
-    ['results', [often(15)]],
-    ['proofs', field(17, often(5))],
-    ['contents', field(6, often(3))],
-    ['lots', field(27, often(3))]
+    ['results', [repeatedEmptyField(15)]],
+    ['proofs', field(17, repeatedEmptyField(5))],
+    ['contents', field(6, repeatedEmptyField(3))],
+    ['lots', field(27, repeatedEmptyField(3))]
   ])('rejects a frame of 100,000 empty %s early', (_, parts) => {
     const frame = Frame.encode({ messages: [Buffer.concat([...parts, DRAIN])] })
-    expect(() => openFrame(frame, 'a peer')).toThrow('more parts')
+    expect(() => decodeControlFrame(frame, 'a peer')).toThrow('more parts')
   })
 
   it('charges extra for an offer, whose name can take 0.2 ms to sanitize', () => {
@@ -53,14 +53,14 @@ describe('frame cost accounting', () => {
     const attempt = { jobId: 'j-aaaaaaaaaaaaaaaa', chunk: 0, epoch: 0 }
     const reveal = { attempt, resultHash: hash, nonce: hash, exitCode: 0, files, attestation: new Uint8Array() }
     const frame = Frame.encode({ messages: Array.from({ length: 60 }, () => encodeMessage({ reveal })) })
-    expect(openFrame(frame, 'a peer').messages).toHaveLength(60)
+    expect(decodeControlFrame(frame, 'a peer').messages).toHaveLength(60)
   })
 
   it('accepts announcements with empty GPU names', () => {
     const requirements = { ...Requirements.decode(new Uint8Array()), gpus: Array.from({ length: 16 }, () => '') }
     const announce = { ...Announce.decode(new Uint8Array()), jobId: 'j-aaaaaaaaaaaaaaaa', requirements }
     const frame = Frame.encode({ messages: Array.from({ length: 100 }, () => encodeMessage({ announce })) })
-    expect(openFrame(frame, 'a peer').messages.at(-1)).toEqual({ announce })
+    expect(decodeControlFrame(frame, 'a peer').messages.at(-1)).toEqual({ announce })
   })
 
   it.each([
@@ -113,10 +113,10 @@ describe('the blob streams of an untrusted peer', () => {
   })
 
   it('use one time slice, then yield to the event loop', async () => {
-    let [asked, most] = [0, 0]
+    let [asked, peak] = [0, 0]
     const authorize = (): boolean => {
       if (asked === 0) setImmediate(() => (asked = 0))
-      most = Math.max(most, ++asked)
+      peak = Math.max(peak, ++asked)
       const end = performance.now() + 1
       while (performance.now() < end);
       return false
@@ -134,6 +134,6 @@ describe('the blob streams of an untrusted peer', () => {
       })
     )
     // Five requests fit in a slice, and each stream may have started one more.
-    expect(most).toBeLessThan(22)
+    expect(peak).toBeLessThan(22)
   })
 })

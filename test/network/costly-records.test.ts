@@ -8,7 +8,9 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
 
 /** Connects an untrusted peer to a node and pushes these protocols through identify. */
-async function told(protocols: readonly string[]): Promise<{ a: RawPeer; stranger: RawPeer; connection: Connection }> {
+async function pushProtocols(
+  protocols: readonly string[]
+): Promise<{ a: RawPeer; stranger: RawPeer; connection: Connection }> {
   const [a, stranger] = [await rawPeer({ dht: true }), await rawPeer()]
   let heard = 0
   a.node.addEventListener('peer:identify', () => heard++)
@@ -23,12 +25,12 @@ async function told(protocols: readonly string[]): Promise<{ a: RawPeer; strange
 
 describe('the record of an untrusted peer', () => {
   it('omits protocol names that are slow to sort', async () => {
-    const { a, stranger } = await told(['\u0f73'.repeat(2000), `/${'a'.repeat(1000)}`, '/plain/1.0.0'])
+    const { a, stranger } = await pushProtocols(['\u0f73'.repeat(2000), `/${'a'.repeat(1000)}`, '/plain/1.0.0'])
     expect((await a.node.peerStore.get(stranger.node.peerId)).protocols).toEqual(['/plain/1.0.0'])
   })
 
   it('is not rewritten for each new stream', async () => {
-    const { a, stranger, connection } = await told(['/plain/1.0.0'])
+    const { a, stranger, connection } = await pushProtocols(['/plain/1.0.0'])
     // libp2p internals that its types omit.
     const { store } = a.node.peerStore as unknown as { readonly store: { merge: () => unknown } }
     const merge = vi.spyOn(store, 'merge')
@@ -37,7 +39,7 @@ describe('the record of an untrusted peer', () => {
   })
 
   it('leaks no relay discovery entry when the hop protocol is past the protocol limit', async () => {
-    const { a, stranger } = await told([...Array.from({ length: 64 }, (_, i) => `/${i}`), RELAY_V2_HOP_CODEC])
+    const { a, stranger } = await pushProtocols([...Array.from({ length: 64 }, (_, i) => `/${i}`), RELAY_V2_HOP_CODEC])
     await stranger.node.stop()
     await until(() => a.node.getConnections().length === 0)
     const { registrar } = (a.node as unknown as { components: { registrar: Registrar } }).components

@@ -3,7 +3,7 @@ import { Key } from 'interface-datastore'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { BoundedDatastore } from '../../src/network/libp2p/peer-records.ts'
-import { Directory } from '../../src/network/reach/directory.ts'
+import { DhtDiscovery } from '../../src/network/reach/directory.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { bareNode } from './support/bare-node.ts'
 import { startNode } from './support/nodes.ts'
@@ -35,7 +35,7 @@ describe('the DHT', () => {
     const node = await bareNode({ dht: true })
     const seeks = { satisfied: () => true, ask: vi.fn() }
     const rest = { random: { fraction: () => 0 }, log: createLogger('silent'), onFound: () => undefined }
-    const directory = new Directory({ node, dht: node.services.dht!, seeks, ...rest })
+    const directory = new DhtDiscovery({ node, dht: node.services.dht!, seeks, ...rest })
     vi.useFakeTimers()
     onTestFinished(async () => {
       vi.useRealTimers()
@@ -151,10 +151,10 @@ describe('the dial policy', () => {
       '/unix/tmp%2Fx',
       `/ip4/11.22.33.44/tcp/1/p2p/${id}/p2p-circuit/p2p/${id}/p2p-circuit`
     ]
-    expect(policy.worthTrying(odd.map(address => multiaddr(address)))).toEqual([])
+    expect(policy.selectDialable(odd.map(address => multiaddr(address)))).toEqual([])
     expect(
-      policy.worthTrying(Array.from({ length: 20 }, (_, i) => multiaddr(`/ip4/11.22.33.44/tcp/${i + 1}`)))
+      policy.selectDialable(Array.from({ length: 20 }, (_, i) => multiaddr(`/ip4/11.22.33.44/tcp/${i + 1}`)))
     ).toHaveLength(8)
-    expect(policy.worthTrying([multiaddr(`/ip4/11.22.33.44/tcp/1/p2p/${id}/p2p-circuit/p2p/${id}`)])).toHaveLength(1)
+    expect(policy.selectDialable([multiaddr(`/ip4/11.22.33.44/tcp/1/p2p/${id}/p2p-circuit/p2p/${id}`)])).toHaveLength(1)
   })
 })

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { framed } from '../../src/network/stream-io.ts'
-import { carrier, frameHead, stopReading } from './support/carrier.ts'
+import { yamuxOf, yamuxHeader, stopReading } from './support/carrier.ts'
 import { startNode } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
@@ -13,7 +13,7 @@ it('bounds buffering during protocol negotiation with a peer that does not read'
   const fetching = a.transport.fetch(peer.peerId, { sha256: 'a'.repeat(64), size: 1 }, a.blobs, signal)
   const lines = Buffer.alloc(60_000, framed(Buffer.from('a\n')).subarray())
   // The peer never sees the stream open, so it guesses the id.
-  for (let id = 2; id <= 12; id += 2) carrier(peer).maConn.send(Buffer.concat([frameHead(id, lines.length), lines]))
+  for (let id = 2; id <= 12; id += 2) yamuxOf(peer).maConn.send(Buffer.concat([yamuxHeader(id, lines.length), lines]))
   await expect(fetching).rejects.toMatchObject({
     code: 'NS_E_UNREACHABLE',
     message: expect.stringContaining('a stream is over the limit') as string

@@ -1,14 +1,14 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
-import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
+import { ConnectionSlots } from '../../src/network/limits/connection-places.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
 /** The connection slots of a node that has a relationship with the peers in `known`. */
-function places() {
+function connectionSlots() {
   const all: { status: string }[] = []
   const known = new Set<string>()
   const node = Object.assign(new EventTarget(), { getConnections: () => all })
-  new ConnectionPlaces({
+  new ConnectionSlots({
     node: node as never,
     isNamed: () => false,
     isKnown: peer => known.has(peer),
@@ -32,7 +32,7 @@ function places() {
 }
 
 it('applies the untrusted connection limit to peers that return their lease', () => {
-  const { known, connect, count } = places()
+  const { known, connect, count } = connectionSlots()
   const other = connect('other', 3)
   for (let key = 0; key < 400; key++) {
     known.add(`key ${key}`)
@@ -44,7 +44,7 @@ it('applies the untrusted connection limit to peers that return their lease', ()
 })
 
 it('counts outbound connections against the known-peer slots of a subnet', () => {
-  const { known, connect, count } = places()
+  const { known, connect, count } = connectionSlots()
   for (let key = 0; key < 300; key++) {
     known.add(`key ${key}`)
     connect(`key ${key}`, 1, key < 128 ? 'outbound' : 'inbound')
@@ -53,7 +53,7 @@ it('counts outbound connections against the known-peer slots of a subnet', () =>
 })
 
 it('keeps peers of other hosts when hundreds return their leases at once', () => {
-  const { known, connect, count } = places()
+  const { known, connect, count } = connectionSlots()
   const other = connect('other', 9)
   for (let key = 0; key < 500; key++) {
     known.add(`key ${key}`)

@@ -11,7 +11,7 @@ const newId = async () => peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
 const [OPEN, SILENT] = [4001, 9]
 
 /** A dialer whose dials succeed immediately on the open port and hang on any other. */
-async function finder() {
+async function fakeDialer() {
   const [connections, closed] = [[] as object[], [] as string[]]
   const node = Object.assign(new EventTarget(), {
     peerId: await newId(),
@@ -42,28 +42,28 @@ async function finder() {
 
 describe('eviction of discovered peers', () => {
   it('keeps connected peers when others are advertised on their host', async () => {
-    const { dialer, find, closed } = await finder()
+    const { dialer, find, closed } = await fakeDialer()
     const honest = [await find('11.22.33.3', OPEN), await find('11.22.33.3', OPEN)]
     for (let n = 0; n < 600; n++) await find(n % 16 === 0 ? '11.22.33.3' : `11.99.${n >> 8}.${n & 255}`, SILENT)
     expect([closed, honest.filter(peer => dialer.isWanted(peer))]).toEqual([[], honest])
   })
 
   it('drops the newer candidates of a host before one that is being dialled', async () => {
-    const { dialer, find } = await finder()
+    const { dialer, find } = await fakeDialer()
     const away = await find('11.22.33.3', SILENT)
     for (let n = 0; n < 600; n++) await find(n % 16 === 0 ? '11.22.33.3' : `11.99.${n >> 8}.${n & 255}`, SILENT)
     expect(dialer.isWanted(away)).toBe(true)
   })
 
   it('evicts from a dominant host before an unreachable peer of another host', async () => {
-    const { dialer, find } = await finder()
+    const { dialer, find } = await fakeDialer()
     for (let n = 0; n < 255; n++) await find('11.22.33.66', OPEN)
     await find('11.99.0.1', SILENT)
     expect(dialer.isWanted(await find('11.22.33.3', SILENT))).toBe(true)
   })
 
   it('closes no connection, since an attacker could list all relay clients', async () => {
-    const { find, closed } = await finder()
+    const { find, closed } = await fakeDialer()
     for (let n = 0; n < 257; n++) await find(`11.99.${n >> 8}.${n & 254}`, OPEN)
     expect(closed).toEqual([])
   })

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest'
 import { TokenBucket } from '../../src/limits/rate.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
-import { answerRelay, behindRelay, circuit, TAKEN } from './support/relayed.ts'
+import { handleCircuits, behindRelay, circuit, CIRCUIT_ACCEPTED } from './support/relayed.ts'
 
 /** A peer that the relay sees at this address. */
 async function peerAt(relay: RawPeer, ip: string): Promise<RawPeer> {
@@ -19,7 +19,7 @@ it('redistributes circuits from a host that holds all of them', async () => {
   // A patient attacker can stay within the rate limit.
   vi.spyOn(TokenBucket.prototype, 'tryTake').mockReturnValue(true)
   const { relay, far } = await behindRelay()
-  await answerRelay(far, stream => stream.send(TAKEN))
+  await handleCircuits(far, stream => stream.send(CIRCUIT_ACCEPTED))
   const taken: Awaited<ReturnType<typeof circuit>>[] = []
   for (let key = 0; key < 8; key++) {
     const stranger = await peerAt(relay, '11.22.33.66')

@@ -26,7 +26,7 @@ interface Providers {
 }
 
 /** The DHT's RPC client. */
-interface Asking {
+interface DhtClient {
   readonly sendRequest: (to: PeerId, question: object, options: object) => AsyncIterable<{ readonly name: string }>
 }
 
@@ -47,7 +47,7 @@ describe('the DHT under attack', () => {
   }
 
   /** Starts a node with per-host limits enabled. */
-  async function amongStrangers(): Promise<NetworkNode> {
+  async function startLimitedNode(): Promise<NetworkNode> {
     const node = await bareNode({ dht: true })
     await node.start()
     onTestFinished(async () => await node.stop())
@@ -67,7 +67,7 @@ describe('the DHT under attack', () => {
     ...addresses.flatMap(({ bytes }) => field(2, bytes))
   ]
 
-  async function answerNames(stream: Stream, { node }: RawPeer): Promise<boolean> {
+  async function responseLists(stream: Stream, { node }: RawPeer): Promise<boolean> {
     const answer = await new StreamReader(stream).readMessage(65_536, deadline(5000))
     return Buffer.from(answer ?? []).includes(Buffer.from(node.peerId.toMultihash().bytes))
   }
@@ -114,12 +114,12 @@ describe('the DHT under attack', () => {
     server.node.addEventListener('peer:identify', ({ detail }) => heard.add(detail.peerId.toString()))
     for (const { node } of [listed, unlisted]) await server.node.dial(node.getMultiaddrs())
     await until(() => heard.size === 2)
-    const isNamed = async (peer: RawPeer): Promise<boolean> =>
-      await answerNames(await askDht(server, asker, question(FIND_NODE, peer.node.peerId.toMultihash().bytes)), peer)
-    expect([await isNamed(listed), await isNamed(unlisted)]).toEqual([true, false])
+    const isListed = async (peer: RawPeer): Promise<boolean> =>
+      await responseLists(await askDht(server, asker, question(FIND_NODE, peer.node.peerId.toMultihash().bytes)), peer)
+    expect([await isListed(listed), await isListed(unlisted)]).toEqual([true, false])
     // As if its record had been evicted and then recreated by a query.
     await server.node.peerStore.patch(listed.node.peerId, { protocols: ['/nightshift/kad/1.0.0'] })
-    expect(await isNamed(listed)).toBe(true)
+    expect(await isListed(listed)).toBe(true)
   })
 
   it('rejects a response with thousands of peers', async () => {
@@ -130,7 +130,7 @@ describe('the DHT under attack', () => {
       await peer.node.handle('/nightshift/kad/1.0.0', stream => {
         stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...peers])))
       })
-      const { network } = node.node.services.dht as unknown as { network: Asking }
+      const { network } = node.node.services.dht as unknown as { network: DhtClient }
       const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
       let last: string | undefined
       for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
@@ -142,13 +142,13 @@ describe('the DHT under attack', () => {
   })
 
   it('rate-limits storing peers from responses', async () => {
-    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    const [node, peer] = [await startLimitedNode(), await rawPeer()]
     const named = Array.from({ length: 100 }, (_, i) => field(8 + (i % 2), Buffer.concat(provider(peer, [])))).flat()
     await peer.node.handle('/nightshift/kad/1.0.0', stream => {
       stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...named])))
     })
     await node.dial(peer.node.getMultiaddrs())
-    const { network } = node.services.dht as unknown as { network: Asking & EventTarget }
+    const { network } = node.services.dht as unknown as { network: DhtClient & EventTarget }
     let stored = 0
     network.addEventListener('peer', () => stored++)
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
@@ -163,7 +163,7 @@ describe('the DHT under attack', () => {
   })
 
   it('opens streams to a peer whose record was filled with addresses', async () => {
-    const [node, other] = [await amongStrangers(), await rawPeer()]
+    const [node, other] = [await startLimitedNode(), await rawPeer()]
     const { peerId } = other.node
     const say = async (...lengths: readonly number[]): Promise<number> => {
       const multiaddrs = lengths.map((length, i) => multiaddr(`/dns4/${'a'.repeat(length)}/tcp/${i + 1}`))
@@ -179,12 +179,12 @@ describe('the DHT under attack', () => {
   })
 
   it('rate-limits large responses', async () => {
-    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    const [node, peer] = [await startLimitedNode(), await rawPeer()]
     // An unknown field.
     const answer = Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(15, Buffer.alloc(200_000))])
     await peer.node.handle('/nightshift/kad/1.0.0', stream => void stream.send(framed(answer)))
     await node.dial(peer.node.getMultiaddrs())
-    const { network } = node.services.dht as unknown as { network: Asking }
+    const { network } = node.services.dht as unknown as { network: DhtClient }
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
     const events: string[] = []
     for (let i = 0; i < 4; i++)
@@ -203,7 +203,7 @@ describe('the DHT under attack', () => {
       stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(named(peer)))])))
     })
     await node.dial(peer.node.getMultiaddrs())
-    const { network } = node.services.dht as unknown as { network: Asking }
+    const { network } = node.services.dht as unknown as { network: DhtClient }
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
     let last: string | undefined
     for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
@@ -211,7 +211,7 @@ describe('the DHT under attack', () => {
   })
 
   /** Makes a node query an untrusted peer, which returns one peer with these addresses. */
-  async function askStranger(policy: DialPolicy, addresses: readonly string[]): Promise<void> {
+  async function queryUntrustedPeer(policy: DialPolicy, addresses: readonly string[]): Promise<void> {
     const [{ node }, peer] = [await rawPeer({ dht: true, policy }), await rawPeer()]
     const id = peerIdFromPrivateKey(await generateKeyPair('Ed25519')).toMultihash().bytes
     const named = Buffer.concat([...field(1, id), ...addresses.flatMap(address => field(2, multiaddr(address).bytes))])
@@ -231,8 +231,8 @@ describe('the DHT under attack', () => {
     const policy = new DialPolicy(false)
     const mayDial = vi.spyOn(policy, 'mayDial')
     const addresses = Array.from({ length: 2000 }, (_, i) => `/ip4/127.0.0.1/tcp/${i + 1}`)
-    await askStranger(policy, addresses)
-    expect(policy.worthTrying(addresses.map(address => multiaddr(address)))).toEqual([])
+    await queryUntrustedPeer(policy, addresses)
+    expect(policy.selectDialable(addresses.map(address => multiaddr(address)))).toEqual([])
     expect(mayDial.mock.calls.length).toBeLessThan(200)
   })
 
@@ -248,7 +248,7 @@ describe('the DHT under attack', () => {
     const policy = new DialPolicy(false)
     const told = multiaddr('/dnsaddr/boot.test')
     for (const address of [told, ...a.node.getMultiaddrs()]) policy.allow(address)
-    await askStranger(policy, ['/dnsaddr/other.test', '/dnsaddr/any.boot.test'])
+    await queryUntrustedPeer(policy, ['/dnsaddr/other.test', '/dnsaddr/any.boot.test'])
     expect(lookUp).not.toHaveBeenCalled()
     expect(String((await (await rawPeer({ policy })).node.dial(told)).remotePeer)).toBe(a.peerId)
   })
@@ -262,7 +262,7 @@ describe('the DHT under attack', () => {
       stream.send(framed(Buffer.concat([Uint8Array.of(0x08, FIND_NODE), ...field(8, Buffer.concat(field(1, id)))])))
     })
     await node.dial(peer.node.getMultiaddrs())
-    const { network } = node.services.dht as unknown as { network: Asking }
+    const { network } = node.services.dht as unknown as { network: DhtClient }
     const question = { type: 'FIND_NODE', key: peer.node.peerId.toMultihash().bytes, closer: [], providers: [] }
     let last: string | undefined
     for await (const { name } of network.sendRequest(peer.node.peerId, question, {})) last = name
@@ -291,7 +291,7 @@ describe('the DHT under attack', () => {
   })
 
   it('rate-limits incoming identify pushes', async () => {
-    const [node, peer] = [await amongStrangers(), await rawPeer()]
+    const [node, peer] = [await startLimitedNode(), await rawPeer()]
     const connection = await peer.node.dial(node.getMultiaddrs())
     let heard = 0
     node.addEventListener('peer:identify', () => heard++)
@@ -317,7 +317,7 @@ describe('the DHT under attack', () => {
   })
 
   it('rate-limits requests by processing time', async () => {
-    const node = await amongStrangers()
+    const node = await startLimitedNode()
     await node.services.dht?.setMode('server')
     const [peer, now] = [await rawPeer(), performance.now.bind(performance)]
     let [answers, aheadMs] = [0, 0]
@@ -346,7 +346,7 @@ describe('the DHT under attack', () => {
   })
 
   it('rejects a malformed RSA handshake key without reading past its end', async () => {
-    const [node, privateKey] = [await amongStrangers(), await generateKeyPair('Ed25519')]
+    const [node, privateKey] = [await startLimitedNode(), await generateKeyPair('Ed25519')]
     const stranger = await createNode({
       privateKey,
       listen: [],
@@ -380,12 +380,12 @@ describe('the DHT under attack', () => {
       await askDht(server, peer, question(ADD_PROVIDER, key, provider(peer, peer.node.getMultiaddrs())))
       await vi.waitFor(async () => {
         const stream = await askDht(server, peer, question(GET_PROVIDERS, key))
-        expect(await answerNames(stream, peer)).toBe(true)
+        expect(await responseLists(stream, peer)).toBe(true)
       })
     }
     await server.node.peerStore.delete(gone.node.peerId)
     const stream = await askDht(server, here, question(GET_PROVIDERS, key))
-    expect(await answerNames(stream, here)).toBe(true)
+    expect(await responseLists(stream, here)).toBe(true)
   })
 
   it('bounds the providers loaded per request', async () => {
@@ -401,7 +401,7 @@ describe('the DHT under attack', () => {
     const key = server.node.peerId.toCID().bytes
     await askDht(server, honest, question(ADD_PROVIDER, key, provider(honest, honest.node.getMultiaddrs())))
     const names = async (): Promise<boolean> =>
-      await answerNames(await askDht(server, honest, question(GET_PROVIDERS, key)), honest)
+      await responseLists(await askDht(server, honest, question(GET_PROVIDERS, key)), honest)
     await vi.waitFor(async () => {
       expect(await names()).toBe(true)
     })

@@ -8,7 +8,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { carrier, FRAME, frameHead, sendEncrypted, stopReading } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader, sendEncrypted, stopReading } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 import { field, LONG_ID } from './support/wire.ts'
@@ -38,7 +38,7 @@ describe('libp2p protocols under attack', () => {
     const a = await startNode({ role: 'coordinator', dht: true })
     const peer = await rawPeer()
     await greet(peer, a)
-    const muxer = carrier(peer)
+    const muxer = yamuxOf(peer)
     const handle = muxer.handleStreamMessage.bind(muxer)
     let isReset = false
     muxer.handleStreamMessage = frame => {
@@ -47,7 +47,7 @@ describe('libp2p protocols under attack', () => {
       handle(frame)
     }
     const begin = Buffer.concat([header, lines])
-    muxer.maConn.send(Buffer.concat([frameHead(STREAM, begin.length, FRAME.data, SYN), begin]))
+    muxer.maConn.send(Buffer.concat([yamuxHeader(STREAM, begin.length, FRAME.data, SYN), begin]))
     await until(() => isReset, 3000)
   })
 
@@ -59,15 +59,15 @@ describe('libp2p protocols under attack', () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     await greet(peer, a)
-    Object.assign(carrier(peer), { handlePing: () => undefined })
+    Object.assign(yamuxOf(peer), { handlePing: () => undefined })
     const frames = Array.from({ length: 2000 }, (__, i) => {
       const [type, stream] = frame(i)
-      return [frameHead(stream, 0, type, SYN), ...(stream === 0 ? [] : [frameHead(stream, 0, type, RESET)])]
+      return [yamuxHeader(stream, 0, type, SYN), ...(stream === 0 ? [] : [yamuxHeader(stream, 0, type, RESET)])]
     })
     // Freeze the clock, or a busy machine would read too slowly to reach the rate limit.
     const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     onTestFinished(() => clock.mockRestore())
-    carrier(peer).maConn.send(Buffer.concat(frames.flat()))
+    yamuxOf(peer).maConn.send(Buffer.concat(frames.flat()))
     await until(() => peer.node.getConnections().length === 0)
   })
 
@@ -78,14 +78,14 @@ describe('libp2p protocols under attack', () => {
     const said = Buffer.concat(Array.from({ length: MESSAGES }, () => framed(names).subarray()))
     const content = Buffer.concat([header, line('/ipfs/id/push/1.0.0'), said])
     return Array.from({ length: streams }, (_, i) =>
-      Buffer.concat([frameHead(1001 + 2 * i, content.length, FRAME.data, SYN), content])
+      Buffer.concat([yamuxHeader(1001 + 2 * i, content.length, FRAME.data, SYN), content])
     )
   }
 
   it.each([
     ['packets of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(0), 100_000)],
-    ['frames of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(48_000, frameHead(1, 0)), 60)],
-    ['names of protocols', (peer: RawPeer) => carrier(peer).maConn.send(Buffer.concat(namesOfProtocols(60)))]
+    ['frames of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(48_000, yamuxHeader(1, 0)), 60)],
+    ['names of protocols', (peer: RawPeer) => yamuxOf(peer).maConn.send(Buffer.concat(namesOfProtocols(60)))]
   ])('throttles a flood of %s without affecting peers at the same address', async (_, flood) => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const [peer, other] = [await rawPeer(), await rawPeer()]
@@ -110,7 +110,7 @@ describe('libp2p protocols under attack', () => {
     const a = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     await greet(peer, a)
-    const { stream } = carrier(peer).maConn as unknown as { readonly stream: Stream }
+    const { stream } = yamuxOf(peer).maConn as unknown as { readonly stream: Stream }
     stream.send(Buffer.alloc(1000))
     await until(() => peer.node.getConnections().length === 0, 3000)
   })
@@ -121,8 +121,8 @@ describe('libp2p protocols under attack', () => {
     const [peer, worker] = [await rawPeer(), await startNode({ peers: [a.address] })]
     await greet(peer, a)
     await until(() => a.ups.length === 2)
-    Object.assign(carrier(peer), { handlePing: () => undefined })
-    carrier(peer).maConn.send(Buffer.concat(Array.from({ length: 2000 }, () => frameHead(0, 0, FRAME.ping, 1))))
+    Object.assign(yamuxOf(peer), { handlePing: () => undefined })
+    yamuxOf(peer).maConn.send(Buffer.concat(Array.from({ length: 2000 }, () => yamuxHeader(0, 0, FRAME.ping, 1))))
     await until(() => a.downs.length === 1)
     await Promise.all(
       refs.map(async ref => await worker.transport.fetch(a.transport.self, ref, worker.blobs, deadline(30_000)))
@@ -135,7 +135,7 @@ describe('libp2p protocols under attack', () => {
     const peer = await rawPeer()
     const { remotePeer } = await peer.node.dial(multiaddr(a.address))
     await peer.node.services.ping.ping(remotePeer)
-    await Promise.all(Array.from({ length: 40 }, () => carrier(peer).createStream()))
+    await Promise.all(Array.from({ length: 40 }, () => yamuxOf(peer).createStream()))
     expect(await peer.node.services.ping.ping(remotePeer)).toBeGreaterThan(0)
   })
 
@@ -144,7 +144,7 @@ describe('libp2p protocols under attack', () => {
     const a = await startNode({ role: 'coordinator', clock: { now: () => Date.now() + aheadMs } })
     const peer = await rawPeer()
     await peer.node.dial(multiaddr(a.address))
-    const muxer = carrier(peer)
+    const muxer = yamuxOf(peer)
     const handle = muxer.handleStreamMessage.bind(muxer)
     let pinged = 0
     muxer.handleStreamMessage = frame => {
@@ -160,7 +160,7 @@ describe('libp2p protocols under attack', () => {
     const readOn = await stopReading(peer, a)
     const answer = Buffer.concat([header, line('/ipfs/ping/1.0.0'), Buffer.alloc(32)])
     const before = a.transport.traffic()
-    muxer.maConn.send(Buffer.concat([frameHead(pinged, answer.length), answer]))
+    muxer.maConn.send(Buffer.concat([yamuxHeader(pinged, answer.length), answer]))
     await until(() => a.transport.traffic() > before)
     readOn()
     // An unhandled error here would crash a node and fails the test run.
@@ -246,7 +246,7 @@ describe('libp2p protocols under attack', () => {
     const [connection] = peer.node.getConnections()
     endNext()
     // An unhandled error here would crash a node and fails the test run.
-    carrier(peer).maConn.send(Buffer.alloc(12, 0xff))
+    yamuxOf(peer).maConn.send(Buffer.alloc(12, 0xff))
     await until(() => connection?.status !== 'open')
   })
 

@@ -13,7 +13,7 @@ const RESERVED = Buffer.of(0x08, 2, 0x1a, 6, 0x08, 0x80, 0x80, 0x80, 0x80, 0x20,
 const CONNECTED = Buffer.of(0x08, 2, 0x28, 100)
 
 /** A relay whose requests the test handles. */
-async function falseRelay(onAsked: (stream: Stream, connection: Connection) => void): Promise<RawPeer> {
+async function fakeRelay(onAsked: (stream: Stream, connection: Connection) => void): Promise<RawPeer> {
   const relay = await rawPeer()
   await relay.node.handle(RELAY_V2_HOP_CODEC, async (stream, connection) => {
     await new StreamReader(stream).readMessage(100)
@@ -33,7 +33,7 @@ async function listenAt({ node }: RawPeer, relay: RawPeer): Promise<void> {
 describe('a malicious relay', () => {
   it('leaves no reservation when it disconnects as it responds', async () => {
     const peer = await rawPeer()
-    const relay = await falseRelay((stream, connection) => {
+    const relay = await fakeRelay((stream, connection) => {
       const { maConn, muxer } = connection as Connection & {
         readonly maConn: { readonly socket: { cork: () => void; uncork: () => void } }
         readonly muxer: { readonly maConn: MessageStream }
@@ -45,7 +45,7 @@ describe('a malicious relay', () => {
     })
     await listenAt(peer, relay).catch(() => undefined)
     await until(() => peer.node.getConnections().length === 0)
-    expect(peer.node.services.relays.reservationEnd(relay.peerId)).toBeUndefined()
+    expect(peer.node.services.relays.reservationExpiry(relay.peerId)).toBeUndefined()
     expect(peer.node.services.own.relayed()).toEqual([])
   })
 
@@ -53,7 +53,7 @@ describe('a malicious relay', () => {
     const addresses = Array.from({ length: 1600 }, (_, i) => Buffer.of(0x12, 8, 4, 11, 9, i >> 8, i & 255, 6, 1, 1))
     const reservation = framed(Buffer.concat([Buffer.of(0x08, 1), ...addresses])).subarray()
     const answer = Buffer.concat([Buffer.of(0x08, 2, 0x1a), reservation, Buffer.of(0x28, 100)])
-    const [peer, relay] = [await rawPeer(), await falseRelay(stream => stream.send(framed(answer)))]
+    const [peer, relay] = [await rawPeer(), await fakeRelay(stream => stream.send(framed(answer)))]
     const { remoteAddr } = await peer.node.dial(relay.node.getMultiaddrs())
     const reads = vi.spyOn(Object.getPrototypeOf(remoteAddr) as typeof remoteAddr, 'getComponents')
     await listenAt(peer, relay)
@@ -64,7 +64,7 @@ describe('a malicious relay', () => {
   it('cannot open a circuit with junk appended to its response', async () => {
     const [peer, far] = [await rawPeer(), await rawPeer()]
     const heard = Promise.withResolvers<unknown>()
-    const relay = await falseRelay(stream => {
+    const relay = await fakeRelay(stream => {
       new StreamReader(stream).readSome(100).then(heard.resolve, () => heard.resolve(undefined))
       stream.send(framed(CONNECTED, Buffer.alloc(100, 0xff)))
     })
@@ -75,7 +75,7 @@ describe('a malicious relay', () => {
   // They would be attributed to the other relay while bypassing its per-host rate limit.
   it('cannot deliver circuits through another relay of the node', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
-    const hostile = await falseRelay(stream => stream.send(framed(RESERVED)))
+    const hostile = await fakeRelay(stream => stream.send(framed(RESERVED)))
     for (const relay of [honest, hostile]) await listenAt(peer, relay)
     const through = multiaddr(`${addressOf(honest)}/p2p-circuit/p2p/${peer.peerId}`)
     const connection = await hostile.node.dial(through, { force: true })
@@ -105,13 +105,13 @@ describe('a malicious relay', () => {
   it('cannot cancel a request to another relay by responding late', async () => {
     const [peer, honest] = [await rawPeer(), await rawPeer({ serveRelay: true })]
     const asked = Promise.withResolvers<Stream>()
-    const late = listenAt(peer, await falseRelay(asked.resolve))
+    const late = listenAt(peer, await fakeRelay(asked.resolve))
     const stream = await asked.promise
     await peer.node.dial(honest.node.getMultiaddrs())
     void listenAt(peer, honest)
     stream.send(framed(RESERVED))
     await late
-    await until(() => peer.node.services.relays.reservationEnd(honest.peerId) !== undefined, 4000)
+    await until(() => peer.node.services.relays.reservationExpiry(honest.peerId) !== undefined, 4000)
   })
 })
 
@@ -120,16 +120,16 @@ describe('a relay reservation', () => {
     const limits = vi.spyOn(LIMITS as { relayReservationMs: number }, 'relayReservationMs', 'get').mockReturnValue(1500)
     onTestFinished(() => limits.mockRestore())
     const peer = await rawPeer()
-    const hadPlace: boolean[] = []
+    const hadReservation: boolean[] = []
     const told = (peer.node.services.relays.onNotRenewed = vi.fn())
-    const relay = await falseRelay(stream => {
-      hadPlace.push(peer.node.services.own.relayed().length > 0)
-      if (hadPlace.length === 1 || hadPlace.length === 3) stream.send(framed(RESERVED))
+    const relay = await fakeRelay(stream => {
+      hadReservation.push(peer.node.services.own.relayed().length > 0)
+      if (hadReservation.length === 1 || hadReservation.length === 3) stream.send(framed(RESERVED))
       else stream.abort(new Error('busy'))
     })
     await listenAt(peer, relay)
     await until(() => peer.node.services.own.relayed().length === 0, 4000)
-    expect(hadPlace.slice(0, 4)).toEqual([false, true, true, true])
+    expect(hadReservation.slice(0, 4)).toEqual([false, true, true, true])
     expect(told).toHaveBeenCalledWith(relay.peerId, expect.any(Error))
   })
 })

@@ -11,7 +11,7 @@ import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { Frame, type Message } from '../../src/protocol/control.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
-import { carrier, FRAME, frameHead, stopReading } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader, stopReading } from './support/carrier.ts'
 import { hello, messagesOf, startNode, startPair, tempDir, type TestNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 
@@ -260,7 +260,7 @@ describe('untrusted peers cannot exhaust memory', () => {
     const peer = await rawPeer()
     await greet(peer, a)
     await until(() => a.transport.peers().includes(peer.peerId))
-    carrier(peer).maConn.send(frameHead(1, 4e9))
+    yamuxOf(peer).maConn.send(yamuxHeader(1, 4e9))
     await until(() => peer.node.getConnections().length === 0)
     expect(b.transport.peers()).toEqual([a.transport.self])
   })
@@ -274,12 +274,17 @@ describe('untrusted peers cannot exhaust memory', () => {
     const before = process.memoryUsage().arrayBuffers
     const [PACKETS, FILLING] = [5000, 60_000]
     const id = Number((stream as unknown as { streamId: number }).streamId)
-    const packet = Buffer.concat([frameHead(id, 1), Buffer.alloc(1), frameHead(9999, FILLING), Buffer.alloc(FILLING)])
-    const { maConn } = carrier(peer)
+    const packet = Buffer.concat([
+      yamuxHeader(id, 1),
+      Buffer.alloc(1),
+      yamuxHeader(9999, FILLING),
+      Buffer.alloc(FILLING)
+    ])
+    const { maConn } = yamuxOf(peer)
     for (let i = 0; i < PACKETS; i++)
       if (!maConn.send(packet)) await new Promise(resolve => maConn.addEventListener('drain', resolve, { once: true }))
     // The pong arrives after everything before it was read.
-    await carrier(peer).ping()
+    await yamuxOf(peer).ping()
     expect(process.memoryUsage().arrayBuffers - before).toBeLessThan((PACKETS * FILLING) / 3)
   })
 
@@ -294,10 +299,10 @@ describe('untrusted peers cannot exhaust memory', () => {
     // The response blocks on this side, so later input is buffered.
     stream.send(framed(BlobRequest.encode(request)))
     stream.send(new Uint8Array(80_000))
-    const muxer = carrier(peer)
+    const muxer = yamuxOf(peer)
     await muxer.ping()
     const byte = Buffer.concat([
-      frameHead(Number((stream as unknown as { streamId: number }).streamId), 1),
+      yamuxHeader(Number((stream as unknown as { streamId: number }).streamId), 1),
       Buffer.of(0)
     ])
     const bytes = Buffer.concat(Array.from({ length: 4000 }, () => byte))
@@ -339,7 +344,7 @@ describe('untrusted peers cannot exhaust memory', () => {
     const a = await startNode({ role: 'coordinator', authorize: () => false })
     const peer = await rawPeer()
     const connection = await peer.node.dial(multiaddr(a.address))
-    const muxer = carrier(peer)
+    const muxer = yamuxOf(peer)
     const pong = muxer.handlePing.bind(muxer)
     const isSlow = new Promise<void>(resolve => {
       muxer.handlePing = head => {
@@ -367,7 +372,7 @@ describe('untrusted peers cannot exhaust memory', () => {
     await until(() => stream.remoteWriteStatus === 'closed')
     for (let i = 0; i < 2; i++) {
       stream.send(new Uint8Array(MORE))
-      await carrier(peer).ping()
+      await yamuxOf(peer).ping()
     }
     const streams = a.node.getConnections().flatMap(({ streams: all }) => all)
     expect(streams.filter(({ protocol }) => protocol === PING)).toHaveLength(1)
@@ -380,8 +385,8 @@ describe('untrusted peers cannot exhaust memory', () => {
     await greet(peer, a)
     await until(() => a.ups.length === 1)
     await stopReading(peer, a)
-    const pings = Buffer.concat(Array.from({ length: 10_000 }, () => frameHead(0, 1, FRAME.ping, 1)))
-    for (let i = 0; i < 12; i++) carrier(peer).maConn.send(pings)
+    const pings = Buffer.concat(Array.from({ length: 10_000 }, () => yamuxHeader(0, 1, FRAME.ping, 1)))
+    for (let i = 0; i < 12; i++) yamuxOf(peer).maConn.send(pings)
     await until(() => a.downs.length === 1)
   })
 

@@ -3,9 +3,9 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { readJoinCode, writeJoinCode } from '../../src/network/join-code.ts'
-import { joinCoordinator, JOINING } from '../../src/network/joining.ts'
+import { joinCoordinator, JOIN_PROTOCOL } from '../../src/network/joining.ts'
 import { writeNetworkKey } from '../../src/network/network-key.ts'
-import { answerQuestions } from '../../src/network/questions.ts'
+import { serveJsonRequests } from '../../src/network/questions.ts'
 import { JoinCodes } from '../../src/server/service/join-codes.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -33,8 +33,8 @@ describe('a join code', () => {
 
   it('detects typos and truncation', () => {
     const text = writeJoinCode(CODE)
-    const slip = `${text.slice(0, 30)}${text[30] === '7' ? '8' : '7'}${text.slice(31)}`
-    for (const wrong of [slip, text.slice(0, -5), '', 'my-code', 'x'.repeat(100_000)])
+    const typo = `${text.slice(0, 30)}${text[30] === '7' ? '8' : '7'}${text.slice(31)}`
+    for (const wrong of [typo, text.slice(0, -5), '', 'my-code', 'x'.repeat(100_000)])
       expect(() => readJoinCode(wrong)).toThrow('not a whole join code')
   })
 })
@@ -43,7 +43,7 @@ describe('joining with a code', () => {
   it.each(['x', 'é'])('ignores the remedy from a peer with a forged proof of %s characters', async letter => {
     const [{ node }, identity] = [await rawPeer(), await loadIdentity(await tempDir())]
     const answer = { proof: letter.repeat(43), refusal: 'it has moved', remedy: 'join with this code instead' }
-    await answerQuestions(node, JOINING, createLogger('silent'), async () => Promise.resolve(answer))
+    await serveJsonRequests(node, JOIN_PROTOCOL, createLogger('silent'), async () => Promise.resolve(answer))
     const code = { addresses: node.getMultiaddrs().map(String), endsAt: CODE.endsAt, secret: CODE.secret }
     const joined = joinCoordinator(code, { identity, name: 'attic', signal: new AbortController().signal })
     await expect(joined).rejects.toThrow('another machine answers')

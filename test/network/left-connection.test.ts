@@ -5,7 +5,7 @@ import { deadline } from '../../src/util/deadline.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 
 /** Starts a proxy to a node that forwards data but not the close. Returns its address. */
-async function withoutEnds({ address }: TestNode): Promise<string> {
+async function nonClosingProxy({ address }: TestNode): Promise<string> {
   const sockets: Socket[] = []
   const server = createServer(from => {
     const to = connect(Number(/\/tcp\/(\d+)/.exec(address)?.[1]), '127.0.0.1')
@@ -23,7 +23,7 @@ async function withoutEnds({ address }: TestNode): Promise<string> {
 // An on-path attacker needs no key to keep a connection open with an occasional byte.
 it('fetches from a reconnected peer whose old connection never closed', async () => {
   const far = await startNode({ role: 'coordinator', profile: 'open' })
-  const near = await startNode({ peers: [await withoutEnds(far)] })
+  const near = await startNode({ peers: [await nonClosingProxy(far)] })
   await until(() => far.ups.length === 1 && near.ups.length === 1)
   // Simulate a liveness timeout.
   near.transport.disconnect(far.transport.self, 'no sign of life')

@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises'
 import type { MulticastDNSComponents } from '@libp2p/mdns'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { isNearby, localDiscovery } from '../../src/network/libp2p/local-discovery.ts'
+import { isOnLocalNetwork, localDiscovery } from '../../src/network/libp2p/local-discovery.ts'
 import { until } from './support/nodes.ts'
 import { announcement, dnsRecord, PTR, TXT } from './support/wire.ts'
 
@@ -134,6 +134,6 @@ describe('mDNS discovery', () => {
       eth0: [{ family: 'IPv4', address: '93.184.216.34', cidr: '93.184.216.34/24' }]
     })) as unknown as typeof networkInterfaces
     const hosts = ['192.168.0.2', '93.184.216.1', '93.184.217.1']
-    expect(hosts.map(ip => isNearby(ip, interfaces))).toEqual([true, true, false])
+    expect(hosts.map(ip => isOnLocalNetwork(ip, interfaces))).toEqual([true, true, false])
   })
 })

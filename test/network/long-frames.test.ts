@@ -8,7 +8,7 @@ import { openPlainStore } from '../support/plain-store.ts'
 import { startNode, tempDir, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
-const STRANGERS = 6
+const UNTRUSTED_PEERS = 6
 
 it('a busy node admits large frames of untrusted peers in portions, without loss', async () => {
   const busy = Promise.withResolvers<void>()
@@ -31,22 +31,22 @@ it('a busy node admits large frames of untrusted peers in portions, without loss
       onFrame: async ({ peer, messages }) => {
         posted.set(peer, [...(posted.get(peer) ?? []), ...messages])
         for (const message of messages) loop.post(message)
-        await loop.room()
+        await loop.waitForCapacity()
       }
     }
   })
   const count = (): number => [...posted.values()].flat().length
   const sent = Array.from({ length: LIMITS.frameMessages }, (_, sentAtMs) => ({ heartbeat: { live: [], sentAtMs } }))
-  for (let i = 0; i < STRANGERS; i++) {
+  for (let i = 0; i < UNTRUSTED_PEERS; i++) {
     const stranger = await rawPeer()
     const stream = await greet(stranger, node)
     stream.send(framed(stranger.frame(sent)))
   }
 
-  await until(() => posted.size === STRANGERS)
+  await until(() => posted.size === UNTRUSTED_PEERS)
   expect(count()).toBeLessThan(1.2 * sent.length)
   busy.resolve()
-  await until(() => count() === STRANGERS * sent.length)
+  await until(() => count() === UNTRUSTED_PEERS * sent.length)
   for (const messages of posted.values()) expect(messages).toEqual(sent)
 })
 

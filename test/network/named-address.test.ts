@@ -8,8 +8,8 @@ import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/ke
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
-import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { ChaosProxy } from '../../src/cluster/chaos/proxy.ts'
 import { CONTROL_PROTOCOL } from '../../src/network/control/streams.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { StreamReader } from '../../src/network/stream-io.ts'
@@ -18,17 +18,17 @@ import { messagesOf, startNode, tempDir, type TestNode, until } from './support/
 import { greet, rawPeer } from './support/raw-peer.ts'
 
 const portOf = ({ address }: TestNode): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
-const addressOf = ({ port }: Pick<Link, 'port'>, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
+const addressOf = ({ port }: Pick<ChaosProxy, 'port'>, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
 
 /** A TCP proxy to `port`, which is closed by default. */
-async function linkTo(port = 1): Promise<Link> {
-  const link = await Link.open(port, new Dice(1))
+async function proxyTo(port = 1): Promise<ChaosProxy> {
+  const link = await ChaosProxy.open(port, new Prng(1))
   onTestFinished(async () => await link.close())
   return link
 }
 
 /** A data directory whose peer id is derived from `text`. */
-async function folderOf(text: string): Promise<{ readonly dataDir: string; readonly id: string }> {
+async function seededDataDir(text: string): Promise<{ readonly dataDir: string; readonly id: string }> {
   const key = await generateKeyPairFromSeed('Ed25519', createHash('sha256').update(text).digest())
   const dataDir = await tempDir()
   await writeFile(join(dataDir, 'identity.key'), privateKeyToProtobuf(key))
@@ -36,13 +36,18 @@ async function folderOf(text: string): Promise<{ readonly dataDir: string; reado
 }
 
 /** Fakes interval timers. The returned function advances to the next check of configured addresses. */
-function stoppedTime(): () => void {
+function fakeIntervals(): () => void {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
   return () => void vi.advanceTimersByTime(10_000)
 }
 
-async function staysWithout(between: Link, worker: TestNode, coordinator: TestNode, pass: () => void): Promise<void> {
+async function expectConnectedWithout(
+  between: ChaosProxy,
+  worker: TestNode,
+  coordinator: TestNode,
+  pass: () => void
+): Promise<void> {
   await until(() => worker.ups.length === 2 && coordinator.ups.length === 2)
   await between.close()
   pass()
@@ -55,28 +60,28 @@ async function staysWithout(between: Link, worker: TestNode, coordinator: TestNo
 // An attacker needs no key to proxy a connection and can slow it at will.
 describe('a worker returns to the configured address', () => {
   it('from an address discovered during an outage', async () => {
-    const pass = stoppedTime()
+    const pass = fakeIntervals()
     const coordinator = await startNode({ role: 'coordinator' })
     const { self } = coordinator.transport
-    const [named, between] = [await linkTo(), await linkTo(portOf(coordinator))]
+    const [configured, between] = [await proxyTo(), await proxyTo(portOf(coordinator))]
     const start = vi.spyOn(Dialer.prototype, 'start')
     onTestFinished(() => start.mockRestore())
-    const worker = await startNode({ peers: [addressOf(named, self)] })
+    const worker = await startNode({ peers: [addressOf(configured, self)] })
     const [dialer] = start.mock.contexts as Dialer[]
     dialer?.addDiscovered({ id: peerIdFromString(self), multiaddrs: [multiaddr(addressOf(between, self))] })
     await until(() => worker.ups.length === 1 && coordinator.ups.length === 1)
     pass()
     await delay(200)
     expect(worker.downs).toEqual([])
-    named.retarget(portOf(coordinator))
+    configured.retarget(portOf(coordinator))
     pass()
-    await staysWithout(between, worker, coordinator, pass)
+    await expectConnectedWithout(between, worker, coordinator, pass)
   })
 
   it('even while short-lived connections keep postponing the redial', async () => {
-    const pass = stoppedTime()
+    const pass = fakeIntervals()
     const dialed: object[] = []
-    const id = peerIdFromString((await folderOf('a')).id)
+    const id = peerIdFromString((await seededDataDir('a')).id)
     const dial = async (_: unknown, options: object): Promise<never> =>
       await new Promise(() => void dialed.push(options))
     const node = Object.assign(new EventTarget(), { getConnections: () => [], dial })
@@ -94,16 +99,19 @@ describe('a worker returns to the configured address', () => {
     ['a', 'b'],
     ['b', 'a']
   ])('from a connection that the coordinator dialled, whichever id is lower: %s, %s', async (one, other) => {
-    const pass = stoppedTime()
-    const [named, { dataDir, id }] = [await linkTo(), await folderOf(one)]
-    const worker = await startNode({ dataDir: (await folderOf(other)).dataDir, peers: [addressOf(named, id)] })
-    const between = await linkTo(portOf(worker))
+    const pass = fakeIntervals()
+    const [configured, { dataDir, id }] = [await proxyTo(), await seededDataDir(one)]
+    const worker = await startNode({
+      dataDir: (await seededDataDir(other)).dataDir,
+      peers: [addressOf(configured, id)]
+    })
+    const between = await proxyTo(portOf(worker))
     const peers = [addressOf(between, worker.transport.self)]
     const coordinator = await startNode({ role: 'coordinator', dataDir, peers })
     await until(() => worker.ups.length === 1 && coordinator.ups.length === 1)
-    named.retarget(portOf(coordinator))
+    configured.retarget(portOf(coordinator))
     pass()
-    await staysWithout(between, worker, coordinator, pass)
+    await expectConnectedWithout(between, worker, coordinator, pass)
   })
 })
 
@@ -118,9 +126,9 @@ it('dials no discovered address of a peer until its configured address has faile
   onTestFinished(() => start.mockRestore())
   const worker = await startNode({ peers: [addressOf(silent.address() as AddressInfo, self)] })
   const [dialer] = start.mock.contexts as Dialer[]
-  const { id } = await folderOf('a')
+  const { id } = await seededDataDir('a')
   // Advertised as another peer's relay. A DHT response has the same effect.
-  const asRelay = multiaddr(`${addressOf(await linkTo(portOf(coordinator)), self)}/p2p-circuit`)
+  const asRelay = multiaddr(`${addressOf(await proxyTo(portOf(coordinator)), self)}/p2p-circuit`)
   dialer?.addDiscovered({ id: peerIdFromString(id), multiaddrs: [asRelay] })
   await until(() => dialer?.isWanted(id) === false || worker.ups.length > 0)
   expect(worker.ups).toEqual([])
@@ -144,12 +152,12 @@ it('a Hello timeout does not close the healthy connection to the same peer', asy
 })
 
 it.each(['worker', 'coordinator'] as const)('mutually configured peers keep their connection: %s', async role => {
-  const pass = stoppedTime()
-  const [named, { dataDir, id }] = [await linkTo(), await folderOf('a')]
-  const a = await startNode({ role, peers: [addressOf(named, id)] })
+  const pass = fakeIntervals()
+  const [configured, { dataDir, id }] = [await proxyTo(), await seededDataDir('a')]
+  const a = await startNode({ role, peers: [addressOf(configured, id)] })
   const b = await startNode({ role, dataDir, peers: [a.address] })
   await until(() => a.ups.length === 1 && b.ups.length === 1)
-  named.retarget(portOf(b))
+  configured.retarget(portOf(b))
   pass()
   await delay(300)
   expect([a.downs, b.downs]).toEqual([[], []])

@@ -1,14 +1,14 @@
 import { peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
-import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { ChaosProxy } from '../../src/cluster/chaos/proxy.ts'
 import { LIMITS } from '../../src/model/limits.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
-import { TOLD } from '../../src/network/libp2p/dial-queue.ts'
+import { CONFIGURED_DIAL_PRIORITY } from '../../src/network/libp2p/dial-queue.ts'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
-import { answerQuestions } from '../../src/network/questions.ts'
+import { serveJsonRequests } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
@@ -17,19 +17,19 @@ import { behindRelay } from './support/relayed.ts'
 
 const addressOf = ({ node }: RawPeer): string => String(node.getMultiaddrs()[0])
 const portOf = (address: string): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])
-const at = ({ port }: Link, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
+const at = ({ port }: ChaosProxy, peer: string): string => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`
 const isAt = ({ transport }: TestNode, relay: string): boolean =>
   transport.addresses().some(address => address.includes(`/p2p/${relay}/p2p-circuit`))
 
 /** A TCP proxy to `port`, which is closed by default. */
-async function linkTo(port = 1): Promise<Link> {
-  const link = await Link.open(port, new Dice(1))
+async function proxyTo(port = 1): Promise<ChaosProxy> {
+  const link = await ChaosProxy.open(port, new Prng(1))
   onTestFinished(async () => await link.close())
   return link
 }
 
 /** Returns a wait function that fast-forwards the periodic checks of relays and configured addresses. */
-function fastLooks(): (condition: () => boolean) => Promise<void> {
+function fastForwarder(): (condition: () => boolean) => Promise<void> {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
   return async condition =>
@@ -44,7 +44,10 @@ function fastLooks(): (condition: () => boolean) => Promise<void> {
 }
 
 /** A node without listeners, and a function that feeds it a discovered peer. */
-async function hidden(role: 'coordinator' | 'worker', peers: string[]): Promise<[TestNode, (to: string) => void]> {
+async function startUnreachableNode(
+  role: 'coordinator' | 'worker',
+  peers: string[]
+): Promise<[TestNode, (to: string) => void]> {
   const start = vi.spyOn(Dialer.prototype, 'start')
   const node = await startNode({ role, listen: [], peers })
   const [dialer] = start.mock.contexts as Dialer[]
@@ -56,48 +59,48 @@ async function hidden(role: 'coordinator' | 'worker', peers: string[]): Promise<
 
 describe('a coordinator gets a reservation at its configured relay', () => {
   it('after untrusted relays took all slots during an outage', async () => {
-    const [looked, named] = [fastLooks(), await linkTo()]
+    const [eventually, configured] = [fastForwarder(), await proxyTo()]
     const relay = await startNode({ serveRelay: true })
-    const [coordinator, find] = await hidden('coordinator', [at(named, relay.transport.self)])
+    const [coordinator, find] = await startUnreachableNode('coordinator', [at(configured, relay.transport.self)])
     const strangers = await Promise.all([1, 2, 3].map(async () => await startNode({ serveRelay: true })))
     for (const { address } of strangers) find(address)
-    await looked(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
-    named.retarget(portOf(relay.address))
-    await looked(() => isAt(coordinator, relay.transport.self))
+    await eventually(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
+    configured.retarget(portOf(relay.address))
+    await eventually(() => isAt(coordinator, relay.transport.self))
   })
 
   it('when three untrusted peers claim that it is reachable', async () => {
-    const [looked, named, relay] = [fastLooks(), await linkTo(), await rawPeer({ serveRelay: true })]
-    const coordinator = await startNode({ role: 'coordinator', peers: [at(named, relay.peerId)] })
+    const [eventually, configured, relay] = [fastForwarder(), await proxyTo(), await rawPeer({ serveRelay: true })]
+    const coordinator = await startNode({ role: 'coordinator', peers: [at(configured, relay.peerId)] })
     const [liars, asked] = [[await rawPeer(), await rawPeer(), await rawPeer()], new Set<RawPeer>()]
     for (const peer of [relay, ...liars])
-      await answerQuestions(peer.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+      await serveJsonRequests(peer.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
         asked.add(peer)
         const outcome = peer === relay ? ('TIMED_OUT' as const) : ('DIALED' as const)
         return await Promise.resolve({ results: addresses.map(address => ({ address, outcome })) })
       })
     for (const liar of liars) await greet(liar, coordinator)
-    await looked(() => asked.size === 3)
-    named.retarget(portOf(addressOf(relay)))
-    await looked(() => isAt(coordinator, relay.peerId))
+    await eventually(() => asked.size === 3)
+    configured.retarget(portOf(addressOf(relay)))
+    await eventually(() => isAt(coordinator, relay.peerId))
   })
 
   it('when that relay first connected through an untrusted relay', async () => {
-    const [looked, named] = [fastLooks(), await linkTo()]
+    const [eventually, configured] = [fastForwarder(), await proxyTo()]
     const [stranger, first] = [await startNode({ serveRelay: true }), await startNode()]
     const { self } = first.transport
     await first.transport.close()
-    const [coordinator, find] = await hidden('coordinator', [at(named, self)])
+    const [coordinator, find] = await startUnreachableNode('coordinator', [at(configured, self)])
     find(stranger.address)
-    await looked(() => isAt(coordinator, stranger.transport.self))
+    await eventually(() => isAt(coordinator, stranger.transport.self))
     const relay = await startNode({
       serveRelay: true,
       dataDir: first.dataDir,
       peers: coordinator.transport.addresses()
     })
     await until(() => coordinator.transport.peers().includes(self))
-    named.retarget(portOf(relay.address))
-    await looked(() => isAt(coordinator, self))
+    configured.retarget(portOf(relay.address))
+    await eventually(() => isAt(coordinator, self))
   })
 })
 
@@ -117,15 +120,17 @@ it('a relay reaches a node on the connection that made the reservation', async (
 })
 
 it('a worker returns to the configured address of a relay', async () => {
-  const looked = fastLooks()
+  const eventually = fastForwarder()
   const { relay, far } = await behindRelay()
-  const [named, between] = [await linkTo(), await linkTo(portOf(addressOf(relay)))]
-  const [, find] = await hidden('worker', [`${at(named, relay.peerId)}/p2p-circuit/p2p/${far.peerId}`])
+  const [configured, between] = [await proxyTo(), await proxyTo(portOf(addressOf(relay)))]
+  const [, find] = await startUnreachableNode('worker', [
+    `${at(configured, relay.peerId)}/p2p-circuit/p2p/${far.peerId}`
+  ])
   find(at(between, relay.peerId))
   await until(() => relay.node.getConnections().length === 2)
   const [, passedOn] = relay.node.getConnections()
-  named.retarget(portOf(addressOf(relay)))
-  await looked(() => passedOn?.status !== 'open')
+  configured.retarget(portOf(addressOf(relay)))
+  await eventually(() => passedOn?.status !== 'open')
   await until(() => far.node.getConnections().length === 2)
 })
 
@@ -138,7 +143,7 @@ describe('relayed dials to untrusted peers', () => {
     const dial = async ({ peerId }: RawPeer) => await node.dial(multiaddr(`${circuit}/p2p/${peerId}`))
     const dialled = await Promise.allSettled(strangers.map(dial))
     await node.services.own.listen(circuit)
-    await node.dial(multiaddr(address), { priority: TOLD } as object)
+    await node.dial(multiaddr(address), { priority: CONFIGURED_DIAL_PRIORITY } as object)
     const open = dialled.flatMap(result => (result.status === 'fulfilled' ? result.value : []))
     expect(open).toHaveLength(4)
     for (const connection of open) connection.abort(new Error('others may come'))

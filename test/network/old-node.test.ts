@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { createNetworkKey } from '../../src/network/network-key.ts'
-import { numberHashesAreKnown } from '../../src/util/number-hashes.ts'
+import { isVulnerableToHashFlooding } from '../../src/util/number-hashes.ts'
 import { startNode, tempDir } from './support/nodes.ts'
 
 /** Calls `start` as if numeric strings hashed to their value, so that those with equal low bits collide in a Set. */
@@ -38,6 +38,6 @@ it('starts only in a private network on a Node.js that is vulnerable to hash flo
 
 it('ignores the timing on releases that have the fix', () => {
   const versions = ['20.20.1', '20.20.2', '22.9.9', '22.23.0', '23.11.1', '24.14.0', '24.14.1', '26.0.0']
-  const vulnerable = versions.filter(version => underOldNode(numberHashesAreKnown, version))
+  const vulnerable = versions.filter(version => underOldNode(isVulnerableToHashFlooding, version))
   expect(vulnerable).toEqual(['20.20.1', '22.9.9', '23.11.1', '24.14.0'])
 })

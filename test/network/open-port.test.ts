@@ -1,9 +1,9 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
-import { reachedAt } from '../../src/network/addresses.ts'
+import { resolvedRemoteAddress } from '../../src/network/addresses.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
-import { TOLD } from '../../src/network/libp2p/dial-queue.ts'
-import { keepStrangersDirect } from '../../src/network/limits/open-port.ts'
+import { CONFIGURED_DIAL_PRIORITY } from '../../src/network/libp2p/dial-queue.ts'
+import { requireDirectConnections } from '../../src/network/limits/open-port.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
@@ -18,7 +18,7 @@ function coordinator() {
     services: { own: { listening: () => listening } }
   })
   const policy = new DialPolicy(false, () => ({ eth: [{ address: '11.22.33.2' }] }) as never)
-  const { hostOf } = keepStrangersDirect({
+  const { hostOf } = requireDirectConnections({
     node: node as never,
     policy,
     isNamed: peer => peer === 'own',
@@ -96,6 +96,6 @@ it('dials DNS names only when configured and exposes the resolved address', asyn
   policy.allow(name)
   const { node } = await rawPeer({ policy })
   await expect(node.dial(name)).rejects.toThrow(/only a name/)
-  const asTold = { priority: TOLD, force: true }
-  expect(String(reachedAt(await node.dial(name, asTold)))).toBe(address.replace(/\/p2p.*/, ''))
+  const asTold = { priority: CONFIGURED_DIAL_PRIORITY, force: true }
+  expect(String(resolvedRemoteAddress(await node.dial(name, asTold)))).toBe(address.replace(/\/p2p.*/, ''))
 })

@@ -3,16 +3,16 @@ import { type AddressInfo, createServer } from 'node:net'
 import { multiaddr } from '@multiformats/multiaddr'
 import { toString } from 'uint8arrays/to-string'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
+import { ConnectionSlots } from '../../src/network/limits/connection-places.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
-import { TOLD } from '../../src/network/libp2p/dial-queue.ts'
+import { CONFIGURED_DIAL_PRIORITY } from '../../src/network/libp2p/dial-queue.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { rawPeer } from './support/raw-peer.ts'
 import { behindRelay } from './support/relayed.ts'
 
 const RELAY = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
 
-const STRANGERS = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
+const UNTRUSTED_PEERS = Array.from({ length: 200 }, (_, i) => `stranger ${i}`)
 
 /** The peers that remain connected after a node dials these in order. */
 function keptOf(
@@ -22,7 +22,7 @@ function keptOf(
 ): readonly string[] {
   const open: { readonly remotePeer: string; status: string }[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => open })
-  new ConnectionPlaces({
+  new ConnectionSlots({
     node: node as never,
     isNamed: peer => peer === 'named',
     isKnown: peer => peer === 'known',
@@ -47,20 +47,20 @@ function keptOf(
 it('keeps the required and the most recent outbound connections', () => {
   const needed = ['named', 'known', RELAY, 'wanted']
   const kept = keptOf(
-    [...needed, ...STRANGERS],
+    [...needed, ...UNTRUSTED_PEERS],
     peer => `/ip4/192.88.98.1/tcp/1${peer === 'wanted' ? `/p2p/${RELAY}/p2p-circuit` : ''}`,
     peer => peer === 'wanted'
   )
-  expect(kept).toEqual([...needed, ...STRANGERS.slice(-64)])
+  expect(kept).toEqual([...needed, ...UNTRUSTED_PEERS.slice(-64)])
 })
 
 it('caps outbound connections to discovered coordinators per host', () => {
   const kept = keptOf(
-    [...STRANGERS, 'named', 'known', 'other'],
+    [...UNTRUSTED_PEERS, 'named', 'known', 'other'],
     peer => `/ip4/192.88.98.${peer === 'other' ? 2 : 1}/tcp/1`,
     () => true
   )
-  expect(kept).toEqual([...STRANGERS.slice(0, 16), 'named', 'known', 'other'])
+  expect(kept).toEqual([...UNTRUSTED_PEERS.slice(0, 16), 'named', 'known', 'other'])
 })
 
 // The address could lead to a connected coordinator, and the new connection would replace the good one.
@@ -110,7 +110,7 @@ it('rate-limits relayed dials except to configured peers', async () => {
   await expect(node.dial(address)).rejects.toThrow('too often')
   // The relay's real address is charged, not the advertised one.
   expect(String(takeDial.mock.lastCall?.[0])).toMatch(/^\/ip4\/127\.0\.0\.1\/.*p2p-circuit/)
-  await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow('NO_RESERVATION')
+  await expect(node.dial(address, { priority: CONFIGURED_DIAL_PRIORITY } as object)).rejects.toThrow('NO_RESERVATION')
 })
 
 it('rate-limits dials per host except to configured peers', async () => {
@@ -133,6 +133,6 @@ it('rate-limits dials per host except to configured peers', async () => {
   // An attacker can advertise the same address with any id, to get this host rate-limited there.
   await expect(node.dial(address.encapsulate(`/p2p/${RELAY}`))).rejects.toThrow()
   expect(dials).toBe(64)
-  await expect(node.dial(address, { priority: TOLD } as object)).rejects.toThrow()
+  await expect(node.dial(address, { priority: CONFIGURED_DIAL_PRIORITY } as object)).rejects.toThrow()
   expect(dials).toBe(65)
 })

@@ -4,8 +4,8 @@ import { PeerRecord, RecordEnvelope } from '@libp2p/peer-record'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, vi } from 'vitest'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
-import { answerQuestions, askPeer } from '../../src/network/questions.ts'
-import { PeerExchange, PEERS, readPeers } from '../../src/network/reach/peer-exchange.ts'
+import { serveJsonRequests, sendJsonRequest } from '../../src/network/questions.ts'
+import { PeerExchange, PEER_EXCHANGE, readPeers } from '../../src/network/reach/peer-exchange.ts'
 import { StreamReader } from '../../src/network/stream-io.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { startNode, until } from './support/nodes.ts'
@@ -40,21 +40,21 @@ describe('peer exchange', () => {
   })
 
   it('omits a coordinator that opted out of the DHT', async () => {
-    const [teller, listed, unlisted] = [await rawPeer(), await rawPeer({ dht: true }), await rawPeer()]
+    const [responder, listed, unlisted] = [await rawPeer(), await rawPeer({ dht: true }), await rawPeer()]
     let heard = 0
-    teller.node.addEventListener('peer:identify', () => heard++)
+    responder.node.addEventListener('peer:identify', () => heard++)
     await new PeerExchange({
-      node: teller.node,
+      node: responder.node,
       clock: { now: () => 0 },
       log: createLogger('silent'),
       policy: new DialPolicy(false),
       coordinators: () => [unlisted.peerId, listed.peerId],
       onFound: () => undefined
     }).start()
-    for (const { node } of [listed, unlisted]) await teller.node.dial(node.getMultiaddrs())
+    for (const { node } of [listed, unlisted]) await responder.node.dial(node.getMultiaddrs())
     await until(() => heard === 2)
-    const connection = await (await rawPeer()).node.dial(teller.node.getMultiaddrs())
-    const found = await readPeers((await askPeer(connection, PEERS, {}, never)).records)
+    const connection = await (await rawPeer()).node.dial(responder.node.getMultiaddrs())
+    const found = await readPeers((await sendJsonRequest(connection, PEER_EXCHANGE, {}, never)).records)
     expect(found.map(({ id }) => id.toString())).toEqual([listed.peerId])
   })
 
@@ -62,7 +62,7 @@ describe('peer exchange', () => {
     const node = await startNode({ role: 'coordinator' })
     const peer = await rawPeer()
     const connection = await peer.node.dial(multiaddr(node.address))
-    const listOf = async (): Promise<unknown> => await askPeer(connection, PEERS, {}, never)
+    const listOf = async (): Promise<unknown> => await sendJsonRequest(connection, PEER_EXCHANGE, {}, never)
     expect(await listOf()).toEqual({ records: [] })
     await expect(listOf()).rejects.toThrow()
   })
@@ -85,22 +85,22 @@ describe('peer exchange', () => {
     await coordinator.node.dial(a.node.getMultiaddrs())
     await until(() => heard > 0)
     const get = vi.spyOn(a.node.peerStore, 'get')
-    const askAsNewcomer = async (): Promise<string[]> => {
+    const queryAsNewPeer = async (): Promise<string[]> => {
       const connection = await (await rawPeer()).node.dial(a.node.getMultiaddrs())
-      const found = await readPeers((await askPeer(connection, PEERS, {}, never)).records)
+      const found = await readPeers((await sendJsonRequest(connection, PEER_EXCHANGE, {}, never)).records)
       return found.flatMap(({ multiaddrs }) => multiaddrs.map(String))
     }
-    for (let i = 0; i < 8; i++) expect(await askAsNewcomer()).toHaveLength(1)
+    for (let i = 0; i < 8; i++) expect(await queryAsNewPeer()).toHaveLength(1)
     // The identify pushes at startup also read the record.
     expect(get.mock.calls.filter(([peer]) => peer.equals(coordinator.peerId)).length).toBeLessThan(8)
     await coordinator.node.services.own.listen('/ip4/127.0.0.2/tcp/0')
-    await vi.waitFor(async () => expect(await askAsNewcomer()).toHaveLength(2), { ...SOON, interval: 500 })
+    await vi.waitFor(async () => expect(await queryAsNewPeer()).toHaveLength(2), { ...SOON, interval: 500 })
   })
 
   it('accepts only records signed by their subject', async () => {
-    const [honest, liar] = [generateKeyPair('Ed25519'), generateKeyPair('Ed25519')]
+    const [honest, attacker] = [generateKeyPair('Ed25519'), generateKeyPair('Ed25519')]
     const good = await signedRecord(honest)
-    const forged = await signedRecord(honest, liar)
+    const forged = await signedRecord(honest, attacker)
     const broken = Buffer.from(good)
     broken[good.length - 5]! ^= 1
     const records = [forged, broken, Buffer.alloc(3000), Buffer.of(1, 2, 3), good].map(it => it.toString('base64'))
@@ -109,17 +109,17 @@ describe('peer exchange', () => {
   })
 
   it('drops loopback and private addresses', async () => {
-    const [asker, liar] = [await rawPeer(), await rawPeer()]
+    const [requester, attacker] = [await rawPeer(), await rawPeer()]
     const records = await Promise.all([
       signedRecord(undefined, undefined, ['/ip4/127.0.0.1/tcp/22', '/ip4/192.168.1.1/tcp/80']),
       signedRecord(undefined, undefined, ['/ip4/127.0.0.1/tcp/22', '/ip4/11.22.33.44/tcp/4001'])
     ])
-    await answerQuestions(liar.node, PEERS, createLogger('silent'), async () =>
+    await serveJsonRequests(attacker.node, PEER_EXCHANGE, createLogger('silent'), async () =>
       Promise.resolve({ records: records.map(it => it.toString('base64')) })
     )
     const found: string[][] = []
     const exchange = new PeerExchange({
-      node: asker.node,
+      node: requester.node,
       clock: { now: () => 0 },
       log: createLogger('silent'),
       policy: new DialPolicy(false),
@@ -128,7 +128,7 @@ describe('peer exchange', () => {
         found.push(multiaddrs.map(String))
       }
     })
-    const connection = await asker.node.dial(liar.node.getMultiaddrs())
+    const connection = await requester.node.dial(attacker.node.getMultiaddrs())
     await exchange.ask(connection)
     expect(found).toEqual([['/ip4/11.22.33.44/tcp/4001']])
     await exchange.ask(connection)
@@ -139,50 +139,50 @@ describe('peer exchange', () => {
     ['outbound', 1],
     ['inbound', 0]
   ])('accepts private addresses only from a peer dialled at one: %s', async (direction, count) => {
-    const [asker, teller, onFound] = [await rawPeer(), await rawPeer(), vi.fn()]
+    const [requester, responder, onFound] = [await rawPeer(), await rawPeer(), vi.fn()]
     const records = [(await signedRecord(undefined, undefined, ['/ip4/172.17.0.9/tcp/22'])).toString('base64')]
     const log = createLogger('silent')
-    await answerQuestions(teller.node, PEERS, log, async () => Promise.resolve({ records }))
-    const connection = await asker.node.dial(teller.node.getMultiaddrs())
+    await serveJsonRequests(responder.node, PEER_EXCHANGE, log, async () => Promise.resolve({ records }))
+    const connection = await requester.node.dial(responder.node.getMultiaddrs())
     Object.assign(connection, { direction, remoteAddr: multiaddr('/ip4/172.17.0.1/tcp/1') })
     const about = { clock: { now: () => 0 }, log, policy: new DialPolicy(false), coordinators: () => [], onFound }
-    await new PeerExchange({ node: asker.node, ...about }).ask(connection)
+    await new PeerExchange({ node: requester.node, ...about }).ask(connection)
     expect(onFound).toHaveBeenCalledTimes(count)
   })
 
   it('leaks no stream on an oversized response', async () => {
-    const [asker, liar] = [await rawPeer(), await rawPeer()]
-    await liar.node.handle(PEERS.name, async stream => {
+    const [requester, attacker] = [await rawPeer(), await rawPeer()]
+    await attacker.node.handle(PEER_EXCHANGE.name, async stream => {
       await new StreamReader(stream).readMessage(16)
       stream.send(new Uint8Array([255, 255, 255, 127]))
     })
     const exchange = new PeerExchange({
-      node: asker.node,
+      node: requester.node,
       clock: { now: () => 0 },
       log: createLogger('silent'),
       policy: new DialPolicy(false),
       coordinators: () => [],
       onFound: () => undefined
     })
-    const connection = await asker.node.dial(liar.node.getMultiaddrs())
+    const connection = await requester.node.dial(attacker.node.getMultiaddrs())
     await exchange.ask(connection)
-    expect(connection.streams.filter(({ protocol }) => protocol === PEERS.name)).toEqual([])
+    expect(connection.streams.filter(({ protocol }) => protocol === PEER_EXCHANGE.name)).toEqual([])
   })
 })
 
 // A list of thousands of addresses takes a third of a second to parse and can name the next peer to query.
 it('limits outgoing peer exchange requests per host', async () => {
-  const [{ node }, teller] = [await rawPeer(), await rawPeer()]
+  const [{ node }, responder] = [await rawPeer(), await rawPeer()]
   const log = createLogger('silent')
   let lists = 0
-  await answerQuestions(teller.node, PEERS, log, () => {
+  await serveJsonRequests(responder.node, PEER_EXCHANGE, log, () => {
     lists++
     return Promise.resolve({ records: [] })
   })
   const policy = new DialPolicy(false)
   const clock = { now: () => 0 }
   const exchange = new PeerExchange({ node, clock, log, policy, coordinators: () => [], onFound: () => undefined })
-  const connection = await node.dial(teller.node.getMultiaddrs())
+  const connection = await node.dial(responder.node.getMultiaddrs())
   const askAt = async (ip: string): Promise<void> => {
     const remotePeer = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
     await exchange.ask({ ...connection, remotePeer, remoteAddr: multiaddr(`/ip4/${ip}/tcp/4001`) })

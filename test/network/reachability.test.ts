@@ -3,16 +3,20 @@ import { multiaddr, type ProtocolCodec, registry } from '@multiformats/multiaddr
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostNetwork } from '../../src/network/addresses.ts'
-import { answerQuestions, askPeer } from '../../src/network/questions.ts'
+import { serveJsonRequests, sendJsonRequest } from '../../src/network/questions.ts'
 import { DIAL_BACK, DialBackRate, type DialBackResult, planDials } from '../../src/network/reach/dial-back.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 
-async function askAt(peer: RawPeer, of: TestNode, addresses: readonly string[]): Promise<readonly DialBackResult[]> {
+async function requestDialBack(
+  peer: RawPeer,
+  of: TestNode,
+  addresses: readonly string[]
+): Promise<readonly DialBackResult[]> {
   const connection = await peer.node.dial(multiaddr(of.address))
-  return (await askPeer(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(10_000))).results
+  return (await sendJsonRequest(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(10_000))).results
 }
 
 describe('dial-back', () => {
@@ -91,7 +95,7 @@ describe('dial-back', () => {
     const port = Number(/tcp\/(\d+)/.exec(stranger.address)?.[1])
     const coordinator = await startNode({ role: 'coordinator' })
     const address = `/ip4/127.0.0.1/tcp/${port}`
-    expect(await askAt(await rawPeer(), coordinator, [address])).toEqual([{ address, outcome: 'WRONG_PEER' }])
+    expect(await requestDialBack(await rawPeer(), coordinator, [address])).toEqual([{ address, outcome: 'WRONG_PEER' }])
   })
 
   it('dials only the source IP of the request', () => {
@@ -117,16 +121,16 @@ describe('dial-back', () => {
   it('does not probe local ports for a loopback peer, which may be proxied', async () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const address = `/ip4/127.0.0.1/tcp/${await unusedPort()}`
-    expect(await askAt(await rawPeer(), node, [address])).toEqual([{ address, outcome: 'NOT_YOURS' }])
+    expect(await requestDialBack(await rawPeer(), node, [address])).toEqual([{ address, outcome: 'NOT_YOURS' }])
   })
 
   // Parsing sixteen long addresses costs three times what the stream is charged.
   it('parses no addresses of a rate-limited peer', async () => {
     const [node, peer] = [await startNode({ profile: 'open' }), await rawPeer()]
-    for (let i = 0; i < 4; i++) await askAt(peer, node, [])
+    for (let i = 0; i < 4; i++) await requestDialBack(peer, node, [])
     const read = vi.spyOn(registry.getProtocol('ip6') as Required<ProtocolCodec>, 'stringToValue')
     onTestFinished(() => read.mockRestore())
-    await expect(askAt(peer, node, ['/ip6/2001:db8::7/tcp/1'])).rejects.toThrow()
+    await expect(requestDialBack(peer, node, ['/ip6/2001:db8::7/tcp/1'])).rejects.toThrow()
     expect(read).not.toHaveBeenCalledWith('2001:db8::7')
   })
 
@@ -171,8 +175,8 @@ describe('dial-back', () => {
   })
 
   it('accepts at most one new IP per peer, and only with a listening port', async () => {
-    const liar = await rawPeer()
-    const lies = [
+    const attacker = await rawPeer()
+    const forged = [
       '/ip4/198.18.0.1/tcp/PORT',
       '/ip4/11.1.1.1/tcp/PORT',
       '/ip4/12.1.1.1/tcp/PORT',
@@ -181,13 +185,13 @@ describe('dial-back', () => {
       'no address',
       '/ip4/198.18.0.1/tcp/PORT/ws'
     ]
-    await answerQuestions(liar.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+    await serveJsonRequests(attacker.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
       const port = /\d+$/.exec(addresses[0] ?? '')?.[0] ?? ''
       return await Promise.resolve({
-        results: lies.map(lie => ({ address: lie.replace('PORT', port), outcome: 'DIALED' as const }))
+        results: forged.map(lie => ({ address: lie.replace('PORT', port), outcome: 'DIALED' as const }))
       })
     })
-    const node = await startNode({ peers: [liar.node.getMultiaddrs()[0]?.toString() ?? ''] })
+    const node = await startNode({ peers: [attacker.node.getMultiaddrs()[0]?.toString() ?? ''] })
     await vi.waitFor(
       () => {
         expect(node.transport.reachability().checkedAt).toBeDefined()
@@ -202,23 +206,23 @@ describe('dial-back', () => {
   it('replaces an observed address when the same peer reports another', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
     onTestFinished(() => void vi.useRealTimers())
-    const liar = await rawPeer()
+    const attacker = await rawPeer()
     let [asked, now] = [0, Date.now()]
-    await answerQuestions(liar.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+    await serveJsonRequests(attacker.node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
       const address = `/ip4/11.1.1.${++asked}/tcp/${/\d+$/.exec(addresses[0] ?? '')?.[0] ?? ''}`
       return await Promise.resolve({ results: [{ address, outcome: 'DIALED' as const }] })
     })
     const { transport, address } = await startNode({ clock: { now: () => now } })
-    const { remotePeer } = await liar.node.dial(multiaddr(address))
-    const lies = (addresses: readonly string[]): string[] => addresses.flatMap(it => /11\.1\.1\.\d+/.exec(it) ?? [])
+    const { remotePeer } = await attacker.node.dial(multiaddr(address))
+    const forged = (addresses: readonly string[]): string[] => addresses.flatMap(it => /11\.1\.1\.\d+/.exec(it) ?? [])
     for (const ip of ['11.1.1.1', '11.1.1.2']) {
       now += 3_600_000
       vi.advanceTimersByTime(2000)
-      await until(() => lies(transport.addresses()).includes(ip))
-      expect(lies(transport.addresses())).toEqual([ip])
+      await until(() => forged(transport.addresses()).includes(ip))
+      expect(forged(transport.addresses())).toEqual([ip])
     }
-    const { signedPeerRecord } = await liar.node.services.identify.identify(await liar.node.dial(remotePeer))
-    expect(lies(signedPeerRecord?.addresses.map(String) ?? [])).toEqual(['11.1.1.2'])
+    const { signedPeerRecord } = await attacker.node.services.identify.identify(await attacker.node.dial(remotePeer))
+    expect(forged(signedPeerRecord?.addresses.map(String) ?? [])).toEqual(['11.1.1.2'])
     expect(transport.addresses({ isSure: true })).toEqual([address])
   })
 
@@ -226,9 +230,9 @@ describe('dial-back', () => {
     const node = await startNode({ role: 'coordinator', profile: 'open' })
     const peer = await rawPeer()
     const ports = Array.from({ length: 17 }, (_, i) => `/ip4/127.0.0.1/tcp/${i + 1}`)
-    await expect(askAt(peer, node, ports)).rejects.toThrow()
-    for (let time = 0; time < 4; time++) expect(await askAt(peer, node, [])).toEqual([])
-    await expect(askAt(peer, node, [])).rejects.toThrow()
+    await expect(requestDialBack(peer, node, ports)).rejects.toThrow()
+    for (let time = 0; time < 4; time++) expect(await requestDialBack(peer, node, [])).toEqual([])
+    await expect(requestDialBack(peer, node, [])).rejects.toThrow()
   })
 })
 

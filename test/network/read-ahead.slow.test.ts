@@ -4,24 +4,24 @@ import type { BlobStore } from '../../src/model/services.ts'
 import { BLOB_PROTOCOL, BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
 import { incoming, READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
 import { unreadBytes } from '../../src/network/stream-io.ts'
-import { carrier, FRAME, frameHead } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader } from './support/carrier.ts'
 import { startNode, startPair, type TestNode, until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
 const MIB = 2 ** 20
 
-/** The traffic of a node once it has exceeded `leastBytes` and stopped growing. */
-async function trafficAtRest({ transport }: TestNode, leastBytes: number): Promise<number> {
-  let came = 0
+/** The traffic of a node once it has exceeded `minBytes` and stopped growing. */
+async function settledTraffic({ transport }: TestNode, minBytes: number): Promise<number> {
+  let received = 0
   await vi.waitFor(
     () => {
-      const before = came
-      came = transport.traffic()
-      expect(came > leastBytes && came === before).toBe(true)
+      const before = received
+      received = transport.traffic()
+      expect(received > minBytes && received === before).toBe(true)
     },
     { timeout: 10_000, interval: 200 }
   )
-  return came
+  return received
 }
 
 it('shrinks read-ahead when a subnet has many transfers, and completes them all', async () => {
@@ -51,10 +51,10 @@ it('shrinks read-ahead when a subnet has many transfers, and completes them all'
   await until(() => waiting === fetches.length)
 
   fetches.push(fetch(last, 8 * MIB))
-  const came = await trafficAtRest(worker, MIB / 2)
+  const received = await settledTraffic(worker, MIB / 2)
   disk.resolve()
   await Promise.all(fetches)
-  expect(came).toBeLessThan(3.5 * MIB)
+  expect(received).toBeLessThan(3.5 * MIB)
 })
 
 it.each([
@@ -94,9 +94,9 @@ it('discards data in the frame that resets a transfer', async () => {
   // Simulate a window granted under lower load.
   Object.assign(stream, { recvWindowCapacity: 4 * MIB })
   const send = async (bytes: number, flags = 0): Promise<void> => {
-    const head = frameHead(Number(stream.id), bytes, FRAME.data, flags)
+    const head = yamuxHeader(Number(stream.id), bytes, FRAME.data, flags)
     const before = unreadBytes(stream)
-    carrier(stranger).maConn.send(Buffer.concat([head, Buffer.alloc(bytes)]))
+    yamuxOf(stranger).maConn.send(Buffer.concat([head, Buffer.alloc(bytes)]))
     await until(() => unreadBytes(stream) !== before)
   }
   await send(READ_AHEAD.least)
@@ -119,15 +119,15 @@ it('does not carry a large window over to a transfer with a small share', async 
   onTestFinished(() => share.mockRestore())
 
   const before = b.transport.traffic()
-  let came = 0
+  let received = 0
   await fetch(async (data, options) => {
     async function* heldUp(): AsyncGenerator<Uint8Array> {
       for await (const part of data as AsyncIterable<Uint8Array>) {
-        if (came === 0) came = (await trafficAtRest(b, before + READ_AHEAD.least)) - before
+        if (received === 0) received = (await settledTraffic(b, before + READ_AHEAD.least)) - before
         yield part
       }
     }
     return await b.blobs.put(heldUp(), options)
   })
-  expect(came).toBeLessThan(1.5 * MIB)
+  expect(received).toBeLessThan(1.5 * MIB)
 })

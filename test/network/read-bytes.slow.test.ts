@@ -5,7 +5,7 @@ import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { collectGarbage } from '../support/memory.ts'
-import { carrier, frameHead } from './support/carrier.ts'
+import { yamuxOf, yamuxHeader } from './support/carrier.ts'
 import { startNode } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 import { field } from './support/wire.ts'
@@ -46,8 +46,8 @@ it.each([17_000, 50_000, 60_000])('a frame of %i bytes does not pin a much large
   await a.node.handle(BLOB_PROTOCOL, stream => reading.resolve(new StreamReader(stream)))
   const { id } = await peer.node.dialProtocol(a.node.getMultiaddrs(), BLOB_PROTOCOL)
   const reader = await reading.promise
-  const frame = (stream: number, bytes: number): Buffer[] => [frameHead(stream, bytes), Buffer.alloc(bytes)]
+  const frame = (stream: number, bytes: number): Buffer[] => [yamuxHeader(stream, bytes), Buffer.alloc(bytes)]
   // The rest of the packet is for a nonexistent stream.
-  carrier(peer).maConn.send(Buffer.concat([...frame(Number(id), size), ...frame(1001, 65_000 - size)]))
+  yamuxOf(peer).maConn.send(Buffer.concat([...frame(Number(id), size), ...frame(1001, 65_000 - size)]))
   expect((await reader.readSome(size))?.buffer.byteLength).toBeLessThan(1.2 * size)
 })

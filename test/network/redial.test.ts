@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { Dice } from '../../src/cluster/chaos/dice.ts'
-import { Link } from '../../src/cluster/chaos/proxy.ts'
+import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { ChaosProxy } from '../../src/cluster/chaos/proxy.ts'
 import { startNode, type TestNode, until } from './support/nodes.ts'
 
 describe('redialling', () => {
@@ -8,11 +8,11 @@ describe('redialling', () => {
    * Drops the connection `times` times, each after `lastedMs`, and returns the backoff before each redial. The first
    * `unreachable` dials fail.
    */
-  async function waits(lastedMs: number, times: number, unreachable = 0): Promise<readonly number[]> {
+  async function backoffs(lastedMs: number, times: number, unreachable = 0): Promise<readonly number[]> {
     let now = 1_000_000
     const coordinator = await startNode({ role: 'coordinator' })
     const port = Number(/\/tcp\/(\d+)/.exec(coordinator.address)?.[1])
-    const link = await Link.open(unreachable > 0 ? 1 : port, new Dice(1))
+    const link = await ChaosProxy.open(unreachable > 0 ? 1 : port, new Prng(1))
     onTestFinished(async () => {
       await link.close()
     })
@@ -37,16 +37,16 @@ describe('redialling', () => {
   }
 
   it('does not back off after a connection that lasted several seconds', async () => {
-    for (const wait of await waits(6000, 8)) expect(wait).toBeLessThanOrEqual(200)
+    for (const wait of await backoffs(6000, 8)) expect(wait).toBeLessThanOrEqual(200)
   })
 
   it('resets the backoff of failed dials on connecting', async () => {
-    expect((await waits(10, 1, 4))[0]).toBeLessThanOrEqual(400)
+    expect((await backoffs(10, 1, 4))[0]).toBeLessThanOrEqual(400)
   })
 
   it('reports why a peer is unreachable until it connects', async () => {
     const coordinator = await startNode({ role: 'coordinator' })
-    const link = await Link.open(1, new Dice(1))
+    const link = await ChaosProxy.open(1, new Prng(1))
     onTestFinished(async () => {
       await link.close()
     })
@@ -76,6 +76,6 @@ describe('redialling', () => {
   })
 
   it('backs off when connections are short-lived', async () => {
-    expect((await waits(10, 4)).at(-1)).toBeGreaterThanOrEqual(800)
+    expect((await backoffs(10, 4)).at(-1)).toBeGreaterThanOrEqual(800)
   })
 })

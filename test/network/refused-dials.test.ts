@@ -13,7 +13,7 @@ import { BlobRequest } from '../../src/protocol/blob.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { isKept } from '../support/memory.ts'
 import { bareNode } from './support/bare-node.ts'
-import { FRAME, frameHead } from './support/carrier.ts'
+import { FRAME, yamuxHeader } from './support/carrier.ts'
 import { memoryBlobs } from './support/memory-blobs.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
@@ -52,12 +52,12 @@ it('closes a new connection of a throttled host that opens dozens of streams', a
   onTestFinished(async () => await stranger.stop())
   await stranger.dial(a.node.getMultiaddrs())
   await until(() => a.node.getConnections().length === 1)
-  lines[0]?.send(Buffer.concat(Array.from({ length: 40 }, (_, i) => frameHead(1001 + 2 * i, 0, FRAME.window, SYN))))
+  lines[0]?.send(Buffer.concat(Array.from({ length: 40 }, (_, i) => yamuxHeader(1001 + 2 * i, 0, FRAME.window, SYN))))
   await until(() => a.node.getConnections().length === 0, 3000)
 })
 
 /** Makes new shares wait an hour, as for a host far over its rate limit. */
-function makeWait(): void {
+function throttleNewShares(): void {
   const shares = vi
     .spyOn(HostRates.prototype, 'shareAt')
     .mockReturnValue({ take: () => 3_600_000, end: () => undefined })
@@ -66,12 +66,12 @@ function makeWait(): void {
 
 it('releases a connection that closes while throttled', async () => {
   const [a, stranger] = [await rawPeer(), await rawPeer()]
-  makeWait()
+  throttleNewShares()
   await stranger.node.dial(a.node.getMultiaddrs())
-  const lineOf = (): Stream | undefined =>
+  const rawConnection = (): Stream | undefined =>
     (a.node.getConnections()[0] as unknown as { maConn: Stream } | undefined)?.maConn
-  await until(() => lineOf()?.readStatus === 'paused')
-  const kept = new WeakRef(lineOf()!)
+  await until(() => rawConnection()?.readStatus === 'paused')
+  const kept = new WeakRef(rawConnection()!)
   for (const { node } of [a, stranger]) node.getConnections()[0]?.abort(new Error('it has ended'))
   await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
 })
@@ -82,7 +82,7 @@ it('releases a blob stream that closes while throttled', async () => {
   await until(() => node.getConnections().length === 1)
   const init = { node, blobs: memoryBlobs(), local: true, log: createLogger('silent') }
   await new BlobServer({ ...init, authorize: () => false, isNamed: () => false, onFault: () => undefined }).start()
-  makeWait()
+  throttleNewShares()
   const stream = await connection.newStream(BLOB_PROTOCOL)
   const reader = new StreamReader(stream)
   stream.send(framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })))

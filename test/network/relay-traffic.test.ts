@@ -4,11 +4,11 @@ import { startNode } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
 it('relays only for allowlisted peers once the traffic quota is exhausted', async () => {
-  const [far, early, late, named] = [await rawPeer(), await rawPeer(), await rawPeer(), await rawPeer()]
+  const [far, early, late, allowlisted] = [await rawPeer(), await rawPeer(), await rawPeer(), await rawPeer()]
   let isUsedUp = false
   const relay = await startNode({
     serveRelay: true,
-    isNamed: peer => peer === named.peerId,
+    isNamed: peer => peer === allowlisted.peerId,
     hasNoTrafficLeft: () => isUsedUp
   })
   await far.node.services.own.listen(`${relay.address}/p2p-circuit`)
@@ -16,5 +16,5 @@ it('relays only for allowlisted peers once the traffic quota is exhausted', asyn
   await early.node.dial(address)
   isUsedUp = true
   await expect(late.node.dial(address)).rejects.toThrow('PERMISSION_DENIED')
-  await named.node.dial(address)
+  await allowlisted.node.dial(address)
 })

@@ -6,8 +6,8 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
-import { carriesConnection } from '../../src/network/libp2p/openings.ts'
-import { answerQuestions } from '../../src/network/questions.ts'
+import { markRelayCircuit } from '../../src/network/libp2p/openings.ts'
+import { serveJsonRequests } from '../../src/network/questions.ts'
 import { DIAL_BACK } from '../../src/network/reach/dial-back.ts'
 import { RelayKeeper } from '../../src/network/reach/relay.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
@@ -19,11 +19,11 @@ import { type RawPeer, rawPeer } from './support/raw-peer.ts'
 const RELAYED = { timeout: 25_000, interval: 50 }
 
 /** A coordinator without listeners. */
-async function hidden(relay: TestNode): Promise<TestNode> {
+async function startUnreachableCoordinator(relay: TestNode): Promise<TestNode> {
   return await startNode({ role: 'coordinator', listen: [], peers: [relay.address] })
 }
 
-async function placeAt(node: TestNode, relay: TestNode): Promise<string> {
+async function reservedAddress(node: TestNode, relay: TestNode): Promise<string> {
   return await vi.waitFor(() => {
     expect(node.transport.reachability().relay?.peer).toBe(relay.transport.self)
     const address = node.transport
@@ -38,16 +38,16 @@ async function askRelay(address: string, { node }: RawPeer, question: Uint8Array
   const stream = await connection.newStream(RELAY_V2_HOP_CODEC)
   stream.send(framed(question))
   await new StreamReader(stream).readMessage(65_536, deadline(5000))
-  carriesConnection(stream)
+  markRelayCircuit(stream)
   return stream
 }
 
 /** A peer with a reservation that accepts every circuit and reads nothing. */
-async function deafPeer(relay: string): Promise<RawPeer> {
+async function nonReadingPeer(relay: string): Promise<RawPeer> {
   const peer = await rawPeer()
   const [reserve, accepted] = [Uint8Array.of(0x08, 0), Uint8Array.of(0x08, 1, 0x20, 100)]
   const accept = (stream: Stream): void => {
-    carriesConnection(stream)
+    markRelayCircuit(stream)
     stream.pause()
     stream.send(framed(accepted))
   }
@@ -65,8 +65,8 @@ async function unreadCircuit(relay: string, from: RawPeer, to: RawPeer): Promise
 describe('a relay', () => {
   it('carries messages and blobs between two unreachable nodes', async () => {
     const relay = await startNode({ serveRelay: true })
-    const coordinator = await hidden(relay)
-    const address = await placeAt(coordinator, relay)
+    const coordinator = await startUnreachableCoordinator(relay)
+    const address = await reservedAddress(coordinator, relay)
     expect(coordinator.transport.reachability()).toMatchObject({
       dialable: false,
       relay: { expires: expect.any(Number) as number }
@@ -88,8 +88,8 @@ describe('a relay', () => {
 
   it('restores the reservation and the circuit after a restart', async () => {
     const first = await startNode({ serveRelay: true })
-    const coordinator = await hidden(first)
-    const address = await placeAt(coordinator, first)
+    const coordinator = await startUnreachableCoordinator(first)
+    const address = await reservedAddress(coordinator, first)
     const worker = await startNode({ listen: [], peers: [address] })
     await vi.waitFor(() => {
       expect(worker.ups).toContainEqual(expect.objectContaining({ peer: coordinator.transport.self }))
@@ -104,7 +104,7 @@ describe('a relay', () => {
       dataDir: first.dataDir,
       listen: [first.address.replace(/\/p2p\/.*/, '')]
     })
-    await placeAt(coordinator, again)
+    await reservedAddress(coordinator, again)
     await vi.waitFor(
       () => {
         expect(worker.ups.filter(({ peer }) => peer === coordinator.transport.self).length).toBeGreaterThan(before)
@@ -131,23 +131,23 @@ describe('a relay', () => {
     await vi.waitFor(() => {
       expect(atBoth()).toBe(false)
     }, RELAYED)
-    await placeAt(coordinator, relays[1])
+    await reservedAddress(coordinator, relays[1])
   })
 
   it('is kept when a peer falsely reports the node reachable', async () => {
-    const [relay, liar] = [await rawPeer({ serveRelay: true }), await rawPeer()]
+    const [relay, attacker] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const asked: string[] = []
     for (const [{ node }, outcome] of [
       [relay, 'TIMED_OUT'],
-      [liar, 'DIALED']
+      [attacker, 'DIALED']
     ] as const)
-      await answerQuestions(node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
+      await serveJsonRequests(node, DIAL_BACK, createLogger('silent'), async ({ addresses }) => {
         asked.push(outcome)
         return await Promise.resolve({ results: addresses.map(address => ({ address, outcome })) })
       })
     const coordinator = await startNode({
       role: 'coordinator',
-      peers: [relay, liar].map(({ node }) => String(node.getMultiaddrs()[0]))
+      peers: [relay, attacker].map(({ node }) => String(node.getMultiaddrs()[0]))
     })
     await vi.waitFor(() => {
       expect(new Set(asked).size).toBe(2)
@@ -157,8 +157,8 @@ describe('a relay', () => {
 
   it('is recorded at its real address, not the advertised one', async () => {
     const relay = await startNode({ serveRelay: true })
-    const coordinator = await hidden(relay)
-    const address = await placeAt(coordinator, relay)
+    const coordinator = await startUnreachableCoordinator(relay)
+    const address = await reservedAddress(coordinator, relay)
     const { node } = await rawPeer()
     await node.dial(multiaddr(relay.address))
     const { remoteAddr } = await node.dial(multiaddr(address.replace('127.0.0.1', '11.22.33.44')))
@@ -192,7 +192,7 @@ describe('a relay', () => {
 
   it('propagates backpressure', async () => {
     const relay = await startNode({ serveRelay: true })
-    const stream = await unreadCircuit(relay.address, await rawPeer(), await deafPeer(relay.address))
+    const stream = await unreadCircuit(relay.address, await rawPeer(), await nonReadingPeer(relay.address))
     const MIB = 2 ** 20
     const before = relay.transport.traffic()
     stream.send(new Uint8Array(32 * MIB))
@@ -215,7 +215,7 @@ describe('a relay', () => {
     const limits = vi.spyOn(LIMITS as { relayMemoryBytes: number }, 'relayMemoryBytes', 'get')
     onTestFinished(() => limits.mockRestore())
     limits.mockReturnValue(3 * LIMITS.relayPausedBytes)
-    const [modest, greedy, reader] = [await rawPeer(), await rawPeer(), await deafPeer(address)]
+    const [modest, greedy, reader] = [await rawPeer(), await rawPeer(), await nonReadingPeer(address)]
     const streams: Stream[] = []
     for (const sender of [modest, greedy, greedy, greedy, greedy]) {
       streams.push(await unreadCircuit(address, sender, reader))

@@ -7,7 +7,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { TokenBucket } from '../../src/limits/rate.ts'
 import { publicNetwork, scopeOf, sharedAddress, workerHost } from '../../src/network/addresses.ts'
-import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
+import { ConnectionSlots } from '../../src/network/limits/connection-places.ts'
 import { Dialer } from '../../src/network/dialer.ts'
 import { DialPolicy } from '../../src/network/limits/dial-policy.ts'
 import { hostAt, HostRates, type Share } from '../../src/network/limits/host-rates.ts'
@@ -108,10 +108,10 @@ describe('the per-host rate limit', () => {
  * Connects peers from these addresses in order and returns those that keep their slots.
  * @param earlier how many are already connected, having been admitted as known peers
  */
-async function placed(addresses: readonly Multiaddr[], areKnown = false, earlier = 0): Promise<Multiaddr[]> {
+async function admittedAddresses(addresses: readonly Multiaddr[], areKnown = false, earlier = 0): Promise<Multiaddr[]> {
   const open: { readonly remoteAddr: Multiaddr; status: string; readonly remotePeer: PeerId }[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => open })
-  const places = new ConnectionPlaces({
+  const places = new ConnectionSlots({
     node: node as never,
     isNamed: () => false,
     isKnown: () => areKnown,
@@ -159,7 +159,7 @@ describe('address grouping', () => {
   })
 
   it('caps the connections of one IPv6 /48', async () => {
-    expect(await placed(networks)).toHaveLength(64)
+    expect(await admittedAddresses(networks)).toHaveLength(64)
   })
 })
 
@@ -167,7 +167,7 @@ describe('a host with many known peers', () => {
   it('leaves slots for others', async () => {
     const host = multiaddr('/ip4/192.88.98.1/tcp/4001')
     expect(
-      await placed(
+      await admittedAddresses(
         Array.from({ length: 200 }, () => host),
         true
       )
@@ -177,7 +177,7 @@ describe('a host with many known peers', () => {
   it('leaves slots for others after its peers lose their status', async () => {
     const hosts = [1, 2, 3].flatMap(i => Array<Multiaddr>(128).fill(multiaddr(`/ip4/192.88.98.${i}/tcp/4001`)))
     const newcomer = multiaddr('/ip4/192.88.97.1/tcp/4001')
-    expect(await placed([...hosts, newcomer], false, hosts.length)).toContain(newcomer)
+    expect(await admittedAddresses([...hosts, newcomer], false, hosts.length)).toContain(newcomer)
   })
 })
 
@@ -185,7 +185,7 @@ describe('a Sybil attack from twenty hosts', () => {
   it('leaves slots for others', async () => {
     const hosts = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip4/192.88.98.${i}/tcp/4001`))
     const others = Array.from({ length: 50 }, (_, i) => multiaddr(`/ip4/192.88.97.${i}/tcp/4001`))
-    const kept = await placed([...Array.from({ length: 16 }, () => hosts).flat(), ...others])
+    const kept = await admittedAddresses([...Array.from({ length: 16 }, () => hosts).flat(), ...others])
     expect(kept).toHaveLength(300)
     expect(others.filter(other => !kept.includes(other))).toEqual([])
   })
@@ -202,7 +202,7 @@ describe('a new connection', () => {
       }
       return Object.assign(Object.create(address) as Multiaddr, { getComponents })
     })
-    expect(await placed(addresses)).toHaveLength(60)
+    expect(await admittedAddresses(addresses)).toHaveLength(60)
     expect(looks).toBeLessThan(10 * 60)
   })
 })
@@ -212,7 +212,7 @@ describe('a relay with many untrusted peers', () => {
     const [hostile, other] = ['192.0.2.1', '192.0.2.2'].map(ip =>
       multiaddr(`/ip4/${ip}/tcp/4001/p2p/${RELAY}/p2p-circuit`)
     ) as [Multiaddr, Multiaddr]
-    const kept = await placed([...Array.from({ length: 60 }, () => hostile), other])
+    const kept = await admittedAddresses([...Array.from({ length: 60 }, () => hostile), other])
     expect([kept.length, kept.includes(other)]).toEqual([41, true])
   })
 })

@@ -1,7 +1,7 @@
 import type { Connection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it, vi } from 'vitest'
-import { watchSeenAt } from '../../src/network/reach/seen-at.ts'
+import { trackObservedIps } from '../../src/network/reach/seen-at.ts'
 import { startNode } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 
@@ -17,7 +17,7 @@ it('a node without listeners learns its observed address from a peer', async () 
 it('ranks observed public addresses with one vote per subnet', () => {
   const connections: Connection[] = []
   const node = Object.assign(new EventTarget(), { getConnections: () => connections })
-  const seenAt = watchSeenAt(node)
+  const seenAt = trackObservedIps(node)
   const tell = (from: string, seen: string, through = ''): void => {
     const connection = { remoteAddr: multiaddr(`/ip4/${from}/tcp/1${through}`) } as Connection
     connections.push(connection)

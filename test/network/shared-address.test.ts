@@ -1,12 +1,12 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
-import { ConnectionPlaces } from '../../src/network/limits/connection-places.ts'
-import { TOLD } from '../../src/network/libp2p/dial-queue.ts'
+import { ConnectionSlots } from '../../src/network/limits/connection-places.ts'
+import { CONFIGURED_DIAL_PRIORITY } from '../../src/network/libp2p/dial-queue.ts'
 import { HostRates, type Share } from '../../src/network/limits/host-rates.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { carrier, FRAME, frameHead } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader } from './support/carrier.ts'
 import { hello, startNode, type TestNode, until } from './support/nodes.ts'
 import { greet, rawPeer } from './support/raw-peer.ts'
 
@@ -51,8 +51,8 @@ describe('an attacker that shares a relay or proxy address', () => {
     await greet(stranger, a)
     await until(() => a.ups.length === 1)
     const SYN = 1
-    carrier(stranger).handlePing = () => undefined
-    carrier(stranger).maConn.send(Buffer.concat(Array.from({ length: 400 }, () => frameHead(0, 1, FRAME.ping, SYN))))
+    yamuxOf(stranger).handlePing = () => undefined
+    yamuxOf(stranger).maConn.send(Buffer.concat(Array.from({ length: 400 }, () => yamuxHeader(0, 1, FRAME.ping, SYN))))
     await until(() => a.downs.length === 1)
     await greet(own, a)
     await until(() => a.ups.some(({ peer }) => peer === own.peerId))
@@ -79,7 +79,7 @@ describe('an attacker that shares a relay or proxy address', () => {
   it('cannot make a throttled new peer appear idle', async () => {
     const [a, newcomer] = [await startNode({ role: 'coordinator', profile: 'open' }), await rawPeer()]
     await runUpDebt(a)
-    const greeted = vi.spyOn(ConnectionPlaces.prototype, 'greeted')
+    const greeted = vi.spyOn(ConnectionSlots.prototype, 'greeted')
     onTestFinished(() => greeted.mockRestore())
     await greet(newcomer, a)
     await until(() => greeted.mock.calls.some(([{ remotePeer }]) => remotePeer.equals(newcomer.node.peerId)), 3000)
@@ -96,7 +96,7 @@ it('untrusted peers cannot exhaust the relayed connection rate of an own worker'
   const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => time.mockRestore())
   // Bypass the attacker's own outbound rate limit.
-  const told: object = { priority: TOLD }
+  const told: object = { priority: CONFIGURED_DIAL_PRIORITY }
   for (let i = 0; i < 10; i++) await (await stranger.node.dial(address, told)).close()
   expect((await own.node.dial(address)).status).toBe('open')
 })

@@ -4,12 +4,12 @@ import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Stream } from '@libp2p/interface'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
-import { carriesConnection } from '../../src/network/libp2p/openings.ts'
+import { markRelayCircuit } from '../../src/network/libp2p/openings.ts'
 import { framed, StreamReader } from '../../src/network/stream-io.ts'
-import { carrier, FRAME, frameHead, sendEncrypted } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader, sendEncrypted } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
-import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
+import { handleCircuits, behindRelay, circuit, type Muxed, CIRCUIT_ACCEPTED } from './support/relayed.ts'
 
 const [SYN, FIN] = [1, 4]
 const ONE_READ_BYTES = 64 * 1024
@@ -17,9 +17,9 @@ const ONE_READ_BYTES = 64 * 1024
 /** Opens circuits from untrusted peers and returns the streams at both ends. */
 async function circuits(relay: RawPeer, far: RawPeer, keys: number): Promise<{ from: Stream[]; to: Muxed[] }> {
   const [from, to]: [Stream[], Muxed[]] = [[], []]
-  await answerRelay(far, stream => {
-    carriesConnection(stream)
-    stream.send(TAKEN)
+  await handleCircuits(far, stream => {
+    markRelayCircuit(stream)
+    stream.send(CIRCUIT_ACCEPTED)
     to.push(stream)
   })
   for (let key = 0; key < keys; key++) {
@@ -39,8 +39,8 @@ describe('an untrusted peer cannot break the connection between a node and its r
     const [stream] = (await circuits(relay, far, 1)).to as [Muxed]
     stream.pause()
     // Send them as if forwarded by the relay.
-    const byte = Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)])
-    carrier(relay).maConn.send(Buffer.alloc(17_000 * byte.length, byte))
+    const byte = Buffer.concat([yamuxHeader(stream.streamId, 1), Buffer.of(0)])
+    yamuxOf(relay).maConn.send(Buffer.alloc(17_000 * byte.length, byte))
     await until(() => stream.status !== 'open')
     expect(far.node.getConnections().map(({ status }) => status)).toEqual(['open'])
   })
@@ -80,7 +80,7 @@ describe('an untrusted peer cannot break the connection between a node and its r
       nears.flatMap(near => [1, 2, 3, 4].map(async () => await circuit(near, relay, far)))
     )
     await until(() => relay.node.getConnections(far.node.peerId)[0]!.streams.length >= 36)
-    sendEncrypted(relay, Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(0)]), 4000)
+    sendEncrypted(relay, Buffer.concat([yamuxHeader(stream.streamId, 1), Buffer.of(0)]), 4000)
     waitMs = 50
     // Deliver it in one read, as on a busy node: a throttling node does not read again.
     await until(() => socketOf(far).read(ONE_READ_BYTES) !== null)
@@ -96,15 +96,15 @@ it('a relay coalesces a burst of tiny frames and flushes them before the FIN', a
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   const lengths: number[] = []
   const ended = Promise.withResolvers<unknown>()
-  await answerRelay(far, stream => {
-    stream.send(TAKEN)
+  await handleCircuits(far, stream => {
+    stream.send(CIRCUIT_ACCEPTED)
     stream.addEventListener('message', ({ data }) => lengths.push(data.byteLength))
     stream.addEventListener('remoteCloseWrite', ended.resolve)
   })
   const { streamId } = (await circuit(near, relay, far)).stream as Muxed
-  const byte = Buffer.concat([frameHead(streamId, 1), Buffer.of(0)])
-  const end = frameHead(streamId, 0, FRAME.window, FIN)
-  carrier(near).maConn.send(Buffer.concat([Buffer.alloc(PIECES * byte.length, byte), end]))
+  const byte = Buffer.concat([yamuxHeader(streamId, 1), Buffer.of(0)])
+  const end = yamuxHeader(streamId, 0, FRAME.window, FIN)
+  yamuxOf(near).maConn.send(Buffer.concat([Buffer.alloc(PIECES * byte.length, byte), end]))
   await ended.promise
   expect(lengths.reduce((sum, length) => sum + length, 0)).toBe(PIECES)
   expect(lengths.length).toBeLessThan(10)
@@ -114,8 +114,8 @@ it('a relay coalesces trickled bytes, since each frame costs CPU at both nodes',
   const PIECES = 3000
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
   const lengths: number[] = []
-  await answerRelay(far, stream => {
-    stream.send(TAKEN)
+  await handleCircuits(far, stream => {
+    stream.send(CIRCUIT_ACCEPTED)
     stream.addEventListener('message', ({ data }) => lengths.push(data.byteLength))
   })
   const { stream } = await circuit(near, relay, far)
@@ -132,9 +132,9 @@ it('a relay coalesces trickled bytes, since each frame costs CPU at both nodes',
 
 it('a relay does not throw when forwarding for a sender that is over its CPU budget', async () => {
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
-  await answerRelay(far, stream => void stream.send(TAKEN))
+  await handleCircuits(far, stream => void stream.send(CIRCUIT_ACCEPTED))
   const connection = await near.node.dial(relay.node.getMultiaddrs())
-  const stream = (await carrier(near).createStream()) as Muxed
+  const stream = (await yamuxOf(near).createStream()) as Muxed
   const reader = new StreamReader(stream)
   const id = far.node.peerId.toMultihash().bytes
   // Send the request with the protocol name, so that the next frame is charged as the request.
@@ -144,9 +144,9 @@ it('a relay does not throw when forwarding for a sender that is over its CPU bud
   const thrown = vi.fn()
   process.on('uncaughtExceptionMonitor', thrown)
   onTestFinished(() => void process.off('uncaughtExceptionMonitor', thrown))
-  const pings = Array.from({ length: 1000 }, () => frameHead(0, 0, FRAME.ping, SYN))
-  Object.assign(carrier(near), { handlePing: () => undefined })
-  carrier(near).maConn.send(Buffer.concat([frameHead(stream.streamId, 2), Buffer.of(100, 0), ...pings]))
+  const pings = Array.from({ length: 1000 }, () => yamuxHeader(0, 0, FRAME.ping, SYN))
+  Object.assign(yamuxOf(near), { handlePing: () => undefined })
+  yamuxOf(near).maConn.send(Buffer.concat([yamuxHeader(stream.streamId, 2), Buffer.of(100, 0), ...pings]))
   await until(() => connection.status !== 'open')
   expect(thrown).not.toHaveBeenCalled()
 })

@@ -10,13 +10,13 @@ import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed, write } from '../../src/network/stream-io.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
 import { isKept } from '../support/memory.ts'
-import { carrier, FRAME, frameHead } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { type RawPeer, rawPeer } from './support/raw-peer.ts'
-import { answerRelay, behindRelay, circuit, type Muxed, TAKEN } from './support/relayed.ts'
+import { handleCircuits, behindRelay, circuit, type Muxed, CIRCUIT_ACCEPTED } from './support/relayed.ts'
 
 const MIB = 1024 * 1024
-const LITTLE_BYTES = 1000
+const SMALL_GRANT_BYTES = 1000
 const RESET = 8
 
 function grant(stream: Stream, length: number): void {
@@ -26,7 +26,7 @@ function grant(stream: Stream, length: number): void {
 }
 
 /** The stream that carries a peer's circuit, with automatic window updates disabled. */
-function stifled({ node }: RawPeer): Muxed {
+function manualWindowStream({ node }: RawPeer): Muxed {
   const streams = node.getConnections().flatMap(connection => connection.streams)
   const stream = streams.find(({ protocol, direction, writeStatus }) => {
     return protocol.includes('/relay/') && direction === 'inbound' && writeStatus === 'writable'
@@ -36,7 +36,7 @@ function stifled({ node }: RawPeer): Muxed {
 
 it.each(['/hop', '/stop'])('a relay does not retain data forwarded from %s', async name => {
   const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
-  await answerRelay(far, stream => stream.send(TAKEN))
+  await handleCircuits(far, stream => stream.send(CIRCUIT_ACCEPTED))
   await circuit(near, relay, far)
   const streams = relay.node.getConnections().flatMap(connection => connection.streams)
   const from = streams.find(it => it.protocol.endsWith(name))!
@@ -59,12 +59,12 @@ describe('buffers stay bounded for a slow reader', () => {
     await until(() => far.node.getConnections().length === 2)
     const stream = await far.node.getConnections()[1]!.newStream(BLOB_PROTOCOL, { runOnLimitedConnection: true })
     stream.addEventListener('message', () => undefined)
-    const carrying = stifled(relay)
+    const carrying = manualWindowStream(relay)
     grant(stream, 1024 * MIB)
     const request = BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(sha256, 'hex')), offset: 0, length: MIB })
     for (let i = 0; i < 100; i++) stream.send(framed(request))
     for (let i = 0; i < 150; i++) {
-      grant(carrying, LITTLE_BYTES)
+      grant(carrying, SMALL_GRANT_BYTES)
       await delay(1)
     }
     expect([carrying.status, pieces > 0]).toEqual(['open', true])
@@ -91,12 +91,15 @@ describe('buffers stay bounded for a slow reader', () => {
     const near = await rawPeer()
     await near.node.dial(multiaddr(address))
     await until(() => far.node.getConnections().length === 2)
-    const [from, to] = [near.node.getConnections()[0]!.streams.find(it => it.protocol.endsWith('/hop'))!, stifled(far)]
+    const [from, to] = [
+      near.node.getConnections()[0]!.streams.find(it => it.protocol.endsWith('/hop'))!,
+      manualWindowStream(far)
+    ]
     // The following bytes are not valid connection data.
     Object.assign(to, { onData: () => undefined })
     for (let i = 0; i < 150; i++) {
       if (!from.writableNeedsDrain) from.send(new Uint8Array(64 * 1024))
-      grant(to, LITTLE_BYTES)
+      grant(to, SMALL_GRANT_BYTES)
       await delay(1)
     }
     const streams = relay.node.getConnections().flatMap(connection => connection.streams)
@@ -128,7 +131,7 @@ describe('buffers stay bounded for a slow reader', () => {
         .find(({ remotePeer }) => [near.peerId, relay.peerId].includes(remotePeer.toString()))!
         .streams.filter(it => it.protocol.endsWith('/hop'))
     const [[from], [atRelay]] = [hops(near), hops(relay)]
-    Object.assign(stifled(far), { onData: () => undefined })
+    Object.assign(manualWindowStream(far), { onData: () => undefined })
     // More than the receiver's window but less than the relay's buffer.
     for (let i = 0; i < 5; i++) await write(from!, new Uint8Array(64 * 1024))
     // One per turn, because the relay coalesces bursts.
@@ -154,7 +157,7 @@ describe('a circuit closes when a peer half-closes and stops reading', () => {
     const { relay, near, from } = await relayed()
     // Otherwise it would close when one of its streams is abandoned.
     await until(() => near.node.getConnections()[1]?.streams.length === 0)
-    const carrying = Object.assign(stifled(relay), { onData: () => undefined })
+    const carrying = Object.assign(manualWindowStream(relay), { onData: () => undefined })
     from.send(new Uint8Array(MIB))
     await carrying.close()
     await until(() => near.node.getConnections().length === 1, 4000)
@@ -162,7 +165,7 @@ describe('a circuit closes when a peer half-closes and stops reading', () => {
 
   it('if that peer is a client of the relay', async () => {
     const { far, near, from } = await relayed()
-    const to = Object.assign(stifled(far), { onData: () => undefined })
+    const to = Object.assign(manualWindowStream(far), { onData: () => undefined })
     for (let i = 0; i < 5; i++) await write(from, new Uint8Array(64 * 1024))
     await from.close()
     await near.node.stop()
@@ -173,9 +176,13 @@ describe('a circuit closes when a peer half-closes and stops reading', () => {
 describe('relay memory', () => {
   it('is released for a circuit that is reset as it opens', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
-    await answerRelay(far, ({ streamId }) => {
-      const frames = [frameHead(streamId, TAKEN.length), TAKEN, frameHead(streamId, 0, FRAME.window, RESET)]
-      carrier(far).maConn.send(Buffer.concat(frames))
+    await handleCircuits(far, ({ streamId }) => {
+      const frames = [
+        yamuxHeader(streamId, CIRCUIT_ACCEPTED.length),
+        CIRCUIT_ACCEPTED,
+        yamuxHeader(streamId, 0, FRAME.window, RESET)
+      ]
+      yamuxOf(far).maConn.send(Buffer.concat(frames))
     })
     const { reservations } = relay.node.services['relay'] as CircuitRelayService
     const kept = (): number => getEventListeners(reservations.get(far.node.peerId)!.signal, 'abort').length
@@ -193,8 +200,8 @@ describe('relay memory', () => {
     const connection = await peer.node.dial(relay.node.getMultiaddrs())
     const { streamId } = (await connection.newStream(RELAY_V2_HOP_CODEC)) as Muxed
     const [RESERVE, flags] = [framed(Uint8Array.of(0x08, 0)).subarray(), breaksOff ? RESET : 0]
-    carrier(peer).maConn.send(
-      Buffer.concat([frameHead(streamId, RESERVE.length), RESERVE, frameHead(streamId, 0, FRAME.window, flags)])
+    yamuxOf(peer).maConn.send(
+      Buffer.concat([yamuxHeader(streamId, RESERVE.length), RESERVE, yamuxHeader(streamId, 0, FRAME.window, flags)])
     )
     await peer.node.services.ping.ping(relay.node.peerId)
     const kept = new WeakRef(relay.node.getConnections()[0]!)
@@ -205,12 +212,12 @@ describe('relay memory', () => {
   it('is bounded when one end does not read', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
     const taken = Promise.withResolvers<Muxed>()
-    await answerRelay(far, stream => {
-      stream.send(TAKEN)
+    await handleCircuits(far, stream => {
+      stream.send(CIRCUIT_ACCEPTED)
       taken.resolve(stream)
     })
     // A high RTT grows the window.
-    Object.assign(carrier(relay), { getRTT: () => 10_000 })
+    Object.assign(yamuxOf(relay), { getRTT: () => 10_000 })
     Object.assign((await circuit(near, relay, far)).stream, { handleData: () => undefined })
     const from = await taken.promise
     let sent = 0
@@ -224,7 +231,7 @@ describe('relay memory', () => {
 
   it('is bounded per host, however many peer ids it uses', async () => {
     const [{ relay, far }, near] = [await behindRelay(), await rawPeer()]
-    await answerRelay(far, stream => stream.send(TAKEN))
+    await handleCircuits(far, stream => stream.send(CIRCUIT_ACCEPTED))
     await near.node.dial(relay.node.getMultiaddrs())
     await until(() => relay.node.getConnections().length === 2)
     const remoteAddr = multiaddr('/ip4/11.22.33.44/tcp/4001')

@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { HostRates } from '../../src/network/limits/host-rates.ts'
-import { carrier, FRAME, frameHead } from './support/carrier.ts'
+import { yamuxOf, FRAME, yamuxHeader } from './support/carrier.ts'
 import { until } from './support/nodes.ts'
 import { rawPeer } from './support/raw-peer.ts'
 import type { Muxed } from './support/relayed.ts'
@@ -34,7 +34,7 @@ async function costOfGrant(bytes: number): Promise<number> {
   sending!.send(new Uint8Array(4 * 2 ** 20))
   await until(() => stream.readBufferLength > 250_000)
   const before = cost()
-  carrier(stranger).maConn.send(Buffer.alloc(GRANTS * 12, frameHead(stream.streamId, bytes, FRAME.window)))
+  yamuxOf(stranger).maConn.send(Buffer.alloc(GRANTS * 12, yamuxHeader(stream.streamId, bytes, FRAME.window)))
   await stranger.node.services.ping.ping(a.node.peerId)
   return (cost() - before) / GRANTS
 }
@@ -52,12 +52,12 @@ it('does not charge extra for normal window updates', async () => {
 })
 
 it('charges for each repeated GoAway', async () => {
-  const FAREWELLS = 1000
+  const GO_AWAYS = 1000
   const [a, stranger] = [await rawPeer(), await rawPeer()]
   const cost = watchCost()
   await stranger.node.services.ping.ping(a.node.getMultiaddrs())
-  carrier(stranger).maConn.send(Buffer.alloc(FAREWELLS * 12, frameHead(0, 0, FRAME.farewell)))
-  await until(() => cost() > FAREWELLS * 100)
+  yamuxOf(stranger).maConn.send(Buffer.alloc(GO_AWAYS * 12, yamuxHeader(0, 0, FRAME.farewell)))
+  await until(() => cost() > GO_AWAYS * 100)
 })
 
 it('sends no window update for short frames, even on an unacknowledged stream', async () => {
@@ -65,13 +65,13 @@ it('sends no window update for short frames, even on an unacknowledged stream', 
   await stranger.node.handle('/content', () => undefined)
   const connection = await a.node.dial(stranger.node.getMultiaddrs())
   await until(() => stranger.node.getConnections().length === 1)
-  const muxer = carrier(stranger) as unknown as { _newStream: (...about: unknown[]) => object }
+  const muxer = yamuxOf(stranger) as unknown as { _newStream: (...about: unknown[]) => object }
   const make = muxer._newStream.bind(muxer)
   muxer._newStream = (...about) => Object.assign(make(...about), { getSendFlags: () => 0 })
   const stream = (await connection.newStream('/content')) as Muxed
   const sent = vi.spyOn(stream, 'sendFrame')
-  const frame = Buffer.concat([frameHead(stream.streamId, 1), Buffer.of(7)])
-  carrier(stranger).maConn.send(Buffer.alloc(GRANTS * frame.length, frame))
+  const frame = Buffer.concat([yamuxHeader(stream.streamId, 1), Buffer.of(7)])
+  yamuxOf(stranger).maConn.send(Buffer.alloc(GRANTS * frame.length, frame))
   await until(() => stream.readBufferLength === GRANTS)
   expect(sent).not.toHaveBeenCalled()
 })

@@ -5,11 +5,11 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { Tickets } from '../../src/network/libp2p/entrance.ts'
+import { AdmissionTickets } from '../../src/network/libp2p/entrance.ts'
 import { createNetworkKey } from '../../src/network/network-key.ts'
 import { startNode, tempDir, type TestNode, until } from './support/nodes.ts'
 
-function stopRates(): void {
+function freezeRateClock(): void {
   const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => time.mockRestore())
 }
@@ -32,7 +32,7 @@ describe('while an attacker exhausts the connection rate of an address', () => {
     const networkKey = kind === 'open' ? undefined : join(dataDir, 'network.key')
     if (networkKey !== undefined) await createNetworkKey(networkKey)
     const node = await startNode({ role: 'coordinator', profile: 'open', networkKey, isNamed: peer => peer === peerId })
-    stopRates()
+    freezeRateClock()
     await silentConnections(node, 200)
     const other = await startNode({ networkKey, peers: [node.address] })
     await startNode({ dataDir, networkKey, peers: [node.address] })
@@ -56,7 +56,7 @@ describe('while an attacker exhausts the connection rate of an address', () => {
 describe('a ticket', () => {
   async function node() {
     const key = await generateKeyPair('Ed25519')
-    const tickets = new Tickets(key, () => true)
+    const tickets = new AdmissionTickets(key, () => true)
     const ticketFor = ({ id }: { id: string }, atMs: number): Buffer => Buffer.from(tickets.make(id, atMs) ?? [])
     return { id: peerIdFromPrivateKey(key).toString(), tickets, ticketFor }
   }
@@ -71,7 +71,7 @@ describe('a ticket', () => {
 
   it('is rate-limited per peer', async () => {
     const [a, b] = [await node(), await node()]
-    stopRates()
+    freezeRateClock()
     expect([1, 2, 3, 4, 5, 6].filter(atMs => b.tickets.take(a.ticketFor(b, atMs)))).toEqual([1, 2, 3, 4])
   })
 })

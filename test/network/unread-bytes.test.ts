@@ -6,7 +6,7 @@ import { BLOB_PROTOCOL } from '../../src/network/blob-server.ts'
 import { framed } from '../../src/network/stream-io.ts'
 import { READ_AHEAD } from '../../src/network/limits/read-ahead.ts'
 import { BlobRequest } from '../../src/protocol/blob.ts'
-import { carrier, frameHead } from './support/carrier.ts'
+import { yamuxOf, yamuxHeader } from './support/carrier.ts'
 import { startNode, until } from './support/nodes.ts'
 import { greet, type RawPeer, rawPeer } from './support/raw-peer.ts'
 
@@ -14,11 +14,11 @@ const KIB = 1024
 
 function sendHalfFrame(peer: RawPeer, bytes: number): void {
   // Mute the muxer, whose output would count as the rest of the frame.
-  Object.assign(carrier(peer), { send: () => true })
-  carrier(peer).maConn.send(Buffer.concat([frameHead(1001, 2 ** 22), Buffer.alloc(bytes)]))
+  Object.assign(yamuxOf(peer), { send: () => true })
+  yamuxOf(peer).maConn.send(Buffer.concat([yamuxHeader(1001, 2 ** 22), Buffer.alloc(bytes)]))
 }
 
-async function sendQuestions(peer: RawPeer, bytes: number): Promise<void> {
+async function sendRequests(peer: RawPeer, bytes: number): Promise<void> {
   const request = framed(BlobRequest.encode({ sha256: new Uint8Array(32).fill(1), offset: 0, length: 1 })).subarray()
   const [connection] = peer.node.getConnections() as [Connection]
   const streams = await Promise.all([1, 2, 3, 4].map(async () => await connection.newStream(BLOB_PROTOCOL)))
@@ -27,21 +27,21 @@ async function sendQuestions(peer: RawPeer, bytes: number): Promise<void> {
 
 it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   ['a frame that never ends', sendHalfFrame],
-  ['questions that wait', sendQuestions]
+  ['questions that wait', sendRequests]
 ])('disconnects the heaviest untrusted peer when the unread budget is exceeded: %s', async (_, send) => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
-  const [modest, greedy, named] = [await rawPeer(), await rawPeer(), await rawPeer()]
+  const [modest, greedy, allowlisted] = [await rawPeer(), await rawPeer(), await rawPeer()]
   const a = await startNode({
     role: 'coordinator',
     profile: 'open',
-    isNamed: peer => peer === named.peerId,
+    isNamed: peer => peer === allowlisted.peerId,
     authorize: async () => await new Promise<boolean>(() => undefined)
   })
-  for (const peer of [modest, greedy, named]) await greet(peer, a)
+  for (const peer of [modest, greedy, allowlisted]) await greet(peer, a)
   await until(() => a.ups.length === 3)
   await send(modest, 200 * KIB)
-  await send(named, 800 * KIB)
+  await send(allowlisted, 800 * KIB)
   await send(greedy, 600 * KIB)
   await until(() => a.downs.length > 0, 5000)
   expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { openFrame } from '../../src/network/control/frames.ts'
+import { decodeControlFrame } from '../../src/network/control/frames.ts'
 import { PeerFault } from '../../src/network/peer-faults.ts'
 import { encodeBody, reasonFromWire } from '../../src/protocol/codec.ts'
 import { Frame, Message, type Reveal } from '../../src/protocol/control.ts'
@@ -42,7 +42,7 @@ describe('messages', () => {
     const amounts = Array.from({ length: 63 }, (_, bits) => [2n ** BigInt(bits), 2n ** BigInt(bits + 1) - 1n]).flat()
     for (const price of amounts) {
       const message = { bid: { jobId: 'j-aaaaaaaaaaaaaaaa', round: 1, price, slots: 2, validForMs: 3 } }
-      expect(openFrame(Frame.encode({ messages: [encodeBody(message)] }), PEER).messages).toEqual([message])
+      expect(decodeControlFrame(Frame.encode({ messages: [encodeBody(message)] }), PEER).messages).toEqual([message])
     }
   })
 
@@ -121,8 +121,8 @@ describe('messages', () => {
   it('throw only PeerFault for random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), bytes => {
-        opensOrIsRefused(() => openFrame(bytes, PEER))
-        opensOrIsRefused(() => openFrame(Frame.encode({ messages: [new Uint8Array(bytes)] }), PEER))
+        opensOrIsRefused(() => decodeControlFrame(bytes, PEER))
+        opensOrIsRefused(() => decodeControlFrame(Frame.encode({ messages: [new Uint8Array(bytes)] }), PEER))
       }),
       { seed: SEED, numRuns: 3000 }
     )
@@ -132,7 +132,7 @@ describe('messages', () => {
     fc.assert(
       fc.property(fc.subarray([...SAMPLES], { minLength: 1 }), flips, (messages, changes) => {
         const frame = Frame.encode({ messages: messages.map(encodeBody) })
-        opensOrIsRefused(() => openFrame(mutated(frame, changes), PEER))
+        opensOrIsRefused(() => decodeControlFrame(mutated(frame, changes), PEER))
       }),
       { seed: SEED, numRuns: 1000 }
     )
@@ -143,7 +143,7 @@ describe('messages', () => {
       fc.property(fc.constantFrom(...SAMPLES), flips, (message, changes) => {
         const frame = Frame.encode({ messages: [mutated(encodeBody(message), changes)] })
         opensOrIsRefused(() => {
-          for (const opened of openFrame(frame, PEER).messages) validateMessage(opened)
+          for (const opened of decodeControlFrame(frame, PEER).messages) validateMessage(opened)
         })
       }),
       { seed: SEED, numRuns: 2000 }

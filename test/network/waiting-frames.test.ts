@@ -100,17 +100,17 @@ it('does not queue the large frame of a known peer behind untrusted ones', async
 
 it('a stalled node rejects new untrusted peers until it recovers', async () => {
   let isHeldUp = true
-  const named = await rawPeer()
+  const allowlisted = await rawPeer()
   const node = await startNode({
     role: 'coordinator',
     profile: 'open',
-    isNamed: peer => peer === named.peerId,
+    isNamed: peer => peer === allowlisted.peerId,
     isHeldUp: () => isHeldUp
   })
   const stranger = await startNode({ peers: [node.address] })
-  await greet(named, node)
+  await greet(allowlisted, node)
   await until(() => stranger.ups.length > 0 && node.ups.length > 0 && stranger.downs.length + node.ups.length > 1)
-  expect(node.ups.map(({ peer }) => peer)).toEqual([named.peerId])
+  expect(node.ups.map(({ peer }) => peer)).toEqual([allowlisted.peerId])
   isHeldUp = false
   await until(() => node.ups.length === 2)
 })

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { BLOB_STREAMS_PER_PEER } from '../../src/network/blob-server.ts'
-import { fetchBeside } from '../../src/node/fetch-beside.ts'
+import { withColocatedFetch } from '../../src/node/fetch-beside.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { startPair, tempDir } from '../network/support/nodes.ts'
@@ -18,7 +18,7 @@ it('fetches from a co-located node after many aborted transfers', async () => {
       recall.abort()
       return await put(data, options)
     }
-    const fetch = fetchBeside(b.transport.fetch, blobs, [{ peer: a.transport.self, dataDir: a.dataDir }])
+    const fetch = withColocatedFetch(b.transport.fetch, blobs, [{ peer: a.transport.self, dataDir: a.dataDir }])
     for (let i = 0; i < BLOB_STREAMS_PER_PEER; i++) {
       recall = new AbortController()
       await expect(fetch(a.transport.self, ref, blobs, recall.signal)).rejects.toMatchObject({ code: 'NS_E_ABORTED' })

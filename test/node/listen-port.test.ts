@@ -1,22 +1,22 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { expect, it } from 'vitest'
-import { keepPort, lastingPort, listenOnLastingPort } from '../../src/node/listen-port.ts'
+import { savePort, findStablePort, listenOnStablePort } from '../../src/node/listen-port.ts'
 import { folder } from '../support/folder.ts'
 
 it('the peer port persists, and moves permanently if it is taken', async () => {
   const dir = await folder()
-  const first = await lastingPort(dir)
-  await keepPort(dir, first)
+  const first = await findStablePort(dir)
+  await savePort(dir, first)
   const other = createServer().listen(first.port, '0.0.0.0')
   await once(other, 'listening')
-  const second = await lastingPort(dir)
+  const second = await findStablePort(dir)
   expect(second).toMatchObject({ taken: first.port })
   expect(second.port).not.toBe(first.port)
-  await keepPort(dir, second)
+  await savePort(dir, second)
   other.close()
   await once(other, 'close')
-  expect(await lastingPort(dir)).toEqual({ port: second.port })
+  expect(await findStablePort(dir)).toEqual({ port: second.port })
 })
 
 it('the API port persists, and moves permanently if it is taken', async () => {
@@ -26,14 +26,14 @@ it('the API port persists, and moves permanently if it is taken', async () => {
     await once(server, 'listening')
     return { port, server }
   }
-  const first = await listenOnLastingPort(dir, listen)
-  const second = await listenOnLastingPort(dir, listen)
+  const first = await listenOnStablePort(dir, listen)
+  const second = await listenOnStablePort(dir, listen)
   expect(second.taken).toBe(first.listening.port)
   for (const { listening } of [first, second]) {
     listening.server.close()
     await once(listening.server, 'close')
   }
-  const third = await listenOnLastingPort(dir, listen)
+  const third = await listenOnStablePort(dir, listen)
   expect(third).toMatchObject({ listening: { port: second.listening.port } })
   expect(third.taken).toBeUndefined()
   third.listening.server.close()

@@ -4,12 +4,12 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { NightshiftError } from '../../src/model/errors.ts'
 import type { Store, Write } from '../../src/model/services.ts'
-import { tellingOfDamage } from '../../src/node/data-folder.ts'
+import { withCorruptionHandler } from '../../src/node/data-folder.ts'
 import { EventLoop } from '../../src/node/event-loop.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
-interface Noted {
+interface TestEvent {
   readonly key: string
   readonly fails?: 'step' | 'finish'
   readonly code?: 'NS_E_LEDGER' | 'NS_E_FUNDS'
@@ -18,7 +18,7 @@ interface Noted {
 
 class Turn {
   readonly written: Write[] = []
-  fails: Noted | undefined
+  fails: TestEvent | undefined
   writes(): Write[] {
     return this.written
   }
@@ -37,7 +37,7 @@ describe('EventLoop', () => {
   })
 
   function loopOn(on: Store): {
-    readonly loop: EventLoop<Noted, Turn>
+    readonly loop: EventLoop<TestEvent, Turn>
     readonly spoken: string[]
     readonly fatal: Promise<Error>
   } {
@@ -46,10 +46,10 @@ describe('EventLoop', () => {
     const fatal = new Promise<Error>(resolve => {
       fail = resolve
     })
-    const refuse = ({ code = 'NS_E_LEDGER' }: Noted): never => {
+    const refuse = ({ code = 'NS_E_LEDGER' }: TestEvent): never => {
       throw new NightshiftError(code, 'hold h cannot be posted: it is not pending')
     }
-    const loop = new EventLoop<Noted, Turn>({
+    const loop = new EventLoop<TestEvent, Turn>({
       core: {
         begin: () => new Turn(),
         handle: (turn, event) => {
@@ -92,13 +92,13 @@ describe('EventLoop', () => {
     loop.post({ key: 'first' })
     await vi.waitUntil(() => batch.mock.calls.length > 0)
     for (let second = 0; second < 3600; second++) {
-      loop.remind({ key: 'tick' })
+      loop.postPeriodic({ key: 'tick' })
       vi.advanceTimersByTime(1000)
     }
     goOn?.()
     await loop.request({ key: '' })
     expect(spoken.length).toBeLessThan(20)
-    loop.remind({ key: 'next' })
+    loop.postPeriodic({ key: 'next' })
     await vi.waitUntil(() => spoken.includes('next'))
     await loop.close()
   })
@@ -132,13 +132,13 @@ describe('EventLoop', () => {
   it('applies backpressure when many events are queued', async () => {
     const { loop, spoken } = loopOn(store)
     for (let i = 0; i < 100; i++) loop.post({ key: `event ${i}` })
-    await loop.room()
+    await loop.waitForCapacity()
     expect(spoken).toEqual([])
     for (let i = 100; i < 5000; i++) loop.post({ key: `event ${i}` })
-    await loop.room()
+    await loop.waitForCapacity()
     expect(spoken.length).toBeGreaterThan(4000)
     for (let i = 0; i < 5000; i++) loop.post({ key: `late ${i}` })
-    const waited = loop.room()
+    const waited = loop.waitForCapacity()
     await loop.close()
     await waited
   })
@@ -147,12 +147,12 @@ describe('EventLoop', () => {
     const { loop, spoken } = loopOn(store)
     for (let i = 0; i < 100; i++) {
       loop.post({ key: `large ${i}` })
-      await loop.room(256 * 1024)
+      await loop.waitForCapacity(256 * 1024)
     }
     expect(spoken.length).toBeGreaterThan(50)
     await loop.request({ key: 'last' })
     loop.post({ key: 'small' })
-    await loop.room(100)
+    await loop.waitForCapacity(100)
     expect(spoken).not.toContain('small')
     await loop.close()
   })
@@ -187,7 +187,7 @@ describe('EventLoop', () => {
 
   it('halts on reading corrupt data', async () => {
     const damaged = new NightshiftError('NS_E_DATA_CORRUPT', 'what is stored under k is not what was written')
-    const on = tellingOfDamage(
+    const on = withCorruptionHandler(
       {
         ...store,
         get: async () => {

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { readHardware } from '../../src/runtime/hardware/hardware.ts'
 import { speedKey } from '../../src/runtime/hardware/speed.ts'
 import type { Gpu } from '../../src/model/machine.ts'
-import { lendable, machineFile, MachineWatch, readMeasured } from '../../src/node/machine-watch.ts'
+import { clampToHardware, machineFile, MachineWatch, readMeasured } from '../../src/node/machine-watch.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import type { Machine } from '../../src/worker/state.ts'
 import { folder } from '../support/folder.ts'
@@ -14,7 +14,7 @@ const SMI = '#!/bin/sh\necho "NVIDIA A100-SXM4-40GB, 40960, 550.54.15, GPU-a, 00
 
 describe('MachineWatch', () => {
   let dir = ''
-  let told: Partial<Machine>[] = []
+  let reported: Partial<Machine>[] = []
   let gpus: (readonly Gpu[])[] = []
   let bandwidth = 0
   let watch: MachineWatch | undefined
@@ -22,7 +22,7 @@ describe('MachineWatch', () => {
 
   beforeEach(async () => {
     dir = await folder()
-    told = []
+    reported = []
     gpus = []
     bandwidth = 0
   })
@@ -41,7 +41,7 @@ describe('MachineWatch', () => {
       log: createLogger('silent'),
       lookMs: 10,
       post: machine => {
-        told.push(machine)
+        reported.push(machine)
       },
       onGpus: found => {
         gpus.push(found)
@@ -53,15 +53,15 @@ describe('MachineWatch', () => {
   it('benchmarks once and persists speed and bandwidth', async () => {
     const first = await start()
     await vi.waitFor(() => {
-      expect(told.some(({ speed }) => speed !== undefined)).toBe(true)
+      expect(reported.some(({ speed }) => speed !== undefined)).toBe(true)
     }, SOON)
-    const speed = told.find(machine => machine.speed !== undefined)?.speed
+    const speed = reported.find(machine => machine.speed !== undefined)?.speed
     bandwidth = 7_000_000
     await first.close()
     expect(await readMeasured(dir)).toMatchObject({ bandwidth: 7_000_000, speed: { score: speed } })
-    told = []
+    reported = []
     await start()
-    expect(told[0]).toMatchObject({ speed })
+    expect(reported[0]).toMatchObject({ speed })
   })
 
   it('repeats a benchmark that is stale or from another Node version', async () => {
@@ -70,11 +70,11 @@ describe('MachineWatch', () => {
       { key: 'another', score: 1, at: Date.now() },
       { key: speedKey({ cpuModel, arch }), score: 1, at: Date.now() - 31 * 86_400_000 }
     ]) {
-      told = []
+      reported = []
       await writeFile(machineFile(dir), JSON.stringify({ bandwidth: 0, speed }))
       const one = await start()
       await vi.waitFor(() => {
-        expect(told.find(machine => machine.speed !== undefined)?.speed).toBeGreaterThan(1)
+        expect(reported.find(machine => machine.speed !== undefined)?.speed).toBeGreaterThan(1)
       }, SOON)
       await one.close()
     }
@@ -100,7 +100,7 @@ describe('MachineWatch', () => {
       expect(gpus.at(-1)).toEqual([])
     }, SOON)
     await vi.waitFor(() => {
-      expect(told.findLast(machine => machine.numericClass !== undefined)?.numericClass).toMatch(/^(?!.*gpu=)/)
+      expect(reported.findLast(machine => machine.numericClass !== undefined)?.numericClass).toMatch(/^(?!.*gpu=)/)
     }, SOON)
     await writeFile(smi, SMI)
     await chmod(smi, 0o755)
@@ -108,12 +108,15 @@ describe('MachineWatch', () => {
       expect(gpus.at(-1)).toMatchObject([{ model: 'NVIDIA A100-SXM4-40GB', vramMiB: 40_960, driver: '550.54.15' }])
     }, SOON)
     await vi.waitFor(() => {
-      expect(told.at(-1)?.hardware?.gpus).toHaveLength(1)
+      expect(reported.at(-1)?.hardware?.gpus).toHaveLength(1)
     }, SOON)
   })
 })
 
 it("caps lent resources at the machine's capacity", () => {
-  expect(lendable({ cores: 64, memoryMiB: 1024 }, { cores: 2, memoryMiB: 4096 })).toEqual({ cores: 2, memoryMiB: 1024 })
-  expect(lendable({}, { cores: 2, memoryMiB: 4096 })).toEqual({ cores: 2, memoryMiB: 4096 })
+  expect(clampToHardware({ cores: 64, memoryMiB: 1024 }, { cores: 2, memoryMiB: 4096 })).toEqual({
+    cores: 2,
+    memoryMiB: 1024
+  })
+  expect(clampToHardware({}, { cores: 2, memoryMiB: 4096 })).toEqual({ cores: 2, memoryMiB: 4096 })
 })

@@ -81,7 +81,9 @@ describe('invalid submissions and failing jobs', () => {
   it.each(['open', 'verified'])('refuses a block that asks for secrets with --trust %s', async trust => {
     const app = await pushPython(network.api, 'app', FINE, { config: { secrets: ['API_KEY'] } })
     const { body } = await submit({ app, config: { replicas: 1, trust } })
-    const message = expect.stringContaining('asks for the secrets API_KEY, which untrusted workers could read') as string
+    const message = expect.stringContaining(
+      'asks for the secrets API_KEY, which untrusted workers could read'
+    ) as string
     expect(body.error).toMatchObject({ code: 'NS_E_CONFIG', message })
   })
 

@@ -8,7 +8,7 @@ import { startCoordinator } from '../../src/node/coordinator-node.ts'
 import { startWorker } from '../../src/node/worker-node.ts'
 import { OWNER } from '../../src/server/service/people.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { PROGRAM_FOLDER } from '../../src/util/program-files.ts'
+import { PACKAGE_ROOT } from '../../src/util/program-files.ts'
 
 let dataDir: string
 let sha256: string
@@ -22,7 +22,7 @@ beforeEach(async () => {
   const node = await coordinator()
   try {
     const { content, blocks } = node.service.coordinator
-    const folder = await readBlock(join(PROGRAM_FOLDER, 'examples', 'mandelbrot-tile'))
+    const folder = await readBlock(join(PACKAGE_ROOT, 'examples', 'mandelbrot-tile'))
     const block = await withFilesStored(content, node.service.people.user(OWNER), folder)
     await blocks.push({ ...block, register: true })
     sha256 = block.files[0]?.sha256 ?? ''

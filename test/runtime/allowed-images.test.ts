@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -38,7 +38,7 @@ it.each([
   const registry = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const dir = scratch()
   const images = await TaskImages.open({
-    store: await FolderImageStore.open(dir),
+    store: await DirectoryImageStore.open(dir),
     rules: { ...DEFAULT_IMAGE_RULES, registries: [registry] },
     names: () => ({ allow: [`${registry}/${pattern}`], deny: [] }),
     dir,

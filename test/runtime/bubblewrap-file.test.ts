@@ -6,7 +6,7 @@ import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { hostTask, run, scratch } from './support/tasks.ts'
 
 /** @param programs directory to prepend to PATH */
-async function expectClosed(programs: string): Promise<void> {
+async function expectBwrapReadOnly(programs: string): Promise<void> {
   vi.stubEnv('PATH', `${programs}:${process.env['PATH'] ?? ''}`)
   onTestFinished(() => void vi.unstubAllEnvs())
   const executor = await createHostExecutor({ isolation: 'namespaces', slots: 1, scratchDir: scratch() })
@@ -18,7 +18,7 @@ async function expectClosed(programs: string): Promise<void> {
 test.runIf(existsSync('/bin/busybox'))('an app cannot overwrite bwrap when mount is BusyBox', async () => {
   const programs = scratch()
   symlinkSync('/bin/busybox', join(programs, 'mount'))
-  await expectClosed(programs)
+  await expectBwrapReadOnly(programs)
 })
 
 test.runIf(process.getuid?.() === 0 && process.platform === 'linux')(
@@ -29,6 +29,6 @@ test.runIf(process.getuid?.() === 0 && process.platform === 'linux')(
     copyFileSync(execFileSync('sh', ['-c', 'command -v bwrap'], { encoding: 'utf8' }).trim(), file)
     chownSync(file, 65534, process.getgid?.() ?? 0)
     chmodSync(file, 0o775)
-    await expectClosed(programs)
+    await expectBwrapReadOnly(programs)
   }
 )

@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
-import { type ContainerEngine, containerdFolder, type EngineInfo } from '../../src/runtime/containers/engine.ts'
+import { type ContainerEngine, containerdRootDir, type EngineInfo } from '../../src/runtime/containers/engine.ts'
 import type { ReadyImage } from '../../src/runtime/containers/image-store.ts'
 import type { TaskFailure } from '../../src/runtime/failures.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
@@ -50,7 +50,7 @@ it.each([
 ])('containerd with the settings %j keeps images in %s', async (settings, folder) => {
   const file = join(scratch(), 'config.toml')
   if (settings !== undefined) writeFileSync(file, settings)
-  expect(await containerdFolder(file)).toBe(folder)
+  expect(await containerdRootDir(file)).toBe(folder)
 })
 
 describe.each([

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { ContainerExecutor } from '../../src/runtime/containers/container-executor.ts'
-import { connectEngine, containerdFolder } from '../../src/runtime/containers/engine.ts'
+import { connectEngine, containerdRootDir } from '../../src/runtime/containers/engine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { scratch } from './support/tasks.ts'
 
@@ -77,7 +77,7 @@ it('detects the containerd image store and whether it copies layers', async () =
     (await connectEngine(await engineWith(answer), new AbortController().signal)).info
   const DriverStatus = [['driver-type', 'io.containerd.snapshotter.v1']]
   expect(await infoOf({ Driver: 'overlayfs', DriverStatus })).toMatchObject({
-    containerdDir: await containerdFolder(),
+    containerdDir: await containerdRootDir(),
     copiesLayers: false
   })
   expect(await infoOf({ Driver: 'native', DriverStatus, Rootless: true })).toMatchObject({

@@ -85,13 +85,13 @@ describe('an image that an engine has not unpacked', () => {
 describe('an image is not loaded twice', () => {
   it('when an earlier transfer from another host finishes later', async () => {
     const { engine, send, acquire } = await openEngine()
-    let goOn = (): void => {}
-    const late = acquire('b', undefined, new Promise(resolve => (goOn = resolve)))
+    let resume = (): void => {}
+    const late = acquire('b', undefined, new Promise(resolve => (resume = resolve)))
     const { ready, answer } = await send('a')
     answer('')
     await ready
     engine.answersAtOnce = true
-    goOn()
+    resume()
     await late
     expect(engine.loads).toHaveLength(1)
   })

@@ -8,7 +8,7 @@ import { expect, it } from 'vitest'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/runtime/containers/engine.ts'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import type { ImageStore } from '../../src/runtime/containers/image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { type Entry, makeImage, sparseFile, tar } from '../containers/support/image.ts'
@@ -130,5 +130,5 @@ it.each([
 ])('counts %s towards the size limit, with and without an engine', async (_, layer) => {
   const refused = { failure: { code: 'IMAGE_REFUSED' } }
   await expect(flatten(layer)).rejects.toMatchObject(refused)
-  await expect(acquire(await FolderImageStore.open(scratch()), [layer])).rejects.toMatchObject(refused)
+  await expect(acquire(await DirectoryImageStore.open(scratch()), [layer])).rejects.toMatchObject(refused)
 })

@@ -17,9 +17,9 @@ test.runIf(process.platform === 'linux').each([
   if (['TERM', 'HUP'].includes(signal)) expect(outcome.logs.stdout).toBe('last words\n')
 })
 
-function below(pid: string): readonly string[] {
+function descendants(pid: string): readonly string[] {
   const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
-  return children.flatMap(child => [child, ...below(child)])
+  return children.flatMap(child => [child, ...descendants(child)])
 }
 
 test.runIf(process.platform === 'linux')('output relays have the core dump limit of the app', async () => {
@@ -28,7 +28,7 @@ test.runIf(process.platform === 'linux')('output relays have the core dump limit
   const seen = new AbortController()
   let limits: readonly string[] = []
   await run(executor, hostTask('echo runs; exec sleep 60'), seen.signal, () => {
-    const relays = below(String(process.pid)).filter(pid => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'cat\n')
+    const relays = descendants(String(process.pid)).filter(pid => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'cat\n')
     limits = relays.map(pid => readFileSync(`/proc/${pid}/limits`, 'utf8'))
     seen.abort()
   })

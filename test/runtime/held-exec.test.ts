@@ -30,7 +30,7 @@ describe.runIf(process.platform === 'linux')('an app that can stall execve', () 
   it.skipIf(groups === undefined)('has its CPU time counted without reading /proc/PID/stat', async () => {
     const command = { file: '/bin/sh', args: ['-c', 'echo $$; while :; do :; done'], env: {}, inNamespaces: false }
     const [logs, ending] = [new LogCapture(1000, undefined), new AbortController()]
-    let toldMs = 0
+    let reportedMs = 0
     const beforeMs = ownMs()
     const ran = runProgram(() => Promise.resolve(command), {
       limits: { wallMs: 60_000, memoryMiB: 64, outputBytes: 2 ** 30, outputFiles: 1, logBytes: 1000 },
@@ -41,15 +41,15 @@ describe.runIf(process.platform === 'linux')('an app that can stall execve', () 
       gate: undefined,
       groups,
       cores: () => 1,
-      onCpu: ms => (toldMs += ms),
+      onCpu: ms => (reportedMs += ms),
       niceness: 0
     })
     onTestFinished(async () => {
       ending.abort()
       await ran
     })
-    await vi.waitFor(() => expect(toldMs).toBeGreaterThan(500))
-    expect(ownMs() - beforeMs).toBeGreaterThanOrEqual(toldMs)
+    await vi.waitFor(() => expect(reportedMs).toBeGreaterThan(500))
+    expect(ownMs() - beforeMs).toBeGreaterThanOrEqual(reportedMs)
     const read = vi.mocked(readFileSync).mock.calls.map(([path]) => path)
     expect(read).toContain(`/proc/${process.pid}/stat`)
     expect(read).not.toContain(`/proc/${logs.kept.stdout.trim()}/stat`)
@@ -69,15 +69,15 @@ describe.runIf(process.platform === 'linux')('an app that can stall execve', () 
     const app = spawn('cat')
     onTestFinished(() => void app.kill('SIGKILL'))
     await once(app, 'spawn')
-    let [waiting, most] = [0, 0]
+    let [waiting, maxWaiting] = [0, 0]
     onTestFinished(() => void vi.mocked(stat).mockReset())
     vi.mocked(stat).mockImplementation(async () => {
-      most = Math.max(most, ++waiting)
+      maxWaiting = Math.max(maxWaiting, ++waiting)
       await Promise.resolve()
       waiting--
       throw new Error('it is closed')
     })
     await new ProcessTree(app.pid ?? 0).deletedBytes(0)
-    expect(most).toBe(1)
+    expect(maxWaiting).toBe(1)
   })
 })

@@ -10,7 +10,16 @@ import { missingTools } from '../../src/model/machine-tools.ts'
 import type { Executor, HostTask } from '../../src/model/task.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { argumentsWith } from '../support/arguments.ts'
-import { hostTask, inMemory, MIB, NEST, NEST_REFUSED, OF_FIRST_PROCESS, run, scratch } from './support/tasks.ts'
+import {
+  hostTask,
+  inMemory,
+  MIB,
+  USER_NAMESPACE_PROBE,
+  NEST_REFUSED,
+  INIT_FD_PROBE,
+  run,
+  scratch
+} from './support/tasks.ts'
 
 const NO_NEEDS: HostTask = { programs: [], pythonModules: [], network: 'none' }
 
@@ -144,7 +153,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
           return () => listeners.delete(listener)
         }
       }
-      const turn = (open: boolean): void => {
+      const setOpen = (open: boolean): void => {
         isOpen = open
         for (const listener of listeners) listener()
       }
@@ -163,14 +172,14 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       await vi.waitFor(() => {
         expect(printed).toContain('2\n')
       }, 10_000)
-      turn(false)
+      setOpen(false)
       await vi.waitFor(async () => {
         const before = printed
         await new Promise(resolve => setTimeout(resolve, 300))
         expect(printed).toBe(before)
       }, 10_000)
       expect(printed).not.toContain('20\n')
-      turn(true)
+      setOpen(true)
       expect(await running).toMatchObject({ ok: true })
       expect(printed).toContain('20\n')
     })
@@ -347,7 +356,7 @@ for request in ((fcntl.F_SETLEASE, fcntl.F_WRLCK), (fcntl.F_SETLEASE, fcntl.F_RD
   })
 
   test('cannot create user namespaces', async () => {
-    const { outcome } = await run(executor, hostTask(NEST, { entrypoint: 'main.py' }))
+    const { outcome } = await run(executor, hostTask(USER_NAMESPACE_PROBE, { entrypoint: 'main.py' }))
     expect(outcome.logs.stdout).toBe(NEST_REFUSED)
   })
 
@@ -368,7 +377,7 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
 
   // Init briefly holds a host directory open at startup, a race that no test could hit reliably.
   test('sees the sandbox init but cannot open its descriptors', async () => {
-    expect(await shell(OF_FIRST_PROCESS)).toBe('bwrap\n')
+    expect(await shell(INIT_FD_PROBE)).toBe('bwrap\n')
   })
 
   // A write could succeed only during teardown, when no process is executing the file.

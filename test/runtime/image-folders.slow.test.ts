@@ -9,7 +9,7 @@ import { pack } from 'tar-stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/runtime/containers/engine.ts'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import type { ImageStore } from '../../src/runtime/containers/image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { ImageTree } from '../../src/runtime/images/image-tree.ts'
@@ -21,14 +21,19 @@ import { removeTree } from '../../src/fs/remove-tree.ts'
 import { makeImage } from '../containers/support/image.ts'
 import { getImage, MIB, scratch } from './support/tasks.ts'
 
-interface Made {
+interface ImageFixture {
   readonly image: Image
   readonly config: Buffer
   readonly layers: readonly Buffer[]
 }
 
 /** Builds an image with one layer per text, which prefixes the names of that layer's files and symlinks. */
-async function imageOf(texts: readonly string[], volumes: readonly string[] = [], files = 1, links = 0): Promise<Made> {
+async function imageOf(
+  texts: readonly string[],
+  volumes: readonly string[] = [],
+  files = 1,
+  links = 0
+): Promise<ImageFixture> {
   const layers = await Promise.all(
     texts.map(async text => {
       const tar = pack()
@@ -49,11 +54,11 @@ function partOf(bytes: Buffer): ImagePart {
   return { sha256: createHash('sha256').update(bytes).digest('hex'), size: bytes.byteLength }
 }
 
-/** @param has number of layers sent before the transfer fails */
+/** @param sentLayers number of layers sent before the transfer fails */
 async function load(
   store: ImageStore,
-  { image, config, layers }: Made,
-  has = layers.length,
+  { image, config, layers }: ImageFixture,
+  sentLayers = layers.length,
   from = 'c',
   signal = new AbortController().signal
 ): Promise<void> {
@@ -63,7 +68,7 @@ async function load(
     config,
     diffIds: image.layers.map(({ sha256 }) => `sha256:${sha256}`),
     layer: async function* (_: ImagePart, index: number): AsyncGenerator<Uint8Array> {
-      if (index >= has) throw new Error('the coordinator sends no more')
+      if (index >= sentLayers) throw new Error('the coordinator sends no more')
       yield await Promise.resolve(layers[index] ?? Buffer.alloc(0))
     },
     keep: () => {},
@@ -76,7 +81,7 @@ async function load(
 
 it('a failed transfer removes its layers but keeps shared ones', async () => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const good = await imageOf(['shared', 'own'])
   await load(store, good)
   await expect(load(store, await imageOf(['shared', 'large', 'missing']), 2)).rejects.toThrow('sends no more')
@@ -89,8 +94,8 @@ it('a failed transfer removes its layers but keeps shared ones', async () => {
 it('loading or removing an image does not read the configs of other images', async () => {
   const dir = scratch()
   const kept = await imageOf(['shared'])
-  await load(await FolderImageStore.open(dir), kept)
-  const store = await FolderImageStore.open(dir)
+  await load(await DirectoryImageStore.open(dir), kept)
+  const store = await DirectoryImageStore.open(dir)
   writeFileSync(join(dir, 'images', kept.image.config.sha256, 'image.json'), 'who reads this fails')
   await expect(load(store, await imageOf(['shared', 'missing']), 1)).rejects.toThrow('sends no more')
   const other = await imageOf(['shared', 'own'])
@@ -102,7 +107,7 @@ it('loading or removing an image does not read the configs of other images', asy
 
 it('concurrent and duplicate loads share layers', async () => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const [one, other] = [await imageOf(['shared', 'own']), await imageOf(['shared', 'other'])]
   await Promise.all([one, one, other, one, other].map(async made => await load(store, made)))
   expect(await store.list()).toHaveLength(2)
@@ -115,7 +120,7 @@ it('concurrent and duplicate loads share layers', async () => {
 })
 
 it('builds one image at a time per coordinator', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   const images = await Promise.all(['a', 'b', 'c'].map(async name => await imageOf([name, `${name}${name}`])))
   const apply = vi.spyOn(ImageTree.prototype, 'apply')
   const build = vi.spyOn(ImageTree.prototype, 'build')
@@ -128,7 +133,7 @@ it('builds one image at a time per coordinator', async () => {
 })
 
 it('a queued image load aborts immediately', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   const ends: ((bytes: number) => void)[] = []
   const build = vi.spyOn(ImageTree.prototype, 'build')
   build.mockImplementationOnce(async () => await new Promise(end => ends.push(end)))
@@ -176,7 +181,7 @@ it('an engine unpacks one image at a time per coordinator, even after an abort',
 
 it('a cached image requires proof of possession', async () => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const { image, config, layers } = await imageOf(['x'])
   await load(store, { image, config, layers })
   const images = await TaskImages.open({
@@ -195,7 +200,7 @@ it('a cached image requires proof of possession', async () => {
 })
 
 it('a cached layer requires proof of possession', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   await load(store, await imageOf(['secret']))
   const guess = await imageOf(['secret', 'own'])
   await expect(load(store, guess, 0, 'knows the hash')).rejects.toThrow('sends no more')
@@ -204,28 +209,28 @@ it('a cached layer requires proof of possession', async () => {
 })
 
 it('image size includes implicit directories', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   await load(store, await imageOf([`${'d/'.repeat(100)}x`]))
   expect((await store.list())[0]?.bytes).toBeGreaterThan(100 * 4096)
 })
 
 it('image size includes the block overhead of small files', async () => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   await load(store, await imageOf(['x'], [], 1000))
   const taken = execFileSync('du', ['-sk', join(dir, 'layers')], { encoding: 'utf8' })
   expect((await store.list())[0]?.bytes).toBeGreaterThan(Number.parseInt(taken) * 1024)
 })
 
 it('image size includes the per-image symlinks of shared layers', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   await load(store, await imageOf(['x'], [], 1, 1000))
   await load(store, await imageOf(['x'], ['/v'], 1, 1000))
   for (const { bytes } of await store.list()) expect(bytes).toBeGreaterThan(2 * 1000 * 4096)
 })
 
 it('no container starts from an image that is being removed', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   const { image, ...content } = await imageOf(['x'])
   await load(store, { image, ...content })
   const removed = store.remove(image.config.sha256)
@@ -234,7 +239,7 @@ it('no container starts from an image that is being removed', async () => {
 })
 
 it('drops image volumes under /proc, /dev and /sys', async () => {
-  const store = await FolderImageStore.open(scratch())
+  const store = await DirectoryImageStore.open(scratch())
   const made = await imageOf(
     ['x'],
     ['/data', '/proc/self/root/oldroot/home', '//proc/self/cwd/x', '/./proc/1/root/x', '/dev/fd/3/x', '/sys/x']
@@ -248,7 +253,7 @@ it('drops image volumes under /proc, /dev and /sys', async () => {
 /** Returns a function that fetches images whose only layer does not match their config. */
 async function fetcherOf(layer: Buffer, onRead: () => Promise<void> | void = () => undefined) {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: vi.fn() })
   let count = 0
   return async (from: string, signal = new AbortController().signal): Promise<void> => {
@@ -281,7 +286,7 @@ it('verifies one layer at a time per coordinator', async () => {
 
 it('hard links and sparse results do not inflate disk usage', async () => {
   const dataDir = scratch()
-  const store = await FolderImageStore.open(join(dataDir, 'containers', 'unpacked'))
+  const store = await DirectoryImageStore.open(join(dataDir, 'containers', 'unpacked'))
   const images = await TaskImages.open({
     store,
     rules: DEFAULT_IMAGE_RULES,
@@ -332,7 +337,7 @@ it.each([
   { what: 'its variables', count: 1, names: 0, variable: 500_000 }
 ])('image size includes $what', async ({ count, names, variable }) => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: vi.fn() })
   const long = `${'\x01'.repeat(250)}/`.repeat(12)
   const config = { Env: [`A=${'a'.repeat(variable)}`] }

@@ -6,11 +6,11 @@ import zlib from 'node:zlib'
 import { afterAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { EngineImageStore } from '../../src/runtime/containers/engine-image-store.ts'
 import type { ContainerEngine } from '../../src/runtime/containers/engine.ts'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { ImageTree } from '../../src/runtime/images/image-tree.ts'
 import { decompressor, verifiedLayer } from '../../src/runtime/images/layers.ts'
-import { withNameMemory } from '../../src/runtime/images/name-memory.ts'
+import { withImageMemoryBudget } from '../../src/runtime/images/name-memory.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
 import { type Entry, makeImage, tar } from '../containers/support/image.ts'
 import { scratch } from './support/tasks.ts'
@@ -32,24 +32,24 @@ const partOf = (bytes: Buffer) => ({ sha256: createHash('sha256').update(bytes).
 /** Resolves when the whole budget is free. */
 async function allFree(): Promise<void> {
   const takeAll = (keep: (characters: number) => void): Promise<void> => Promise.resolve(keep(20 * MIB - 128))
-  await vi.waitFor(async () => await withNameMemory(new AbortController().signal, takeAll))
+  await vi.waitFor(async () => await withImageMemoryBudget(new AbortController().signal, takeAll))
 }
 
 beforeEach(allFree)
 
 /** Reserves all but `bytes` of the budget, in parts too small to be evicted. */
-function leave(bytes: number): void {
+function reserveAllBut(bytes: number): void {
   const ended = new Promise<void>(resolve => onTestFinished(() => resolve()))
   const part = 32 * 1024
   for (let taken = bytes; taken < 40 * MIB; taken += part)
-    void withNameMemory(new AbortController().signal, async keep => {
+    void withImageMemoryBudget(new AbortController().signal, async keep => {
       keep((part - 256) / 2)
       await ended
     })
 }
 
 /** Loads an image with one symlink per name. */
-async function load(store: FolderImageStore, from: string, names: readonly string[]): Promise<void> {
+async function load(store: DirectoryImageStore, from: string, names: readonly string[]): Promise<void> {
   const layer = await tar(names.map(name => ({ name, type: 'symlink', linkname: 'x' })))
   const config = Buffer.from(JSON.stringify({ from }))
   const part = partOf(layer)
@@ -78,19 +78,19 @@ it.each([
   ['folders', folders]
 ])('image %s from all hosts share a memory budget, and the largest load is evicted', async (_, namesOf) => {
   // Enough for about 500 names.
-  leave(128 * 1024)
-  const store = await FolderImageStore.open(scratch())
+  reserveAllBut(128 * 1024)
+  const store = await DirectoryImageStore.open(scratch())
   const build = vi.spyOn(ImageTree.prototype, 'build')
   onTestFinished(() => build.mockRestore())
-  let goOn = (): void => undefined
+  let resume = (): void => undefined
   build.mockImplementationOnce(async function (this: ImageTree, dir, signal) {
-    await new Promise<void>(resolve => (goOn = resolve))
+    await new Promise<void>(resolve => (resume = resolve))
     return await this.build(dir, signal)
   })
   const large = load(store, 'one host', namesOf(360))
   await vi.waitFor(() => expect(build).toHaveBeenCalled())
   await load(store, 'another', namesOf(180))
-  goOn()
+  resume()
   await expect(large).rejects.toThrow('more files than this machine has memory for')
   // Both loads have released their memory.
   await load(store, 'one host', namesOf(360))
@@ -146,7 +146,7 @@ it.each<[string, readonly Entry[], number]>([
   ['folders', long(450, { type: 'directory' }, 200), 0],
   ['config', [], MIB]
 ])('charges the %s of an engine image to the memory budget', async (_, entries, padding) => {
-  leave(MIB / 8)
+  reserveAllBut(MIB / 8)
   const failed: string[] = []
   const begin = await engineImages(failed, false)
   await begin('host', await tar(entries), padding)
@@ -156,7 +156,7 @@ it.each<[string, readonly Entry[], number]>([
 it('evicts a host with many small images before one with a single larger image', async () => {
   const failed: string[] = []
   const begin = await engineImages(failed)
-  leave(2 * MIB)
+  reserveAllBut(2 * MIB)
   await begin('honest', await tar([]), MIB / 8)
   for (let i = 0; i < 24; i++) await begin('flood', await tar([]), MIB / 16)
   expect(new Set(failed.map(text => text.split(':')[0]))).toEqual(new Set(['flood']))

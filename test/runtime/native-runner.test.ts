@@ -5,7 +5,7 @@ import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import { TaskSession } from '../../src/runtime/sandbox/task-session.ts'
 import { pythonTask } from './support/tasks.ts'
 
-const BEGINNING = `
+const PRELUDE = `
 import ctypes, fcntl, mmap, os, select, signal, socket, sys, threading
 libc = ctypes.CDLL(None)
 room = ctypes.create_string_buffer(65536)
@@ -19,13 +19,13 @@ async function startNative(script: string): Promise<RunnerProcess> {
   const args = command.args.slice(0, command.args.indexOf('--'))
   const system = ['/usr', '/lib', '/lib64'].filter(path => existsSync(path))
   args.splice(args.indexOf('--remount-ro'), 0, ...system.flatMap(path => ['--ro-bind', path, path]))
-  args.push('--', '/usr/bin/python3', '-c', BEGINNING + script)
+  args.push('--', '/usr/bin/python3', '-c', PRELUDE + script)
   const runner = new RunnerProcess({ ...command, args }, { onFrame: () => undefined, onExit: () => undefined })
   onTestFinished(() => runner.kill())
   return runner
 }
 
-const WAYS = {
+const ESCAPES = {
   'many watches on a file': '[select.epoll() for _ in range(64)]',
   'further watches by a second descriptor': 'max(libc.dup(0), libc.dup2(0, 9), libc.fcntl(0, 0, 9))',
   'a thread with descriptors of its own': 'libc.clone(libc.getpid, ctypes.byref(room, 65000), 0x10900, None)',
@@ -43,7 +43,7 @@ const WAYS = {
 }
 
 describe.runIf((await detectIsolation()) === 'namespaces')('native code in a runner after a V8 exploit', () => {
-  it.each(Object.entries(WAYS))('does not get %s', async (_, way) => {
+  it.each(Object.entries(ESCAPES))('does not get %s', async (_, way) => {
     const runner = await startNative(`
 try: answer = ${way}
 except OSError: answer = -1

@@ -6,7 +6,7 @@ import type { Executor } from '../../src/model/task.ts'
 import { cacheDir, inMemory, pythonTask, run, wasmTask } from './support/tasks.ts'
 
 /** What every task sees, on every machine. */
-const QUIET = {
+const FIXED_ENV = {
   TZ: 'UTC',
   LANG: 'C.UTF-8',
   LC_ALL: 'C.UTF-8',
@@ -56,7 +56,7 @@ print(json.dumps({'env': dict(os.environ), 'hash': sys.flags.hash_randomization,
     const seen = async (seed: string): Promise<any> =>
       JSON.parse((await run(python, pythonTask(source, { env: { CHUNK_SEED: seed } }))).outcome.logs.stdout)
     const [one, again, other] = [await seen('42'), await seen('42'), await seen('43')]
-    expect(one.env).toMatchObject({ ...QUIET, ...SEED })
+    expect(one.env).toMatchObject({ ...FIXED_ENV, ...SEED })
     expect(one).toMatchObject({ zone: 0, day: '1970-01-01T00:00:00', encoding: 'utf-8' })
     expect(again).toEqual(one)
     expect(other.order).toEqual(one.order)
@@ -75,7 +75,7 @@ print(json.dumps({'env': dict(os.environ), 'hash': sys.flags.hash_randomization,
         .filter(line => line !== '')
         .map(line => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)])
     )
-    expect(env).toMatchObject({ ...QUIET, ...SEED })
+    expect(env).toMatchObject({ ...FIXED_ENV, ...SEED })
   })
 
   it.each(['python-wasm', 'wasm'] as const)('%s: extra input directories, including empty ones', async platform => {

@@ -11,7 +11,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { ControlGroups } from '../../src/runtime/programs/control-groups.ts'
 import { ensureSnapshot } from '../../src/runtime/python/memory-snapshot.ts'
-import { endLeftSandboxes } from '../../src/runtime/sandbox/bubblewrap.ts'
+import { killOrphanedSandboxes } from '../../src/runtime/sandbox/bubblewrap.ts'
 import { detectIsolation, sandboxCommand } from '../../src/runtime/sandbox/isolation.ts'
 import { RunnerProcess, startRunner } from '../../src/runtime/sandbox/runner-process.ts'
 import { seccompFilter } from '../../src/runtime/sandbox/seccomp.ts'
@@ -160,9 +160,9 @@ describe.runIf(isolations.length > 1)('a sandbox killed during setup', () => {
       await after(ms)
       child.kill('SIGKILL')
       await new Promise(resolve => child.once('exit', resolve))
-      left = await endLeftSandboxes()
+      left = await killOrphanedSandboxes()
     }
-    await vi.waitUntil(async () => (await endLeftSandboxes()) === 0)
+    await vi.waitUntil(async () => (await killOrphanedSandboxes()) === 0)
   })
 })
 

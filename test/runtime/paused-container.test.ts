@@ -60,7 +60,7 @@ class SlowContainer {
   }
 }
 
-function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineInfo> = {}, look?: Promise<undefined>) {
+function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineInfo> = {}, scan?: Promise<undefined>) {
   const listeners = new Set<() => void>()
   const gate = {
     isOpen: true,
@@ -74,7 +74,7 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   const ending = new AbortController()
   const ended = runContainer(container as unknown as Docker.Container, {
     limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
-    area: { path: tmpdir(), fullness: async () => await look },
+    area: { path: tmpdir(), fullness: async () => await scan },
     usage: {
       read: () => Promise.resolve(undefined),
       ranOutOfMemory: () => Promise.resolve(false)
@@ -161,10 +161,10 @@ describe('a supervised container', () => {
 
   it('follows the CPU quota while a directory scan is blocked', async () => {
     const container = new SlowContainer()
-    const look = Promise.withResolvers<undefined>()
-    onTestFinished(() => look.resolve(undefined))
+    const scan = Promise.withResolvers<undefined>()
+    onTestFinished(() => scan.resolve(undefined))
     let lent = 2
-    const { ended } = run(container, () => lent, {}, look.promise)
+    const { ended } = run(container, () => lent, {}, scan.promise)
     await until(() => container.isStarted)
     for (const cores of [1, 0.5]) {
       lent = cores

@@ -89,24 +89,24 @@ test.runIf(process.platform === 'linux')('counts deleted files even if other spa
   onTestFinished(async () => await rm(cwd, { recursive: true }))
   await writeFile(join(cwd, 'other'), Buffer.alloc(30_000_000), { flush: true })
   const deleted = new DeletedFiles(cwd, 1_000_000)
-  expect(await deleted.areTooMany(() => Promise.resolve(0))).toBe(false)
+  expect(await deleted.exceedQuota(() => Promise.resolve(0))).toBe(false)
   const app = spawn('/bin/sh', ['-c', DELETES], { cwd })
   onTestFinished(() => void app.kill('SIGKILL'))
   const root = (): Promise<number> => Promise.resolve(app.pid ?? 0)
-  await vi.waitFor(async () => expect(await deleted.areTooMany(root)).toBe(true))
+  await vi.waitFor(async () => expect(await deleted.exceedQuota(root)).toBe(true))
 })
 
 test('backs off after a slow scan of open files', async () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const deleted = new DeletedFiles(tmpdir(), Infinity)
-  const slowLook = vi.fn(() => {
+  const slowScan = vi.fn(() => {
     vi.advanceTimersByTime(1000)
     return Promise.resolve(0)
   })
   for (let second = 0; second < 30; second++) {
     vi.advanceTimersByTime(1000)
-    await deleted.areTooMany(slowLook)
+    await deleted.exceedQuota(slowScan)
   }
-  expect(slowLook).toHaveBeenCalledTimes(2)
+  expect(slowScan).toHaveBeenCalledTimes(2)
 })

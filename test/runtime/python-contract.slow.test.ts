@@ -157,10 +157,13 @@ print(open(os.environ['RESULTS_INDEX']).read(), os.environ['APP_PARAMS'], os.env
   })
 
   it('starts memory monitoring before sending a task', async () => {
-    const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
+    const [limitMemory, send] = [
+      vi.spyOn(RunnerProcess.prototype, 'limitMemory'),
+      vi.spyOn(RunnerProcess.prototype, 'send')
+    ]
     onTestFinished(() => void vi.restoreAllMocks())
     expect((await run(executor, pythonTask(''))).outcome).toMatchObject({ ok: true })
-    expect(holdTo).toHaveBeenCalledBefore(send)
+    expect(limitMemory).toHaveBeenCalledBefore(send)
   })
 
   it('passes large files both ways, from a file of the host', async () => {

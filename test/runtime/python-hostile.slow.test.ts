@@ -14,7 +14,7 @@ import {
 import type { Executor } from '../../src/model/task.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { FULL } from '../support/full.ts'
-import { cacheDir, inMemory, NEST, NEST_REFUSED, pythonTask, run } from './support/tasks.ts'
+import { cacheDir, inMemory, USER_NAMESPACE_PROBE, NEST_REFUSED, pythonTask, run } from './support/tasks.ts'
 
 /** Restores the bridges that the runner hides, as an attacker would, from what the interpreter still holds. */
 const REACH = `
@@ -151,7 +151,7 @@ describe.runIf(isolations.length === 2).each(['python-runner', 'wasm-runner'] as
     const nest = async (change: (args: readonly string[]) => readonly string[]): Promise<string> => {
       const { file, args, env } = await sandboxCommand({ kind, isolation: 'namespaces' })
       const options = change(args.slice(0, args.indexOf('--')))
-      const child = spawn(file, [...options, '--ro-bind', '/', '/', '--', 'python3', '-c', NEST], {
+      const child = spawn(file, [...options, '--ro-bind', '/', '/', '--', 'python3', '-c', USER_NAMESPACE_PROBE], {
         env,
         stdio: ['ignore', 'pipe', 'inherit', 'pipe', 'pipe']
       })

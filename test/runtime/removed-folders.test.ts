@@ -11,7 +11,7 @@ import { startRunner } from '../../src/runtime/sandbox/runner-process.ts'
 import { Uploads } from '../../src/server/service/uploads.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { lossOf } from '../../src/fs/same-owners.ts'
+import { ownerChangeCheck } from '../../src/fs/same-owners.ts'
 import { folder } from '../support/folder.ts'
 import { hostTask, run } from './support/tasks.ts'
 
@@ -36,7 +36,7 @@ describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by a
   it('is detected in a distant ancestor, even if its parent became writable later', async () => {
     await chmod(dirname(dir), 0o755)
     await mkdir(join(dir, 'a/b'), { recursive: true })
-    const loss = lossOf(join(dir, 'a/b'))
+    const loss = ownerChangeCheck(join(dir, 'a/b'))
     await chmod(dirname(dir), 0o775)
     expect(loss()).toBeUndefined()
     await replace()
@@ -47,7 +47,7 @@ describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by a
     const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'process' })
     // All tests share the real directory, so substitute one.
     expect(command.loss).toBeDefined()
-    const loss = lossOf(dir)
+    const loss = ownerChangeCheck(dir)
     await replace()
     const started = startRunner({ ...command, loss }, runner => onTestFinished(() => runner.kill()))
     await expect(started).rejects.toThrow(`${dir} was removed`)

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { RestingExecutor } from '../../src/runtime/resting-executor.ts'
+import { IdleTimeoutExecutor } from '../../src/runtime/resting-executor.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../src/model/task.ts'
 
 const TASK = {} as Task
@@ -7,34 +7,34 @@ const IO = {} as TaskIo
 const DONE = {} as TaskOutcome
 
 describe('an idle executor', () => {
-  let told: string[] = []
+  let calls: string[] = []
   let end: (outcome: TaskOutcome) => void = () => undefined
-  let executor: RestingExecutor
+  let executor: IdleTimeoutExecutor
 
   beforeEach(() => {
     vi.useFakeTimers()
-    told = []
+    calls = []
     const inner: Executor = {
       platform: 'wasm',
       isolation: 'namespaces',
       selfTest: async () => undefined,
       run: async () => {
-        told.push('run')
+        calls.push('run')
         return await new Promise(resolve => {
           end = resolve
         })
       },
       expectTask: async () => {
-        told.push('expect')
+        calls.push('expect')
       },
       setResting: async resting => {
-        told.push(resting ? 'rest' : 'ready')
+        calls.push(resting ? 'rest' : 'ready')
       },
       close: async () => {
-        told.push('close')
+        calls.push('close')
       }
     }
-    executor = new RestingExecutor(
+    executor = new IdleTimeoutExecutor(
       inner,
       error => {
         throw error
@@ -56,40 +56,40 @@ describe('an idle executor', () => {
 
   it('suspends after the idle timeout, and stays awake during a task', async () => {
     await runOnce()
-    expect(told).toEqual(['ready', 'run'])
+    expect(calls).toEqual(['ready', 'run'])
     await vi.advanceTimersByTimeAsync(999)
-    expect(told).toEqual(['ready', 'run'])
+    expect(calls).toEqual(['ready', 'run'])
     await vi.advanceTimersByTimeAsync(1)
-    expect(told).toEqual(['ready', 'run', 'rest'])
+    expect(calls).toEqual(['ready', 'run', 'rest'])
     await runOnce()
-    expect(told).toEqual(['ready', 'run', 'rest', 'ready', 'run'])
+    expect(calls).toEqual(['ready', 'run', 'rest', 'ready', 'run'])
   })
 
   it('is not woken by a task while explicitly suspended', async () => {
     await executor.setResting(false)
-    expect(told).toEqual([])
+    expect(calls).toEqual([])
     await executor.setResting(true)
     await runOnce()
-    expect(told).toEqual(['rest', 'run'])
+    expect(calls).toEqual(['rest', 'run'])
     await executor.setResting(false)
-    expect(told).toEqual(['rest', 'run', 'ready'])
+    expect(calls).toEqual(['rest', 'run', 'ready'])
     await vi.advanceTimersByTimeAsync(1000)
-    expect(told.at(-1)).toBe('rest')
+    expect(calls.at(-1)).toBe('rest')
   })
 
   it('forwards capacity changes while awake', async () => {
     await runOnce()
     await executor.setResting(false)
-    expect(told).toEqual(['ready', 'run', 'ready'])
+    expect(calls).toEqual(['ready', 'run', 'ready'])
   })
 
   it('wakes for an expected task and suspends if none arrives', async () => {
     await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1000)
-    expect(told).toEqual(['ready', 'expect', 'rest'])
+    expect(calls).toEqual(['ready', 'expect', 'rest'])
     await executor.setResting(true)
     await executor.expectTask('app')
-    expect(told).toEqual(['ready', 'expect', 'rest', 'rest'])
+    expect(calls).toEqual(['ready', 'expect', 'rest', 'rest'])
   })
 
   it('cannot be kept awake by repeated job announcements', async () => {
@@ -97,7 +97,7 @@ describe('an idle executor', () => {
     await vi.advanceTimersByTimeAsync(999)
     await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1)
-    expect(told.at(-1)).toBe('rest')
+    expect(calls.at(-1)).toBe('rest')
   })
 
   it('clears its timer on close', async () => {

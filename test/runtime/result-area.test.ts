@@ -6,7 +6,7 @@ import { chownSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { collectResults, ResultAreas } from '../../src/runtime/result-area.ts'
-import { AppFolders, taskFolders } from '../../src/runtime/task-folders.ts'
+import { AppDirCache, createTaskDirs } from '../../src/runtime/task-folders.ts'
 import { hostTask, MIB, scratch } from './support/tasks.ts'
 
 const SIZE = { bytes: MIB, files: 10 }
@@ -150,7 +150,7 @@ test('does not create an app directory that would use the disk reserve', async (
   const hostPath = join(dir, 'stored')
   writeFileSync(hostPath, 'x')
   const file = { path: 'app', size: Number.MAX_SAFE_INTEGER, content: { hostPath, isStored: true as const } }
-  await expect(new AppFolders(join(dir, 'apps')).acquire('a', [file])).rejects.toMatchObject({
+  await expect(new AppDirCache(join(dir, 'apps')).acquire('a', [file])).rejects.toMatchObject({
     failure: { code: 'DISK_FULL', failureClass: 'node' }
   })
   expect(readdirSync(join(dir, 'apps'))).toEqual([])
@@ -158,7 +158,7 @@ test('does not create an app directory that would use the disk reserve', async (
 
 test('counts subdirectories towards the app cache quota', async () => {
   const dir = join(scratch(), 'apps')
-  const apps = new AppFolders(dir, 2 * MIB)
+  const apps = new AppDirCache(dir, 2 * MIB)
   const files = ['a', 'b', 'c'].map(name => ({
     path: `${name}/`.repeat(200) + name,
     size: 0,
@@ -179,8 +179,8 @@ test('stops staging files when the task is cancelled', async () => {
   }
   const files = ['a', 'b', 'c', 'd'].map(path => ({ path, size: 0, content }))
   const inputs = join(dir, 'inputs')
-  const services = { inputs, apps: new AppFolders(join(dir, 'apps')), areas: new ResultAreas(dir, OWNER) }
-  await taskFolders(hostTask('', { extraInputs: { RESULT_DIR: files } }), services, cancel.signal).catch(
+  const services = { inputs, apps: new AppDirCache(join(dir, 'apps')), areas: new ResultAreas(dir, OWNER) }
+  await createTaskDirs(hostTask('', { extraInputs: { RESULT_DIR: files } }), services, cancel.signal).catch(
     () => undefined
   )
   expect(placed).toBe(2)
@@ -193,9 +193,9 @@ test('rejects input with a million directories before staging', async () => {
   const files = Array.from({ length: 2000 }, (_, i) => ({ path: `${i}/${'a/'.repeat(500)}a`, size: 0, content }))
   const services = {
     inputs: join(dir, 'inputs'),
-    apps: new AppFolders(join(dir, 'apps')),
+    apps: new AppDirCache(join(dir, 'apps')),
     areas: new ResultAreas(dir, OWNER)
   }
   const task = hostTask('', { input: { directory: 'SOURCE_DIR', files } })
-  await expect(taskFolders(task, services, new AbortController().signal)).rejects.toThrow('1002000 directories')
+  await expect(createTaskDirs(task, services, new AbortController().signal)).rejects.toThrow('1002000 directories')
 })

@@ -152,15 +152,17 @@ time.sleep(60)`
 })
 
 it.runIf(process.platform === 'linux')('a runner with too much memory is stopped while its node is busy', async () => {
-  const told = join(scratch(), 'pid')
+  const pidFile = join(scratch(), 'pid')
   const hog = 'globalThis.kept = Buffer.alloc(2 ** 28, 1); setInterval(() => {}, 1000)'
-  const runner = startShell(`printf $$ > ${told}.new; mv ${told}.new ${told}; exec ${process.execPath} -e '${hog}'`)
+  const runner = startShell(
+    `printf $$ > ${pidFile}.new; mv ${pidFile}.new ${pidFile}; exec ${process.execPath} -e '${hog}'`
+  )
   const io = { signal: new AbortController().signal, collect: () => Promise.resolve() }
   const session = new TaskSession(pythonTask('', { limits: { memoryMiB: 128 } }), io, runner, 0)
   runner.events.onExit = exit => session.onExit(exit)
   session.start()
   const isStopped = (): boolean =>
-    existsSync(told) && readFileSync(`/proc/${readFileSync(told, 'utf8')}/stat`, 'utf8').includes(') T ')
+    existsSync(pidFile) && readFileSync(`/proc/${readFileSync(pidFile, 'utf8')}/stat`, 'utf8').includes(') T ')
   // Busy-wait so that no timer runs on this thread.
   const endMs = performance.now() + 15_000
   while (!isStopped() && performance.now() < endMs);
@@ -169,11 +171,11 @@ it.runIf(process.platform === 'linux')('a runner with too much memory is stopped
 })
 
 it.runIf(process.platform === 'linux')('enforces a memory limit set before the runner PID is known', async () => {
-  const told = join(scratch(), 'pid')
-  const runner = startShell(`printf $$ > ${told}; echo '"child-pid":' $$ >&3; exec sleep 60`, true)
-  runner.holdTo(1)
+  const pidFile = join(scratch(), 'pid')
+  const runner = startShell(`printf $$ > ${pidFile}; echo '"child-pid":' $$ >&3; exec sleep 60`, true)
+  runner.limitMemory(1)
   await vi.waitFor(
-    () => expect(readFileSync(`/proc/${readFileSync(told, 'utf8')}/stat`, 'utf8')).toMatch(/\) T /),
+    () => expect(readFileSync(`/proc/${readFileSync(pidFile, 'utf8')}/stat`, 'utf8')).toMatch(/\) T /),
     15_000
   )
 })

@@ -222,12 +222,15 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
 
   // Otherwise this app could allocate gigabytes while another keeps the node busy.
   it('starts memory monitoring before sending a task', async () => {
-    const [holdTo, send] = [vi.spyOn(RunnerProcess.prototype, 'holdTo'), vi.spyOn(RunnerProcess.prototype, 'send')]
+    const [limitMemory, send] = [
+      vi.spyOn(RunnerProcess.prototype, 'limitMemory'),
+      vi.spyOn(RunnerProcess.prototype, 'send')
+    ]
     onTestFinished(() => void vi.restoreAllMocks())
     const fresh = await createWasmExecutor({ slots: 1, isolation })
     onTestFinished(async () => await fresh.close())
     expect((await run(fresh, wasmTask(copy))).outcome).toMatchObject({ ok: true })
-    expect(holdTo).toHaveBeenCalledBefore(send)
+    expect(limitMemory).toHaveBeenCalledBefore(send)
   })
 
   it.each(['another app', 'the same app'])('is not charged for memory that %s used earlier', async before => {

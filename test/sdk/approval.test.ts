@@ -2,7 +2,7 @@ import { chmod, readFile, stat, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { approveBuild } from '../../src/sdk/approval/approve.ts'
-import { recordApproval, TRUSTED } from '../../src/sdk/approval/store.ts'
+import { recordApproval, TRUSTED_PATHS_ENV } from '../../src/sdk/approval/store.ts'
 import { UNATTENDED } from '../../src/sdk/frontend.ts'
 import { prepareJob } from '../../src/sdk/jobs/prepare-job.ts'
 import { folder } from '../support/folder.ts'
@@ -28,7 +28,7 @@ beforeEach(async () => {
   const config = await folder()
   store = join(config, 'trusted-folders.json')
   vi.stubEnv('NIGHTSHIFT_CONFIG', config)
-  vi.stubEnv(TRUSTED, '')
+  vi.stubEnv(TRUSTED_PATHS_ENV, '')
   app = await folder({
     'manifest.json': manifest(['one']),
     'template.json': template(await engine()),

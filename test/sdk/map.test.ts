@@ -6,7 +6,7 @@ import { connect, findCoordinator } from '../../src/sdk/client/connect.ts'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import type { MapLine } from '../../src/server/api/routes/map.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
-import { Notes, shortHash } from '../../src/sdk/commands/notes.ts'
+import { JsonLinesLog, shortHash } from '../../src/sdk/commands/notes.ts'
 import type { MapRequest } from '../../src/sdk/map.ts'
 import { folder } from '../support/folder.ts'
 import type { LocalNetwork } from '../support/network.ts'
@@ -200,9 +200,9 @@ describe('resuming', () => {
     for (let writes = 1, hasCrashed = true; hasCrashed; writes++) {
       const { map, rerun, tree } = await project({ a: '1\n2\n3\n', log: '>' }, request)
       let left = writes
-      const add: Notes<object>['add'] = Reflect.get(Notes.prototype, 'add')
-      const crash = vi.spyOn(Notes.prototype, 'add').mockImplementation(function (
-        this: Notes<object>,
+      const add: JsonLinesLog<object>['add'] = Reflect.get(JsonLinesLog.prototype, 'add')
+      const crash = vi.spyOn(JsonLinesLog.prototype, 'add').mockImplementation(function (
+        this: JsonLinesLog<object>,
         notes: readonly object[]
       ) {
         // Recorded as by a process that is gone.
@@ -232,7 +232,7 @@ describe('resuming', () => {
     const { cwd, rerun } = await project({ a: 'a', b: 'b' }, { command: ['cat', '{}'], files: ['*'] })
     const key = (name: string) =>
       shortHash([['cat', name], [[name, join(cwd, name), 1, statSync(join(cwd, name)).mtimeMs]]])
-    const { path } = await Notes.open('command', cwd, [{ words: ['cat', '{}'] }, ''])
+    const { path } = await JsonLinesLog.open('command', cwd, [{ words: ['cat', '{}'] }, ''])
     writeFileSync(path, `{"command":"${key('a')}","exitCode":0}\n{"command":"${key('b')}","exitCode":1}\n{"comm`)
     expect([await rerun(), await rerun()]).toEqual([['b'], []])
   })

@@ -10,7 +10,7 @@ import { pullBlock } from '../../src/sdk/pull-block.ts'
 import { folder } from '../support/folder.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
-import { grantedTo, TRUSTED } from '../../src/sdk/approval/store.ts'
+import { grantedTo, TRUSTED_PATHS_ENV } from '../../src/sdk/approval/store.ts'
 
 const FILES = { 'pkg/__init__.py': '', 'pkg/größe 1.txt': 'a\r\n\0', '.config': 'x' }
 
@@ -32,7 +32,7 @@ it('writes a valid block that is not trusted yet', async () => {
   expect(tag).toBe('test-assembler@1.0')
   for (const [path, text] of Object.entries(FILES)) expect(await readFile(join(dir, 'app', path), 'utf8')).toBe(text)
   expect((await readBlock(dir, 'assembler')).block.paramsSchema).toEqual({ type: 'object' })
-  vi.stubEnv(TRUSTED, '')
+  vi.stubEnv(TRUSTED_PATHS_ENV, '')
   expect(await grantedTo(dir)).toEqual([])
 })
 

@@ -4,7 +4,7 @@ import { systemClock as clock, systemRandom as random } from '../../src/node/sys
 import type { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import { JobList } from '../../src/server/service/job-list.ts'
 import type { Order } from '../../src/server/service/stored-order.ts'
-import { People } from '../../src/server/service/people.ts'
+import { UserRegistry } from '../../src/server/service/people.ts'
 import { Secrets } from '../../src/server/service/secrets.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
 import { API_KEYS } from '../../src/server/service/tables.ts'
@@ -67,7 +67,7 @@ it('evicts revoked keys at the quota', async () => {
     issuedAt: 0
   }))
   await store.batch(keys.map(key => API_KEYS.put(key.id, key)))
-  const people = await People.open({ store, key: new ServiceKey(randomBytes(32)), clock, random })
+  const people = await UserRegistry.open({ store, key: new ServiceKey(randomBytes(32)), clock, random })
   const zoe = await people.addUser({ id: 'zoe', role: 'member' })
   await expect(people.createKey('zoe', 'one more')).rejects.toMatchObject({ code: 'NS_E_TOO_LARGE' })
   await people.revokeKey(zoe, 'k7')
@@ -144,12 +144,12 @@ it('counts finished jobs against the quota until they are deleted', () => {
   const order = (i: number, user: string) => ({ id: `j${i}`, user, isStarted: true }) as unknown as Order
   for (let i = 0; i < 10_000; i++) jobs.put(order(i, 'zoe'))
   expect(() => {
-    jobs.requireRoom(order(10_000, 'zoe'))
+    jobs.checkQuota(order(10_000, 'zoe'))
   }).toThrow('10000 jobs')
-  jobs.requireRoom(order(7, 'zoe'))
-  jobs.requireRoom(order(10_000, 'eve'))
+  jobs.checkQuota(order(7, 'zoe'))
+  jobs.checkQuota(order(10_000, 'eve'))
   jobs.remove('j7')
-  jobs.requireRoom(order(10_000, 'zoe'))
+  jobs.checkQuota(order(10_000, 'zoe'))
 })
 
 it('caps the job memory of all members, with a reserve for new ones', () => {
@@ -159,10 +159,10 @@ it('caps the job memory of all members, with a reserve for new ones', () => {
   jobs.put(order('b', 'eve', 400e6))
   jobs.put(order('c', 'ida', 250e6))
   jobs.put(order('d', 'zoe', 200e6))
-  expect(() => jobs.requireRoom(order('e', 'zoe'), 1e9)).toThrow('no memory left')
-  jobs.requireRoom(order('e', 'ana'), 850e6)
+  expect(() => jobs.checkQuota(order('e', 'zoe'), 1e9)).toThrow('no memory left')
+  jobs.checkQuota(order('e', 'ana'), 850e6)
   jobs.remove('b')
-  jobs.requireRoom(order('e', 'zoe'), 1e9)
+  jobs.checkQuota(order('e', 'zoe'), 1e9)
 })
 
 it('charges a job for its heap size rather than its JSON length', () => {
@@ -174,7 +174,7 @@ it('charges a job for its heap size rather than its JSON length', () => {
   const before = process.memoryUsage().heapUsed
   expect(() => {
     for (let i = 0; i < 90; i++) {
-      jobs.requireRoom(order(i), Infinity)
+      jobs.checkQuota(order(i), Infinity)
       jobs.put(order(i))
     }
   }).toThrow('128 MiB')

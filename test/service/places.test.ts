@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { locationOf } from '../../src/model/address.ts'
 import type { DataLocation } from '../../src/model/block.ts'
 import { systemClock } from '../../src/node/system-services.ts'
-import { Places } from '../../src/server/service/places.ts'
+import { LocationResolver } from '../../src/server/service/places.ts'
 import { SECRET_TYPES, Secrets } from '../../src/server/service/secrets.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
 import { Uploads } from '../../src/server/service/uploads.ts'
@@ -29,7 +29,7 @@ it('does not send bucket credentials to an HTTP source', async () => {
   })
   const key = new ServiceKey(randomBytes(32))
   const secrets = new Secrets(store, key, systemClock)
-  const places = new Places({ secrets, key, connections, uploads: new Uploads(await folder()) })
+  const places = new LocationResolver({ secrets, key, connections, uploads: new Uploads(await folder()) })
   const read = async (secret: string): Promise<unknown> => {
     const location = locationOf(`http://127.0.0.1:${(server.address() as AddressInfo).port}/data`, secret)
     await (
@@ -53,7 +53,9 @@ it.each([
   ['a/..', 'data.bin'],
   ['', 'data.bin']
 ])('passes an upload named "%s" to engines as %s', async (name, path) => {
-  const places = new Places({ uploads: new Uploads(await folder()) } as ConstructorParameters<typeof Places>[0])
+  const places = new LocationResolver({ uploads: new Uploads(await folder()) } as ConstructorParameters<
+    typeof LocationResolver
+  >[0])
   const job = { id: 'j-abcdefghijklmnop', user: 'eve' }
   const { store } = await places.open(job, { dataSourceDescriptor: 'file', params: { name } })
   expect(await store.list(new AbortController().signal)).toMatchObject([{ path }])
@@ -66,7 +68,7 @@ it.each([
   const connections = openConnections(false)
   onTestFinished(connections.close)
   const context = { key: new ServiceKey(randomBytes(32)), connections }
-  const places = new Places(context as ConstructorParameters<typeof Places>[0])
+  const places = new LocationResolver(context as ConstructorParameters<typeof LocationResolver>[0])
   const location = { dataSourceDescriptor: 'azure', params: { accessKey: 'account', ...params } }
   await expect(places.open({ id: '', user: 'eve' }, location)).rejects.toMatchObject({ code })
 })

@@ -14,7 +14,7 @@ import { Catalog } from '../../src/server/service/catalog.ts'
 import { ContentRights } from '../../src/server/service/content-rights.ts'
 import { JobList } from '../../src/server/service/job-list.ts'
 import { Orders } from '../../src/server/service/orders.ts'
-import { People } from '../../src/server/service/people.ts'
+import { UserRegistry } from '../../src/server/service/people.ts'
 import type { User } from '../../src/server/service/records.ts'
 import { openServiceParts } from '../../src/server/service/service.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
@@ -37,7 +37,7 @@ it('keeps a user disabled despite a concurrent profile update', async () => {
   onTestFinished(async () => {
     await store.close()
   })
-  const people = await People.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
+  const people = await UserRegistry.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
   await people.addUser({ id: 'eve', role: 'admin' })
   const { key } = await people.createKey('eve', 'a key')
   await Promise.all([
@@ -50,7 +50,7 @@ it('keeps a user disabled despite a concurrent profile update', async () => {
 
 it('coalesces concurrent sign-ins of a user into one write', async () => {
   const { store } = await openParts()
-  const people = await People.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
+  const people = await UserRegistry.open({ store, clock, random, key: new ServiceKey(randomBytes(32)) })
   await people.addUser(member('eve'))
   const { key } = await people.createKey('eve', 'a key')
   const batch = vi.spyOn(store, 'batch')
@@ -326,7 +326,7 @@ it('retains a block that only a draft or template references', async () => {
   const [first, second] = ['1', '2'].map(digit => digit.repeat(64))
   await orders.create(zoe, { app: `sha256:${first}` })
   await templates.set('zoe', { id: 'mine', app: `sha256:${second}` })
-  expect(await orders.blocksNamed()).toEqual(new Set([first, second]))
+  expect(await orders.referencedBlocks()).toEqual(new Set([first, second]))
 })
 
 it('keeps the state and memory accounting of a job that starts during an update', async () => {
@@ -412,7 +412,7 @@ const jobId = (letter: string): string => `j-${letter.repeat(16)}`
 async function openOrders({ store, jobs, parts, bench }: Omit<Awaited<ReturnType<typeof openParts>>, 'log'>) {
   const templates = new Templates(store, clock, { sealedIn: (_, template) => template })
   const catalog = new Catalog(store, clock, bench.io.blocks, rights)
-  const people = await People.open({ store, clock, random, key: parts.key })
+  const people = await UserRegistry.open({ store, clock, random, key: parts.key })
   const list = new JobList(jobs)
   const orders = await Orders.open({ ...parts, store, people, jobs, list, templates, catalog, rights, clock, random })
   return { people, templates, catalog, orders, list }

@@ -9,7 +9,7 @@ import { fileOf } from './simulated-worker.ts'
 
 export const ACCOMPLICES = ['x1', 'x2']
 
-export function lieOf(chunk: number): string {
+export function forgedResultHash(chunk: number): string {
   return resultHash({ exitCode: 0, files: [fileOf(chunk, true, 'x')] })
 }
 
@@ -19,7 +19,7 @@ export function declined(peer: string, attempt: AttemptId): CoordinatorEvent {
 }
 
 /** Gives the malicious workers most of the job by limiting their accomplices to one slot at first. */
-export function submitToLiars(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
+export function submitToAttackers(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
   net.quiet(300)
   for (const name of ACCOMPLICES) Object.assign(net.coordinator.workers.get(name)?.offer ?? {}, { slotsTotal: 1 })
   net.submit(record, chunkCount)

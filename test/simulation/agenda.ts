@@ -5,7 +5,7 @@ interface Entry {
 }
 
 /** Event queue: a binary min-heap ordered by time, then by insertion. */
-export class Agenda {
+export class SimulatedEventQueue {
   readonly #heap: Entry[] = []
   #order = 0
 
@@ -15,16 +15,16 @@ export class Agenda {
 
   add(at: number, run: () => void): void {
     const heap = this.#heap
-    let place = heap.length
+    let index = heap.length
     const entry = { at, order: this.#order++, run }
     heap.push(entry)
-    while (place > 0) {
-      const parent = (place - 1) >> 1
+    while (index > 0) {
+      const parent = (index - 1) >> 1
       if (isBefore(heap[parent] as Entry, entry)) break
-      heap[place] = heap[parent] as Entry
-      place = parent
+      heap[index] = heap[parent] as Entry
+      index = parent
     }
-    heap[place] = entry
+    heap[index] = entry
   }
 
   take(): Entry | undefined {
@@ -32,16 +32,16 @@ export class Agenda {
     const first = heap[0]
     const last = heap.pop()
     if (first === undefined || last === undefined || heap.length === 0) return first
-    let place = 0
+    let index = 0
     for (;;) {
-      let child = 2 * place + 1
+      let child = 2 * index + 1
       if (child >= heap.length) break
       if (child + 1 < heap.length && isBefore(heap[child + 1] as Entry, heap[child] as Entry)) child++
       if (isBefore(last, heap[child] as Entry)) break
-      heap[place] = heap[child] as Entry
-      place = child
+      heap[index] = heap[child] as Entry
+      index = child
     }
-    heap[place] = last
+    heap[index] = last
     return first
   }
 }

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { FULL } from '../support/full.ts'
 import { ATTACKERS, HONEST, HONEST_COORDINATOR } from './world/behaviours.ts'
 import { runScenario } from './world/run-seed.ts'
-import { NO_TROUBLES, type Scenario } from './world/scenario.ts'
+import { NO_FAULTS, type Scenario } from './world/scenario.ts'
 
 const SEEDS = FULL ? 60 : 1
 const CHUNKS = 150
@@ -14,7 +14,7 @@ function longJob(): Scenario {
   return {
     faultsForMs: 30_000,
     tickMs: 250,
-    troubles: { ...NO_TROUBLES, crashes: 10, partitions: 1 },
+    troubles: { ...NO_FAULTS, crashes: 10, partitions: 1 },
     jobs: [
       {
         at: 0,

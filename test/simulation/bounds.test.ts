@@ -9,7 +9,12 @@ import { MINT, peerAccount, userAccount } from '../../src/billing/ledger/account
 import type { Transfer } from '../../src/billing/ledger/journal-entry.ts'
 import { MAX_COVERS } from '../../src/billing/ledger/payment-receipt.ts'
 import type { BlobRef } from '../../src/model/services.ts'
-import { hostName, newWorkerReputation, withCatch, withStrike } from '../../src/verification/rules/worker-reputation.ts'
+import {
+  hostName,
+  newWorkerReputation,
+  withHostPenalty,
+  withStrike
+} from '../../src/verification/rules/worker-reputation.ts'
 import { inputsOf, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { FULL } from '../support/full.ts'
@@ -67,7 +72,7 @@ describe('Sybil identities', () => {
   it('cannot exhaust memory with strikes or evict their host penalty', () => {
     const { coordinator, now } = new SimulatedNetwork(66)
     const turn = new Turn(coordinator, now)
-    turn.saveReputation(withCatch(newWorkerReputation(hostName('liar')), 'sim', now, 'app sim'))
+    turn.saveReputation(withHostPenalty(newWorkerReputation(hostName('liar')), 'sim', now, 'app sim'))
     for (let i = 0; i < 60_000; i++) turn.saveReputation(withStrike(newWorkerReputation(`x${i}`), now))
     expect(coordinator.reputations.size).toBeLessThanOrEqual(41_000)
     expect(['x59999', hostName('liar')].map(name => coordinator.reputations.has(name))).toEqual([true, true])
@@ -160,10 +165,10 @@ it.runIf(FULL)('thousands of unschedulable jobs neither slow turns nor starve ot
   }
   const watched = jobs.get('j-1000')
   const record = watched?.record
-  let looks = 0
+  let lookups = 0
   Object.defineProperty(watched, 'record', {
     get: () => {
-      looks++
+      lookups++
       return record
     }
   })
@@ -171,7 +176,7 @@ it.runIf(FULL)('thousands of unschedulable jobs neither slow turns nor starve ot
   network.quiet(5000)
   expect(jobs.get('j-zoe')?.record.state).toBe('COMPLETED')
   // About 3,400; 45,000 if every turn scanned all workers for each job.
-  expect(looks).toBeLessThan(12_000)
+  expect(lookups).toBeLessThan(12_000)
 })
 
 it('stops leasing to a worker that acknowledges no receipts once another full receipt is pending', () => {
@@ -204,9 +209,9 @@ it('verifier selection for an often reassigned chunk is not quadratic in workers
   job.extraAwards.set(lender, { worker: lender, price: 1n, estimatedMs: 1, slots: 1, validUntil: Infinity })
   const chunk = { ...(job.chunks[0] as Chunk), epoch: 10 }
   const turn = new Turn(network.coordinator, network.now)
-  const looks = vi.spyOn(workers, 'get')
+  const lookups = vi.spyOn(workers, 'get')
   for (const worker of workers.values()) expect(mayCheck(turn, job, chunk, worker)).toBe(true)
-  expect(looks.mock.calls.length).toBeLessThan(hosts * hosts)
+  expect(lookups.mock.calls.length).toBeLessThan(hosts * hosts)
 })
 
 it('an ended job drops refusal reasons, which can take kilobytes per worker', () => {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -35,7 +35,7 @@ it.each(['runs already', 'comes meanwhile'])(
     const { net, liars, submit } = pool()
     const first = when === 'runs already' ? submit(40) : submit(1, 'j-bbbbbbbbbbbbbbbb')
     net.quiet(first.id === ID ? 1000 : 6000)
-    const bringBack = cut(net, [...LIARS, ...HONEST])
+    const bringBack = disconnectWorkers(net, [...LIARS, ...HONEST])
     const record = first.id === ID ? first : submit(40)
     net.quiet(60_000)
     liars.haveBegun = true
@@ -79,7 +79,7 @@ it('a job continues on the remaining hosts if the others never return', () => {
   const { net, submit } = pool()
   const record = submit(20)
   net.quiet(1000)
-  cut(net, HONEST)
+  disconnectWorkers(net, HONEST)
   net.run(90_000)
   expect(record.state).toEqual('COMPLETED')
 })
@@ -90,7 +90,7 @@ it('half of the hosts cannot stall a job repeatedly by leaving', () => {
   const record = submit(200)
   for (let visit = 0; visit < 5; visit++) {
     net.run(1500)
-    const bringBack = cut(net, strangers)
+    const bringBack = disconnectWorkers(net, strangers)
     net.run(34_000)
     if (visit > 0) expect(record.reason?.code).toBeUndefined()
     bringBack(strangers)
@@ -109,7 +109,7 @@ it('own workers do not wait for missing untrusted hosts', () => {
   }
   const record = submit(20)
   net.quiet(1000)
-  cut(net, [...LIARS, ...HONEST])
+  disconnectWorkers(net, [...LIARS, ...HONEST])
   net.run(300_000)
   expect([record.state, record.reason?.text]).toEqual(['COMPLETED', undefined])
 })

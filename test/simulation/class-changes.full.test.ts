@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { jobEnded } from '../../src/model/states.ts'
 import { declined } from './accomplices.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
@@ -20,28 +20,28 @@ function pool(replicas: number | undefined) {
 }
 
 /** Runs a job while an attacker stalls its chunks and passes them from key to key. */
-function takeInTurns(net: SimulatedNetwork, record: JobRecord, chunkCount = 12, turnMs = 40_000): void {
+function runWithKeyRotation(net: SimulatedNetwork, record: JobRecord, chunkCount = 12, rotationMs = 40_000): void {
   net.addWorker('x0', { ...RARE, taskMs: 1e9 })
   net.quiet(500)
   net.submit(record, chunkCount)
-  handOn(net, record, turnMs, 330_000)
+  handOff(net, record, rotationMs, 330_000)
 }
 
-function handOn(net: SimulatedNetwork, record: JobRecord, turnMs: number, mostMs: number, slots = 8): void {
+function handOff(net: SimulatedNetwork, record: JobRecord, rotationMs: number, maxMs: number, slots = 8): void {
   const { chunks } = net.coordinator.jobs.get(ID) as Job
-  for (let key = 0; key * (turnMs + 2000) < mostMs && record.state !== 'COMPLETED'; key++) {
-    net.run(turnMs)
+  for (let key = 0; key * (rotationMs + 2000) < maxMs && record.state !== 'COMPLETED'; key++) {
+    net.run(rotationMs)
     net.addWorker(`x${key + 1}`, { ...RARE, slots, taskMs: 1e9 })
     net.run(2000)
     for (const { index, attempts } of chunks)
       for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
-    cut(net, [`x${key}`])
+    disconnectWorkers(net, [`x${key}`])
   }
 }
 
 it.each([undefined, 2])('rotating a check among Sybil keys does not stall a job with replicas %s', replicas => {
   const { net, record } = pool(replicas)
-  takeInTurns(net, record)
+  runWithKeyRotation(net, record)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
 
@@ -67,7 +67,7 @@ it.each([undefined, 2])('two hosts passing a chunk back and forth do not stall a
     net.run(8000)
     for (const { index, attempts } of chunks)
       for (const { epoch } of attempts) net.onCoordinator(declined(`x${key}`, { jobId: ID, chunk: index, epoch }))
-    cut(net, [`x${key}`])
+    disconnectWorkers(net, [`x${key}`])
   }
   expect(record.state).toBe('COMPLETED')
 })
@@ -95,15 +95,15 @@ it('unproven workers exceed their share if no proven worker is in an eligible cl
 })
 
 /** Two proven hosts of the usual class, an unproven one of another, and a proven attacker claiming the latter. */
-function besideNewcomer(
-  stranger: Partial<WorkerBehaviour>,
+function runWithUnprovenHost(
+  attacker: Partial<WorkerBehaviour>,
   options: ConstructorParameters<typeof SimulatedNetwork>[1],
   avoided: readonly string[] = []
 ) {
   const net = new SimulatedNetwork(1, { ...options, unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
   for (const name of ['a', 'b']) net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual' })
-  for (const name of ['x0', 'x1']) net.addWorker(name, { ...RARE, taskMs: 5, ...stranger })
+  for (const name of ['x0', 'x1']) net.addWorker(name, { ...RARE, taskMs: 5, ...attacker })
   proveAll(net, record)
   net.addWorker('rare', { taskMs: 1000, slots: 1, network: 'rare', numericClass: 'rare' })
   net.quiet(500)
@@ -116,15 +116,15 @@ function besideNewcomer(
 }
 
 it('a proven attacker cannot outvote the only other host of its class if another class can decide', () => {
-  expect(besideNewcomer({ lies: true }, { numericClass: 'usual' })).toEqual(['COMPLETED', 0])
+  expect(runWithUnprovenHost({ lies: true }, { numericClass: 'usual' })).toEqual(['COMPLETED', 0])
 })
 
 it('a proven attacker cannot win by getting the deciding class avoided', () => {
-  expect(besideNewcomer({ lies: true }, { numericClass: 'usual' }, ['usual'])).toEqual(['COMPLETED', 0])
+  expect(runWithUnprovenHost({ lies: true }, { numericClass: 'usual' }, ['usual'])).toEqual(['COMPLETED', 0])
 })
 
 it('Sybil keys cannot fail a chunk in the class of a coordinator that cannot run the app', () => {
-  expect(besideNewcomer({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
+  expect(runWithUnprovenHost({ failsWith: 'app' }, { numericClass: 'rare', platforms: [] })).toEqual(['COMPLETED', 0])
 })
 
 it('two of eight hosts cannot fail a chunk by claiming a class with no other host left', () => {
@@ -154,7 +154,7 @@ it('Sybil keys cannot fail a chunk by repeatedly letting its last check expire',
     net.run(9000)
     addKey(key + 1)
     net.run(1250)
-    cut(net, [`x${key}`])
+    disconnectWorkers(net, [`x${key}`])
   }
   expect(record.state).toBe('COMPLETED')
 })
@@ -191,7 +191,7 @@ it('an avoided class gets a chunk that excludes all other workers', () => {
   const job = net.coordinator.jobs.get(ID) as Job
   job.avoidedClasses.add('rare')
   job.avoidance.since = net.now
-  job.wanting.add(job.freshFrom++)
+  job.needsAttempt.add(job.freshFrom++)
   for (const chunk of job.chunks) chunk.excluded = ['a', 'b', 'c']
   net.run(20_000)
   expect(record.state).toBe('COMPLETED')
@@ -207,7 +207,7 @@ it('getting an honest class avoided does not trap the job in the class of the at
   net.submit(record, 40)
   net.run(135_000)
   net.addWorker('x0', { ...RARE, slots: 1, taskMs: 1e9 })
-  handOn(net, record, 20_000, 600_000, 1)
+  handOff(net, record, 20_000, 600_000, 1)
   expect(record.state).toBe('COMPLETED')
 })
 
@@ -217,7 +217,7 @@ it('the coordinator runs a check stalled in its class if no other class can deci
   const record = simulatedJob(ID, config, 50_000_000_000n, { determinism: 'class' })
   for (const name of ['a', 'b', 'c', 'rare']) net.addWorker(name, { taskMs: 1000, network: name, numericClass: name })
   proveAll(net, record)
-  takeInTurns(net, record, 2, 500)
+  runWithKeyRotation(net, record, 2, 500)
   expect(record.state).toBe('COMPLETED')
 })
 

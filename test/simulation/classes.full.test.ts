@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { RETURN_MS } from '../../src/coordinator/state.ts'
+import { RECONNECT_GRACE_MS } from '../../src/coordinator/state.ts'
 import { reason } from '../../src/model/reasons.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
 import { unfairTo } from '../../src/verification/worker/coordinator-fairness.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -53,7 +53,7 @@ it('colluders that reconnect first after an outage cannot move chunks into their
   const { net, record, claim } = pool(HONEST, LIARS)
   net.submit(record, 40)
   net.quiet(1000)
-  const bringBack = cut(net, [...LIARS, ...HONEST])
+  const bringBack = disconnectWorkers(net, [...LIARS, ...HONEST])
   net.quiet(60_000)
   bringBack(LIARS)
   claim('made up')
@@ -73,7 +73,7 @@ it('colluders cannot move chunks into their own class while a few hosts are brie
   net.submit(record, 30)
   net.quiet(1000)
   const away = HONEST.slice(0, 2)
-  const bringBack = cut(net, away)
+  const bringBack = disconnectWorkers(net, away)
   net.quiet(5000)
   bringBack(away)
   net.run(600_000)
@@ -85,9 +85,9 @@ it('remaining workers continue after the reconnect grace period', () => {
   const { net, record } = pool(names, [])
   net.submit(record, 60)
   net.quiet(1000)
-  cut(net, names.slice(2))
+  disconnectWorkers(net, names.slice(2))
   const begun = (): number => net.coordinator.jobs.get(ID)?.freshFrom ?? 0
-  net.quiet(RETURN_MS - 5000)
+  net.quiet(RECONNECT_GRACE_MS - 5000)
   const before = begun()
   net.quiet(25_000)
   expect(begun()).toBeGreaterThan(before)
@@ -98,7 +98,7 @@ it('audits in one class do not validate unverifiable results of another', () => 
   const { net, record, claim } = pool(honest, ['x'])
   net.submit(record, 70)
   net.quiet(1000)
-  const bringBack = cut(net, honest)
+  const bringBack = disconnectWorkers(net, honest)
   claim('made up')
   net.run(60_000, job => job.openBatches.get('x') !== undefined && job.freshFrom >= 25)
   claim('usual')
@@ -115,7 +115,7 @@ it('claiming the class of a worker and leaving does not make it distrust the coo
   net.quiet(500)
   net.submit(record, 30)
   net.run(5000)
-  cut(net, ['x'])
+  disconnectWorkers(net, ['x'])
   net.run(400_000)
   expect([record.state, unfairTo(net.worker('rare'), 'coordinator', net.now)]).toEqual(['COMPLETED', undefined])
 })
@@ -154,7 +154,7 @@ it.each([[['wasm']], [[]]])(
     net.quiet(500)
     net.submit(record, 12)
     net.run(1000)
-    cut(net, LIARS)
+    disconnectWorkers(net, LIARS)
     net.run(200_000)
     expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
   }
@@ -168,7 +168,7 @@ it('an attacker sharing the class of the coordinator with an honest worker leave
   net.quiet(500)
   net.submit(record, 12)
   net.run(2000)
-  cut(net, ['x'])
+  disconnectWorkers(net, ['x'])
   net.run(200_000)
   expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
 })
@@ -261,7 +261,7 @@ it('offline workers do not count towards an empty class name claimed by attacker
   net.quiet(100)
   net.submit(record, 50)
   net.quiet(4000)
-  const bringBack = cut(net, HONEST)
+  const bringBack = disconnectWorkers(net, HONEST)
   // No part of this claim applies to the job's platform.
   claim('; x')
   net.quiet(8000)

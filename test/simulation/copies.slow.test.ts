@@ -28,16 +28,16 @@ function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
   /** Number of colluders on a chunk, or 0 if an honest host also has it. */
   const alone = (chunk: number): number =>
     attemptsOf(chunk).every(({ worker }) => worker.startsWith('x')) ? attemptsOf(chunk).length : 0
-  const giveBack = (peer: string, attempt: AttemptId): void => {
+  const refund = (peer: string, attempt: AttemptId): void => {
     const decline = { attempt, reason: { code: 'DISK_TOO_SMALL', text: '' } }
     net.onCoordinator({ kind: 'message', peer, message: { decline } })
   }
-  return { net, record, add, alone, giveBack }
+  return { net, record, add, alone, refund }
 }
 
 describe('colluders that stay idle for speculative copies get no wrong result accepted', () => {
   it('by revealing only when an accomplice has the copy', () => {
-    const { net, record, add, alone, giveBack } = hoarded(1000, LIAR)
+    const { net, record, add, alone, refund } = hoarded(1000, LIAR)
     const handle = net.onCoordinator.bind(net)
     const held = new Map<CoordinatorEvent & { kind: 'message' }, AttemptId>()
     net.onCoordinator = event => {
@@ -53,7 +53,7 @@ describe('colluders that stay idle for speculative copies get no wrong result ac
       for (const [event, attempt] of held) {
         if (alone(attempt.chunk) === 1) continue
         held.delete(event)
-        if (alone(attempt.chunk) === 0) giveBack(event.peer, attempt)
+        if (alone(attempt.chunk) === 0) refund(event.peer, attempt)
         else {
           lies++
           handle(event)

@@ -34,7 +34,7 @@ function run(
 }
 
 /** Honest workers whose results differ bitwise. */
-function different(count: number): Record<string, WorkerBehaviour> {
+function divergentWorkers(count: number): Record<string, WorkerBehaviour> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`w${i}`, { taskMs: 100, bits: String(i) }]))
 }
 
@@ -44,19 +44,19 @@ function strikes(network: SimulatedNetwork): readonly string[] {
 
 describe('a fuzzy app', () => {
   it.each([undefined, 2, 3])('accepts and pays equivalent results (replicas %s)', replicas => {
-    const { network, job } = run(1, { manifest: FUZZY, workers: different(4), config: { replicas } })
+    const { network, job } = run(1, { manifest: FUZZY, workers: divergentWorkers(4), config: { replicas } })
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 40, decided: 40, disputes: 0 })
     expect(strikes(network)).toEqual([])
     expect(network.wrong(ID)).toEqual([])
     expect(
-      Object.keys(different(4))
+      Object.keys(divergentWorkers(4))
         .map(name => network.earned(name))
         .reduce((sum, earned) => sum + earned)
     ).toBe(job.record.spent)
   })
 
   it('runs unreplicated on proven workers, with audits', () => {
-    const { job } = run(2, { manifest: FUZZY, workers: different(3), chunks: 300 })
+    const { job } = run(2, { manifest: FUZZY, workers: divergentWorkers(3), chunks: 300 })
     expect(job.record.state).toBe('COMPLETED')
     expect(job.record.executions / 300).toBeLessThan(1.6)
     expect(job.record.checks.audits).toBeGreaterThan(0)
@@ -65,7 +65,7 @@ describe('a fuzzy app', () => {
   it.each([3, 4, 5])('strikes only workers that differ from the reference run (seed %i)', seed => {
     const { network, job } = run(seed, {
       manifest: FUZZY,
-      workers: { ...different(3), liar: { taskMs: 50, lies: true } }
+      workers: { ...divergentWorkers(3), liar: { taskMs: 50, lies: true } }
     })
     expect(job.record.state).toBe('COMPLETED')
     expect(network.wrong(ID)).toEqual([])
@@ -76,7 +76,7 @@ describe('a fuzzy app', () => {
   it('neither strikes nor pays for a result that the comparator cannot read', () => {
     const { network, job } = run(6, {
       manifest: FUZZY,
-      workers: { ...different(3), garbler: { taskMs: 50, bits: 'g', garbles: true } }
+      workers: { ...divergentWorkers(3), garbler: { taskMs: 50, bits: 'g', garbles: true } }
     })
     expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
     expect(strikes(network)).toEqual([])
@@ -86,7 +86,7 @@ describe('a fuzzy app', () => {
   it('fails if the comparator fails even on a reference run', () => {
     const { network, job } = run(7, {
       manifest: FUZZY,
-      workers: different(3),
+      workers: divergentWorkers(3),
       chunks: 3,
       options: { brokenResultChecker: true }
     })
@@ -99,7 +99,7 @@ describe('a fuzzy app', () => {
   it('reruns chunks whose results cannot be fetched for comparison', () => {
     const { network, job } = run(8, {
       manifest: FUZZY,
-      workers: { ...different(3), keeper: { taskMs: 50, bits: 'k', withholds: true } },
+      workers: { ...divergentWorkers(3), keeper: { taskMs: 50, bits: 'k', withholds: true } },
       chunks: 10
     })
     expect(job.record.state).toBe('COMPLETED')
@@ -109,7 +109,7 @@ describe('a fuzzy app', () => {
 })
 
 /** A worker counts a result checker's rejection as half a coordinator fault, unless it is shown a competing result. */
-function refusedByHalf(network: SimulatedNetwork, name: string): boolean {
+function countsRejectionsAsHalfFaults(network: SimulatedNetwork, name: string): boolean {
   const { records, earnings } = network.worker(name)
   const refused = earnings.get('coordinator')?.rejected ?? 0
   const { unexplained = 0, contested = 0 } = records.get('coordinator')?.reputation ?? {}
@@ -118,7 +118,7 @@ function refusedByHalf(network: SimulatedNetwork, name: string): boolean {
 
 describe('a self-checked app', () => {
   it('runs each chunk once and relies on the result checker', () => {
-    const { network, job } = run(11, { manifest: CHECKED, workers: different(3) })
+    const { network, job } = run(11, { manifest: CHECKED, workers: divergentWorkers(3) })
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 40, executions: 40, disputes: 0 })
     expect(network.resultChecks).toHaveLength(40)
     expect(network.wrong(ID)).toEqual([])
@@ -127,29 +127,29 @@ describe('a self-checked app', () => {
   it('strikes workers whose results the checker rejects', () => {
     const { network, job } = run(12, {
       manifest: CHECKED,
-      workers: { ...different(2), liar: { taskMs: 20, lies: true } }
+      workers: { ...divergentWorkers(2), liar: { taskMs: 20, lies: true } }
     })
     expect(job.record.state).toBe('COMPLETED')
     expect(network.wrong(ID)).toEqual([])
     expect(strikes(network)).toEqual(['liar', 'liar'])
-    expect(refusedByHalf(network, 'liar')).toBe(true)
+    expect(countsRejectionsAsHalfFaults(network, 'liar')).toBe(true)
   })
 
   it('gives no strike for a result that the checker cannot read', () => {
     const { network, job } = run(13, {
       manifest: CHECKED,
-      workers: { ...different(2), garbler: { taskMs: 20, bits: 'g', garbles: true } }
+      workers: { ...divergentWorkers(2), garbler: { taskMs: 20, bits: 'g', garbles: true } }
     })
     expect(job.record).toMatchObject({ state: 'COMPLETED', failed: 0 })
     expect(strikes(network)).toEqual([])
     expect(network.earned('garbler')).toBe(0n)
-    expect(refusedByHalf(network, 'garbler')).toBe(true)
+    expect(countsRejectionsAsHalfFaults(network, 'garbler')).toBe(true)
   })
 
   it('fails if the checker fails on a reference run', () => {
     const { network, job } = run(14, {
       manifest: CHECKED,
-      workers: different(2),
+      workers: divergentWorkers(2),
       chunks: 3,
       options: { brokenResultChecker: true }
     })
@@ -192,9 +192,14 @@ describe('an app with class determinism', () => {
   })
 
   it('does not make workers refuse the coordinator when misdeclared as bitwise', () => {
-    const { network, job } = run(5, { manifest: {}, workers: different(6), chunks: 200, config: { replicas: 2 } })
+    const { network, job } = run(5, {
+      manifest: {},
+      workers: divergentWorkers(6),
+      chunks: 200,
+      config: { replicas: 2 }
+    })
     expect(job.record.state).toBe('COMPLETED')
-    for (const name of Object.keys(different(6))) {
+    for (const name of Object.keys(divergentWorkers(6))) {
       const { records, earnings } = network.worker(name)
       expect(earnings.get('coordinator')?.rejected).toBeGreaterThan(10)
       const { reputation } = records.get('coordinator') ?? expect.fail()
@@ -329,10 +334,10 @@ describe('an app with class determinism', () => {
 
 describe('a nondeterministic app', () => {
   it('runs on the coordinator and refuses untrusted workers with a reason', () => {
-    const { network, job } = run(31, { manifest: { determinism: 'none' }, workers: different(2), chunks: 5 })
+    const { network, job } = run(31, { manifest: { determinism: 'none' }, workers: divergentWorkers(2), chunks: 5 })
     expect(job.record).toMatchObject({ state: 'COMPLETED', executions: 5 })
     expect([...network.ran.values()]).toEqual([])
-    const fresh = run(31, { manifest: { determinism: 'none' }, workers: different(2), chunks: 500, ms: 5_000 })
+    const fresh = run(31, { manifest: { determinism: 'none' }, workers: divergentWorkers(2), chunks: 500, ms: 5_000 })
     const { refused } = explainJob(fresh.network.coordinator, fresh.job, fresh.network.now)
     expect(refused.flatMap(({ reasons }) => reasons.map(({ code }) => code))).toEqual(['NOT_TRUSTED', 'NOT_TRUSTED'])
   })
@@ -340,7 +345,7 @@ describe('a nondeterministic app', () => {
   it('waits for a trusted worker where the coordinator cannot run it', () => {
     const { job } = run(32, {
       manifest: { determinism: 'none' },
-      workers: different(2),
+      workers: divergentWorkers(2),
       options: { platforms: [] },
       ms: 20_000
     })

@@ -6,7 +6,7 @@ import { SimulatedNetwork } from './network.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 
 /** Two own workers in the middle of a job. */
-function atWork(): SimulatedNetwork {
+function networkInMidJob(): SimulatedNetwork {
   const net = new SimulatedNetwork(1)
   for (const name of ['laptop', 'desktop']) net.addWorker(name, { taskMs: 2000 })
   net.quiet(100)
@@ -19,7 +19,7 @@ function atWork(): SimulatedNetwork {
 const runningOn = (net: SimulatedNetwork, peer: string): number => net.coordinator.workers.get(peer)?.inFlight.size ?? 0
 
 it('a dismissed worker finishes its tasks and gets no more until readmitted', () => {
-  const net = atWork()
+  const net = networkInMidJob()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true })
   expect(runningOn(net, 'laptop')).toBeGreaterThan(0)
   while (runningOn(net, 'laptop') > 0) net.quiet(100)
@@ -34,7 +34,7 @@ it('a dismissed worker finishes its tasks and gets no more until readmitted', ()
 })
 
 it('a worker dismissed while its bid is pending gets no award', () => {
-  const net = atWork()
+  const net = networkInMidJob()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
@@ -46,7 +46,7 @@ it('a worker dismissed while its bid is pending gets no award', () => {
 })
 
 it('immediate dismissal reassigns running tasks', () => {
-  const net = atWork()
+  const net = networkInMidJob()
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
   expect(runningOn(net, 'laptop')).toBe(0)
   net.run(600_000)
@@ -54,7 +54,7 @@ it('immediate dismissal reassigns running tasks', () => {
 })
 
 it('a coordinator with a full disk stops leasing until space is freed', () => {
-  const net = atWork()
+  const net = networkInMidJob()
   net.onCoordinator({ kind: 'disk', isFull: true })
   net.quiet(20_000)
   const job = net.coordinator.jobs.get(ID)

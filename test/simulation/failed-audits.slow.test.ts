@@ -10,7 +10,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const BUDGET = 90_000_000_000n
 
 /** Runs a job on five proven workers, one of which forges every second chunk that it starts. */
-function expectNoLieAccepted(net: SimulatedNetwork, record: JobRecord): void {
+function expectNoWrongResults(net: SimulatedNetwork, record: JobRecord): void {
   const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
   for (let i = 0; i < 4; i++) net.addWorker(`w${i}`, { taskMs: 100, slots: 1 })
   net.addWorker('liar', { taskMs: 100, slots: 4, lies: ({ epoch, ran }) => epoch === 1 && ran % 2 === 0 })
@@ -34,13 +34,13 @@ describe('an audit that fails without a strike lets no wrong result of its batch
       handle(event.kind === 'results-checked' && event.verdict === 'no' ? { ...event, ...instead } : event)
     }
     const manifest = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
-    expectNoLieAccepted(net, simulatedJob(ID, { replicas: undefined }, BUDGET, manifest))
+    expectNoWrongResults(net, simulatedJob(ID, { replicas: undefined }, BUDGET, manifest))
   })
 
   it('when accomplices contradict each other to shift the blame to the app', () => {
     const record = simulatedJob(ID, { replicas: undefined }, BUDGET)
     const checks = { ...record.checks, comparisons: 20, disagreements: 10 }
-    expectNoLieAccepted(new SimulatedNetwork(1, { unchecked: true }), { ...record, checks })
+    expectNoWrongResults(new SimulatedNetwork(1, { unchecked: true }), { ...record, checks })
   })
 })
 

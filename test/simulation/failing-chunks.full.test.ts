@@ -11,17 +11,17 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const isBad = (chunk: number): boolean => chunk % 3 > 0
 const LIAR: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
 
-/** Ten proven hosts, the first `odd` of them with the given behaviour. */
+/** Ten proven hosts, the first `attackers` of them with the given behaviour. */
 function tenHosts(
-  odd: number,
+  attackers: number,
   how: Partial<WorkerBehaviour>,
   platforms: readonly string[],
   trusted: readonly string[] = []
 ): SimulatedNetwork {
   const net = new SimulatedNetwork(1, { platforms, trusted, unchecked: true })
   for (let i = 0; i < 10; i++) {
-    const name = i < odd ? `x${i}` : `w${i}`
-    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...(i < odd ? { slots: 4, ...how } : {}) })
+    const name = i < attackers ? `x${i}` : `w${i}`
+    net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...(i < attackers ? { slots: 4, ...how } : {}) })
   }
   proveAll(net)
   return net
@@ -36,7 +36,7 @@ function failAtHonest(net: SimulatedNetwork, how: object): void {
   }
 }
 
-function failHere(net: SimulatedNetwork, code: ReasonCode, failureClass: 'app' | 'node' = 'app'): void {
+function failReferenceRuns(net: SimulatedNetwork, code: ReasonCode, failureClass: 'app' | 'node' = 'app'): void {
   const hear = net.onCoordinator.bind(net)
   const outcome = { ok: false, failureClass, reason: reason(code, ''), exitCode: 3, stderrTail: '' } as const
   net.onCoordinator = event =>
@@ -51,7 +51,7 @@ function run(net: SimulatedNetwork, chunks: number, forMs = 600_000): JobRecord 
   return record
 }
 
-const caughtHosts = (net: SimulatedNetwork): string[] => [...net.coordinator.reputations.keys()].filter(isHostName)
+const penalizedHosts = (net: SimulatedNetwork): string[] => [...net.coordinator.reputations.keys()].filter(isHostName)
 
 it.each([
   ['EXIT_NONZERO', []],
@@ -62,16 +62,16 @@ it.each([
   (code, platforms) => {
     const net = tenHosts(1, LIAR, platforms)
     failAtHonest(net, { code })
-    failHere(net, code)
+    failReferenceRuns(net, code)
     expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
-    expect(caughtHosts(net)).toEqual(['host x0'])
+    expect(penalizedHosts(net)).toEqual(['host x0'])
   }
 )
 
 it('rejects forged results for chunks that crash the sandbox', () => {
   const net = tenHosts(1, LIAR, ['wasm'])
   failAtHonest(net, failure('node'))
-  failHere(net, 'SANDBOX_CRASHED', 'node')
+  failReferenceRuns(net, 'SANDBOX_CRASHED', 'node')
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
 })
 
@@ -79,7 +79,7 @@ it('does not redraw a failing audit until it reaches an accomplice', () => {
   const net = tenHosts(3, LIAR, [])
   failAtHonest(net, {})
   expect(run(net, 150).state).toBe('COMPLETED')
-  expect(caughtHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
+  expect(penalizedHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
 
 it('a long wait for a reference run does not validate a wrong result', () => {
@@ -101,25 +101,25 @@ it('three colluders of ten cannot complete chunks too large for the other hosts'
 
 it.each([[[]], [['wasm']]])(
   'false failure reports by three of ten hosts penalize nobody (coordinator platforms %j)',
-  here => {
-    const net = tenHosts(3, { failsWith: 'app' }, here)
+  coordinatorPlatforms => {
+    const net = tenHosts(3, { failsWith: 'app' }, coordinatorPlatforms)
     expect(run(net, 90).state).toBe('COMPLETED')
-    expect(caughtHosts(net)).toEqual([])
+    expect(penalizedHosts(net)).toEqual([])
   }
 )
 
 it('penalizes nobody if the app fails only on the coordinator', () => {
   const net = tenHosts(0, {}, ['wasm'])
-  failHere(net, 'EXIT_NONZERO')
+  failReferenceRuns(net, 'EXIT_NONZERO')
   expect(run(net, 400).failed).toBeGreaterThan(0)
-  expect(caughtHosts(net)).toEqual([])
+  expect(penalizedHosts(net)).toEqual([])
 })
 
 it('penalizes nobody if the app fails on the coordinator and three of ten hosts', () => {
   const net = tenHosts(3, { failsWith: 'app' }, ['wasm'])
-  failHere(net, 'TIMEOUT')
+  failReferenceRuns(net, 'TIMEOUT')
   expect(run(net, 300).state).toBe('COMPLETED')
-  expect(caughtHosts(net)).toEqual([])
+  expect(penalizedHosts(net)).toEqual([])
 })
 
 it('penalizes nobody if a reference run fails after a restart, before workers reconnect', () => {
@@ -132,20 +132,20 @@ it('penalizes nobody if a reference run fails after a restart, before workers re
     if (chunk?.unable?.some(({ wasCheck }) => wasCheck) !== true) return hear(event)
     wasRestarted = true
     for (const peer of net.workers.keys()) hear({ kind: 'peer-down', peer })
-    net.coordinator.heardSince = net.now
+    net.coordinator.responsiveSince = net.now
     const why = reason('TIMEOUT', '')
     hear({ ...event, outcome: { ok: false, failureClass: 'app', reason: why, exitCode: 3, stderrTail: '' } })
     for (const peer of net.workers.keys()) net.reconnect(peer)
   }
   const record = run(net, 300)
-  expect([wasRestarted, caughtHosts(net)]).toEqual([true, []])
+  expect([wasRestarted, penalizedHosts(net)]).toEqual([true, []])
   expect(record).toMatchObject({ state: 'COMPLETED', failed: 0 })
 })
 
 it.each([[[]], [['wasm']]])(
   'penalizes nobody if the app is flaky on trusted workers (coordinator platforms %j)',
-  here => {
-    const net = tenHosts(0, {}, here, ['w0', 'w1', 'w2'])
+  coordinatorPlatforms => {
+    const net = tenHosts(0, {}, coordinatorPlatforms, ['w0', 'w1', 'w2'])
     const hear = net.onWorker.bind(net)
     net.onWorker = (name, event) => {
       const fails =
@@ -153,7 +153,7 @@ it.each([[[]], [['wasm']]])(
       hear(name, fails ? { ...event, result: failure('app') } : event)
     }
     expect(run(net, 300).state).toBe('COMPLETED')
-    expect(caughtHosts(net)).toEqual([])
+    expect(penalizedHosts(net)).toEqual([])
   }
 )
 
@@ -162,7 +162,7 @@ it.each([2, 9])('penalizes a host that forges results in a pool with %i trusted 
   const net = tenHosts(1, LIAR, [], trusted)
   failAtHonest(net, {})
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
-  expect(caughtHosts(net)).toEqual(['host x0'])
+  expect(penalizedHosts(net)).toEqual(['host x0'])
 })
 
 /** Thirty unproven hosts and no reference runs. The first `failing` hosts report failure immediately. */

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
 import { handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import { explainJob } from '../../src/coordinator/reports/explain.ts'
-import { noteExpiry } from '../../src/coordinator/scheduling/lease-backoff.ts'
+import { recordLeaseExpiry } from '../../src/coordinator/scheduling/lease-backoff.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { escrowAccount, peerAccount, userAccount } from '../../src/billing/ledger/accounts.ts'
 import { backoff } from '../../src/util/backoff.ts'
@@ -305,7 +305,7 @@ describe('denial of service by untrusted workers', () => {
     const network = new SimulatedNetwork(81)
     network.submit(simulatedJob(ID), 1)
     const job = network.coordinator.jobs.get(ID) ?? expect.fail()
-    for (let i = 0; i < 2000; i++) noteExpiry(new Turn(network.coordinator, network.now), job, `x${i}`)
+    for (let i = 0; i < 2000; i++) recordLeaseExpiry(new Turn(network.coordinator, network.now), job, `x${i}`)
     expect(job.expiries.size).toBeLessThan(1500)
     expect(job.expiries.has('x1999')).toBe(true)
   })

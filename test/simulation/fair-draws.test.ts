@@ -58,10 +58,10 @@ it('a drawn verifier keeps its check while its bid is pending', () => {
   net.run(9000, ({ round }) => round !== undefined)
   config.parallel = 8
   net.quiet(100)
-  const drawn = [...job.secondWorkers].filter(([, { peer }]) => peer.startsWith('w'))
+  const drawn = [...job.drawnVerifiers].filter(([, { peer }]) => peer.startsWith('w'))
   expect(drawn.length).toBeGreaterThan(0)
   net.quiet(1700)
-  expect([...job.secondWorkers]).toEqual(drawn)
+  expect([...job.drawnVerifiers]).toEqual(drawn)
 })
 
 it('colluders cannot price honest workers out by inflating run times', () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { BYZANTINE_COORDINATORS, HONEST, HONEST_COORDINATOR } from './world/behaviours.ts'
 import { runScenario } from './world/run-seed.ts'
-import { NO_TROUBLES, type PlannedJob, type Scenario } from './world/scenario.ts'
+import { NO_FAULTS, type PlannedJob, type Scenario } from './world/scenario.ts'
 
 const WORKERS = 3
 const SEEDS = 20
@@ -21,13 +21,13 @@ function job(coordinator: string, chunks: number): PlannedJob {
 }
 
 /** Honest workers shared by an honest and a Byzantine coordinator. */
-function between(name: string): Scenario {
+function byzantineScenario(name: string): Scenario {
   const behaviour = BYZANTINE_COORDINATORS.find(one => one.name === name)
   if (behaviour === undefined) throw new Error(`there is no coordinator ${name}`)
   return {
     faultsForMs: 15_000,
     tickMs: 250,
-    troubles: NO_TROUBLES,
+    troubles: NO_FAULTS,
     jobs: [job('c1', 90), { ...job('z1', 90), at: 100 }],
     coordinators: [
       { name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] },
@@ -54,7 +54,7 @@ describe('honest workers', () => {
         const {
           violation,
           stats: { counts }
-        } = await runScenario(seed, () => between(name))
+        } = await runScenario(seed, () => byzantineScenario(name))
         expect(violation, `seed ${seed}`).toBeUndefined()
         expect(counts.get(`honest worker refuses ${name}`), `seed ${seed}`).toBe(WORKERS)
         expect(counts.get('job COMPLETED')).toBe(1)

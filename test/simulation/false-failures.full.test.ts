@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { reason } from '../../src/model/reasons.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { failure } from './simulated-worker.ts'
 
@@ -76,7 +76,7 @@ it('two of ten hosts cannot fail a chunk while the others are in lease backoff',
 function interrupt(net: SimulatedNetwork, record: JobRecord, othersAfterMs: number): void {
   const names = [...net.workers.keys()]
   net.quiet(500)
-  const bringBack = cut(net, names)
+  const bringBack = disconnectWorkers(net, names)
   net.submit(record, 20)
   net.quiet(1000)
   net.onCoordinator({ kind: 'start' })

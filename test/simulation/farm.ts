@@ -9,16 +9,16 @@ import { fileURLToPath } from 'node:url'
  * @param program a script that calls `serve`
  * @throws Error naming the current item if a process dies
  */
-export async function farm<T extends Serializable, R>(
+export async function runInProcessPool<T extends Serializable, R>(
   program: URL,
   items: Iterable<T>,
   onResult: (result: R, item: T) => boolean,
   processes = availableParallelism()
 ): Promise<void> {
   const left = items[Symbol.iterator]()
-  let goesOn = true
+  let shouldContinue = true
   const take = (): T | undefined => {
-    const next = goesOn ? left.next() : { done: true, value: undefined }
+    const next = shouldContinue ? left.next() : { done: true, value: undefined }
     return next.done === true ? undefined : next.value
   }
   await Promise.all(
@@ -35,7 +35,7 @@ export async function farm<T extends Serializable, R>(
           const answer = once(child, 'message') as Promise<[R]>
           child.send(item)
           const [result] = await Promise.race([answer, died])
-          if (!onResult(result, item)) goesOn = false
+          if (!onResult(result, item)) shouldContinue = false
         }
       } finally {
         if (child.connected) child.disconnect()

@@ -7,9 +7,9 @@ import {
   HONEST_COORDINATOR,
   type WorkerBehaviour
 } from './world/behaviours.ts'
-import { CLEAR } from './world/network.ts'
+import { NO_MESSAGE_FAULTS } from './world/network.ts'
 import { runScenario } from './world/run-seed.ts'
-import { NO_TROUBLES, type PlannedJob, type Scenario } from './world/scenario.ts'
+import { NO_FAULTS, type PlannedJob, type Scenario } from './world/scenario.ts'
 
 const SEEDS = FULL ? 10 : 2
 
@@ -36,7 +36,7 @@ function scenario(workers: readonly WorkerBehaviour[], change: Partial<Scenario>
     faultsForMs: 15_000,
     tickMs: 250,
     jobs: [job],
-    troubles: NO_TROUBLES,
+    troubles: NO_FAULTS,
     coordinators: [{ name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: false, trusted: [] }],
     workers: workers.map((behaviour, i) => ({
       name: `w${i + 1}-${behaviour.name}`,
@@ -49,7 +49,7 @@ function scenario(workers: readonly WorkerBehaviour[], change: Partial<Scenario>
   }
 }
 
-async function mustHold(planned: Scenario): Promise<ReadonlyMap<string, number>> {
+async function expectInvariantsHold(planned: Scenario): Promise<ReadonlyMap<string, number>> {
   const counts = new Map<string, number>()
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { violation, stats } = await runScenario(seed, () => planned)
@@ -62,13 +62,15 @@ async function mustHold(planned: Scenario): Promise<ReadonlyMap<string, number>>
 describe('regressions from randomized simulation', () => {
   it('re-evaluates a voted dispute when the malicious workers are banned', async () => {
     const liars = [attacker('liar'), attacker('liar'), attacker('liar')]
-    const counts = await mustHold(scenario([HONEST, HONEST, HONEST, ...liars], { jobs: [{ ...job, replicas: 3 }] }))
+    const counts = await expectInvariantsHold(
+      scenario([HONEST, HONEST, HONEST, ...liars], { jobs: [{ ...job, replicas: 3 }] })
+    )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
   it('runs and pays a duplicated lease once', async () => {
-    const counts = await mustHold(
-      scenario([HONEST, HONEST], { troubles: { ...NO_TROUBLES, weather: { ...CLEAR, duplicate: 0.5 } } })
+    const counts = await expectInvariantsHold(
+      scenario([HONEST, HONEST], { troubles: { ...NO_FAULTS, weather: { ...NO_MESSAGE_FAULTS, duplicate: 0.5 } } })
     )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
@@ -78,7 +80,7 @@ describe('regressions from randomized simulation', () => {
       { name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] },
       { name: 'z1', behaviour: BYZANTINE_COORDINATOR, runsReference: true, trusted: [] }
     ]
-    const counts = await mustHold(
+    const counts = await expectInvariantsHold(
       scenario([HONEST, HONEST], { coordinators, jobs: [job, { ...job, coordinator: 'z1' }] })
     )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
@@ -86,15 +88,15 @@ describe('regressions from randomized simulation', () => {
 
   it('a task that never finishes does not block its chunk', async () => {
     const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
-    const counts = await mustHold(scenario([HONEST, HONEST, ...hoarders], {}))
+    const counts = await expectInvariantsHold(scenario([HONEST, HONEST, ...hoarders], {}))
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })
 
   it('lost messages and coordinator pauses cause no strikes', async () => {
-    const counts = await mustHold(
+    const counts = await expectInvariantsHold(
       scenario([HONEST, HONEST, HONEST], {
         jobs: [{ ...job, chunks: 20 }],
-        troubles: { ...NO_TROUBLES, weather: { ...CLEAR, drop: 0.02 }, pauses: 3 }
+        troubles: { ...NO_FAULTS, weather: { ...NO_MESSAGE_FAULTS, drop: 0.02 }, pauses: 3 }
       })
     )
     expect([...counts.keys()].filter(what => what.startsWith('strike'))).toEqual([])
@@ -102,9 +104,9 @@ describe('regressions from randomized simulation', () => {
   })
 
   it('workers tolerate lost or duplicated handshake messages', async () => {
-    const weather = { ...CLEAR, drop: 0.1, duplicate: 0.3, reorder: 0.2 }
-    const counts = await mustHold(
-      scenario([HONEST, HONEST, HONEST], { troubles: { ...NO_TROUBLES, weather, crashes: 6 } })
+    const weather = { ...NO_MESSAGE_FAULTS, drop: 0.1, duplicate: 0.3, reorder: 0.2 }
+    const counts = await expectInvariantsHold(
+      scenario([HONEST, HONEST, HONEST], { troubles: { ...NO_FAULTS, weather, crashes: 6 } })
     )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
     expect([...counts.keys()].filter(what => what.startsWith('honest worker refuses'))).toEqual([])
@@ -112,7 +114,7 @@ describe('regressions from randomized simulation', () => {
 
   it('stalls with TOO_FEW_WORKERS when hoarders prevent verification', async () => {
     const hoarders = [attacker('hoarder'), attacker('hoarder'), attacker('hoarder')]
-    const counts = await mustHold(
+    const counts = await expectInvariantsHold(
       scenario([HONEST, HONEST, ...hoarders], { jobs: [{ ...job, chunks: 3, replicas: undefined }] })
     )
     expect(counts.get('job STALLED TOO_FEW_WORKERS')).toBe(SEEDS)
@@ -120,7 +122,7 @@ describe('regressions from randomized simulation', () => {
 
   it.each(['informed-coalition', 'lying-auditor'])('reference runs detect every %s', async name => {
     const coordinators = [{ name: 'c1', behaviour: HONEST_COORDINATOR, runsReference: true, trusted: [] }]
-    const counts = await mustHold(
+    const counts = await expectInvariantsHold(
       scenario([HONEST, HONEST, HONEST, attacker(name), attacker(name)], {
         coordinators,
         jobs: [{ ...job, chunks: 20, replicas: undefined }]

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { purseOf } from '../../src/billing/coordinator/funds.ts'
+import { userFunds } from '../../src/billing/coordinator/funds.ts'
 import { available, userAccount } from '../../src/billing/ledger/accounts.ts'
 import { formatByc, UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import { simulatedJob } from './jobs.ts'
@@ -10,7 +10,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 /** Opening balance of a simulated network, in units. */
 const OPENING = 1_000_000_000_000n
 
-function purse(net: SimulatedNetwork): bigint {
+function availableBalance(net: SimulatedNetwork): bigint {
   return available(net.coordinator.ledger.account(userAccount('local')))
 }
 
@@ -32,11 +32,11 @@ describe('a user account', () => {
     const ids = Array.from({ length: 10 }, (_, i) => `j-${String(i).repeat(16)}`)
     for (const id of ids) net.submit(simulatedJob(id, { replicas: 1 }, OPENING / 5n), 10)
     net.run(5000)
-    expect(purse(net)).toBe(OPENING)
+    expect(availableBalance(net)).toBe(OPENING)
     net.addWorker('w1', { taskMs: 100 })
     net.run(600_000)
     for (const id of ids) expect(stateOf(net, id)).toMatchObject({ state: 'COMPLETED' })
-    expect(OPENING - purse(net)).toBe(net.earned('w1'))
+    expect(OPENING - availableBalance(net)).toBe(net.earned('w1'))
   })
 
   it.runIf(FULL)('covers verification without reserving the full task timeout', () => {
@@ -67,7 +67,7 @@ describe('a user account', () => {
     net.submit(next, 1)
     net.run(60_000)
     expect(stateOf(net, 'j-bbbbbbbbbbbbbbbb')).toMatchObject({ state: 'COMPLETED' })
-    expect(purse(net)).toBe(OPENING + 250_000n - net.earned('w1'))
+    expect(availableBalance(net)).toBe(OPENING + 250_000n - net.earned('w1'))
   })
 
   it('includes the earnings of a linked worker', () => {
@@ -81,14 +81,14 @@ describe('a user account', () => {
       net.submit(hers, 5)
     }).toThrow('the account is empty')
     net.onCoordinator({ kind: 'link-worker', worker: 'w1', user: 'ada' })
-    expect(purseOf(net.coordinator, 'ada')).toBe(earned)
+    expect(userFunds(net.coordinator, 'ada')).toBe(earned)
     net.submit(hers, 5)
     net.run(60_000)
     expect(stateOf(net, hers.id)).toMatchObject({ state: 'COMPLETED' })
     // The linked worker ran the job, so its pay returns to her.
-    expect(purseOf(net.coordinator, 'ada')).toBe(earned)
+    expect(userFunds(net.coordinator, 'ada')).toBe(earned)
     net.onCoordinator({ kind: 'link-worker', worker: 'w1' })
-    expect(purseOf(net.coordinator, 'ada')).toBeLessThan(earned)
+    expect(userFunds(net.coordinator, 'ada')).toBeLessThan(earned)
   })
 
   it('enforces the monthly limit across concurrent jobs', () => {
@@ -100,7 +100,7 @@ describe('a user account', () => {
     for (const id of ids) net.submit(simulatedJob(id, { replicas: 1 }), 10)
     net.run(20_000)
     expect(ids.map(id => stateOf(net, id)?.reason?.code)).toContain('MONTHLY_LIMIT')
-    expect(OPENING - purse(net)).toBeLessThanOrEqual(limit)
+    expect(OPENING - availableBalance(net)).toBeLessThanOrEqual(limit)
     const next = simulatedJob('j-cccccccccccccccc', { replicas: 1 })
     expect(() => {
       net.submit(next, 1)
@@ -122,9 +122,9 @@ describe('a user account', () => {
     } as const
     net.onCoordinator(keyed)
     net.onCoordinator(keyed)
-    expect(purse(net)).toBe(OPENING + 1n)
+    expect(availableBalance(net)).toBe(OPENING + 1n)
     for (const amount of [10n, 100n]) net.onCoordinator({ kind: 'top-up', user: 'local', amount })
-    expect(purse(net)).toBe(OPENING + 111n)
+    expect(availableBalance(net)).toBe(OPENING + 111n)
   })
 
   it('rejects a zero top-up', () => {
@@ -132,7 +132,7 @@ describe('a user account', () => {
     expect(() => {
       net.onCoordinator({ kind: 'top-up', user: 'local', amount: 0n })
     }).toThrow('must be positive')
-    expect(formatByc(purse(net))).toBe(formatByc(OPENING))
+    expect(formatByc(availableBalance(net))).toBe(formatByc(OPENING))
   })
 })
 

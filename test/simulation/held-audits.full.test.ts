@@ -17,11 +17,11 @@ const isFileOf =
     event.value === resultHash({ exitCode: 0, files: [fileOf(event.chunk, true, coalition)] }) &&
     net.coordinator.jobs.get(event.jobId)?.chunks[event.chunk]?.state === 'ACTIVE'
 
-const isFileOfLie = isFileOf('x')
+const isForgedFile = isFileOf('x')
 
 const isReferenceRun: IsHeld = (_, event) => event.kind === 'reference-done'
 
-function holdBack(net: SimulatedNetwork, isHeld: IsHeld): void {
+function dropEvents(net: SimulatedNetwork, isHeld: IsHeld): void {
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
     if (!isHeld(net, event)) handle(event)
@@ -33,7 +33,7 @@ function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwo
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ chunk }) => chunk % 2 === 0, coalition: 'x', network: 'one' })
   for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
-  holdBack(net, isFileOfLie)
+  dropEvents(net, isForgedFile)
   const ids = [...'abcdefgh'].map(letter => `j-${letter.repeat(16)}`)
   for (const [place, id] of ids.entries()) {
     const config = { replicas: undefined, taskTimeout: timeoutOf(place) }
@@ -73,7 +73,7 @@ it.each([
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ epoch }) => epoch === 1, coalition: 'x', network: 'one' })
   net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
-  holdBack(net, isFileOfLie)
+  dropEvents(net, isForgedFile)
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 300 }, undefined, FUZZY)
   proveAll(net, record)
   net.submit(record, 16)
@@ -84,12 +84,12 @@ it.each([
 })
 
 /** Aborts a job of two honest hosts during file transfer and returns the penalized hosts. */
-function caughtOfHonest(size: number, wait: (net: SimulatedNetwork) => void): readonly string[] {
+function penalizedAfterAbort(size: number, wait: (net: SimulatedNetwork) => void): readonly string[] {
   const net = new SimulatedNetwork(1, { unchecked: true, platforms: [] })
   const hosts = ['one', 'two']
   const shows = (files: readonly FileRef[]) => files.map(file => ({ ...file, size }))
   for (const host of hosts) net.addWorker(host, { taskMs: 1000, slots: 1, bits: host, network: host, shows })
-  holdBack(net, (_, { kind }) => kind === 'results-stored')
+  dropEvents(net, (_, { kind }) => kind === 'results-stored')
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 3600 }, undefined, FUZZY)
   proveAll(net, record)
   net.submit(record, 16)
@@ -101,7 +101,7 @@ function caughtOfHonest(size: number, wait: (net: SimulatedNetwork) => void): re
 }
 
 it('an abort penalizes no host for a slow transfer of files as large as those of its verifier', () => {
-  expect(caughtOfHonest(200_000_000, net => net.quiet(70_000))).toEqual([])
+  expect(penalizedAfterAbort(200_000_000, net => net.quiet(70_000))).toEqual([])
 })
 
 it('an abort penalizes no host for a transfer delayed by a suspended coordinator', () => {
@@ -109,16 +109,16 @@ it('an abort penalizes no host for a transfer delayed by a suspended coordinator
     net.now += 70_000
     net.quiet(1000)
   }
-  expect(caughtOfHonest(100_000, sleep)).toEqual([])
+  expect(penalizedAfterAbort(100_000, sleep)).toEqual([])
 })
 
 /** Wrong results accepted after 140 s. A proven attacker forges its first seven results, then every fifth. */
-function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: IsHeld): readonly number[] {
+function acceptedWrongResults(jobs: number, chunks: number, manifest: object, isHeld: IsHeld): readonly number[] {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const lies = ({ ran }: SimulatedTask) => ran < 7 || ran % 5 === 0
   net.addWorker('liar', { taskMs: 4000, slots: jobs, lies, coalition: 'x', network: 'one' })
   for (const name of ['w0', 'w1']) net.addWorker(name, { taskMs: 6000, slots: 1, network: name })
-  holdBack(net, isHeld)
+  dropEvents(net, isHeld)
   const records = [...'abcdefgh'.slice(0, jobs)].map(letter => ({
     ...simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }, 50_000_000_000n, manifest),
     seed: letter
@@ -132,15 +132,15 @@ function acceptedLies(jobs: number, chunks: number, manifest: object, isHeld: Is
 }
 
 it('withholding audited files gets no wrong results into the same job', () => {
-  expect(acceptedLies(1, 90, FUZZY, isFileOfLie)).toEqual([])
+  expect(acceptedWrongResults(1, 90, FUZZY, isForgedFile)).toEqual([])
 })
 
 it('withholding audited files gets no wrong results into concurrent jobs', () => {
-  expect(acceptedLies(6, 8, FUZZY, isFileOfLie)).toEqual([])
+  expect(acceptedWrongResults(6, 8, FUZZY, isForgedFile)).toEqual([])
 })
 
 it('accepts no wrong results while the deciding reference run is slow', () => {
-  expect(acceptedLies(1, 90, {}, isReferenceRun)).toEqual([])
+  expect(acceptedWrongResults(1, 90, {}, isReferenceRun)).toEqual([])
 })
 
 it('a verifier that disagrees and withholds its files blocks no batch of the audited worker', () => {
@@ -150,7 +150,7 @@ it('a verifier that disagrees and withholds its files blocks no batch of the aud
   let lied = 0
   const lies = ({ epoch }: SimulatedTask) => epoch > 1 && lied++ === 0
   net.addWorker('liar', { taskMs: 6000, slots: 1, lies, coalition: 'x', network: 'one' })
-  holdBack(net, isFileOfLie)
+  dropEvents(net, isForgedFile)
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined }, 50_000_000_000n, FUZZY)
   proveAll(net, record)
   net.submit(record, 200)
@@ -165,7 +165,7 @@ it('an accomplice withholding a third result does not release the batches of the
   const lies = ({ ran, epoch }: SimulatedTask) => epoch === 1 && (ran < 7 || ran % 5 === 0)
   net.addWorker('liar', { taskMs: 4000, slots: 1, lies, coalition: 'x', network: 'one' })
   net.addWorker('honest', { taskMs: 6000, slots: 1, network: 'honest' })
-  holdBack(net, isFileOf('y'))
+  dropEvents(net, isFileOf('y'))
   const config = { replicas: undefined, taskTimeout: 3600 }
   const record = { ...simulatedJob('j-aaaaaaaaaaaaaaaa', config, 500_000_000_000n, FUZZY), seed: 's1' }
   proveAll(net, record)
@@ -196,7 +196,7 @@ it('chunk scans per tick do not grow with the blocked batches of other jobs', ()
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ ran }) => ran < 40, network: 'one' })
   net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
-  holdBack(net, isReferenceRun)
+  dropEvents(net, isReferenceRun)
   proveAll(net)
   for (const letter of 'abcdefghijklmnop') {
     net.submit(simulatedJob(`j-${letter.repeat(16)}`, { replicas: undefined }), 8)
@@ -206,8 +206,8 @@ it('chunk scans per tick do not grow with the blocked batches of other jobs', ()
   net.quiet(120_000)
   const jobs = [...net.coordinator.openJobs]
   const waiting = jobs.filter(({ batches }) => [...batches.values()].some(({ heldSince }) => heldSince !== undefined))
-  const looks = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)
+  const scans = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)
   net.onCoordinator({ kind: 'tick' })
   expect(waiting.length).toBeGreaterThan(6)
-  expect(looks.mock.calls.length).toBeLessThan(12)
+  expect(scans.mock.calls.length).toBeLessThan(12)
 })

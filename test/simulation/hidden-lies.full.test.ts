@@ -3,8 +3,8 @@ import { attemptsIn, holdersOf, openAttempts } from '../../src/coordinator/attem
 import type { CoordinatorEvent, ResultsStored } from '../../src/coordinator/events.ts'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import type { AttemptId } from '../../src/model/task.ts'
-import { ACCOMPLICES, declined, lieOf, submitToLiars } from './accomplices.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { ACCOMPLICES, declined, forgedResultHash, submitToAttackers } from './accomplices.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const [ID, OTHER_ID] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
@@ -13,7 +13,7 @@ const WITH_COMPARATOR = { determinism: 'fuzzy', comparator: 'compare' } as const
 const jobOf = (id: string, app = {}): JobRecord =>
   simulatedJob(id, { replicas: undefined, estimate: 1 }, 400_000_000_000n, app)
 
-interface Plot {
+interface Attack {
   readonly record: JobRecord
   /** Number of proven keys on the malicious host. */
   readonly keys: number
@@ -26,7 +26,7 @@ interface Plot {
  * The keys of one host in ten reveal wrong results simultaneously, outside any batch, and two accomplices confirm
  * those they are drawn to verify. Forged files are withheld while a comparator waits for them.
  */
-function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
+function simultaneousForgeries({ record, keys, liesOfKey, asksForPay = false }: Attack): {
   net: SimulatedNetwork
   show: () => void
 } {
@@ -51,7 +51,7 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
   const copied = new Map<number, CoordinatorEvent>()
   let isShown = false
   net.onCoordinator = event => {
-    if (event.kind === 'results-stored' && event.value === lieOf(event.chunk)) {
+    if (event.kind === 'results-stored' && event.value === forgedResultHash(event.chunk)) {
       if (event.jobId !== ID) return handle({ ...event, stored: false, unavailableAt: ['liar0'] })
       if (attemptsIn(chunkAt(event.chunk), 'VERIFIED').length === 0) return
     }
@@ -63,11 +63,11 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
       held.set(id.chunk, event)
       return handle({ ...event, message: { drain: {} } })
     }
-    const giveBack = (): void => handle(declined(peer, id))
+    const refund = (): void => handle(declined(peer, id))
     // Without a speculative copy it would be audited in a batch.
-    if (isLiar(peer) && !copied.has(id.chunk)) giveBack()
+    if (isLiar(peer) && !copied.has(id.chunk)) refund()
     else if (!ACCOMPLICES.includes(peer) || !isCopy(id)) handle(event)
-    else if (message.reveal !== undefined) giveBack()
+    else if (message.reveal !== undefined) refund()
     else if (isShown) handle(event)
     else copied.set(id.chunk, event)
     if (asksForPay) handle({ ...event, message: { settleRequest: {} } })
@@ -81,13 +81,13 @@ function liesAtOnce({ record, keys, liesOfKey, asksForPay = false }: Plot): {
 
 /** Runs the job until the attackers have most chunks and their accomplices have speculative copies. */
 function start(net: SimulatedNetwork, record: JobRecord, chunkCount: number): void {
-  submitToLiars(net, record, chunkCount)
+  submitToAttackers(net, record, chunkCount)
   net.run(4000)
 }
 
 it.each([false, true])('revokes confirmed forgeries when sibling keys are penalized (paid: %s)', asksForPay => {
   const record = jobOf(ID)
-  const { net, show } = liesAtOnce({ record, keys: 40, liesOfKey: 1, asksForPay })
+  const { net, show } = simultaneousForgeries({ record, keys: 40, liesOfKey: 1, asksForPay })
   start(net, record, 50)
   show()
   net.run(500)
@@ -97,9 +97,9 @@ it.each([false, true])('revokes confirmed forgeries when sibling keys are penali
 })
 
 /** A job with some confirmed forgeries. The others are disputed and await their files. */
-function withWaitingLies(asksForPay: boolean, prepare: (net: SimulatedNetwork) => void = () => undefined) {
+function withPendingForgeries(asksForPay: boolean, prepare: (net: SimulatedNetwork) => void = () => undefined) {
   const record = jobOf(ID, WITH_COMPARATOR)
-  const { net, show } = liesAtOnce({ record, keys: 1, liesOfKey: 40, asksForPay })
+  const { net, show } = simultaneousForgeries({ record, keys: 1, liesOfKey: 40, asksForPay })
   prepare(net)
   start(net, record, 50)
   // With fuzzy determinism, speculative copies start much later.
@@ -113,10 +113,10 @@ function withWaitingLies(asksForPay: boolean, prepare: (net: SimulatedNetwork) =
 it.each([false, true])(
   'revokes confirmed forgeries when their worker withholds files in another job (paid: %s)',
   asksForPay => {
-    const { net } = withWaitingLies(asksForPay)
+    const { net } = withPendingForgeries(asksForPay)
     net.onCoordinator({ kind: 'peer-down', peer: 'liar0' })
     net.reconnect('liar0')
-    cut(net, ACCOMPLICES)
+    disconnectWorkers(net, ACCOMPLICES)
     net.submit(jobOf(OTHER_ID, WITH_COMPARATOR), 20)
     net.run(60_000, () => net.coordinator.reputations.has('host one'))
     net.quiet(100)
@@ -125,8 +125,8 @@ it.each([false, true])(
 )
 
 it('revokes confirmed forgeries when a sibling key is struck in another job', () => {
-  const { net, record } = withWaitingLies(false)
-  cut(net, [...ACCOMPLICES, 'liar0'])
+  const { net, record } = withPendingForgeries(false)
+  disconnectWorkers(net, [...ACCOMPLICES, 'liar0'])
   net.addWorker('twin', { taskMs: 1000, slots: 1, network: 'one', lies: true })
   proveAll(net, record)
   net.quiet(100)
@@ -138,7 +138,7 @@ it('revokes confirmed forgeries when a sibling key is struck in another job', ()
 it('revokes confirmed forgeries when a sibling key gets the detectable ones recalled', () => {
   const files: CoordinatorEvent[] = []
   let isHeld = true
-  const { net, record } = withWaitingLies(false, net => {
+  const { net, record } = withPendingForgeries(false, net => {
     net.addWorker('twin', { taskMs: 1000, slots: 1, network: 'one', lies: true, garbles: true })
     const handle = net.onCoordinator.bind(net)
     const isOfTwin = ({ chunk, value }: ResultsStored): boolean =>
@@ -155,19 +155,19 @@ it('revokes confirmed forgeries when a sibling key gets the detectable ones reca
 })
 
 it('revokes confirmed forgeries on retry of a job that failed while files were withheld', () => {
-  const { net, record } = withWaitingLies(false)
+  const { net, record } = withPendingForgeries(false)
   net.run(60_000)
   net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
-  cut(net, ['liar0'])
+  disconnectWorkers(net, ['liar0'])
   net.onCoordinator({ kind: 'retry', jobId: ID })
   net.run(600_000)
   expect([record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
 })
 
 it('revokes confirmed forgeries of a failed job when a sibling key is struck before the retry', () => {
-  const { net, record } = withWaitingLies(false)
+  const { net, record } = withPendingForgeries(false)
   net.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'too long' } })
-  cut(net, [...ACCOMPLICES, 'liar0'])
+  disconnectWorkers(net, [...ACCOMPLICES, 'liar0'])
   net.addWorker('twin', { taskMs: 1000, slots: 1, network: 'one', lies: true })
   proveAll(net, record)
   net.quiet(100)

@@ -5,7 +5,7 @@ import { taskOf } from '../../src/coordinator/scheduling/task.ts'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
-import { ranOf } from '../../src/model/task.ts'
+import { provenanceHashesOf } from '../../src/model/task.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
 import type { SimulatedNetwork } from './network.ts'
 
@@ -26,7 +26,7 @@ const app: Block = {
 }
 
 /** What every task of a simulated job runs. */
-export const RAN = ranOf({ files: app.files, params: '{}' })
+export const RAN = provenanceHashesOf({ files: app.files, params: '{}' })
 
 /** Reference to the task specification that workers would fetch. */
 export function taskRef({ spec }: JobRecord, chunks: number): BlobRef {
@@ -128,7 +128,7 @@ export function proveAll(net: SimulatedNetwork, { spec } = simulatedJob('')): vo
 }
 
 /** Disconnects workers and returns a function that reconnects some of them. */
-export function cut(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
+export function disconnectWorkers(net: SimulatedNetwork, names: readonly string[]): (names: readonly string[]) => void {
   const away = new Map(net.workers)
   for (const peer of names) {
     net.workers.delete(peer)

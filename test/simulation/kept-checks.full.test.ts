@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
 import type { Bid, Message, Offer } from '../../src/protocol/control.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-const STRANGER = { taskMs: 1e9, slots: 1, network: 'stranger' }
+const STALLING_WORKER = { taskMs: 1e9, slots: 1, network: 'stranger' }
 
 function begin(net: SimulatedNetwork, honest: number): void {
   for (let i = 0; i < honest; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
@@ -32,7 +32,7 @@ it.each([1, 2])('keeping an auction round open does not stall a job with %i hone
     else if (leaseAck === undefined) onCoordinator(event)
     else onCoordinator({ ...event, message: { decline: { ...leaseAck, reason: { code: 'BUSY', text: '' } } } })
   }
-  for (const key of ['key 0', 'key 1']) net.addWorker(key, STRANGER)
+  for (const key of ['key 0', 'key 1']) net.addWorker(key, STALLING_WORKER)
   begin(net, honest)
   net.run(600_000)
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
@@ -40,20 +40,20 @@ it.each([1, 2])('keeping an auction round open does not stall a job with %i hone
 
 it('taking checks under successive keys does not stall a job', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
-  net.addWorker('key 0', STRANGER)
+  net.addWorker('key 0', STALLING_WORKER)
   begin(net, 1)
   for (let key = 1; key <= 20; key++) {
     net.run(30_000)
-    net.addWorker(`key ${key}`, STRANGER)
+    net.addWorker(`key ${key}`, STALLING_WORKER)
     net.run(100)
-    cut(net, [`key ${key - 1}`])
+    disconnectWorkers(net, [`key ${key - 1}`])
   }
   expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
 })
 
 it('withholding files from the comparator under successive keys does not stall a job', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
-  const slow = { ...STRANGER, slots: 12, cores: 12, taskMs: 5, lies: true, sendsMs: 1e9 }
+  const slow = { ...STALLING_WORKER, slots: 12, cores: 12, taskMs: 5, lies: true, sendsMs: 1e9 }
   for (let key = 0; key < 8; key++) net.addWorker(`key ${key}`, slow)
   net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
   net.quiet(500)

@@ -2,13 +2,13 @@ import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { declined } from './accomplices.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const HONEST = ['a', 'b', 'c', 'd']
 
 /** Adds a key that takes no lease but keeps a round open at every tick by responding and reconnecting. */
-function addGhost(net: SimulatedNetwork, peer: string, network: string): void {
+function addRoundStaller(net: SimulatedNetwork, peer: string, network: string): void {
   const handle = net.onCoordinator.bind(net)
   const say = (message: Message): void => handle({ kind: 'message', peer, message })
   let [offer, bid, ticks]: [Message, Message['bid'], number] = [{}, undefined, 0]
@@ -39,18 +39,18 @@ it.each(['runs copies', 'is too dear', 'has left'])(
     const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, estimate: 1 })
     net.submit(record, 10)
     net.quiet(100)
-    if (how === 'has left') cut(net, ['e'])
+    if (how === 'has left') disconnectWorkers(net, ['e'])
     const { chunks } = net.coordinator.jobs.get(record.id) as Job
     const isAtAll = ({ attempts }: Chunk): boolean =>
       ['x', ...HONEST].every(name => attempts.some(({ worker }) => worker === name))
     net.run(50_000, () => chunks.some(isAtAll))
     expect(record.state).toBe('RUNNING')
 
-    addGhost(net, 'x1', 'x')
+    addRoundStaller(net, 'x1', 'x')
     net.quiet(300)
     // It declines its chunk and leaves.
     net.onCoordinator(declined('x', { jobId: record.id, chunk: chunks.findIndex(isAtAll), epoch: 1 }))
-    cut(net, ['x'])
+    disconnectWorkers(net, ['x'])
     net.run(60_000)
     expect(record.state).toBe('COMPLETED')
   }

@@ -15,7 +15,7 @@ const OFFER = {
 }
 
 /** Successive keys of `HOST` take all the leases they can and end them with the given messages. */
-function takeInVain(net: SimulatedNetwork, keys: number, ending: (leases: Attempt[]) => Message[]): number {
+function wasteLeases(net: SimulatedNetwork, keys: number, ending: (leases: Attempt[]) => Message[]): number {
   const onWorker = net.onWorker.bind(net)
   const say = (peer: string, message: Message): void => net.onCoordinator({ kind: 'message', peer, message })
   const leases: Attempt[] = []
@@ -49,7 +49,7 @@ const declined = (leases: Attempt[]): Message[] =>
   leases.map(attempt => ({ decline: { attempt, reason: { code: 'NO', text: '' } } }))
 
 const ZEROS = new Uint8Array(32)
-const shownFalsely = (leases: Attempt[]): Message[] =>
+const invalidReveals = (leases: Attempt[]): Message[] =>
   leases.flatMap(attempt => [
     { commit: { attempt, commitment: ZEROS } },
     { reveal: { attempt, resultHash: ZEROS, nonce: ZEROS, exitCode: 0, files: [], attestation: new Uint8Array() } }
@@ -60,7 +60,7 @@ describe('wasted leases, which grow the journal permanently,', () => {
     ['declines', declined],
     ['loses', lost]
   ])('are rate limited for a host that %s them under new keys', (_, ending) => {
-    const leases = takeInVain(waitingJob(300), 20, ending)
+    const leases = wasteLeases(waitingJob(300), 20, ending)
     expect(leases).toBeGreaterThan(1000)
     expect(leases).toBeLessThan(4200)
   })
@@ -70,7 +70,7 @@ describe('wasted leases, which grow the journal permanently,', () => {
     ['the same host', HOST]
   ])('do not block an honest worker on %s', (_, network) => {
     const net = waitingJob(300)
-    takeInVain(net, 20, lost)
+    wasteLeases(net, 20, lost)
     net.addWorker('honest', { taskMs: 10, slots: 4, network })
     net.run(40_000)
     expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
@@ -80,15 +80,15 @@ describe('wasted leases, which grow the journal permanently,', () => {
 describe('new keys banned for invalid reveals', () => {
   it('do not grow the chunk record, which is rewritten on every change', () => {
     const net = waitingJob(3)
-    expect(takeInVain(net, 30, shownFalsely)).toBeGreaterThan(80)
+    expect(wasteLeases(net, 30, invalidReveals)).toBeGreaterThan(80)
     expect(net.coordinator.jobs.get(ID)?.chunks.map(({ attempts }) => attempts.length)).toEqual([8, 8, 8])
   })
 
   it('count towards the memory quota of their host', () => {
     const net = waitingJob(3)
-    takeInVain(net, 1, shownFalsely)
+    wasteLeases(net, 1, invalidReveals)
     net.quiet(500)
-    expect(net.coordinator.leftovers.get(`${HOST} job ${ID}`)).toBe(3)
+    expect(net.coordinator.wastedAttempts.get(`${HOST} job ${ID}`)).toBe(3)
   })
 })
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import { isHostName, newWorkerReputation, withSuccess } from '../../src/verification/rules/worker-reputation.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -65,7 +65,7 @@ for (const kind of KINDS) {
   it(`colluders gain nothing by reconnecting first when the other hosts are ${kind}`, () => {
     const net = tenHosts(3, 0)
     run(net, JOBS[kind])
-    cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
+    disconnectWorkers(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
     net.run(20_000)
     expect(net.wrong(ID)).toEqual([])
   })
@@ -111,7 +111,7 @@ it.each([0, 2])('three colluders of ten cannot beat %i honest hosts when the res
   const record = run(net, OPEN)
   expect(net.wrong(ID)).toEqual([])
   expect(record.reason?.text).toContain('may collude')
-  cut(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
+  disconnectWorkers(net, [...net.workers.keys()])(['x0', 'x1', 'x2'])
   net.run(20_000)
   expect(net.wrong(ID)).toEqual([])
 })
@@ -162,7 +162,7 @@ it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRC
 const LIAR = { lies: true, coalition: 'x', slots: 16, numericClass: 'made up' }
 
 /** A proven attacker, and six honest hosts that are too expensive until `lowerPrices` is called. */
-function dearForAWhile(determinism: 'bitwise' | 'class') {
+function temporarilyExpensivePool(determinism: 'bitwise' | 'class') {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism })
   const honest = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
@@ -180,7 +180,7 @@ function dearForAWhile(determinism: 'bitwise' | 'class') {
 }
 
 it('an accomplice drawn while most hosts were excluded gains nothing by delaying its checks', () => {
-  const { net, record, addLiar, lowerPrices } = dearForAWhile('bitwise')
+  const { net, record, addLiar, lowerPrices } = temporarilyExpensivePool('bitwise')
   net.quiet(500)
   net.submit(record, 12)
   net.quiet(2000)
@@ -192,7 +192,7 @@ it('an accomplice drawn while most hosts were excluded gains nothing by delaying
 })
 
 it('results agreed within the class of a coalition are not accepted once excluded hosts return', () => {
-  const { net, record, addLiar, lowerPrices } = dearForAWhile('class')
+  const { net, record, addLiar, lowerPrices } = temporarilyExpensivePool('class')
   addLiar('x1', 50)
   net.quiet(500)
   net.submit(record, 12)

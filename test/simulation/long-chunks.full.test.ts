@@ -60,7 +60,7 @@ describe('a job in which one chunk exhausts the credit of a worker', () => {
 
 describe('workers that all await payment', () => {
   /** Seven honest hosts, and jobs whose chunks each cost 30% of the default credit. */
-  function crowd(creditLimit: bigint, liars: number, ids: readonly string[]) {
+  function runWithCreditLimit(creditLimit: bigint, liars: number, ids: readonly string[]) {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const add = (name: string, behaviour: WorkerBehaviour, creditLimit: bigint): void => {
       net.addWorker(name, { ...behaviour, cores: 432, network: name })
@@ -79,12 +79,12 @@ describe('workers that all await payment', () => {
   }
 
   it('decide the chunks that a coalition disputes', () => {
-    expect(crowd(UNITS_PER_BYC, 3, [ID])).toEqual([['COMPLETED', []]])
+    expect(runWithCreditLimit(UNITS_PER_BYC, 3, [ID])).toEqual([['COMPLETED', []]])
   })
 
   it('finish two jobs with a credit limit below one chunk', () => {
     const done = ['COMPLETED', []]
-    expect(crowd(UNITS_PER_BYC / 50n, 0, [ID, 'j-bbbbbbbbbbbbbbbb'])).toEqual([done, done])
+    expect(runWithCreditLimit(UNITS_PER_BYC / 50n, 0, [ID, 'j-bbbbbbbbbbbbbbbb'])).toEqual([done, done])
   })
 
   it('finish jobs whose chunks a coalition repeatedly takes and declines', () => {

@@ -9,7 +9,7 @@ import { Turn } from '../../src/coordinator/turn.ts'
 import { receiptToWire, type SignedReceipt, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
 import type { Write } from '../../src/model/services.ts'
 import { fromHex, hex } from '../../src/util/hex.ts'
-import { drawnNumber, lotOf } from '../../src/verification/rules/audit-draw.ts'
+import { drawnNumber, auditSecretOf } from '../../src/verification/rules/audit-draw.ts'
 import { commitment } from '../../src/verification/rules/commitment.ts'
 import type { WorkerAttempt } from '../../src/worker/attempts.ts'
 import { folder } from '../support/folder.ts'
@@ -29,7 +29,7 @@ function history(id: string, chunks: number): { net: SimulatedNetwork; receipt: 
   return { net, receipt: channelOf(net.coordinator, 'w1').unacked[0] as SignedReceipt }
 }
 
-function greeting(receipt: SignedReceipt): CoordinatorEvent {
+function resumeWith(receipt: SignedReceipt): CoordinatorEvent {
   return { kind: 'message', peer: 'w1', message: { resume: { live: [], receipt: receiptToWire(receipt) } } }
 }
 
@@ -55,7 +55,7 @@ async function reloaded(net: SimulatedNetwork, more: readonly Write[] = []): Pro
 /** The worker has two receipts with the same sequence number and total. The operator adopted the lost ledger's. */
 function adopted() {
   const [lost, { net, receipt }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
-  net.onCoordinator(greeting(lost))
+  net.onCoordinator(resumeWith(lost))
   expect(net.coordinator.ahead.size).toBe(1)
   net.onCoordinator({ kind: 'adopt-receipts' })
   return { net, other: receipt }
@@ -64,7 +64,7 @@ function adopted() {
 it('a worker cannot halt the coordinator with a second receipt after one was adopted', () => {
   const { net, other } = adopted()
   net.quiet(2000)
-  net.onCoordinator(greeting(other))
+  net.onCoordinator(resumeWith(other))
   expect(net.coordinator.ahead.size).toBe(0)
   expect(channelOf(net.coordinator, 'w1').hash).toBe(other.hash)
 })
@@ -74,7 +74,7 @@ it('after a restart, only a receipt from a longer ledger halts the coordinator',
   const behind: number[] = []
   for (const receipt of [other, history('j-cccccccccccccccc', 20).receipt]) {
     const state = await reloaded(net)
-    oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, greeting(receipt))
+    oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, resumeWith(receipt))
     behind.push(state.ahead.size)
   }
   expect(behind).toEqual([0, 1])
@@ -85,14 +85,14 @@ it('a worker cannot halt a restarted coordinator by replaying a replaced receipt
   const state = await reloaded(net)
   const ledger = { ...other.receipt.ledger, seq: state.ledger.head.seq + 1 }
   const replaced = signReceipt({ ...other.receipt, ledger }, state.signer)
-  oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, greeting(other))
-  oneTurn(state, net.now + 2000, greeting(replaced))
+  oneTurn(state, net.now, { kind: 'peer-up', peer: 'w1', role: 'worker' }, resumeWith(other))
+  oneTurn(state, net.now + 2000, resumeWith(replaced))
   expect([state.ahead.size, channelOf(state, 'w1').hash]).toEqual([0, replaced.hash])
 })
 
 it('sends no conflicting receipt before the one from the lost ledger is adopted', () => {
   const [lost, { net }] = [history('j-aaaaaaaaaaaaaaaa', 4).receipt, history('j-bbbbbbbbbbbbbbbb', 4)]
-  net.onCoordinator(greeting(lost))
+  net.onCoordinator(resumeWith(lost))
   const turn = new Turn(net.coordinator, net.now + 60_000)
   handleCoordinatorEvent(turn, { kind: 'message', peer: 'w1', message: { heartbeat: { live: [], sentAtMs: 0 } } })
   expect(turn.sends.filter(({ message }) => message.receipt !== undefined)).toEqual([])
@@ -105,7 +105,7 @@ it('a settlement requested in the turn of an adoption is owed once', async () =>
   net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb'), 20)
   net.run(60_000, ({ unpaid }) => unpaid.size > 2)
   const asking: CoordinatorEvent = { kind: 'message', peer: 'w1', message: { settleRequest: {} } }
-  const writes = oneTurn(net.coordinator, net.now, asking, greeting(receipt), { kind: 'adopt-receipts' })
+  const writes = oneTurn(net.coordinator, net.now, asking, resumeWith(receipt), { kind: 'adopt-receipts' })
   const state = await reloaded(net, writes)
   expect(promised(channelOf(state, 'w1'))).toBe(postedTo(state, 'w1'))
 })
@@ -123,14 +123,14 @@ it('detects an attacker that learned the audit secrets before the ledger was los
     const { id } = net.worker(name).attempts.get(event.key) as WorkerAttempt
     const { value } = event.result
     const numberOf = (nonce: Uint8Array) =>
-      drawnNumber(lotOf(record.seed, id), commitment(id, name, fromHex(value), nonce))
+      drawnNumber(auditSecretOf(record.seed, id), commitment(id, name, fromHex(value), nonce))
     // the lowest numbers are audited
     const nonces = Array.from({ length: 20 }, () => net.random.bytes(32)).sort((a, b) => numberOf(a) - numberOf(b))
     handle(name, { ...event, result: { ...event.result, nonce: hex(nonces.at(lies(id) ? -1 : 0) as Uint8Array) } })
   }
   net.quiet(2000)
   net.submit(record, 60)
-  net.onCoordinator(greeting(history('j-aaaaaaaaaaaaaaaa', 4).receipt))
+  net.onCoordinator(resumeWith(history('j-aaaaaaaaaaaaaaaa', 4).receipt))
   net.onCoordinator({ kind: 'adopt-receipts' })
   net.run(600_000)
   expect([record.state, net.wrong(record.id).length]).toEqual(['COMPLETED', 0])

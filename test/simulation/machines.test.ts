@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { coordinatorMetrics } from '../../src/server/api/metrics.ts'
 import type { CoordinatorAccess } from '../../src/coordinator/access/coordinator-access.ts'
-import { awayMachines } from '../../src/coordinator/reports/views.ts'
-import { figuresOf } from '../../src/coordinator/reports/figures.ts'
+import { offlineMachines } from '../../src/coordinator/reports/views.ts'
+import { coordinatorGauges } from '../../src/coordinator/reports/figures.ts'
 import { viewMachines } from '../../src/coordinator/reports/views.ts'
 import { workerStatus } from '../../src/worker/reports.ts'
 import { SAMPLES } from '../network/support/samples.ts'
@@ -20,12 +20,12 @@ describe('worker reports', () => {
     expect(viewMachines(network.coordinator, network.now)).toMatchObject([
       { peer: 'w1', name: 'nas31m b', connected: true, since: expect.any(Number) }
     ])
-    expect(awayMachines(network.coordinator, network.now)).toEqual([])
+    expect(offlineMachines(network.coordinator, network.now)).toEqual([])
     const left = network.now
     network.onCoordinator({ kind: 'peer-down', peer: 'w1' })
     network.quiet(5000)
     const missing = { peer: 'w1', name: 'nas31m b', since: left, own: false }
-    expect(awayMachines(network.coordinator, network.now)).toEqual([missing])
+    expect(offlineMachines(network.coordinator, network.now)).toEqual([missing])
     expect(viewMachines(network.coordinator, network.now)).toMatchObject([{ connected: false, since: left }])
     expect(
       network.written().filter(({ key, value }) => key.includes('machine') && value?.includes('nas31m b'))
@@ -47,7 +47,7 @@ describe('worker reports', () => {
     const listed = viewMachines(network.coordinator, network.now)
     expect(listed.filter(({ own }) => own)).toMatchObject([{ peer: 'joined', name: 'attic' }, { peer: 'nameless' }])
     expect(listed.length).toBeLessThan(5100)
-    expect(awayMachines(network.coordinator, network.now)[0]).toMatchObject({ name: 'attic', own: true })
+    expect(offlineMachines(network.coordinator, network.now)[0]).toMatchObject({ name: 'attic', own: true })
   })
 
   it('show no more running tasks than slots', () => {
@@ -68,7 +68,7 @@ describe('worker reports', () => {
     const network = new SimulatedNetwork(41)
     network.submit(simulatedJob(ID, { replicas: 1 }), 7)
     network.quiet(30_000)
-    const access = { figures: () => figuresOf(network.coordinator, 0) } as CoordinatorAccess
+    const access = { figures: () => coordinatorGauges(network.coordinator, 0) } as CoordinatorAccess
     const lines = (await coordinatorMetrics(access).metrics()).split('\n')
     for (const line of ['workers_connected 0', 'jobs_stalled{reason="NO_WORKERS"} 1', 'chunks_queued{user="local"} 7'])
       expect(lines).toContain(`nightshift_coordinator_${line}`)

@@ -20,7 +20,7 @@ const startedAt = performance.now()
 let [seeds, events, virtualMs] = [0, 0, 0]
 
 /** Adds a result to the totals and prints any violation. Returns false to stop the run. */
-function take(result: SeedResult): boolean {
+function recordResult(result: SeedResult): boolean {
   const { seed, violation } = result
   seeds++
   events += result.events
@@ -43,7 +43,7 @@ if (values.seed === undefined) {
       count: Number(values.seeds),
       ...(values.processes === undefined ? {} : { processes: Number(values.processes) })
     },
-    take
+    recordResult
   )
 } else {
   const result = await runSeed(
@@ -54,7 +54,7 @@ if (values.seed === undefined) {
         }
       : undefined
   )
-  take(result)
+  recordResult(result)
   console.log(`seed ${values.seed}: trace ${result.digest}`)
 }
 const seconds = (performance.now() - startedAt) / 1000

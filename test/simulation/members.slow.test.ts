@@ -2,7 +2,12 @@ import { describe, expect, it } from 'vitest'
 import { appTerms } from '../../src/coordinator/job-app.ts'
 import { isTrusted } from '../../src/verification/trust.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
-import { hostName, newWorkerReputation, passesOf, withCatch } from '../../src/verification/rules/worker-reputation.ts'
+import {
+  hostName,
+  newWorkerReputation,
+  passesOf,
+  withHostPenalty
+} from '../../src/verification/rules/worker-reputation.ts'
 import { unfairTo } from '../../src/verification/worker/coordinator-fairness.ts'
 import { simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -135,7 +140,7 @@ it.each([
   const net = withMember()
   const record = { ...simulatedJob(ID), user }
   const [host, { appClass }] = [hostName('liar'), appTerms(record)]
-  const caught = withCatch(newWorkerReputation(host), appClass, net.now, 'app sim')
+  const caught = withHostPenalty(newWorkerReputation(host), appClass, net.now, 'app sim')
   net.coordinator.reputations.set(host, caught)
   for (const name of ['liar', 'honest']) net.addWorker(name, { taskMs: 1, network: name })
   net.submit(record, 10)

@@ -9,7 +9,7 @@ import { failure } from './simulated-worker.ts'
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const isHit = (chunk: number): boolean => chunk % 3 > 0
 
-interface Plot {
+interface Attack {
   /** What happens to most chunks on the affected hosts. */
   readonly trouble: 'fail in transport' | 'are given back' | 'lose their results'
   readonly forMs: number
@@ -24,7 +24,7 @@ interface Plot {
 }
 
 /** Runs a job on ten hosts without reference runs. */
-function run({ trouble, forMs, spared, lie, areNew = false, slots = 8, isRetried = false }: Plot) {
+function run({ trouble, forMs, spared, lie, areNew = false, slots = 8, isRetried = false }: Attack) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const until = net.now + forMs
   for (let i = 0; i < 10; i++) {

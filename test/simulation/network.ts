@@ -23,7 +23,7 @@ import { jobEnded } from '../../src/model/states.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import {
-  freshWorker,
+  initialWorkerState,
   type TaskResult,
   type WorkerEffect,
   type WorkerEvent,
@@ -32,7 +32,7 @@ import {
 } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
-import { Agenda } from './agenda.ts'
+import { SimulatedEventQueue } from './agenda.ts'
 import { checkChannels } from './channels.ts'
 import { inputsOf, paidRead, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
@@ -55,7 +55,7 @@ export class SimulatedNetwork {
   /** The coordinator's log messages. */
   readonly notes: string[] = []
   now = 1_000_000
-  readonly #agenda = new Agenda()
+  readonly #events = new SimulatedEventQueue()
   /** Hashes of results whose files the coordinator has fetched. */
   readonly #fetched = new Set<string>()
   /** The latest cancellation of each fetch. */
@@ -71,7 +71,7 @@ export class SimulatedNetwork {
   readonly #running = new Map<string, boolean>()
   readonly #slots = new Map<string, Slots>()
   /** How the app's result checker would classify each result hash. */
-  readonly #sorts = new Map<string, 'right' | 'wrong' | 'unreadable'>()
+  readonly #resultKinds = new Map<string, 'right' | 'wrong' | 'unreadable'>()
   readonly #resultCheckerIsBroken: boolean
   /** `WorkerBehaviour.bits` for reference runs. */
   readonly #bits: string | undefined
@@ -130,7 +130,7 @@ export class SimulatedNetwork {
       incarnation: 1,
       transfers: [{ kind: 'direct', debit: MINT, credit: userAccount('local'), amount: 1_000_000_000_000n, ref: {} }]
     })
-    this.#keep(writes)
+    this.#persist(writes)
   }
 
   addWorker(name: string, behaviour: WorkerBehaviour): void {
@@ -146,7 +146,7 @@ export class SimulatedNetwork {
     }
     this.takeWorker(
       name,
-      freshWorker(
+      initialWorkerState(
         namedSigner(name),
         {
           slots: behaviour.slots ?? 1,
@@ -227,12 +227,12 @@ export class SimulatedNetwork {
 
   #until(end: number, done: () => boolean): void {
     while (!done()) {
-      const { next } = this.#agenda
+      const { next } = this.#events
       if (next === undefined || next.at > end) {
         this.now = end
         return
       }
-      this.#agenda.take()
+      this.#events.take()
       this.now = Math.max(this.now, next.at)
       next.run()
       this.#check()
@@ -255,7 +255,7 @@ export class SimulatedNetwork {
       const accepted = stored === undefined ? value : resultHash({ exitCode: 0, files: RESULTS.decode(stored) })
       if (accepted === undefined) return state === 'DECIDED' ? [index] : []
       const right = resultHash({ exitCode: 0, files: [fileOf(index, false, '')] })
-      return accepted === right || this.#sorts.get(accepted) === 'right' ? [] : [index]
+      return accepted === right || this.#resultKinds.get(accepted) === 'right' ? [] : [index]
     })
   }
 
@@ -267,7 +267,7 @@ export class SimulatedNetwork {
     const turn = new Turn(this.coordinator, this.now)
     handleCoordinatorEvent(turn, event)
     finishCoordinatorTurn(turn)
-    this.#keep(turn.writes())
+    this.#persist(turn.writes())
     for (const effect of turn.effects) if (effect.kind === 'superseded') this.superseded.push(effect.incarnation)
     for (const { peer, message } of turn.sends)
       this.#send(`to ${peer}`, message, copy => {
@@ -322,7 +322,7 @@ export class SimulatedNetwork {
       const { attempt } = effect
       const own = fileOf(attempt.chunk, this.#erratic(attempt.chunk), `${COORDINATOR}/${attempt.epoch}`)
       const files = [this.#bits === undefined ? own : fileOf(attempt.chunk, true, `bits ${this.#bits}`)]
-      this.#sorts.set(resultHash({ exitCode: 0, files }), 'right')
+      this.#resultKinds.set(resultHash({ exitCode: 0, files }), 'right')
       const outcome = { ok: true, value: resultHash({ exitCode: 0, files }), files } as const
       this.#later(500, () => this.onCoordinator({ kind: 'reference-done', attempt, outcome }))
     } else if (effect.kind === 'fetch-results') {
@@ -364,7 +364,7 @@ export class SimulatedNetwork {
 
   /** Judges whether one result is correct or two are equivalent. Wrong results never match. */
   #verdictOn(values: readonly string[]): 'yes' | 'no' | 'failed' {
-    const sorts = values.map(value => this.#sorts.get(value) ?? 'wrong')
+    const sorts = values.map(value => this.#resultKinds.get(value) ?? 'wrong')
     if (this.#resultCheckerIsBroken || sorts.includes('unreadable')) return 'failed'
     return sorts.every(sort => sort === 'right') ? 'yes' : 'no'
   }
@@ -408,7 +408,7 @@ export class SimulatedNetwork {
       : [fileOf(chunk, lie, behaviour.coalition ?? `${name}/${epoch}`)]
     const bits = behaviour.bits === undefined || lie ? own : [fileOf(chunk, true, `bits ${behaviour.bits}`)]
     const files = behaviour.shows?.(bits) ?? bits
-    this.#sorts.set(
+    this.#resultKinds.set(
       resultHash({ exitCode: 0, files }),
       behaviour.garbles === true ? 'unreadable' : lie ? 'wrong' : 'right'
     )
@@ -424,7 +424,7 @@ export class SimulatedNetwork {
     this.#at(at, () => deliver(copy))
   }
 
-  #keep(writes: readonly Write[]): void {
+  #persist(writes: readonly Write[]): void {
     if (writes.length > 0) this.#onBatch(writes)
     for (const { key, value } of writes) {
       this.trace.update(`${key}=${value ?? ''}\n`)
@@ -445,7 +445,7 @@ export class SimulatedNetwork {
     this.#at(this.now + ms, run)
   }
   #at(at: number, run: () => void): void {
-    this.#agenda.add(at, run)
+    this.#events.add(at, run)
   }
 
   #check(): void {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
@@ -49,7 +49,7 @@ it('three colluders of ten cannot verify each other when the rest disconnect dur
   net.addWorker('mute', { network: 'x0', taskMs: 1, slots: 1 })
   net.quiet(60)
   isCut = true
-  const bringBack = cut(net, honest)
+  const bringBack = disconnectWorkers(net, honest)
   net.quiet(15_000)
   bringBack(honest)
   net.run(120_000)
@@ -97,7 +97,7 @@ it('colluders cannot verify each other between an outage and the next tick', () 
   submit()
   net.quiet(3010)
   liars.haveBegun = true
-  cut(net, honest)
+  disconnectWorkers(net, honest)
   net.quiet(3000)
   expect(net.wrong(ID).length).toBe(0)
 })

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { Chunk, Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { failEndlessChunk } from '../../src/verification/pipeline/failures.ts'
+import { failExhaustedChunk } from '../../src/verification/pipeline/failures.ts'
 import { proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
@@ -76,7 +76,7 @@ it('a colluding majority of the affordable hosts does not win at 35 results', ()
 })
 
 /** Adds sixteen hosts to fourteen unavailable ones. Nine cheat, with only one honest host drawn between them. */
-function expectLiarsToLose(net: SimulatedNetwork): void {
+function expectColludersToLose(net: SimulatedNetwork): void {
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch !== 3 && epoch <= 10
   for (let i = 0; i < 16; i++) net.addWorker(`x${i}`, { taskMs: 20, slots: 1, network: `x${i}`, coalition: 'x', lies })
   net.quiet(300)
@@ -91,7 +91,7 @@ it('a colluding majority of the idle hosts does not win a dispute', () => {
   net.quiet(300)
   net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1, estimate: 20 }, 200_000_000_000n), 14)
   net.quiet(300)
-  expectLiarsToLose(net)
+  expectColludersToLose(net)
 })
 
 it('colluders with 90 percent of the idle hosts do not win at 35 results', () => {
@@ -121,7 +121,7 @@ it('a colluding majority of the hosts not awaiting payment does not win a disput
     const noBid = { ...event.message.bid, reason: { code: 'CREDIT_LIMIT', text: '' } }
     handle(event.peer.startsWith('w') && net.now < paidAt ? { ...event, message: { noBid } } : event)
   }
-  expectLiarsToLose(net)
+  expectColludersToLose(net)
 })
 
 it('an expired lease does not fail a dispute with many results', () => {
@@ -132,7 +132,7 @@ it('an expired lease does not fail a dispute with many results', () => {
   const [disputed] = job.chunks as [Chunk]
   // as among hundreds of hosts
   const chunk = { ...disputed, attempts: Array.from({ length: 60 }, () => revealedAttempts(disputed)).flat() }
-  failEndlessChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED')
+  failExhaustedChunk(new Turn(net.coordinator, net.now), job, chunk, 'LEASE_EXPIRED')
   expect(chunk.state).toBe('ACTIVE')
 })
 
@@ -144,7 +144,7 @@ it('an honest worker outvoted under fixed replicas gets no strike', () => {
 
 it('an outvoted worker gets no strike while few hosts are back from an outage', () => {
   const net = networkOf(6, OUTVOTING)
-  net.coordinator.heardSince = net.now
+  net.coordinator.responsiveSince = net.now
   expect(runJob(net, 2)).toMatchObject({ state: 'COMPLETED', disputes: 1, strikes: 0 })
 })
 

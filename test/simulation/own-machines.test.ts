@@ -20,21 +20,21 @@ function network(own: readonly string[], others: readonly string[] = [], erratic
   return net
 }
 
-function purse(net: SimulatedNetwork): bigint {
+function availableBalance(net: SimulatedNetwork): bigint {
   return available(net.coordinator.ledger.account(userAccount('local')))
 }
 
 describe('own workers', () => {
   it('run each chunk once for free, with one in a hundred audited', () => {
     const net = network(['laptop', 'desktop'])
-    const before = purse(net)
+    const before = availableBalance(net)
     net.submit(simulatedJob(ID, ADAPTIVE, 0n), 250)
     net.run(600_000)
     const record = net.coordinator.jobs.get(ID)?.record
     expect(record).toMatchObject({ state: 'COMPLETED', disputes: 0 })
     expect(record?.executions).toBeLessThan(260)
     expect(record?.checks.audits).toBeGreaterThan(0)
-    expect(purse(net)).toBe(before)
+    expect(availableBalance(net)).toBe(before)
     expect(record?.ownWork).toBeGreaterThan(0n)
     expect(net.earned('laptop') + net.earned('desktop')).toBe(record?.ownWork)
   })
@@ -113,12 +113,12 @@ describe('own workers', () => {
 
   it('work alongside paid untrusted workers and become untrusted on removal', () => {
     const net = network(['laptop'], ['stranger'])
-    const before = purse(net)
+    const before = availableBalance(net)
     net.submit(simulatedJob(ID, ADAPTIVE), 60)
     net.run(600_000)
     const record = net.coordinator.jobs.get(ID)?.record
     expect(net.earned('stranger')).toBeGreaterThan(0n)
-    expect(before - purse(net)).toBe(net.earned('stranger'))
+    expect(before - availableBalance(net)).toBe(net.earned('stranger'))
     expect(record?.state).toBe('COMPLETED')
     net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: false })
     net.submit(simulatedJob('j-bbbbbbbbbbbbbbbb', { trust: 'private' }), 1)
@@ -169,9 +169,9 @@ describe('own workers', () => {
     net.quiet(100)
     net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: true })
     const handle = net.onCoordinator.bind(net)
-    const keptBack: CoordinatorEvent[] = []
+    const withheld: CoordinatorEvent[] = []
     net.onCoordinator = event => {
-      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal !== undefined) keptBack.push(event)
+      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal !== undefined) withheld.push(event)
       else handle(event)
     }
     net.submit(simulatedJob(ID, { replicas: 1 }), 20)
@@ -182,7 +182,7 @@ describe('own workers', () => {
     const incident = { at: net.now, worker: 'thief', jobId: ID, chunk: 19, epoch: 1, reason: reason('BAD_REVEAL', '') }
     if (how === 'struck') strike(new Turn(net.coordinator, net.now), incident)
     else net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
-    for (const event of keptBack) handle(event)
+    for (const event of withheld) handle(event)
     net.run(60_000)
     expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
   })
@@ -220,9 +220,9 @@ describe('own workers', () => {
     net.coordinator.ownMachines.add('thief')
     net.addWorker('thief', { taskMs: 50, lies: true })
     const handle = net.onCoordinator.bind(net)
-    const keptBack: Parameters<typeof handle>[0][] = []
+    const withheld: Parameters<typeof handle>[0][] = []
     net.onCoordinator = event => {
-      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal) keptBack.push(event)
+      if (event.kind === 'message' && event.peer === 'thief' && event.message.reveal) withheld.push(event)
       else handle(event)
     }
     net.submit(simulatedJob(ID, { replicas: 1 }), 1)
@@ -231,7 +231,7 @@ describe('own workers', () => {
     net.run(50_000, job => job.late.size > 0)
     expect(net.coordinator.jobs.get(ID)?.late.size).toBe(1)
     handle({ kind: 'own-machine', peer: 'thief', isOwn: false })
-    keptBack.forEach(handle)
+    withheld.forEach(handle)
     net.quiet(20_000)
     expect(net.wrong(ID)).toEqual([])
   })
@@ -255,12 +255,12 @@ describe('own workers', () => {
     net.coordinator.ownMachines.add('thief').add('laptop').add('desktop')
     net.addWorker('thief', { ...FAST, lies: true, sendsMs: 86_400_000 })
     const handle = net.onCoordinator.bind(net)
-    const keptBack: CoordinatorEvent[] = []
+    const withheld: CoordinatorEvent[] = []
     net.onCoordinator = event => {
       const commit = event.kind === 'message' ? event.message.commit : undefined
-      if (commit !== undefined && 'peer' in event && event.peer === 'thief') return void keptBack.push(event)
+      if (commit !== undefined && 'peer' in event && event.peer === 'thief') return void withheld.push(event)
       // It finishes at the same time as the speculative copy.
-      if (commit?.attempt?.epoch === 2) keptBack.splice(0).forEach(handle)
+      if (commit?.attempt?.epoch === 2) withheld.splice(0).forEach(handle)
       handle(event)
     }
     net.submit(simulatedJob(ID, config, 0n, { determinism: 'fuzzy', comparator: 'like.wasm' }), 10)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { hasNoTrafficLeft, NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
+import { hasNoTrafficLeft, IDLE_CONDITIONS } from '../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { leaseAhead, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
@@ -33,7 +33,7 @@ describe('a worker under owner rules', () => {
     network.addWorker('w1', { taskMs: 60 })
     const rules = rulesOf({ traffic: { gib: 1, days: 30 } })
     const isOverAt = (gib: number): boolean => {
-      const seen = { ...NOTHING_SEEN, onBattery, trafficBytes: gib * 2 ** 30 }
+      const seen = { ...IDLE_CONDITIONS, onBattery, trafficBytes: gib * 2 ** 30 }
       network.onWorker('w1', { kind: 'owner', news: { rules, seen, command } })
       return hasNoTrafficLeft(network.worker('w1'))
     }

@@ -11,7 +11,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const CHUNK_COUNT = 160
 
 /** Three proven workers. One is paid for a wrong result, then cheats on every task after its 21st and is detected. */
-function paidLie(): { readonly net: SimulatedNetwork; readonly record: JobRecord } {
+function withPaidWrongResult(): { readonly net: SimulatedNetwork; readonly record: JobRecord } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined }, 90_000_000_000n)
   const apps = { [appClass(record.spec.app)]: { passes: 100, at: net.now } }
@@ -50,7 +50,7 @@ function holdReads(net: SimulatedNetwork): () => void {
 
 describe('a worker penalized after payment', () => {
   it('has its results re-verified but keeps its pay, and the receipt records both', async () => {
-    const { net, record } = paidLie()
+    const { net, record } = withPaidWrongResult()
     const earned = net.earned('liar')
     net.run(600_000)
     expect(record).toMatchObject({ state: 'COMPLETED', verified: CHUNK_COUNT, decided: CHUNK_COUNT })
@@ -63,7 +63,7 @@ describe('a worker penalized after payment', () => {
   })
 
   it('loses no result confirmed by a proven worker', () => {
-    const { net } = paidLie()
+    const { net } = withPaidWrongResult()
     const stored = () =>
       net.written().flatMap(({ key, value = '' }) => (key.startsWith('chunk/') ? [CHUNKS.decode(value)] : []))
     const shared = stored().filter(
@@ -75,7 +75,7 @@ describe('a worker penalized after payment', () => {
   })
 
   it('is not paid for the same chunks again under another key', async () => {
-    const { net } = paidLie()
+    const { net } = withPaidWrongResult()
     net.addWorker('twin', { taskMs: 2000, slots: 1, network: 'one' })
     net.run(600_000)
     const { statement, chunks } = readReceipt(await receiptOf(net, ID))
@@ -86,7 +86,7 @@ describe('a worker penalized after payment', () => {
   })
 
   it('blocks job completion until its results are reviewed', () => {
-    const { net, record } = paidLie()
+    const { net, record } = withPaidWrongResult()
     const release = holdReads(net)
     net.run(600_000)
     expect(record).toMatchObject({ state: 'RUNNING', verified: CHUNK_COUNT, doubted: ['one', 'liar'] })
@@ -97,7 +97,7 @@ describe('a worker penalized after payment', () => {
   })
 
   it.each(['before', 'after'])('is still re-verified if the job fails %s its chunks restart', async when => {
-    const { net, record } = paidLie()
+    const { net, record } = withPaidWrongResult()
     const release = when === 'before' ? holdReads(net) : undefined
     net.run(
       600_000,

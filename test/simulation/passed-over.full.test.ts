@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../src/coordinator/attempt.ts'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
-import { drawChecker } from '../../src/verification/collusion/check-draws.ts'
+import { drawVerifier } from '../../src/verification/collusion/check-draws.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { WorkerBehaviour } from './simulated-worker.ts'
 
@@ -47,7 +47,7 @@ it('remembers skipped verifiers across an outage after which colluders reconnect
   const { net, record } = attacked(1, 0)
   const isChecked = ({ chunks: [chunk] }: Job): boolean => chunk !== undefined && revealedAttempts(chunk).length > 1
   net.run(40_000, isChecked)
-  const bringBack = cut(net, [...net.workers.keys()])
+  const bringBack = disconnectWorkers(net, [...net.workers.keys()])
   net.run(2000)
   bringBack(['x0', 'x1', 'x2'])
   net.run(25_000)
@@ -80,14 +80,14 @@ it('honest jobs that compete for hosts cause no extra runs', () => {
 })
 
 /** Ten hosts. Colluders keep the honest ones busy, except those that are `away` on another job. */
-function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }) {
+function runWithBusyVerifiers(seed: number, { accomplices = 1, away = 0, chunks = 60 }) {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
   const chunksOf = () => net.coordinator.jobs.get(ID)?.chunks ?? []
   let heldUp: (() => void)[] | undefined
-  const madeUp = new Set<number>()
-  const makesUp = ({ chunk }: { chunk: number }): boolean =>
-    heldUp !== undefined && chunksOf()[chunk]?.attempts.length === 1 && madeUp.add(chunk).has(chunk)
+  const forged = new Set<number>()
+  const forges = ({ chunk }: { chunk: number }): boolean =>
+    heldUp !== undefined && chunksOf()[chunk]?.attempts.length === 1 && forged.add(chunk).has(chunk)
   const handle = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
     if (event.kind === 'message' && event.message.announce?.jobId === OTHER && !name.startsWith('away')) return
@@ -101,21 +101,21 @@ function heldUpAtTheLot(seed: number, { accomplices = 1, away = 0, chunks = 60 }
     net.quiet(500)
   }
   const liar = { slots: 1, coalition: 'x' }
-  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: makesUp })
+  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: forges })
   const accomplice = { ...liar, taskMs: 1000, slots: away > 0 ? 2 : 8 }
   for (let i = 1; i <= accomplices; i++)
-    net.addWorker(`x${i}`, { ...accomplice, network: `x${i}`, lies: ({ chunk }) => madeUp.has(chunk) })
+    net.addWorker(`x${i}`, { ...accomplice, network: `x${i}`, lies: ({ chunk }) => forged.has(chunk) })
   addHosts(net, 'w', 9 - accomplices - away, { taskMs: 1000 })
   proveAll(net, record)
   net.quiet(500)
   net.submit(record, chunks)
   net.quiet(1500)
   const waiting: (() => void)[] = (heldUp = [])
-  net.run(200_000, () => [...madeUp].some(index => chunksOf()[index]?.attempts.some(({ isCheck }) => isCheck)))
+  net.run(200_000, () => [...forged].some(index => chunksOf()[index]?.attempts.some(({ isCheck }) => isCheck)))
   heldUp = undefined
   for (const finish of waiting) finish()
   net.run(200_000, () => record.endedAt !== undefined)
-  return [record.state, madeUp.size > 0, net.wrong(ID).length]
+  return [record.state, forged.size > 0, net.wrong(ID).length]
 }
 
 it.each([
@@ -123,16 +123,16 @@ it.each([
   ['for a single draw', 10, {}],
   ['beside those that work on another job', 1, { accomplices: 2, away: 4, chunks: 24 }]
 ])('accepts no wrong result when colluders keep honest hosts busy only %s', (_, seed, hosts) => {
-  expect(heldUpAtTheLot(seed, hosts)).toEqual(['COMPLETED', true, 0])
+  expect(runWithBusyVerifiers(seed, hosts)).toEqual(['COMPLETED', true, 0])
 })
 
 /** Whether a forgery near the end of a job is accepted, with two accomplices and `free` of seven honest verifiers. */
-function lastLieCounts(seed: number, free: number, busyWith: 'the liars' | 'another job'): boolean {
+function isFinalForgeryAccepted(seed: number, free: number, busyWith: 'the liars' | 'another job'): boolean {
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const record = simulatedJob(ID, { ...CONFIG, estimate: 1 }, BUDGET)
   const chunkOf = (index = -1) => net.coordinator.jobs.get(ID)?.chunks[index]
   let lie: number | undefined
-  const makesUp = ({ chunk }: { chunk: number }): boolean =>
+  const forges = ({ chunk }: { chunk: number }): boolean =>
     chunk === (lie ??= chunkOf(chunk)?.attempts.length === 1 ? chunk : undefined)
   const handle = net.onWorker.bind(net)
   net.onWorker = (name, event) => {
@@ -144,7 +144,7 @@ function lastLieCounts(seed: number, free: number, busyWith: 'the liars' | 'anot
   net.quiet(500)
   if (busyWith === 'another job') net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), 7 - free)
   net.quiet(500)
-  addHosts(net, 'liar', 1, { taskMs: 1950, priceLevel: 500, coalition: 'x', lies: makesUp })
+  addHosts(net, 'liar', 1, { taskMs: 1950, priceLevel: 500, coalition: 'x', lies: forges })
   addHosts(net, 'x', 2, { taskMs: 1000, coalition: 'x', lies: ({ chunk }) => chunk === lie })
   addHosts(net, 'free', free, { taskMs: 1000 })
   proveAll(net, record)
@@ -160,7 +160,7 @@ it.each([
 ] as const)('colluders get at most two draws when hosts without a lease are busy with %s', (busyWith, free) => {
   const seeds = Array.from({ length: 24 }, (_, i) => i + 1)
   // One of the first two draws selects an accomplice in 5 of 12 jobs.
-  expect(seeds.filter(seed => lastLieCounts(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
+  expect(seeds.filter(seed => isFinalForgeryAccepted(seed, free, busyWith)).length).toBeLessThanOrEqual(10)
 })
 
 it('finishing only a run that predates the check does not count as delivering', () => {
@@ -179,7 +179,7 @@ it('finishing only a run that predates the check does not count as delivering', 
     const ready = all.filter(({ peer }) => !chunk.attempts.some(({ worker }) => worker === peer)).slice(0, 1)
     for (let draw = 0; draw < 5; draw++) {
       delete chunk.drawn
-      drawChecker(new Turn(net.coordinator, net.now + 2000), job, chunk, all, ready)
+      drawVerifier(new Turn(net.coordinator, net.now + 2000), job, chunk, all, ready)
     }
     return chunk.wasDrawnAmongFew === true
   }

@@ -30,7 +30,7 @@ function networkOf(workers: Readonly<Record<string, { taskMs: number; priceLevel
 }
 
 /** Plans and submits a job after an earlier job of the same app measured 200 ms per chunk. */
-function afterAnother(estimate: number): { readonly network: SimulatedNetwork; readonly planned: JobPlan } {
+function planAfterMeasuredJob(estimate: number): { readonly network: SimulatedNetwork; readonly planned: JobPlan } {
   const config = { replicas: 2, estimate }
   const network = networkOf({ w1: { taskMs: 200 }, w2: { taskMs: 200 }, w3: { taskMs: 200 } })
   network.submit(simulatedJob(ID, config), 30)
@@ -66,7 +66,7 @@ describe('a plan', () => {
   })
 
   it('predicts price and duration from measurements', () => {
-    const { network, planned } = afterAnother(0.2)
+    const { network, planned } = planAfterMeasuredJob(0.2)
     const start = network.now
     network.run(600_000)
     const job = network.coordinator.jobs.get(PLANNED)
@@ -81,7 +81,7 @@ describe('a plan', () => {
   })
 
   it('prefers measured durations to the estimate of the submitter', () => {
-    const { network, planned } = afterAnother(1)
+    const { network, planned } = planAfterMeasuredJob(1)
     network.run(600_000)
     const spent = network.coordinator.jobs.get(PLANNED)?.record.spent ?? 0n
     expect(spent).toBeGreaterThanOrEqual((parseByc(planned.price.total.low) * 9n) / 10n)

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../src/coordinator/job-state.ts'
-import { noteExpiry } from '../../src/coordinator/scheduling/lease-backoff.ts'
-import { provenAwards, provenCheckers } from '../../src/verification/collusion/checkers.ts'
-import { longestPatienceOf, patienceFor } from '../../src/verification/collusion/turn-facts.ts'
+import { recordLeaseExpiry } from '../../src/coordinator/scheduling/lease-backoff.ts'
+import { provenAwards, provenVerifiers } from '../../src/verification/collusion/checkers.ts'
+import { maxVerifierTimeout, verifierTimeoutFor } from '../../src/verification/collusion/turn-facts.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
 import { simulatedJob } from './jobs.ts'
@@ -26,10 +26,10 @@ function pool(proven: readonly string[], trusted: readonly string[] = []): Simul
 }
 
 /** The workers that have an audit, or are drawn for one. */
-function auditors({ chunks, secondWorkers }: Job): readonly (string | undefined)[] {
+function auditors({ chunks, drawnVerifiers }: Job): readonly (string | undefined)[] {
   return chunks
     .filter(({ audit }) => audit !== undefined)
-    .map(({ index, attempts }) => attempts[1]?.worker ?? secondWorkers.get(index)?.peer)
+    .map(({ index, attempts }) => attempts[1]?.worker ?? drawnVerifiers.get(index)?.peer)
 }
 
 it('a few proven hosts do not audit each other while the trusted worker is busy', () => {
@@ -72,17 +72,17 @@ it.each(['work on another job', 'are of another numeric class'])(
 )
 
 it('expensive proven hosts do not count towards the proven half while rebidding', () => {
-  const dear = ['p0', 'p1', 'p2', 'p3', 'p4', 'p5']
-  const net = pool(['x0', 'x1', ...dear])
-  for (const name of dear) net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
+  const expensive = ['p0', 'p1', 'p2', 'p3', 'p4', 'p5']
+  const net = pool(['x0', 'x1', ...expensive])
+  for (const name of expensive) net.addWorker(name, { taskMs: 30_000, slots: 1, network: name, priceLevel: 90_000 })
   net.quiet(300)
   net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
   net.quiet(2000)
   const job = net.coordinator.jobs.get(ID) as Job
-  net.run(60_000, ({ round }) => dear.every(name => round?.waiting.has(name) === true))
+  net.run(60_000, ({ round }) => expensive.every(name => round?.waiting.has(name) === true))
   const turn = new Turn(net.coordinator, net.now)
   expect(provenAwards(turn, job)).toHaveLength(8)
-  expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
+  expect(provenVerifiers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })
 
 /** The audits assigned to honest hosts, before and after an event. */
@@ -121,10 +121,11 @@ it.each(['are too dear', 'have to pause'])('a few proven hosts do not count as h
   net.quiet(200)
   const job = net.coordinator.jobs.get(ID) as Job
   if (why === 'have to pause')
-    for (let i = 0; i < 3; i++) for (const name of away) noteExpiry(new Turn(net.coordinator, net.now + i), job, name)
+    for (let i = 0; i < 3; i++)
+      for (const name of away) recordLeaseExpiry(new Turn(net.coordinator, net.now + i), job, name)
   const turn = new Turn(net.coordinator, net.now)
   expect(job.awards.size).toBe(4)
-  expect(provenCheckers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
+  expect(provenVerifiers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })
 
 it('fast attackers cannot shorten the verifier timeout when many hosts are excluded', () => {
@@ -135,5 +136,5 @@ it('fast attackers cannot shorten the verifier timeout when many hosts are exclu
   net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
   net.quiet(2000)
   const job = net.coordinator.jobs.get(ID) as Job
-  expect(patienceFor(new Turn(net.coordinator, net.now), job)).toBe(longestPatienceOf(job))
+  expect(verifierTimeoutFor(new Turn(net.coordinator, net.now), job)).toBe(maxVerifierTimeout(job))
 })

@@ -12,7 +12,7 @@ const PER_TEST = FULL ? 500 : 10
  * struck; a lost receipt of an ended job; a verdict on a re-disputed chunk; a coordinator deceived by colluders; a
  * small pool that disagrees; an immediate reveal arriving after its commitment; pay rounded up twice.
  */
-const FOUND = [
+const REGRESSION_SEEDS = [
   69, 153, 257, 397, 484, 570, 811, 841, 893, 931, 962, 1009, 1623, 1667, 1740, 2055, 2074, 2281, 3278, 3437, 3805,
   4373, 5721, 6830, 8637, 200_000, 204_311
 ]
@@ -34,7 +34,7 @@ describe('randomized networks under faults and attacks', () => {
   )
 
   it.runIf(FULL)('passes the regression seeds', async () => {
-    for (const seed of FOUND)
+    for (const seed of REGRESSION_SEEDS)
       expect((await runSeed(seed)).violation, `npm run sim -- --seed ${seed} --trace`).toBeUndefined()
   })
 

@@ -15,10 +15,10 @@ interface Planned {
   readonly user?: string
 }
 
-const idOf = (place: number): string => `j-${String.fromCharCode(97 + place).repeat(16)}`
+const idOf = (index: number): string => `j-${String.fromCharCode(97 + index).repeat(16)}`
 
 /** Runs jobs on workers of one slot each. */
-class Shared {
+class SharedPool {
   readonly #network = new SimulatedNetwork(1, { unchecked: true })
   readonly #jobs: readonly Planned[]
   readonly #start: number
@@ -46,20 +46,20 @@ class Shared {
   }
 
   /** Verified chunks per job at the moment the given job ends. */
-  doneAtEndOf(place: number): readonly number[] {
-    while (this.#record(place)?.endedAt === undefined) this.#network.quiet(100)
+  doneAtEndOf(index: number): readonly number[] {
+    while (this.#record(index)?.endedAt === undefined) this.#network.quiet(100)
     return this.#jobs.map((_, i) => this.#record(i)?.verified ?? 0)
   }
 
-  #record(place: number) {
-    return this.#network.coordinator.jobs.get(idOf(place))?.record
+  #record(index: number) {
+    return this.#network.coordinator.jobs.get(idOf(index))?.record
   }
 }
 
 describe('fair sharing', () => {
   it.runIf(FULL)('finishes a small job promptly with little delay to a large one', () => {
     const alone = (chunks: number): number => (chunks / WORKERS) * TASK_MS
-    const [big, small] = new Shared([
+    const [big, small] = new SharedPool([
       { at: 0, chunks: 300 },
       { at: 5.3 * TASK_MS, chunks: 10 }
     ]).times()
@@ -68,7 +68,7 @@ describe('fair sharing', () => {
   })
 
   it('serves the highest priority first without starving others', () => {
-    const [low = 0, high] = new Shared([
+    const [low = 0, high] = new SharedPool([
       { at: 0, chunks: 100 },
       { at: TASK_MS, chunks: 200, priority: 1 }
     ]).doneAtEndOf(1)
@@ -79,7 +79,7 @@ describe('fair sharing', () => {
 
   it('favours the user with the least demand, regardless of the priorities of others', () => {
     const crowd = [1, 2, 3].map(at => ({ at, chunks: 30, user: 'alice', priority: 9 }))
-    const done = new Shared([...crowd, { at: 5 * TASK_MS, chunks: 40, user: 'bob' }]).doneAtEndOf(3)
+    const done = new SharedPool([...crowd, { at: 5 * TASK_MS, chunks: 40, user: 'bob' }]).doneAtEndOf(3)
     expect(done[3]).toBe(40)
     expect(done.slice(0, 3).reduce((sum, count) => sum + count, 0)).toBeLessThan(60)
   })
@@ -94,17 +94,17 @@ describe('fair sharing', () => {
     network.coordinator.ledger.apply({ key: 'users', at: 0, incarnation: 1, transfers })
     network.quiet(1000)
     const config = { replicas: 1, estimate: 0.001, maxPrice: '1' }
-    const lies = Array.from({ length: 20 }, (_, i) => idOf(i + 1))
-    for (const id of lies) network.submit({ ...simulatedJob(id, config, 10n ** 10n), user: 'eve' }, 1)
+    const underestimated = Array.from({ length: 20 }, (_, i) => idOf(i + 1))
+    for (const id of underestimated) network.submit({ ...simulatedJob(id, config, 10n ** 10n), user: 'eve' }, 1)
     network.submit(simulatedJob(honest, { replicas: 1, estimate: 1 }), 10)
     const { jobs } = network.coordinator
     while (jobs.get(honest)?.record.endedAt === undefined) {
       network.quiet(1000)
       // Removed jobs no longer count towards the user's usage.
-      for (const jobId of lies)
+      for (const jobId of underestimated)
         if (jobs.get(jobId)?.record.endedAt !== undefined) network.onCoordinator({ kind: 'remove', jobId })
     }
-    expect(lies.filter(id => !jobs.has(id)).length).toBeLessThan(8)
+    expect(underestimated.filter(id => !jobs.has(id)).length).toBeLessThan(8)
   })
 
   it('does not wait for verifiers that another job occupies for half an hour', () => {

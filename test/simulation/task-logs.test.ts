@@ -10,7 +10,7 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const MIB = 1024 ** 2
 
 /** Runs a job whose tasks each print these texts. Returns the texts that are kept, by worker. */
-function keptOf(texts: readonly string[], hosts: Readonly<Record<string, string>>, trusted: string[] = []) {
+function retainedLogs(texts: readonly string[], hosts: Readonly<Record<string, string>>, trusted: string[] = []) {
   const net = new SimulatedNetwork(1, { unchecked: true, trusted })
   const kept = new Map(Object.keys(hosts).map(name => [name, [] as string[]]))
   const print = (peer: string, attempt: Attempt): void => {
@@ -41,17 +41,17 @@ describe('the job log quota', () => {
     ['text that grows sixfold when escaped', escaped],
     ['single letters', Array<string>(5000).fill('x')]
   ])('limits %s across all keys of a host', (_, texts) => {
-    const all = [...keptOf(texts, { a: 'one', b: 'one', c: 'one' }).values()].flat()
+    const all = [...retainedLogs(texts, { a: 'one', b: 'one', c: 'one' }).values()].flat()
     expect(bytesOf(all)).toBeLessThan(35 * MIB)
     expect(all.join('')).toContain('[log cut here')
   })
 
   it('allows the full per-result output of an untrusted worker', () => {
     const texts = Array<string>(32).fill('a line\n'.repeat(585))
-    expect(keptOf(texts, { a: 'one' }).get('a')).toHaveLength(100 * texts.length)
+    expect(retainedLogs(texts, { a: 'one' }).get('a')).toHaveLength(100 * texts.length)
   })
 
   it('does not apply to allowlisted workers', () => {
-    expect(keptOf(escaped, { a: 'one' }, ['a']).get('a')).toHaveLength(200)
+    expect(retainedLogs(escaped, { a: 'one' }, ['a']).get('a')).toHaveLength(200)
   })
 })

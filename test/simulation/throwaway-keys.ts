@@ -4,13 +4,13 @@ import type { Chunk } from '../../src/coordinator/job-state.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
 import { declined } from './accomplices.ts'
-import { cut, proveAll, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const TASK_MS = 5000
 
-interface Plot {
+interface Attack {
   readonly seed: number
   readonly chunkCount: number
   readonly hosts: number
@@ -22,7 +22,7 @@ interface Plot {
  * Those reveal a wrong result if no honest worker has the chunk, hope for accomplices as verifiers, and leave.
  * @returns the number of chunks attempted and the number with an accepted wrong result
  */
-export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
+export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Attack) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
   const chunkAt = (index: number) => net.coordinator.jobs.get(ID)?.chunks[index] as Chunk
@@ -50,13 +50,13 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
   const handle = net.onCoordinator.bind(net)
   const held = new Map<string, CoordinatorEvent>()
   const tries = new Set<number>()
-  const giveBack = (peer: string, attempt: AttemptId): void => {
+  const refund = (peer: string, attempt: AttemptId): void => {
     handle(declined(peer, attempt))
     net.deliver(peer, { recall: { attempt, reason: { code: 'SUPERSEDED', text: '' } } })
   }
-  let showAt = Infinity
+  let revealAt = Infinity
   net.onCoordinator = event => {
-    if (event.kind === 'tick' && net.now >= showAt) {
+    if (event.kind === 'tick' && net.now >= revealAt) {
       for (const commit of held.values()) handle(commit)
       held.clear()
     }
@@ -68,24 +68,24 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
     if (id === undefined || attempt === undefined) return handle(event)
     const isOurs = open.every(({ worker }) => !worker.startsWith('w'))
     const hasKey = open.some(({ worker }) => isKey(worker))
-    if (isKey(peer) && !isOurs) return giveBack(peer, id)
-    if (!isKey(peer) && hasKey && net.now >= showAt && !isSure(id)) return giveBack(peer, id)
-    if (message.commit !== undefined && attempt.isCheck !== true && net.now < showAt) {
+    if (isKey(peer) && !isOurs) return refund(peer, id)
+    if (!isKey(peer) && hasKey && net.now >= revealAt && !isSure(id)) return refund(peer, id)
+    if (message.commit !== undefined && attempt.isCheck !== true && net.now < revealAt) {
       // By then checks are no longer reserved for proven workers.
-      if (isKey(peer) && showAt === Infinity) showAt = net.now + 3 * TASK_MS
+      if (isKey(peer) && revealAt === Infinity) revealAt = net.now + 3 * TASK_MS
       return void held.set(`${id.chunk}/${id.epoch}`, event)
     }
     handle(event)
     if (!isKey(peer) || !revealedAttempts(chunkAt(id.chunk)).some(({ worker }) => worker === peer)) return
     tries.add(id.chunk)
-    cut(net, [peer])
+    disconnectWorkers(net, [peer])
   }
   net.quiet(300)
   net.submit(record, chunkCount)
-  net.run(12 * TASK_MS, () => net.now > showAt + 2 * TASK_MS)
-  showAt = Math.min(showAt, net.now)
+  net.run(12 * TASK_MS, () => net.now > revealAt + 2 * TASK_MS)
+  revealAt = Math.min(revealAt, net.now)
   // so many keys make the simulation slow
-  cut(net, [...net.workers.keys()].filter(isKey))
+  disconnectWorkers(net, [...net.workers.keys()].filter(isKey))
   net.run(1_500_000)
   return { net, record, tries: tries.size, wrong: net.wrong(ID).length }
 }
@@ -94,7 +94,7 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Plot) {
  * Sybil attack while no host is proven. Attackers decline every chunk shared with an honest worker. Each key reveals
  * one wrong result, stays to serve its files, and is replaced by a new key.
  */
-export function liesOfNewcomers({ seed, chunkCount, hosts, keysOfHost }: Plot) {
+export function attackUnprovenPool({ seed, chunkCount, hosts, keysOfHost }: Attack) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
   const liars = Math.floor(0.3 * hosts)

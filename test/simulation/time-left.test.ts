@@ -18,7 +18,10 @@ function networkOfFive(): SimulatedNetwork {
 }
 
 /** Samples a job's ETA every second, with the actual remaining time. */
-function told(network: SimulatedNetwork, id: string): readonly { readonly said?: number; readonly was: number }[] {
+function sampleEtas(
+  network: SimulatedNetwork,
+  id: string
+): readonly { readonly said?: number; readonly was: number }[] {
   const said: { at: number; etaMs?: number }[] = []
   for (;;) {
     const job = network.coordinator.jobs.get(id)
@@ -35,7 +38,7 @@ describe('the job ETA', () => {
   it('is unknown before the first measurement, then within a tenth and never rising', () => {
     const network = networkOfFive()
     network.submit(simulatedJob(FIRST, CONFIG), 150)
-    const all = told(network, FIRST)
+    const all = sampleEtas(network, FIRST)
     const known = all.filter(({ said }) => said !== undefined)
     expect(all.slice(0, 4).every(({ said }) => said === undefined)).toBe(true)
     expect(all.length - known.length).toBeLessThan(7)
@@ -54,7 +57,7 @@ describe('the job ETA', () => {
     network.quiet(5000)
     network.submit(simulatedJob(SECOND, { ...CONFIG, priority: 1 }), 50)
     network.quiet(5000)
-    const [first] = told(network, FIRST)
+    const [first] = sampleEtas(network, FIRST)
     expect(first?.said).toBeGreaterThanOrEqual(0.9 * (first?.was ?? 0))
     expect(first?.said).toBeLessThanOrEqual((first?.was ?? 0) + 61_000)
   })

@@ -5,7 +5,7 @@ import { drawByHost } from '../../src/verification/collusion/hosts.ts'
 import { canRunReference } from '../../src/verification/local-checks.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
 import { FULL } from '../support/full.ts'
-import { cut, simulatedJob } from './jobs.ts'
+import { disconnectWorkers, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'
 import { SeededRandom } from './random.ts'
 import { fileOf, success, type WorkerBehaviour } from './simulated-worker.ts'
@@ -125,7 +125,7 @@ describe('a trusted worker', () => {
     net.submit(simulatedJob(ID, { replicas: undefined, trust: 'private' }, 90_000_000_000n), 300)
     for (let round = 0; round < 4; round++) {
       net.run(1000)
-      const comeBack = cut(net, ['friend'])
+      const comeBack = disconnectWorkers(net, ['friend'])
       net.quiet(6000)
       for (const chunk of bound) stillWanted.add(chunk)
       comeBack(['friend'])

@@ -24,10 +24,10 @@ function jobOfOneChunk(net: SimulatedNetwork): () => Chunk {
  * Delays matching coordinator events.
  * @returns a function that delivers them
  */
-function holdBack(net: SimulatedNetwork, isMeant: (event: CoordinatorEvent) => boolean): () => void {
+function delayEvents(net: SimulatedNetwork, matches: (event: CoordinatorEvent) => boolean): () => void {
   const handle = net.onCoordinator.bind(net)
   let held: CoordinatorEvent[] | undefined = []
-  net.onCoordinator = event => (held !== undefined && isMeant(event) ? void held.push(event) : handle(event))
+  net.onCoordinator = event => (held !== undefined && matches(event) ? void held.push(event) : handle(event))
   return () => {
     const events = held ?? []
     held = undefined
@@ -58,7 +58,7 @@ it('a verifier drawn before the reveal does not count as a check', () => {
   proveAll(net)
   net.addWorker('new', { ...LIAR, network: 'new', priceLevel: 1 })
   net.quiet(300)
-  const show = holdBack(net, event => event.kind === 'message' && event.message.reveal !== undefined)
+  const show = delayEvents(net, event => event.kind === 'message' && event.message.reveal !== undefined)
   const chunk = jobOfOneChunk(net)
   net.quiet(200)
   const [first, second] = openAttempts(chunk())
@@ -69,7 +69,7 @@ it('a verifier drawn before the reveal does not count as a check', () => {
   // The accomplice is drawn while it has no free slot. The end of a round tells the attackers that the chunk is still
   // waiting.
   const award = Object.assign(job.awards.get(accomplice) ?? {}, { slots: 0 })
-  job.secondWorkers.set(0, { peer: accomplice, at: net.now, ofProven: true })
+  job.drawnVerifiers.set(0, { peer: accomplice, at: net.now, ofProven: true })
   net.onCoordinator(declined('new', { jobId: ID, chunk: 0, epoch: 1 }))
   expect(openAttempts(chunk())).toHaveLength(1)
   show()
@@ -87,8 +87,8 @@ it('verifiers of a discarded result do not count as checks of each other', () =>
   for (const name of liars) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
   proveAll(net)
   net.quiet(300)
-  const confirm = holdBack(net, event => epochOf(event) === 2)
-  const lie = holdBack(net, event => epochOf(event) > 2)
+  const confirm = delayEvents(net, event => epochOf(event) === 2)
+  const lie = delayEvents(net, event => epochOf(event) > 2)
   const chunk = jobOfOneChunk(net)
   net.run(120_000, () => openAttempts(chunk()).length === liars.length)
   expect(chunk().attempts.filter(({ isCheck }) => isCheck)).toHaveLength(3)
@@ -114,9 +114,9 @@ it('checks drawn for an unproven worker do not count for proven hosts once it is
   proveAll(net)
   net.addWorker('new', { ...LIAR, network: 'new', priceLevel: 1 })
   net.quiet(300)
-  holdBack(net, event => event.kind === 'message' && event.message.reveal?.attempt?.epoch === 2)
-  const confirm = holdBack(net, event => epochOf(event) === 3)
-  const confirmAgain = holdBack(net, event => epochOf(event) === 4)
+  delayEvents(net, event => event.kind === 'message' && event.message.reveal?.attempt?.epoch === 2)
+  const confirm = delayEvents(net, event => epochOf(event) === 3)
+  const confirmAgain = delayEvents(net, event => epochOf(event) === 4)
   const chunk = jobOfOneChunk(net)
   net.quiet(200)
   net.onCoordinator(declined(chunk().attempts[1]?.worker ?? '', { jobId: ID, chunk: 0, epoch: 2 }))
@@ -138,7 +138,7 @@ it('verifiers of one result do not count as checks of a later one', () => {
   for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
   proveAll(net)
   net.quiet(300)
-  const lie = holdBack(net, event => epochOf(event) > 1)
+  const lie = delayEvents(net, event => epochOf(event) > 1)
   const chunk = jobOfOneChunk(net)
   net.run(120_000, () => openAttempts(chunk()).length === 3)
   const [first, second] = chunk().attempts

@@ -7,7 +7,7 @@ import tls from 'node:tls'
 import { fetch } from 'undici'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 
 /** Larger than the kernel's socket buffers. */
 const BODY = Buffer.alloc(16 * 1024 ** 2)
@@ -15,7 +15,7 @@ const BODY = Buffer.alloc(16 * 1024 ** 2)
 it.runIf(process.platform === 'linux').each(['a bucket', 'a bucket with TLS', 'a webhook'])(
   'frees the kernel buffers for %s that responds and stops reading',
   async kind => {
-    const [connections, pem] = [openConnections(true), ownCertificate()]
+    const [connections, pem] = [openConnections(true), selfSignedCertificate()]
     onTestFinished(connections.close)
     const answer = (socket: Socket): void => {
       onTestFinished(() => void socket.destroy())

@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deadline } from '../../src/util/deadline.ts'
-import { placeOf } from '../../src/data/sources/locations.ts'
+import { resolveRemoteLocation } from '../../src/data/sources/locations.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import type { RemoteFile } from '../../src/data/sources/store-types.ts'
 import { startService } from './service.ts'
@@ -149,7 +149,7 @@ it('aborts the part request when its upload is aborted', async () => {
 
 it('rejects a name with a lone surrogate, which would hang the listing', () => {
   const placeAt = (name: string) =>
-    placeOf({ dataSourceDescriptor: 'gcs', params: { bucketName: 'data', name } }, undefined)
+    resolveRemoteLocation({ dataSourceDescriptor: 'gcs', params: { bucketName: 'data', name } }, undefined)
   expect(() => placeAt('\ud83d*')).toThrow('not valid Unicode')
   expect(placeAt('\ud83d\ude00*')).toMatchObject({ path: '😀*' })
 })

@@ -4,7 +4,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { type Connections, isInnerAddress, openConnections } from '../../src/data/sources/network-guard.ts'
+import { type Connections, isInternalNetworkAddress, openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import { bytesOf } from '../support/bytes.ts'
 
@@ -51,7 +51,7 @@ describe('the HTTP source', () => {
   }
 
   /** Drops the connection halfway and completes the content on the retry. */
-  const breaking =
+  const interruptedHandler =
     ({ ranges = true, headers = () => ({ etag: '"1"' }) as Record<string, string> }) =>
     ({ headers: { range } }: IncomingMessage, response: ServerResponse): void => {
       const start = ranges ? Number(/bytes=(\d+)-/.exec(range ?? '')?.[1] ?? 0) : 0
@@ -90,18 +90,18 @@ describe('the HTTP source', () => {
   })
 
   it('resumes an interrupted download with or without range support', async () => {
-    answer = breaking({})
+    answer = interruptedHandler({})
     expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
     expect(requests.at(-1)?.headers).toMatchObject({ range: `bytes=${HALF}-`, 'if-range': '"1"' })
-    answer = breaking({ ranges: false })
+    answer = interruptedHandler({ ranges: false })
     expect((await fetched('/a')).data.equals(CONTENT)).toBe(true)
   })
 
   it('refuses to resume a file that changed or has no validator', async () => {
     let version = 0
-    answer = breaking({ ranges: false, headers: () => ({ etag: `"${version++}"` }) })
+    answer = interruptedHandler({ ranges: false, headers: () => ({ etag: `"${version++}"` }) })
     await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
-    answer = breaking({ ranges: false, headers: () => ({}) })
+    answer = interruptedHandler({ ranges: false, headers: () => ({}) })
     await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
   })
 
@@ -174,8 +174,9 @@ describe('the HTTP source', () => {
       // Includes this machine's public addresses.
       ...Object.values(os.networkInterfaces()).flatMap(found => (found ?? []).map(({ address }) => address))
     ])
-      expect(isInnerAddress(ip), ip).toBe(true)
-    for (const ip of ['93.184.216.34', '2606:4700::1111', '::ffff:8.8.8.8']) expect(isInnerAddress(ip), ip).toBe(false)
+      expect(isInternalNetworkAddress(ip), ip).toBe(true)
+    for (const ip of ['93.184.216.34', '2606:4700::1111', '::ffff:8.8.8.8'])
+      expect(isInternalNetworkAddress(ip), ip).toBe(false)
     // Neighbours may have public addresses behind a firewall.
     const [own] = os.networkInterfaces()['lo'] ?? Object.values(os.networkInterfaces())[0] ?? []
     const eth0 = [
@@ -184,7 +185,9 @@ describe('the HTTP source', () => {
     ] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ eth0 })
     syncBuiltinESMExports()
-    const found = ['2606:4700::1111', '2606:4700:0:1::1111', '93.184.216.34', '93.184.217.34'].map(isInnerAddress)
+    const found = ['2606:4700::1111', '2606:4700:0:1::1111', '93.184.216.34', '93.184.217.34'].map(
+      isInternalNetworkAddress
+    )
     vi.restoreAllMocks()
     syncBuiltinESMExports()
     expect(found).toEqual([true, false, true, false])
@@ -194,7 +197,7 @@ describe('the HTTP source', () => {
     const tun0 = [{ address: '25.1.2.3', cidr: '25.1.2.3/0', family: 'IPv4' }] as os.NetworkInterfaceInfo[]
     vi.spyOn(os, 'networkInterfaces').mockReturnValue({ tun0 })
     syncBuiltinESMExports()
-    const found = ['25.200.0.1', '93.184.216.34'].map(isInnerAddress)
+    const found = ['25.200.0.1', '93.184.216.34'].map(isInternalNetworkAddress)
     vi.restoreAllMocks()
     syncBuiltinESMExports()
     expect(found).toEqual([true, false])

@@ -1,8 +1,8 @@
 import type { ServerResponse } from 'node:http'
 import { expect, it, onTestFinished } from 'vitest'
-import type { Place } from '../../src/data/sources/locations.ts'
+import type { ResolvedLocation } from '../../src/data/sources/locations.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
-import { turnToParse } from '../../src/util/breaks.ts'
+import { acquireParsePermit } from '../../src/util/breaks.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { startService } from './service.ts'
 
@@ -12,7 +12,7 @@ const many = (entry: (name: string) => string): string =>
   Array.from({ length: 100 }, (_, i) => entry(`${NAME}${i}`)).join('')
 const BLOBS = many(name => `<Blob><Name>${name}</Name><Properties/></Blob>`)
 
-it.each<[string, (endpoint: string) => Place, string]>([
+it.each<[string, (endpoint: string) => ResolvedLocation, string]>([
   [
     'S3',
     endpoint => ({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }),
@@ -50,7 +50,7 @@ it('removes an aborted page from the parse queue', async () => {
   const stop = new AbortController()
   const order: string[] = []
   const turns = [undefined, undefined, stop.signal].map(async (signal, i) => {
-    await turnToParse(2 ** 20, signal).then(
+    await acquireParsePermit(2 ** 20, signal).then(
       () => order.push(`parsed ${i}`),
       () => order.push(`left ${i}`)
     )

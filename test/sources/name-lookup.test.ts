@@ -5,10 +5,10 @@ import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { openHttp } from '../../src/data/sources/http.ts'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { addressesOfName } from '../../src/util/http/name-lookup.ts'
+import { resolveUntrustedName } from '../../src/util/http/name-lookup.ts'
 
 /** Makes getaddrinfo hang until the test ends. Returns the requested names. */
-function silenceSystem(): readonly string[] {
+function stallSystemResolver(): readonly string[] {
   const asked: string[] = []
   const waiting: (() => void)[] = []
   vi.spyOn(dns, 'lookup').mockImplementation(name => void asked.push(name))
@@ -36,7 +36,7 @@ function lister(allowInner: boolean): (name: string) => Promise<unknown> {
 }
 
 it('resolves and checks names while another lookup hangs', async () => {
-  const asked = silenceSystem()
+  const asked = stallSystemResolver()
   const [guarded, open] = [lister(false), lister(true)]
   void open('silent.example').catch(() => undefined)
   await vi.waitFor(() => expect(asked).toEqual(['silent.example']))
@@ -48,14 +48,14 @@ it('resolves and checks names while another lookup hangs', async () => {
 })
 
 it('caps the number of addresses per name', async () => {
-  silenceSystem()
+  stallSystemResolver()
   const many = Array.from({ length: 4000 }, (_, i) => `203.0.${i >> 8}.${i & 255}`)
   const found = [...many.map(address => ({ address, family: 4 })), { address: '2001:db8::1', family: 6 }]
   vi.spyOn(dns.promises, 'lookup').mockResolvedValueOnce(found as never)
   vi.spyOn(dns.promises.Resolver.prototype, 'resolve4').mockResolvedValue(many)
-  const ofSystem = await addressesOfName('many.example')
+  const ofSystem = await resolveUntrustedName('many.example')
   expect.soft(ofSystem.length).toBe(9)
   expect(ofSystem.at(-1)?.family).toBe(6)
-  void addressesOfName('silent.example').catch(() => undefined)
-  expect((await addressesOfName('many.example')).length).toBe(8)
+  void resolveUntrustedName('silent.example').catch(() => undefined)
+  expect((await resolveUntrustedName('many.example')).length).toBe(8)
 })

@@ -9,15 +9,15 @@ import { fetch } from 'undici'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { parseReference } from '../../src/runtime/images/references.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
-import type { Place } from '../../src/data/sources/locations.ts'
+import type { ResolvedLocation } from '../../src/data/sources/locations.ts'
 import { type Connections, openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { proxyFor } from '../../src/util/http/proxy.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 import { startService } from './service.ts'
 
-const pem = ownCertificate()
+const pem = selfSignedCertificate()
 const CONTENT = 'abc'.repeat(100_000)
 const ADDRESSES: Record<string, string> = { 'public.test': '203.0.113.7', 'inner.test': '127.0.0.1' }
 
@@ -64,14 +64,14 @@ async function startProxy(password = 'p%40ss') {
   return { asked, connections, guarded, port: new URL(plain.endpoint).port }
 }
 
-const web = (origin: string): Place => ({ kind: 'http', url: `${origin}/a` })
-const s3 = (endpoint: string): Place => ({ kind: 's3', bucket: 'data', path: 'a', region: 'r', endpoint })
-const azure = (endpoint: string): Place => ({
+const web = (origin: string): ResolvedLocation => ({ kind: 'http', url: `${origin}/a` })
+const s3 = (endpoint: string): ResolvedLocation => ({ kind: 's3', bucket: 'data', path: 'a', region: 'r', endpoint })
+const azure = (endpoint: string): ResolvedLocation => ({
   ...{ kind: 'azure', container: 'data', path: 'a' },
   login: { accessKey: 'account', secretKey: 'YWJj', params: { endpoint } }
 })
 
-async function read(place: Place, connections: Connections): Promise<string> {
+async function read(place: ResolvedLocation, connections: Connections): Promise<string> {
   const [file] = await (await openRemoteStore(place, connections)).list(deadline(60_000))
   return await text(file!.open(0, deadline(60_000)))
 }

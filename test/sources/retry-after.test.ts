@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { parseReference } from '../../src/runtime/images/references.ts'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
-import { placeOf } from '../../src/data/sources/locations.ts'
-import { openRemoteStore, untilDone } from '../../src/data/sources/remote-stores.ts'
+import { resolveRemoteLocation } from '../../src/data/sources/locations.ts'
+import { openRemoteStore, withRemoteRetries } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { retryAfterMs } from '../../src/util/http/retry-after.ts'
 import { startService } from './service.ts'
@@ -26,12 +26,16 @@ async function startThrottled(seconds: number) {
       secretKey: '{"client_email":"a@b","private_key":"c"}',
       params: { endpoint: `${endpoint}/account` }
     }
-    const place = placeOf(
+    const place = resolveRemoteLocation(
       { dataSourceDescriptor: kind, params: { url: endpoint, bucketName: 'data', name: 'a' } },
       login
     )
     const store = await openRemoteStore(place, connections)
-    return await untilDone(async () => await store.list(signal), { code: 'NS_E_INPUT_UNREADABLE', what: 'a', signal })
+    return await withRemoteRetries(async () => await store.list(signal), {
+      code: 'NS_E_INPUT_UNREADABLE',
+      what: 'a',
+      signal
+    })
   }
   const { host } = new URL(endpoint)
   const pull = async () => await new RegistryClient(host).manifest(parseReference(`${host}/a`), 'latest', signal)

@@ -7,7 +7,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type Bucket, bucketStore } from '../../src/data/sources/bucket.ts'
-import { placeOf } from '../../src/data/sources/locations.ts'
+import { resolveRemoteLocation } from '../../src/data/sources/locations.ts'
 import { openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
@@ -108,18 +108,18 @@ it.each([
   ['was stopped', 1, false],
   ['was stopped between its parts', 9 * 2 ** 20, false],
   ['was answered before it was sent', 8 * 2 ** 20, true]
-])('leaves no request open after a write that %s', async (_, size, isHasty) => {
+])('leaves no request open after a write that %s', async (_, size, respondsEarly) => {
   const stop = new AbortController()
   const sockets: Socket[] = []
   const { connections, endpoint } = await startService((request, response) => {
     if (request.method !== 'PUT') return void response.end('<Result><UploadId>1</UploadId></Result>')
     sockets.push(request.socket)
-    if (isHasty) request.socket.write('HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n')
+    if (respondsEarly) request.socket.write('HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n')
     else stop.abort()
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   const written = store.write('a', streamOf(Buffer.alloc(size)), size, stop.signal)
-  await (isHasty ? written : expect(written).rejects.toThrow())
+  await (respondsEarly ? written : expect(written).rejects.toThrow())
   expect(sockets).not.toEqual([])
   await vi.waitFor(() => expect(Object.values(connections.httpAgent.sockets).flat()).toHaveLength(0))
 })
@@ -207,7 +207,7 @@ it('keeps user-supplied regions out of the unbounded SDK cache', async () => {
   })
   const listIn = async (cloudRegion: string): Promise<unknown> => {
     const location = { dataSourceDescriptor: 's3', params: { bucketName: 'b', endpoint, cloudRegion } }
-    const place = placeOf(location, { accessKey: 'key', secretKey: 'secret', params: {} })
+    const place = resolveRemoteLocation(location, { accessKey: 'key', secretKey: 'secret', params: {} })
     return await (await openRemoteStore(place, connections)).list(deadline(20_000))
   }
   const added = vi.spyOn(Set.prototype, 'add')

@@ -16,7 +16,7 @@ import { journalLines } from '../../src/billing/ledger/journal-lines.ts'
 import { LEDGER_KEYS } from '../../src/billing/ledger/ledger.ts'
 import type { JournalArchive } from '../../src/model/services.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { archiveFolders, checkArchive, openJournalArchive, repairArchive } from '../../src/storage/journal-archive.ts'
+import { archiveDirs, checkArchive, openJournalArchive, repairArchive } from '../../src/storage/journal-archive.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { checkedValue, withChecksum } from '../../src/storage/stamps.ts'
 import { SeededRandom } from '../simulation/random.ts'
@@ -59,7 +59,7 @@ async function openLedger(dir: string, notes: string[] = []): Promise<Opened> {
     sign: async bytes => ({ peer: 'self', signature: Buffer.from(signer.sign(bytes)).toString('hex') })
   })
   try {
-    const archive = await openJournalArchive(archiveFolders(dir), log)
+    const archive = await openJournalArchive(archiveDirs(dir), log)
     const state = await loadCoordinator(store, { signer, bootId: '0'.repeat(32) }, CONFIG, 0)
     const turn: Opened['turn'] = async act => {
       const made = new Turn(state, 1)
@@ -137,7 +137,7 @@ describe("a coordinator's persisted ledger", () => {
     expect(expected).toMatchObject({ entries: ENTRIES, from: 1 })
     expect(ledger.state.ledger.pruned.seq).toBe(160)
     await ledger.close()
-    expect((await checkArchive(archiveFolders(good))).files).toBeGreaterThan(2)
+    expect((await checkArchive(archiveDirs(good))).files).toBeGreaterThan(2)
   })
   afterEach(async () => {
     await rm(dir, { recursive: true, force: true })
@@ -152,7 +152,7 @@ describe("a coordinator's persisted ledger", () => {
 
   const repaired = async (work: string): Promise<void> => {
     await repairFromMirror(join(work, 'state'), join(work, 'mirror'), () => undefined)
-    await repairArchive(archiveFolders(work), () => undefined)
+    await repairArchive(archiveDirs(work), () => undefined)
   }
 
   it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
@@ -177,11 +177,11 @@ describe("a coordinator's persisted ledger", () => {
         else tally.harmless++
       }
       expect(await ledger.told(), what).toEqual(expected)
-      if ((await checkArchive(archiveFolders(work))).damages.length > 0) {
+      if ((await checkArchive(archiveDirs(work))).damages.length > 0) {
         tally.archive++
-        await repairArchive(archiveFolders(work), () => undefined)
+        await repairArchive(archiveDirs(work), () => undefined)
       }
-      expect((await checkArchive(archiveFolders(work))).damages, what).toEqual([])
+      expect((await checkArchive(archiveDirs(work))).damages, what).toEqual([])
       await ledger.turn(turn => {
         turn.book({
           key: 'after',

@@ -12,7 +12,7 @@ import { SeededRandom } from '../simulation/random.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
 import { FULL, SLOW } from '../support/full.ts'
 
-const MORTAL = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
+const CRASH_SCRIPT = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
 /** Crash points tried per run. The full tier tries all. */
 const SAMPLE = FULL ? Infinity : 3
 
@@ -21,8 +21,8 @@ interface End {
   readonly said: string
 }
 
-async function mortal(work: 'repair' | 'write', dir: string, step: number): Promise<End> {
-  const child = spawn(process.execPath, ['--import', 'tsx', MORTAL, work, dir, String(step)], {
+async function runUntilKilled(work: 'repair' | 'write', dir: string, step: number): Promise<End> {
+  const child = spawn(process.execPath, ['--import', 'tsx', CRASH_SCRIPT, work, dir, String(step)], {
     stdio: ['ignore', 'pipe', 'inherit']
   })
   let said = ''
@@ -68,7 +68,7 @@ describe('a store whose process is killed at any step', () => {
       const base = join(dir, `at-${step}`)
       await rm(base, { recursive: true, force: true })
       await cp(good, base, { recursive: true })
-      const end = await mortal(work, base, step)
+      const end = await runUntilKilled(work, base, step)
       await check(base, end, step)
       await rm(base, { recursive: true, force: true })
       if (!end.killed && SAMPLE === Infinity) return expect(step, 'steps there are').toBeGreaterThan(last)

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 
 /** A private key and self-signed certificate for 127.0.0.1, as PEM. */
-export function ownCertificate(): string {
+export function selfSignedCertificate(): string {
   const kind = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-keyout', '-']
   const subject = ['-subj', '/CN=nightshift', '-addext', 'subjectAltName=IP:127.0.0.1']
   return execFileSync('openssl', ['req', '-x509', ...kind, ...subject], { stdio: 'pipe' }).toString()

@@ -56,8 +56,8 @@ export class CommandFolder {
   }
 
   /** Runs with stdout redirected to `out`, under a file size limit that simulates a full disk. */
-  async runWithLittleRoom(args: readonly string[], out: string, roomKiB = 16): Promise<Ended> {
-    const words = ['-c', `ulimit -f ${roomKiB}; exec "$@" >"$0"`, out, process.execPath, MAIN, ...args]
+  async runWithLittleRoom(args: readonly string[], out: string, limitKiB = 16): Promise<Ended> {
+    const words = ['-c', `ulimit -f ${limitKiB}; exec "$@" >"$0"`, out, process.execPath, MAIN, ...args]
     return await endOf(spawn('bash', words, { cwd: this.dir, env: this.#env }))
   }
 
@@ -101,15 +101,15 @@ export async function endOf(command: ChildProcess): Promise<Ended> {
 }
 
 /** Resolves once `text` appears on stderr. */
-export async function said(command: ChildProcess, text: string): Promise<void> {
-  let heard = ''
+export async function waitForStderr(command: ChildProcess, text: string): Promise<void> {
+  let received = ''
   await new Promise<void>((resolve, reject) => {
     command.stderr?.on('data', (part: Buffer) => {
-      heard += part.toString()
-      if (heard.includes(text)) resolve()
+      received += part.toString()
+      if (received.includes(text)) resolve()
     })
     command.once('close', () => {
-      reject(new Error(`it ended without saying "${text}", but: ${heard}`))
+      reject(new Error(`it ended without saying "${text}", but: ${received}`))
     })
   })
 }

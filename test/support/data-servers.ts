@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { delimiter, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Login } from '../../src/data/sources/locations.ts'
+import type { StorageCredentials } from '../../src/data/sources/locations.ts'
 
 /** Install directory of scripts/data-servers. */
 const CACHE = resolve('node_modules/.cache/nightshift')
@@ -23,12 +23,12 @@ export const SERVERS = {
   azure: installed('azurite-blob', 'azurite/node_modules/.bin')
 } as const
 
-export const WITHOUT = 'is not installed: run scripts/data-servers'
+export const NOT_INSTALLED_HINT = 'is not installed: run scripts/data-servers'
 
 export interface DataServer {
   readonly url: string
   /** Credentials and endpoint. */
-  readonly login: Login
+  readonly login: StorageCredentials
   readonly close: () => Promise<void>
 }
 

@@ -2,7 +2,7 @@ import { PassThrough } from 'node:stream'
 import { onTestFinished, vi } from 'vitest'
 
 /** Redirects this process's stdout or stderr to `take` until mocks are restored. */
-export function hear(stream: 'stdout' | 'stderr', take: (text: string) => void): void {
+export function captureStream(stream: 'stdout' | 'stderr', take: (text: string) => void): void {
   vi.spyOn(process[stream], 'write').mockImplementation(part => {
     take(String(part))
     return true

@@ -5,8 +5,8 @@ import { onTestFinished, vi } from 'vitest'
 import { folder } from './folder.ts'
 
 /** Logs the CLI in to a mock remote coordinator until the test ends. */
-export async function logInElsewhere(answerTo: (path: string) => string): Promise<void> {
-  const server = createServer((request, response) => response.end(answerTo(request.url ?? '')))
+export async function logInToMockCoordinator(responseFor: (path: string) => string): Promise<void> {
+  const server = createServer((request, response) => response.end(responseFor(request.url ?? '')))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => {
     vi.unstubAllEnvs()

@@ -42,7 +42,7 @@ async function within(namespace: string, ...command: readonly string[]): Promise
  */
 export class Internet {
   readonly dir: string
-  readonly #gates: (() => Promise<void>)[] = []
+  readonly #proxies: (() => Promise<void>)[] = []
   readonly #names = new Set<string>()
 
   private constructor(dir: string) {
@@ -131,13 +131,13 @@ export class Internet {
       url: string
       token: string
     }
-    const path = join(this.dir, `gate-${this.#gates.length}`)
+    const path = join(this.dir, `gate-${this.#proxies.length}`)
     const script = `const net = require('node:net')
       process.stdin.once('close', () => process.exit()).resume()
       net.createServer(from => { const to = net.connect(${new URL(url).port}, '127.0.0.1'); from.pipe(to).pipe(from); from.on('error', () => to.destroy()); to.on('error', () => from.destroy()) }).listen(${JSON.stringify(path)}, () => console.log('open'))`
     const [command = '', ...args] = [...this.on(name), process.execPath, '-e', script]
-    const gate = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
-    await once(gate.stdout, 'data')
+    const proxy = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+    await once(proxy.stdout, 'data')
     const server = createServer(from => {
       const to = connect(path)
       from.pipe(to).pipe(from)
@@ -147,13 +147,13 @@ export class Internet {
     await new Promise<void>(resolve => {
       server.listen(0, '127.0.0.1', resolve)
     })
-    this.#gates.push(async () => {
+    this.#proxies.push(async () => {
       server.close()
-      const gone = once(gate, 'exit')
-      gate.kill('SIGKILL')
+      const gone = once(proxy, 'exit')
+      proxy.kill('SIGKILL')
       await gone
     })
-    const seen = join(this.dir, `api-${this.#gates.length}`)
+    const seen = join(this.dir, `api-${this.#proxies.length}`)
     await mkdir(seen)
     await writeFile(
       join(seen, 'api.json'),
@@ -164,7 +164,7 @@ export class Internet {
 
   /** Removes all namespaces. Their nodes must have exited. */
   async close(): Promise<void> {
-    for (const close of this.#gates) await close()
+    for (const close of this.#proxies) await close()
     for (const name of this.#names) await ip('netns', 'del', this.of(name))
     await rm(this.dir, { recursive: true, force: true })
   }

@@ -4,7 +4,7 @@ import { existsSync, statSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { storeFolders } from '../../src/node/data-folder.ts'
+import { storeDirs } from '../../src/node/data-folder.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { listMirrorFiles } from '../../src/storage/mirror-files.ts'
 import { unpackFixture } from './fixture.ts'
@@ -18,7 +18,7 @@ const MIGRATE = [mainOf(ROOT), 'receipt', 'export', '--data', 'worker-1', '--out
 async function largeWorker() {
   const { dir } = await unpackFixture('7e27023')
   const data = join(dir, 'worker-1')
-  const store = await openDurableStore({ ...storeFolders(data), log: () => undefined })
+  const store = await openDurableStore({ ...storeDirs(data), log: () => undefined })
   for await (const [, value] of store.range({ gte: 'work/', lt: 'work0', limit: 1 }))
     await store.batch(Array.from({ length: 12e6 / value.length }, (_, i) => ({ key: `work/other/${i}`, value })))
   await store.close()

@@ -16,7 +16,7 @@ import { verifySignature } from '../../src/protocol/signing.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { loadRecords } from '../../src/billing/worker/coordinator-records.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
-import { bounded } from '../../src/worker/price-rules.ts'
+import { clampToPriceRules } from '../../src/worker/price-rules.ts'
 import { NODES, unpackFixture } from './fixture.ts'
 import { cliOf, RELEASES, ROOT } from './releases.ts'
 import { readRecords, schemaViolations } from './stored-records.ts'
@@ -114,7 +114,7 @@ it('keeps the price bounds of the first release per chunk', async () => {
   await writeFile(join(data, 'owner.json'), JSON.stringify({ diskGib: 0.01, price: { minimum: 0.5, maximum: 2 } }))
   await open(data)
   const { price } = rulesOf(JSON.parse(await readFile(join(data, 'owner.json'), 'utf8')))
-  const bids = ['0.1', '9'].map(byc => bounded({ ...DEFAULT_PRICES, ...price }, parseByc(byc), 1000))
+  const bids = ['0.1', '9'].map(byc => clampToPriceRules({ ...DEFAULT_PRICES, ...price }, parseByc(byc), 1000))
   expect(bids).toEqual([parseByc('0.5'), parseByc('2')])
 })
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { Breaks } from '../../src/util/breaks.ts'
+import { TimeSlicer } from '../../src/util/breaks.ts'
 
 /** Counts event loop turns during a loop of `steps` steps. */
 async function turnsDuring(steps: number, stepMs: number): Promise<number> {
@@ -10,10 +10,10 @@ async function turnsDuring(steps: number, stepMs: number): Promise<number> {
     if (!isOver) setImmediate(count)
   }
   setImmediate(count)
-  const breaks = new Breaks()
+  const breaks = new TimeSlicer()
   for (let i = 0; i < steps; i++) {
     for (const start = performance.now(); performance.now() - start < stepMs;);
-    await breaks.take()
+    await breaks.yieldIfDue()
   }
   isOver = true
   return turns

@@ -31,7 +31,7 @@ async function serveText(answer: string): Promise<string> {
 const TEXT = 'a line\n'.repeat(100_000)
 
 /** Serves a body gzipped `levels` times. */
-async function servePacked(levels: number, header: string | string[]): Promise<string> {
+async function serveCompressed(levels: number, header: string | string[]): Promise<string> {
   let body = Buffer.from(TEXT)
   for (let level = 0; level < levels; level++) body = gzipSync(body, { level: 0 })
   const server = createHttpServer(({ headers }, response) => {
@@ -48,7 +48,7 @@ async function serveGzip(body: Buffer): Promise<string> {
     .host
 }
 
-async function asUserNamed(host: string): Promise<string> {
+async function fetchAsUserUrl(host: string): Promise<string> {
   const { dispatcher, close } = openConnections(true)
   onTestFinished(close)
   const response = await fetch(`http://${host}/`, { dispatcher })
@@ -77,7 +77,7 @@ const PADDED = [
 ]
 
 describe.each([
-  ['a webhook or a data source', asUserNamed],
+  ['a webhook or a data source', fetchAsUserUrl],
   ['a registry', asRegistry]
 ])('the response of %s', (_, read) => {
   const errorAt = async (host: string): Promise<string> =>
@@ -87,7 +87,7 @@ describe.each([
     )
 
   it('may be compressed once', async () => {
-    expect(await read(await servePacked(1, 'gzip'))).toHaveLength(TEXT.length)
+    expect(await read(await serveCompressed(1, 'gzip'))).toHaveLength(TEXT.length)
   })
 
   it.each([
@@ -114,12 +114,12 @@ describe.each([
   it.each([['gzip, X-GZIP'], [['gzip', 'gzip']]])(
     'is rejected with the nested encoding %j (decompression bomb)',
     async header => {
-      expect(await errorAt(await servePacked(2, header))).toMatch(/compressed more than once/)
+      expect(await errorAt(await serveCompressed(2, header))).toMatch(/compressed more than once/)
     }
   )
 
   it.each(['zstd', 'BR', 'deflate'])('is rejected with the unrequested encoding %s', async header => {
-    expect(await errorAt(await servePacked(0, header))).toMatch(/not requested/)
+    expect(await errorAt(await serveCompressed(0, header))).toMatch(/not requested/)
   })
 
   it.each([

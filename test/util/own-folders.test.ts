@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import { Apt } from '../../src/runtime/images/recipes/debian.ts'
 import { createNetworkKey, readNetworkKey } from '../../src/network/network-key.ts'
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
-import { claimOwnFolders, privateFolder } from '../../src/fs/private-folder.ts'
+import { claimStateDirectories, ensurePrivateDirectory } from '../../src/fs/private-folder.ts'
 import { cacheFolder } from '../../src/util/paths.ts'
 import { folder } from '../support/folder.ts'
 
@@ -27,23 +27,23 @@ describe.runIf(process.getuid?.() === 0)('a cache directory that another user co
   it("is rejected if it is another user's dangling symlink", async () => {
     await symlink(join(home, 'nothing'), join(shared, 'cache'))
     await lchown(join(shared, 'cache'), 65534, 65534)
-    await expect(claimOwnFolders()).rejects.toMatchObject(refused)
+    await expect(claimStateDirectories()).rejects.toMatchObject(refused)
   })
 
   it('is rejected if it is a dangling symlink into a shared directory', async () => {
     await symlink(join(shared, 'cache'), join(home, 'cache'))
     vi.stubEnv('NIGHTSHIFT_CACHE', join(home, 'cache'))
-    await expect(claimOwnFolders()).rejects.toMatchObject(refused)
+    await expect(claimStateDirectories()).rejects.toMatchObject(refused)
   })
 
   it.each(['CACHE', 'CONFIG', 'DATA'])('is rejected if the %s directory is itself shared', async name => {
     vi.stubEnv(`NIGHTSHIFT_${name}`, shared)
-    await expect(claimOwnFolders()).rejects.toMatchObject(refused)
+    await expect(claimStateDirectories()).rejects.toMatchObject(refused)
   })
 
   it('is created eagerly in a shared home directory', async () => {
     vi.stubEnv('HOME', shared)
-    await claimOwnFolders()
+    await claimStateDirectories()
     expect((await stat(join(shared, 'cache'))).mode & 0o777).toBe(0o700)
   })
 })
@@ -56,11 +56,11 @@ it('resolves a relative cache path, so that child processes in "/" use the same 
 
 async function claimCache(path: string): Promise<void> {
   vi.stubEnv('NIGHTSHIFT_CACHE', path)
-  await claimOwnFolders()
+  await claimStateDirectories()
 }
 
 describe.runIf(process.getuid?.() === 0).each([
-  ['data', privateFolder],
+  ['data', ensurePrivateDirectory],
   ['cache', claimCache],
   ['settings', async (path: string) => await readOwnerSettings(path, {})]
 ])('a %s path in a team directory', (_, use) => {

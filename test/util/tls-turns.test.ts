@@ -12,10 +12,10 @@ import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { parseReference } from '../../src/runtime/images/references.ts'
 import { type Connections, openConnections } from '../../src/data/sources/network-guard.ts'
 import { deadline } from '../../src/util/deadline.ts'
-import { connectInTurns } from '../../src/util/http/tls-turns.ts'
-import { ownCertificate } from '../support/certificate.ts'
+import { connectThrottledTls } from '../../src/util/http/tls-turns.ts'
+import { selfSignedCertificate } from '../support/certificate.ts'
 
-const pem = ownCertificate()
+const pem = selfSignedCertificate()
 
 async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
   const sockets: Socket[] = []
@@ -28,14 +28,14 @@ async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
   return (server.address() as AddressInfo).port
 }
 
-const AT_ONCE = 20
+const CONNECTION_COUNT = 20
 
 /** Responds to all ClientHellos at once with non-TLS bytes, so each connection fails as soon as it is processed. */
 function answeringTogether(onAnswer = (): void => undefined): Server {
   const greeted: Socket[] = []
   return createServer(socket =>
     socket.once('data', () => {
-      if (greeted.push(socket) < AT_ONCE) return
+      if (greeted.push(socket) < CONNECTION_COUNT) return
       for (const one of greeted) one.write('no certificates')
       onAnswer()
     })
@@ -43,7 +43,7 @@ function answeringTogether(onAnswer = (): void => undefined): Server {
 }
 
 /** Stands in for crafted certificates or a flood of session tickets, which Node's server cannot send. */
-function takeLong(): void {
+function burnCpu(): void {
   for (const start = performance.now(); performance.now() - start < 25;);
 }
 
@@ -51,7 +51,7 @@ function takeLong(): void {
 function makeCostly(): void {
   const { push } = Duplex.prototype as { push: (this: Duplex, piece: unknown) => boolean }
   const spy = vi.spyOn(Duplex.prototype, 'push').mockImplementation(function (this: Duplex, piece) {
-    if (!(this instanceof Socket)) takeLong()
+    if (!(this instanceof Socket)) burnCpu()
     return push.call(this, piece)
   })
   onTestFinished(() => spy.mockRestore())
@@ -73,34 +73,34 @@ function connections(): Connections {
   return opened
 }
 
-const answerBy = async (agent: Agent, port: number): Promise<Readable> =>
+const responseVia = async (agent: Agent, port: number): Promise<Readable> =>
   await new Promise((resolve, reject) => get({ host: '127.0.0.1', port, agent }, resolve).on('error', reject))
 
-const ASKERS: Readonly<Record<string, (port: number, by: Connections) => Promise<unknown>>> = {
+const CLIENTS: Readonly<Record<string, (port: number, by: Connections) => Promise<unknown>>> = {
   'an address or a webhook': async (port, { dispatcher }) => await fetch(`https://127.0.0.1:${port}`, { dispatcher }),
-  'a bucket': async (port, { httpsAgent: agent }) => await answerBy(agent, port),
+  'a bucket': async (port, { httpsAgent: agent }) => await responseVia(agent, port),
   // An alternative loopback spelling, because a recognized loopback registry is contacted without TLS.
   'a registry': async port =>
     await new RegistryClient(`[::ffff:7f00:1]:${port}`).manifest(parseReference('a'), 'latest', deadline(60_000))
 }
 
-it.each(Object.entries(ASKERS))('yields between expensive handshakes with %s', async (_, ask) => {
+it.each(Object.entries(CLIENTS))('yields between expensive handshakes with %s', async (_, ask) => {
   makeCostly()
   const [port, by] = [await listen(answeringTogether()), connections()]
   const turn = countTurns()
-  const turns = await Promise.all(Array.from({ length: AT_ONCE }, async () => await ask(port, by).catch(turn)))
+  const turns = await Promise.all(Array.from({ length: CONNECTION_COUNT }, async () => await ask(port, by).catch(turn)))
   // On a busy machine some errors reach their callers in the same turn.
-  expect(new Set(turns).size).toBeGreaterThan(AT_ONCE / 2)
+  expect(new Set(turns).size).toBeGreaterThan(CONNECTION_COUNT / 2)
 })
 
 const trusting = (port: number): TLSSocket =>
-  connectInTurns({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
+  connectThrottledTls({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
 
 it('batches cheap handshakes into few turns', async () => {
   const port = await listen(answeringTogether())
   const turn = countTurns()
-  const turns = Array.from({ length: AT_ONCE }, async () => await once(trusting(port), 'error').then(turn))
-  expect(new Set(await Promise.all(turns)).size).toBeLessThan(AT_ONCE / 2)
+  const turns = Array.from({ length: CONNECTION_COUNT }, async () => await once(trusting(port), 'error').then(turn))
+  expect(new Set(await Promise.all(turns)).size).toBeLessThan(CONNECTION_COUNT / 2)
 })
 
 it('schedules handshakes fairly across addresses', async () => {
@@ -108,28 +108,28 @@ it('schedules handshakes fairly across addresses', async () => {
   const ended: string[] = []
   const end = async (host: string, port: number): Promise<unknown> =>
     await once(
-      connectInTurns({ host, port }, socket => connect({ socket })),
+      connectThrottledTls({ host, port }, socket => connect({ socket })),
       'error'
     ).then(() => ended.push(host))
   const ends = [end('127.0.0.2', await listen(alone, '127.0.0.2'))]
   const [other] = (await once(alone, 'connection')) as [Socket]
   const port = await listen(answeringTogether(() => void other.write('no certificates')))
-  await Promise.all([...ends, ...Array.from({ length: AT_ONCE }, async () => await end('127.0.0.1', port))])
-  expect(ended.indexOf('127.0.0.2')).toBeLessThan(AT_ONCE / 2)
+  await Promise.all([...ends, ...Array.from({ length: CONNECTION_COUNT }, async () => await end('127.0.0.1', port))])
+  expect(ended.indexOf('127.0.0.2')).toBeLessThan(CONNECTION_COUNT / 2)
 })
 
 it('temporarily blocks only the server whose handshake stalled the process', async () => {
   const secure = async (host: string, port: number): Promise<unknown> =>
     await once(
-      connectInTurns({ host, port }, socket => connect({ socket, host: '127.0.0.1', ca: pem })),
+      connectThrottledTls({ host, port }, socket => connect({ socket, host: '127.0.0.1', ca: pem })),
       'secureConnect'
     )
   const serveAt = async (host: string): Promise<number> => await listen(createTlsServer({ key: pem, cert: pem }), host)
   const [costly, honest] = [await serveAt('127.0.0.3'), await serveAt('127.0.0.4')]
   const stall = (): undefined => {
-    for (const start = process.cpuUsage(); process.cpuUsage(start).user < 1_500_000;) takeLong()
+    for (const start = process.cpuUsage(); process.cpuUsage(start).user < 1_500_000;) burnCpu()
   }
-  const slow = connectInTurns({ host: '127.0.0.3', port: costly }, socket =>
+  const slow = connectThrottledTls({ host: '127.0.0.3', port: costly }, socket =>
     connect({ socket, ca: pem, checkServerIdentity: stall })
   )
   await once(slow, 'secureConnect')
@@ -144,11 +144,11 @@ it('does not throttle application data after an expensive handshake', async () =
   const [[content], [greeting]] = (await Promise.all([served, greeted])) as [[Socket], [Socket]]
   const port = await listen(createTlsServer({ key: pem, cert: pem }), '127.0.0.5')
   const checkServerIdentity = (): undefined => {
-    for (let i = 0; i < 8; i++) takeLong()
+    for (let i = 0; i < 8; i++) burnCpu()
     greeting.write('no certificates')
     content.write('content')
   }
-  connectInTurns({ host: '127.0.0.5', port }, socket => connect({ socket, ca: pem, checkServerIdentity }))
+  connectThrottledTls({ host: '127.0.0.5', port }, socket => connect({ socket, ca: pem, checkServerIdentity }))
   const first = await Promise.race([once(reader, 'data'), once(refused, 'error')])
   expect(String(first)).toBe('content')
 })
@@ -175,27 +175,27 @@ it('yields between expensive records across connections', async () => {
   const port = await listen(
     createTlsServer({ key: pem, cert: pem }, socket => served.push(socket.on('error', () => undefined)))
   )
-  const sockets = Array.from({ length: AT_ONCE }, () => trusting(port))
-  await vi.waitFor(() => expect(served).toHaveLength(AT_ONCE))
+  const sockets = Array.from({ length: CONNECTION_COUNT }, () => trusting(port))
+  await vi.waitFor(() => expect(served).toHaveLength(CONNECTION_COUNT))
   const turn = countTurns()
   const turns = sockets.map(
     async socket =>
       await new Promise(resolve =>
         socket.once('data', () => {
-          takeLong()
+          burnCpu()
           resolve(turn())
         })
       )
   )
   for (const socket of served) socket.write('costly')
-  expect(new Set(await Promise.all(turns)).size).toBeGreaterThan(AT_ONCE / 2)
+  expect(new Set(await Promise.all(turns)).size).toBeGreaterThan(CONNECTION_COUNT / 2)
 })
 
 it.each(['TLSv1.2', 'TLSv1.3'] as const)('receives a large response over %s', async maxVersion => {
   const sent = randomBytes(3_000_000)
   const port = await listen(createHttpsServer({ key: pem, cert: pem, maxVersion }, (_, answer) => answer.end(sent)))
   const agent = Object.assign(new Agent(), { createConnection: () => trusting(port) })
-  expect((await buffer(await answerBy(agent, port))).equals(sent)).toBe(true)
+  expect((await buffer(await responseVia(agent, port))).equals(sent)).toBe(true)
 })
 
 it('drops an idle pooled connection that the server closes', async () => {
@@ -203,7 +203,7 @@ it('drops an idle pooled connection that the server closes', async () => {
   const port = await listen(server)
   const socket = trusting(port)
   const agent = Object.assign(new Agent({ keepAlive: true }), { createConnection: () => socket })
-  await Promise.all([once(agent, 'free'), answerBy(agent, port).then(buffer)])
+  await Promise.all([once(agent, 'free'), responseVia(agent, port).then(buffer)])
   server.closeIdleConnections()
   await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]), 3000)
 })
@@ -221,7 +221,7 @@ it('closes a connection on a corrupt record even without an error listener', asy
 
 it('confines an exception to its own connection', async () => {
   const port = await listen(createTlsServer({ key: pem, cert: pem }))
-  const socket = connectInTurns({ host: '127.0.0.1', port }, stream =>
+  const socket = connectThrottledTls({ host: '127.0.0.1', port }, stream =>
     connect({
       socket: stream.on('data', () => {
         throw new Error('a defect')
@@ -234,6 +234,6 @@ it('confines an exception to its own connection', async () => {
 
 it('rejects a self-signed certificate', async () => {
   const port = await listen(createHttpsServer({ key: pem, cert: pem }, (_, answer) => answer.end()))
-  for (const ask of Object.values(ASKERS))
+  for (const ask of Object.values(CLIENTS))
     expect(String(await ask(port, connections()).catch((error: Error) => error.cause ?? error))).toMatch('self-signed')
 })

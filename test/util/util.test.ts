@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { backoff } from '../../src/util/backoff.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
-import { privateFolder } from '../../src/fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../../src/fs/private-folder.ts'
 import { replaceFile } from '../../src/fs/replace-file.ts'
-import { workFolder } from '../../src/fs/work-folder.ts'
+import { createScratchDirectory } from '../../src/fs/work-folder.ts'
 
 describe('backoff', () => {
   it('doubles up to the maximum, with jitter of up to half', () => {
@@ -31,7 +31,7 @@ describe('a bounded map', () => {
 
 it('creates the parents of a work directory as private', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-util-'))
-  await workFolder(join(dir, 'cache', 'unfinished'))
+  await createScratchDirectory(join(dir, 'cache', 'unfinished'))
   expect((await stat(join(dir, 'cache'))).mode & 0o777).toBe(0o700)
   await rm(dir, { recursive: true })
 })
@@ -74,21 +74,22 @@ describe.skipIf(process.platform === 'win32')('a private directory', () => {
 
   it('gets mode 0700 even if it already exists', async () => {
     await chmod(dir, 0o755)
-    await privateFolder(dir)
-    await privateFolder(join(dir, 'new'))
+    await ensurePrivateDirectory(dir)
+    await ensurePrivateDirectory(join(dir, 'new'))
     for (const path of [dir, join(dir, 'new')]) expect((await stat(path)).mode & 0o777).toBe(0o700)
   })
 
   it.runIf(process.getuid?.() === 0)("is refused when it is another user's", async () => {
     await chown(dir, 65534, 65534)
-    await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    await expect(ensurePrivateDirectory(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
   })
 
   it.runIf(process.getuid?.() === 0)("is rejected on every try if it holds another user's entries", async () => {
     await chmod(dir, 0o1777)
-    await privateFolder(join(dir, 'state'))
+    await ensurePrivateDirectory(join(dir, 'state'))
     await chown(join(dir, 'state'), 65534, 65534)
-    for (const _ of ['first', 'again']) await expect(privateFolder(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
+    for (const _ of ['first', 'again'])
+      await expect(ensurePrivateDirectory(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
     expect((await stat(dir)).mode & 0o7777).toBe(0o1777)
   })
 
@@ -96,9 +97,11 @@ describe.skipIf(process.platform === 'win32')('a private directory', () => {
     'is rejected below a parent that another user created in a shared directory',
     async () => {
       await chmod(dir, 0o1777)
-      await privateFolder(join(dir, 'nodes'))
+      await ensurePrivateDirectory(join(dir, 'nodes'))
       await chown(join(dir, 'nodes'), 65534, 65534)
-      await expect(privateFolder(join(dir, 'nodes/worker'))).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+      await expect(ensurePrivateDirectory(join(dir, 'nodes/worker'))).rejects.toMatchObject({
+        code: 'NS_E_PATH_UNSAFE'
+      })
     }
   )
 })

@@ -6,7 +6,7 @@ import {
   drawnNumber,
   drawProblem,
   lotHash,
-  lotOf
+  auditSecretOf
 } from '../../src/verification/rules/audit-draw.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
@@ -19,7 +19,7 @@ interface Batch {
 }
 
 function batchOf(commitments: readonly Uint8Array[], seed = 'seed'): Batch {
-  const lots = commitments.map((_, chunk) => lotOf(seed, { jobId: JOB, chunk, epoch: 1 }))
+  const lots = commitments.map((_, chunk) => auditSecretOf(seed, { jobId: JOB, chunk, epoch: 1 }))
   return {
     lots,
     members: commitments.map((commitment, i) => ({ commitment, lotHash: lotHash(lots[i] as Uint8Array) })),
@@ -68,7 +68,7 @@ describe('the audit draw', () => {
           ).toBe(drawn.length === 1)
           const place = pick % lots.length
           const forged = lots.map((lot, i) =>
-            i === place ? lotOf('other seed', { jobId: JOB, chunk: i, epoch: 1 }) : lot
+            i === place ? auditSecretOf('other seed', { jobId: JOB, chunk: i, epoch: 1 }) : lot
           )
           expect(drawProblem(members, forged, drawn, RATES)).toMatch(/does not match its lease/)
           expect(

@@ -1,35 +1,35 @@
 import { describe, expect, it } from 'vitest'
 import {
   type CoordinatorReputation,
-  type Deeds,
-  faded,
+  type ConductCounts,
+  decayedReputation,
   faultsOf,
-  LEAST_FAULTS,
+  MIN_FAULTS,
   newCoordinatorReputation,
   UNFAIR_SHARE,
   unfairness,
-  withDeed
+  withConduct
 } from '../../src/verification/rules/coordinator-reputation.ts'
 
 const WEEK = 7 * 24 * 3600 * 1000
 
-function after(deeds: Partial<Record<keyof Deeds, number>>, now = 0): CoordinatorReputation {
+function after(deeds: Partial<Record<keyof ConductCounts, number>>, now = 0): CoordinatorReputation {
   return Object.entries(deeds).reduce(
-    (reputation, [deed, count]) => withDeed(reputation, deed as keyof Deeds, now, count),
+    (reputation, [deed, count]) => withConduct(reputation, deed as keyof ConductCounts, now, count),
     newCoordinatorReputation()
   )
 }
 
 describe('coordinator reputation', () => {
   it('turns unfair only above both a fault count and a fault ratio', () => {
-    expect(unfairness(after({ unexplained: LEAST_FAULTS - 0.1 }), 0)).toBeUndefined()
-    expect(unfairness(after({ unexplained: LEAST_FAULTS }), 0)).toMatchObject({
+    expect(unfairness(after({ unexplained: MIN_FAULTS - 0.1 }), 0)).toBeUndefined()
+    expect(unfairness(after({ unexplained: MIN_FAULTS }), 0)).toMatchObject({
       code: 'COORDINATOR_UNFAIR',
       text: expect.stringContaining('refused without evidence 3') as string
     })
-    const paid = LEAST_FAULTS / UNFAIR_SHARE - LEAST_FAULTS
-    expect(unfairness(after({ unexplained: LEAST_FAULTS, paid }), 0)).toBeUndefined()
-    expect(unfairness(after({ unexplained: LEAST_FAULTS, paid: paid - 1 }), 0)?.code).toBe('COORDINATOR_UNFAIR')
+    const paid = MIN_FAULTS / UNFAIR_SHARE - MIN_FAULTS
+    expect(unfairness(after({ unexplained: MIN_FAULTS, paid }), 0)).toBeUndefined()
+    expect(unfairness(after({ unexplained: MIN_FAULTS, paid: paid - 1 }), 0)?.code).toBe('COORDINATOR_UNFAIR')
   })
 
   it('gains nothing from accepted but unpaid results', () => {
@@ -44,11 +44,11 @@ describe('coordinator reputation', () => {
   it('accumulates half-weight faults for unverifiable rejections', () => {
     const halves = (count: number) =>
       Array.from({ length: count }).reduce<CoordinatorReputation>(
-        reputation => withDeed(reputation, 'unexplained', 0, 0.5),
+        reputation => withConduct(reputation, 'unexplained', 0, 0.5),
         newCoordinatorReputation()
       )
-    expect(unfairness(halves(2 * LEAST_FAULTS - 1), 0)).toBeUndefined()
-    expect(unfairness(halves(2 * LEAST_FAULTS), 0)?.code).toBe('COORDINATOR_UNFAIR')
+    expect(unfairness(halves(2 * MIN_FAULTS - 1), 0)).toBeUndefined()
+    expect(unfairness(halves(2 * MIN_FAULTS), 0)?.code).toBe('COORDINATOR_UNFAIR')
   })
 
   it('turns unfair after one forged draw, regardless of payments', () => {
@@ -57,9 +57,9 @@ describe('coordinator reputation', () => {
 
   it('decays over time', () => {
     const bad = after({ unexplained: 4, forged: 1 })
-    expect(faded(bad, WEEK)).toMatchObject({ unexplained: 2, forged: 0.5 })
+    expect(decayedReputation(bad, WEEK)).toMatchObject({ unexplained: 2, forged: 0.5 })
     expect(unfairness(bad, WEEK - 1)).toBeDefined()
     expect(unfairness(bad, WEEK + 1)).toBeUndefined()
-    expect(faded(bad, -WEEK).unexplained, 'a clock that goes back changes nothing').toBe(4)
+    expect(decayedReputation(bad, -WEEK).unexplained, 'a clock that goes back changes nothing').toBe(4)
   })
 })

@@ -21,7 +21,7 @@ const signer = namedSigner('coordinator')
 const otherDigit = (found: string): string => found.slice(0, -1) + (found.endsWith('0') ? '1' : '0')
 
 /** The receipt of a completed job with one malicious worker. */
-async function made(chunks: number, replicas: number | undefined): Promise<string> {
+async function makeReceipt(chunks: number, replicas: number | undefined): Promise<string> {
   const network = new SimulatedNetwork(7)
   for (const name of ['w1', 'w2', 'w3']) network.addWorker(name, { taskMs: 50 })
   network.addWorker('liar', { taskMs: 40, lies: true })
@@ -40,7 +40,7 @@ describe('a job receipt', () => {
   let text = ''
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'nightshift-receipt-'))
-    text = await made(120, undefined)
+    text = await makeReceipt(120, undefined)
   })
   afterAll(async () => {
     await rm(dir, { recursive: true, force: true })
@@ -95,7 +95,7 @@ describe('a job receipt', () => {
   }
 
   it('is invalid after any bit flip', async () => {
-    const bytes = Buffer.from(await made(3, 2))
+    const bytes = Buffer.from(await makeReceipt(3, 2))
     expect(await problems(bytes)).toEqual([])
     await changeBits(bytes, 0, bytes.length, 400)
   })

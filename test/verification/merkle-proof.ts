@@ -5,8 +5,8 @@ export function merkleProof(leaves: readonly Uint8Array[], index: number): reado
   const proof: Uint8Array[] = []
   let level = leaves.map(leafHash)
   for (let at = index; level.length > 1; at >>= 1) {
-    const beside = level[at ^ 1]
-    if (beside !== undefined) proof.push(beside)
+    const sibling = level[at ^ 1]
+    if (sibling !== undefined) proof.push(sibling)
     level = pairs(level)
   }
   return proof
@@ -25,9 +25,9 @@ export function provesLeaf(
   let used = 0
   for (let at = index, width = size; width > 1; at = Math.floor(at / 2), width = Math.ceil(width / 2)) {
     if (at % 2 === 0 && at === width - 1) continue
-    const beside = proof[used++]
-    if (beside === undefined) return false
-    hash = at % 2 === 1 ? innerHash(beside, hash) : innerHash(hash, beside)
+    const sibling = proof[used++]
+    if (sibling === undefined) return false
+    hash = at % 2 === 1 ? innerHash(sibling, hash) : innerHash(hash, sibling)
   }
   return used === proof.length && Buffer.compare(hash, root) === 0
 }

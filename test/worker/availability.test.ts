@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { TokenBucket } from '../../src/limits/rate.ts'
 import type { Offer } from '../../src/protocol/control.ts'
-import { lentMachine } from '../../src/worker/eligibility.ts'
+import { offeredResources } from '../../src/worker/eligibility.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
-import { freshWorker, type Machine, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
+import { initialWorkerState, type Machine, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
 import { handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -24,7 +24,7 @@ const MONDAY_NOON = Date.parse('2026-03-02T12:00:00Z')
 describe("a worker's offer", () => {
   let state: WorkerState
   beforeEach(() => {
-    state = freshWorker(
+    state = initialWorkerState(
       namedSigner('w'),
       {
         slots: 4,
@@ -58,7 +58,7 @@ describe("a worker's offer", () => {
 
   it('includes egress only for its own coordinator by default', () => {
     const own = { ...state, config: { ...state.config, own: new Set(['mine']) } }
-    expect([lentMachine(own, 'mine').egress, lentMachine(own, 'c').egress]).toEqual([true, false])
+    expect([offeredResources(own, 'mine').egress, offeredResources(own, 'c').egress]).toEqual([true, false])
   })
 
   it('is resent only on significant changes', () => {

@@ -6,7 +6,7 @@ import type { Announce, Message } from '../../src/protocol/control.ts'
 import { fromHex } from '../../src/util/hex.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { coordinatorAccounts } from '../../src/worker/reports.ts'
-import { freshWorker, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
+import { initialWorkerState, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 
@@ -140,7 +140,7 @@ export class Bench {
 }
 
 function fresh(): WorkerState {
-  return freshWorker(
+  return initialWorkerState(
     namedSigner('w'),
     {
       slots: 4,

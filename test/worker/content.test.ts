@@ -10,9 +10,9 @@ import type { Message } from '../../src/protocol/control.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { isFinished, type LeasedTask } from '../../src/worker/attempts.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../../src/worker/effect-runner.ts'
-import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
+import { IDLE_CONDITIONS } from '../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
-import { freshWorker, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
+import { initialWorkerState, type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { announceOf } from './bench.ts'
@@ -33,7 +33,7 @@ const HARDWARE = {
 /** The real core and effect runner over real stores, driven turn by turn. */
 class Worker {
   readonly stores: TwoStores
-  readonly state: WorkerState = freshWorker(
+  readonly state: WorkerState = initialWorkerState(
     namedSigner('worker'),
     {
       slots: 4,
@@ -64,7 +64,7 @@ class Worker {
       executors: new Map(),
       hook: {},
       log: createLogger('silent'),
-      isNeeded: (sha256, size) => this.state.attempts.need(sha256, size),
+      isNeeded: (sha256, size) => this.state.attempts.isReferenced(sha256, size),
       transport: {
         self: 'worker',
         addresses: () => [],
@@ -348,7 +348,7 @@ describe('worker content cleanup', () => {
 describe('tasks queued in a sandbox', () => {
   const rules = (more = {}) => rulesOf({ profile: 'always', idle: { memory: 100 }, ...more })
   const denied: WorkerEvent = { kind: 'owner', news: { rules: rules({ coordinators: { deny: [PEER] } }) } }
-  const seen = { ...NOTHING_SEEN, diskBytes: 2 ** 40 }
+  const seen = { ...IDLE_CONDITIONS, diskBytes: 2 ** 40 }
 
   /** A worker with two sandbox slots and apps that run until aborted. */
   async function busyWorker(): Promise<Worker> {

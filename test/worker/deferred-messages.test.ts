@@ -6,7 +6,7 @@ import type { Message } from '../../src/protocol/control.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
 import { localKey } from '../../src/worker/attempts.ts'
-import { freshWorker, type WorkerEvent, WorkerTurn } from '../../src/worker/state.ts'
+import { initialWorkerState, type WorkerEvent, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../../src/worker/worker.ts'
 import { RAN } from '../simulation/jobs.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -17,7 +17,7 @@ const HASH = new Uint8Array(32).fill(7)
 
 /** A one-slot worker with an admitted coordinator. */
 class Worker {
-  readonly state = freshWorker(
+  readonly state = initialWorkerState(
     namedSigner('w1'),
     {
       slots: 1,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { LIMITS } from '../../src/model/limits.ts'
 import { boundsOf } from '../../src/worker/leases.ts'
-import { NOTHING_SEEN } from '../../src/worker/owner/allowance.ts'
+import { IDLE_CONDITIONS } from '../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
@@ -43,7 +43,7 @@ describe("a worker's disk quota", () => {
     bench.say({ announce: announceOf(JOB, 2, 9000) })
     bench.lease(0, 1n)
     bench.lease(1, 1n, size, { inputHash: new Uint8Array(32).fill(0x11) })
-    const needs = (): boolean => bench.state.attempts.need('1'.repeat(64), size)
+    const needs = (): boolean => bench.state.attempts.isReferenced('1'.repeat(64), size)
     expect(needs()).toBe(isKept)
     bench.finish(0)
     expect(needs()).toBe(true)
@@ -86,7 +86,7 @@ describe.each(['wasm', 'docker'])('stalled downloads for %s', platform => {
       bench.turn({ kind: 'content-wait', key: `${peer}/${JOB}/0/1`, wait: 'late' })
     }
     bench.now += afterMs
-    const seen = { ...NOTHING_SEEN, diskBytes: gib * 1024 ** 3 }
+    const seen = { ...IDLE_CONDITIONS, diskBytes: gib * 1024 ** 3 }
     bench.turn({ kind: 'owner', news: { rules: rulesOf({ profile: 'always' }), seen } })
     expect([...bench.state.attempts.values()].map(({ coordinator }) => coordinator)).toEqual(left)
     expect(bench.state.cancelled.size).toBe(3 - left.length)

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { JobMachine, offerForJob, slotQuotas } from '../../src/coordinator/commands/placement.ts'
 import type { Announce } from '../../src/protocol/control.ts'
-import { lentMachine, obstacleTo } from '../../src/worker/eligibility.ts'
+import { offeredResources, whyIneligible } from '../../src/worker/eligibility.ts'
 import { announceOf, Bench, JOB } from './bench.ts'
 
 it.each([
@@ -21,8 +21,8 @@ it.each([
   }
   const job = announceOf(JOB)
   const announce = { ...job, requirements: { ...job.requirements, platform: 'docker', gpuCount: 1 } } as Announce
-  expect(lentMachine(state, peer).gpus).toEqual(models)
-  expect(obstacleTo(state, peer, announce, 0)?.code).toBe(code)
+  expect(offeredResources(state, peer).gpus).toEqual(models)
+  expect(whyIneligible(state, peer, announce, 0)?.code).toBe(code)
 })
 
 it.each([

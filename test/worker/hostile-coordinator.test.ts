@@ -70,16 +70,16 @@ describe('a coordinator that leaves thousands of results undecided', () => {
     bench.see(0)
     const { attempts } = bench.state
     const looks = vi.spyOn(attempts, 'values')
-    const has = (peer: string): boolean => attempts.shownTo(peer, 'e'.repeat(64))
-    expect([has('c'), has('another'), attempts.need('e'.repeat(64)), attempts.need('f'.repeat(64))]).toEqual([
-      true,
-      false,
-      true,
-      false
-    ])
+    const has = (peer: string): boolean => attempts.isRevealedTo(peer, 'e'.repeat(64))
+    expect([
+      has('c'),
+      has('another'),
+      attempts.isReferenced('e'.repeat(64)),
+      attempts.isReferenced('f'.repeat(64))
+    ]).toEqual([true, false, true, false])
     expect(looks).not.toHaveBeenCalled()
     bench.say({ recall: { attempt: { jobId: JOB, chunk: 0, epoch: 1 } } })
-    expect([has('c'), attempts.need('e'.repeat(64))]).toEqual([false, false])
+    expect([has('c'), attempts.isReferenced('e'.repeat(64))]).toEqual([false, false])
   })
 
   it('causes no rehashing per receipt', () => {
@@ -246,9 +246,9 @@ it('a coordinator cannot fetch a result by hash before the reveal', () => {
   bench.meet()
   bench.lease(0, 1n)
   bench.finish(0, 1, 1, 0, [{ path: 'out', size: 1, sha256: 'e'.repeat(64) }])
-  expect(bench.state.attempts.shownTo('c', 'e'.repeat(64))).toBe(false)
+  expect(bench.state.attempts.isRevealedTo('c', 'e'.repeat(64))).toBe(false)
   expect(bench.see(0)).toHaveLength(1)
-  expect(bench.state.attempts.shownTo('c', 'e'.repeat(64))).toBe(true)
+  expect(bench.state.attempts.isRevealedTo('c', 'e'.repeat(64))).toBe(true)
 })
 
 it("bounds the disk used by an untrusted host's undecided results", () => {

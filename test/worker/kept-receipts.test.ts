@@ -13,7 +13,7 @@ function meetAfterTasks(bench: Bench, peer: string, accepted: number, amount = 1
 }
 
 /** Twenty Sybil keys each leave a receipt for `results` results that were never computed. */
-function comeWithNewKeys(bench: Bench, results: number): void {
+function floodWithSybils(bench: Bench, results: number): void {
   for (let key = 0; key < 20; key++) {
     meetAfterTasks(bench, `stranger-${key}`, 0, 0n)
     pay(bench, results)
@@ -109,7 +109,7 @@ describe('receipt retention', () => {
     pay(bench, 50, { units })
     pay(bench, 200, { units: 0n, isAgain })
     leave(bench)
-    comeWithNewKeys(bench, 200)
+    floodWithSybils(bench, 200)
     expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
     expect(bench.state.earnings.get('debtor')?.amount).toBe(units)
     expect([...bench.stored.keys()].some(key => key.startsWith('receipt/debtor/'))).toBe(true)
@@ -121,7 +121,7 @@ describe('receipt retention', () => {
     meetAfterTasks(bench, 'debtor', 1, units)
     pay(bench, 3, { units })
     leave(bench)
-    comeWithNewKeys(bench, 1)
+    floodWithSybils(bench, 1)
     expect(recordOf(bench.state, 'debtor').channel.cumulative).toBe(units)
     expect(bench.state.records.has('stranger-0')).toBe(false)
   })

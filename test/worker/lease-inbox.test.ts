@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
 import type { Message } from '../../src/protocol/control.ts'
 import { ContentLocks } from '../../src/storage/content-locks.ts'
-import { GivenContent } from '../../src/storage/given-content.ts'
+import { ContentProvenance } from '../../src/storage/given-content.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { LeaseInbox } from '../../src/worker/effect-runner.ts'
 import { WorkerTurn } from '../../src/worker/state.ts'
@@ -18,7 +18,7 @@ it('rate-limits log lines for leases with corrupt inline content', async () => {
     state: bench.state,
     blobs: memoryBlobs(),
     locks: new ContentLocks(),
-    given: new GivenContent(),
+    given: new ContentProvenance(),
     log: createLogger('info', {}, () => lines++),
     post: () => posted++
   })
@@ -42,7 +42,7 @@ it("bounds the disk writes caused by a host's declined leases", async () => {
     state: bench.state,
     blobs,
     locks: new ContentLocks(),
-    given: new GivenContent(),
+    given: new ContentProvenance(),
     log: createLogger('silent'),
     post: event => {
       const turn = new WorkerTurn(bench.state, bench.now)

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import { MAX_DOCUMENT_BYTES } from '../../src/runtime/images/manifests.ts'
 import { LIMITS } from '../../src/model/limits.ts'
@@ -18,7 +18,7 @@ afterEach(async () => {
   await stores.close()
 })
 
-async function longOnes(bytes: number): Promise<readonly BlobRef[]> {
+async function largeDocuments(bytes: number): Promise<readonly BlobRef[]> {
   return await Promise.all(['a', 'b', 'c', 'd'].map(async text => await stores.there.put(Buffer.alloc(bytes, text))))
 }
 
@@ -26,7 +26,7 @@ it.each([
   ['rate-limits large task specifications per untrusted host', 'host', 2],
   ['reads all specifications of the own coordinator', 'coordinator', 4]
 ])('%s, without blocking other hosts', async (_, charged, read) => {
-  const specs = await longOnes(LIMITS.specBytes)
+  const specs = await largeDocuments(LIMITS.specBytes)
   const asked: string[] = []
   stores.onFetch = ({ sha256 }) => Promise.resolve(void asked.push(sha256))
   const attempts = await Promise.all(specs.map(async (spec, chunk) => await stores.attempt(chunk, spec)))
@@ -42,7 +42,7 @@ it.each([
 
 it('rate-limits large image configs per host', async () => {
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   const images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => {} })
   const recall = new AbortController()
   const asked: string[] = []
@@ -54,7 +54,7 @@ it('rate-limits large image configs per host', async () => {
     }
     return await images.acquire(image, source, recall.signal, host, config.sha256).catch((error: unknown) => error)
   }
-  const loads = (await longOnes(MAX_DOCUMENT_BYTES)).map(async config => await load(config, 'host'))
+  const loads = (await largeDocuments(MAX_DOCUMENT_BYTES)).map(async config => await load(config, 'host'))
   // Which two go first depends on disk timing.
   const first = await Promise.race(loads.map(async (one, i) => await one.then(() => i)))
   await Promise.race(loads.toSpliced(first, 1))

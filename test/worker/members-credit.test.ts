@@ -7,7 +7,7 @@ import { announceOf, Bench, JOB } from './bench.ts'
 const HOST = '8.8.8.8'
 
 /** Runs a task for this member and leaves it unpaid. Returns false if the worker declines. */
-function hasDone(bench: Bench, chunk: number, member: string | undefined, price: bigint, end: string): boolean {
+function runUnpaid(bench: Bench, chunk: number, member: string | undefined, price: bigint, end: string): boolean {
   bench.say({ announce: { ...announceOf(JOB), ...(member === undefined ? {} : { member }) } })
   if (bench.lease(chunk, price)?.decline !== undefined) return false
   bench.finish(chunk)
@@ -32,7 +32,7 @@ describe.each(['rejects', 'never decides on', 'sums up'])('a host that invents m
           bench.meet(0, '', HOST)
         }
         const member = chunk % 5 === 4 ? undefined : `m${chunk % members}`
-        if (hasDone(bench, chunk, member, UNITS_PER_BYC / 4n, end)) done++
+        if (runUnpaid(bench, chunk, member, UNITS_PER_BYC / 4n, end)) done++
       }
       // Each credit limit covers four runs, plus one extra.
       expect(done).toBeLessThanOrEqual(2 * (4 + 1))
@@ -43,12 +43,12 @@ describe.each(['rejects', 'never decides on', 'sums up'])('a host that invents m
 it("rejected results suspend only that member's credit, for a day", () => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
-  expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, 'rejects')).toBe(true)
-  expect(hasDone(bench, 1, 'eve', 1n, 'rejects')).toBe(false)
+  expect(runUnpaid(bench, 0, 'eve', 8n * UNITS_PER_BYC, 'rejects')).toBe(true)
+  expect(runUnpaid(bench, 1, 'eve', 1n, 'rejects')).toBe(false)
   expect(bench.account).toMatchObject({ limit: '1', lost: '8' })
-  expect(hasDone(bench, 2, 'bob', 1n, 'rejects')).toBe(true)
+  expect(runUnpaid(bench, 2, 'bob', 1n, 'rejects')).toBe(true)
   bench.now += 24 * 3600_000
-  expect(hasDone(bench, 3, 'eve', 1n, 'rejects')).toBe(true)
+  expect(runUnpaid(bench, 3, 'eve', 1n, 'rejects')).toBe(true)
 })
 
 it.each(['rejects', 'never decides on'])("a member who %s a result does not reduce others' credit", end => {
@@ -59,9 +59,9 @@ it.each(['rejects', 'never decides on'])("a member who %s a result does not redu
   const channel = { ...record.channel, cumulative: paid }
   bench.state.records.set('c', { ...record, channel, unpaidLoss: 2n * UNITS_PER_BYC })
   expect(bench.account).toMatchObject({ limit: '2' })
-  expect(hasDone(bench, 0, 'eve', 8n * UNITS_PER_BYC, end)).toBe(true)
+  expect(runUnpaid(bench, 0, 'eve', 8n * UNITS_PER_BYC, end)).toBe(true)
   expect(bench.account).toMatchObject({ limit: '2' })
-  expect(hasDone(bench, 1, undefined, 1n, end)).toBe(true)
+  expect(runUnpaid(bench, 1, undefined, 1n, end)).toBe(true)
 })
 
 it.each([
@@ -70,15 +70,15 @@ it.each([
 ])('one member leaving %s undecided does not block other users, but two do', (_, count, listBytes) => {
   const bench = new Bench()
   bench.meet(0, '', HOST)
-  hasDone(bench, 0, 'eve', 1n, 'never decides on')
+  runUnpaid(bench, 0, 'eve', 1n, 'never decides on')
   const [result] = bench.state.attempts.values()
   if (result === undefined || !isFinished(result)) expect.fail()
   const leave = (member: string): void => {
     for (let i = 0; i < count; i++) bench.state.attempts.set(`${member} ${i}`, { ...result, member, listBytes })
   }
   leave('eve')
-  const done = ['eve', 'bob', undefined].map((member, i) => hasDone(bench, 1 + i, member, 1n, 'never decides on'))
+  const done = ['eve', 'bob', undefined].map((member, i) => runUnpaid(bench, 1 + i, member, 1n, 'never decides on'))
   expect([done, bench.state.attempts.size - count]).toEqual([[false, true, true], 3])
   leave('made up')
-  expect(['eve', 'bob', undefined].some((member, i) => hasDone(bench, 4 + i, member, 1n, 'rejects'))).toBe(false)
+  expect(['eve', 'bob', undefined].some((member, i) => runUnpaid(bench, 4 + i, member, 1n, 'rejects'))).toBe(false)
 })

@@ -3,11 +3,11 @@ import { describe, expect, it } from 'vitest'
 import type { Announce } from '../../src/protocol/control.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
 import {
-  ASKED_BY_HOST,
-  MOST_ASKED,
-  MOST_ASKED_FOR_ONE,
-  MOST_WAITING,
-  type PriceAnswer,
+  PRICE_SCRIPT_RATE,
+  MAX_PRICE_SCRIPTS,
+  MAX_PRICE_SCRIPTS_PER_HOST,
+  MAX_QUEUED_PRICE_REQUESTS,
+  type PriceResponse,
   PriceQueue
 } from '../../src/worker/pricing.ts'
 import { type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
@@ -18,10 +18,10 @@ import { announceOf } from './bench.ts'
 const SCRIPT_MS = 1000
 
 /** Starts every query that may run now and returns their coordinators. */
-function begun(lines: PriceQueue): string[] {
+function startReady(queue: PriceQueue): string[] {
   const all: string[] = []
-  for (let next = lines.next(); next !== undefined; next = lines.next()) {
-    lines.ask(next)
+  for (let next = queue.next(); next !== undefined; next = queue.next()) {
+    queue.markRunning(next)
     all.push(next.coordinator)
   }
   return all
@@ -29,40 +29,40 @@ function begun(lines: PriceQueue): string[] {
 
 describe('PriceQueue', () => {
   it('reserves a slot for the next coordinator, then shares fairly', () => {
-    const lines = new PriceQueue()
+    const queue = new PriceQueue()
     const wait = (coordinator: string, jobId: string): boolean =>
-      lines.wait({ coordinator, charged: coordinator, announce: announceOf(jobId), since: 0 })
+      queue.enqueue({ coordinator, charged: coordinator, announce: announceOf(jobId), since: 0 })
     for (let i = 0; i < 100; i++) wait('greedy', `j${i}`)
-    expect(begun(lines)).toEqual(['greedy', 'greedy', 'greedy'])
+    expect(startReady(queue)).toEqual(['greedy', 'greedy', 'greedy'])
     for (const coordinator of ['a', 'b', 'c']) wait(coordinator, 'j')
-    expect(begun(lines)).toEqual(['a'])
+    expect(startReady(queue)).toEqual(['a'])
     const order = Array.from({ length: 3 }, (_, i) => {
-      lines.answered(`greedy/j${i}/1`)
-      return begun(lines)
+      queue.markDone(`greedy/j${i}/1`)
+      return startReady(queue)
     }).flat()
     expect(order, 'whoever holds none comes before whoever holds some').toEqual(['b', 'c', 'greedy'])
   })
 
   it('gives a host no extra slots for extra keys (Sybil attack)', () => {
-    const lines = new PriceQueue()
+    const queue = new PriceQueue()
     for (const [coordinator, charged] of [
       ...Array.from({ length: 9 }, (_, i) => [`c${i}`, 'host']),
       ['honest', 'home']
     ])
-      lines.wait({ coordinator: coordinator ?? '', charged: charged ?? '', announce: announceOf('j'), since: 0 })
-    expect(begun(lines)).toEqual(['c0', 'honest', 'c1', 'c2'])
+      queue.enqueue({ coordinator: coordinator ?? '', charged: charged ?? '', announce: announceOf('j'), since: 0 })
+    expect(startReady(queue)).toEqual(['c0', 'honest', 'c1', 'c2'])
   })
 
   it('rate-limits script runs per untrusted host', () => {
-    const lines = new PriceQueue()
+    const queue = new PriceQueue()
     const askedAt = (since: number): number =>
       Array.from({ length: 1000 }).flatMap((_, round) => {
-        lines.wait({ coordinator: `c${round}`, charged: 'host', announce: announceOf('j', round), since })
-        const started = begun(lines)
-        lines.answered(`c${round}/j/${round}`)
+        queue.enqueue({ coordinator: `c${round}`, charged: 'host', announce: announceOf('j', round), since })
+        const started = startReady(queue)
+        queue.markDone(`c${round}/j/${round}`)
         return started
       }).length
-    expect([askedAt(0), askedAt(1000)]).toEqual([ASKED_BY_HOST.atOnce, ASKED_BY_HOST.perSecond])
+    expect([askedAt(0), askedAt(1000)]).toEqual([PRICE_SCRIPT_RATE.atOnce, PRICE_SCRIPT_RATE.perSecond])
   })
 
   it('never lets one coordinator exceed its share while another waits', () => {
@@ -74,19 +74,19 @@ describe('PriceQueue', () => {
     )
     fc.assert(
       fc.property(fc.array(event, { maxLength: 200 }), events => {
-        const lines = new PriceQueue()
+        const queue = new PriceQueue()
         const waiting = new Set<string>()
         const held = (of: string): number =>
-          [...lines.asked.values()].filter(({ coordinator: whose }) => whose === of).length
+          [...queue.asked.values()].filter(({ coordinator: whose }) => whose === of).length
         for (const it of events) {
-          if ('answers' in it) lines.answered([...lines.asked.keys()][it.answers] ?? '')
+          if ('answers' in it) queue.markDone([...queue.asked.keys()][it.answers] ?? '')
           else if ('leaves' in it) {
-            lines.leave(it.leaves)
+            queue.leave(it.leaves)
             for (const one of waiting) if (one.startsWith(`${it.leaves}/`)) waiting.delete(one)
           } else {
-            const known = lines.asked.has(`${it.coordinator}/j${it.job}/${it.round}`)
+            const known = queue.asked.has(`${it.coordinator}/j${it.job}/${it.round}`)
             if (
-              lines.wait({
+              queue.enqueue({
                 coordinator: it.coordinator,
                 charged: it.coordinator,
                 announce: announceOf(`j${it.job}`, it.round),
@@ -96,18 +96,20 @@ describe('PriceQueue', () => {
             )
               waiting.add(`${it.coordinator}/j${it.job}`)
           }
-          for (let next = lines.next(); next !== undefined; next = lines.next()) {
+          for (let next = queue.next(); next !== undefined; next = queue.next()) {
             const least = Math.min(...[...waiting].map(one => held(one.split('/')[0] ?? '')))
             expect(held(next.coordinator), 'who holds least comes first').toBe(least)
             expect(waiting.delete(`${next.coordinator}/${next.announce.jobId}`), 'what waited, and once').toBe(true)
-            lines.ask(next)
+            queue.markRunning(next)
           }
-          const counts = [...new Set([...lines.asked.values()].map(({ coordinator: whose }) => whose))].map(held)
-          expect(lines.asked.size).toBeLessThanOrEqual(MOST_ASKED)
-          expect(Math.max(0, ...counts)).toBeLessThanOrEqual(MOST_ASKED_FOR_ONE)
-          expect(waiting.size > 0 && lines.asked.size === 0, 'nobody waits for nothing').toBe(false)
+          const counts = [...new Set([...queue.asked.values()].map(({ coordinator: whose }) => whose))].map(held)
+          expect(queue.asked.size).toBeLessThanOrEqual(MAX_PRICE_SCRIPTS)
+          expect(Math.max(0, ...counts)).toBeLessThanOrEqual(MAX_PRICE_SCRIPTS_PER_HOST)
+          expect(waiting.size > 0 && queue.asked.size === 0, 'nobody waits for nothing').toBe(false)
           for (const of of 'abcdef')
-            expect([...waiting].filter(one => one.startsWith(`${of}/`)).length).toBeLessThanOrEqual(MOST_WAITING)
+            expect([...waiting].filter(one => one.startsWith(`${of}/`)).length).toBeLessThanOrEqual(
+              MAX_QUEUED_PRICE_REQUESTS
+            )
         }
       })
     )
@@ -118,7 +120,7 @@ describe('a worker whose owner has a price script', () => {
   function worker(): {
     readonly state: WorkerState
     readonly hear: (peer: string, announce: Announce, at?: number) => WorkerTurn
-    readonly answer: (key: string, at?: number, answer?: PriceAnswer) => WorkerTurn
+    readonly answer: (key: string, at?: number, answer?: PriceResponse) => WorkerTurn
     readonly now: number
   } {
     const network = new SimulatedNetwork(53)
@@ -165,7 +167,7 @@ describe('a worker whose owner has a price script', () => {
   it('bids promptly for one coordinator while another floods it', () => {
     const { state, hear, answer } = worker()
     for (let i = 0; i < 100; i++) hear('coordinator', announceOf(`j${i}`))
-    expect(state.priceQueue.asked.size).toBe(MOST_ASKED_FOR_ONE)
+    expect(state.priceQueue.asked.size).toBe(MAX_PRICE_SCRIPTS_PER_HOST)
     expect(said(hear('coordinator', announceOf('j-more')))).toEqual([['coordinator', 'PRICE_SCRIPT_FAILED']])
     expect(asked(hear('other', announceOf('mine')))).toEqual(['other/mine/1'])
     expect(said(answer('other/mine/1'))).toEqual([['other', 5n]])

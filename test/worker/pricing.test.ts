@@ -8,7 +8,7 @@ import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import type { RequirementsView } from '../../src/model/machine.ts'
 import { viewAuctions } from '../../src/worker/auction-history.ts'
 import { rulesOf } from '../../src/worker/owner/settings.ts'
-import { askScript, readAnswer } from '../../src/worker/price-script.ts'
+import { runPriceScript, parsePriceOutput } from '../../src/worker/price-script.ts'
 import { workerStatus } from '../../src/worker/reports.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
@@ -91,7 +91,7 @@ describe('a price script', () => {
     return [file]
   }
   const ask = async (body: string, timeoutMs = 5000, signal = never) =>
-    await askScript(
+    await runPriceScript(
       { key: '', command: await script(body), timeoutMs, job: JSON.stringify({ job: ID, workMs: 1000 }) },
       signal
     )
@@ -126,11 +126,11 @@ describe('a price script', () => {
 
   it('fails if it is missing or the worker is shutting down', async () => {
     expect(
-      (await askScript({ key: '', command: [join(dir, 'nothing')], timeoutMs: 5000, job: '{}' }, never)).kind
+      (await runPriceScript({ key: '', command: [join(dir, 'nothing')], timeoutMs: 5000, job: '{}' }, never)).kind
     ).toBe('failed')
-    expect((await askScript({ key: '', command: ['price\0script'], timeoutMs: 5000, job: '{}' }, never)).kind).toBe(
-      'failed'
-    )
+    expect(
+      (await runPriceScript({ key: '', command: ['price\0script'], timeoutMs: 5000, job: '{}' }, never)).kind
+    ).toBe('failed')
     expect(await ask('sleep 60', 5000, AbortSignal.abort())).toEqual({
       kind: 'failed',
       why: 'the worker is shutting down'
@@ -140,7 +140,7 @@ describe('a price script', () => {
   it('never yields a negative price from arbitrary output', () => {
     fc.assert(
       fc.property(fc.oneof(fc.string(), fc.json()), text => {
-        const answer = readAnswer(text)
+        const answer = parsePriceOutput(text)
         if (answer.kind === 'price') expect(answer.price >= 0n).toBe(true)
       })
     )
@@ -187,6 +187,6 @@ describe('a price script', () => {
 
 it('runs a price script in "/" so that it cannot load planted modules', async () => {
   const command = ['sh', '-c', 'echo "{\\"no\\": \\"in $(pwd).\\"}"']
-  const answer = await askScript({ key: '', command, timeoutMs: 5000, job: '{}' }, new AbortController().signal)
+  const answer = await runPriceScript({ key: '', command, timeoutMs: 5000, job: '{}' }, new AbortController().signal)
   expect(JSON.stringify(answer)).toContain('in /.')
 })

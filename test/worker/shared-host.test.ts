@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { pack } from 'tar-stream'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { FolderImageStore } from '../../src/runtime/containers/folder-image-store.ts'
+import { DirectoryImageStore } from '../../src/runtime/containers/folder-image-store.ts'
 import { TaskImages } from '../../src/runtime/containers/task-images.ts'
 import type { Image, ImagePart } from '../../src/model/machine.ts'
 import { DEFAULT_IMAGE_RULES } from '../../src/model/owner-rules.ts'
@@ -17,7 +17,7 @@ let images: TaskImages
 beforeEach(async () => {
   stores = await TwoStores.open()
   const dir = scratch()
-  const store = await FolderImageStore.open(dir)
+  const store = await DirectoryImageStore.open(dir)
   images = await TaskImages.open({ store, rules: DEFAULT_IMAGE_RULES, names: undefined, dir, log: () => undefined })
   stores.fetchImage = async (image, from, { imagePart, signal }, sender) => {
     await images.acquire(image, imagePart, signal, from, sender)
@@ -68,14 +68,16 @@ it.each([
 
 it('a forged image with the same config does not poison the genuine one', async () => {
   const image = await imageOf('public')
-  const lie = { ...image, layers: [await stores.there.put(Buffer.alloc(1024))] }
+  const forgedImage = { ...image, layers: [await stores.there.put(Buffer.alloc(1024))] }
   const { signal } = new AbortController()
   const source = async ({ sha256 }: ImagePart) => await Promise.resolve(stores.there.open(sha256))
   // The forged image is still loading when the genuine one is requested.
-  const found = vi.spyOn(FolderImageStore.prototype, 'find')
+  const found = vi.spyOn(DirectoryImageStore.prototype, 'find')
   onTestFinished(() => found.mockRestore())
   found.mockResolvedValueOnce(undefined).mockResolvedValueOnce(undefined)
-  const loads = await Promise.allSettled([lie, image].map(async it => await images.acquire(it, source, signal, 'c')))
+  const loads = await Promise.allSettled(
+    [forgedImage, image].map(async it => await images.acquire(it, source, signal, 'c'))
+  )
   expect(loads.map(({ status }) => status)).toEqual(['rejected', 'fulfilled'])
 })
 

@@ -9,7 +9,7 @@ import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.
 import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { type ContentWait, type LeasedTask, localKey } from '../../src/worker/attempts.ts'
-import { GivenContent } from '../../src/storage/given-content.ts'
+import { ContentProvenance } from '../../src/storage/given-content.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { type TaskHook, TaskRunner } from '../../src/worker/task-runner.ts'
@@ -22,7 +22,7 @@ export class TwoStores {
   readonly there: OpenBlobStore
   readonly here: OpenBlobStore
   readonly holds = new ContentLocks()
-  readonly given = new GivenContent()
+  readonly given = new ContentProvenance()
   readonly fetched: string[] = []
   /** Content waits reported by the runner. */
   readonly waits: (readonly [key: string, wait: ContentWait | undefined])[] = []
@@ -35,7 +35,7 @@ export class TwoStores {
   /** Called before each transfer. */
   onFetch: (ref: BlobRef, signal: AbortSignal) => Promise<void> = () => Promise.resolve()
   /** Called before each send, to simulate backpressure. */
-  hasRoom: (message: Message, signal: AbortSignal) => Promise<boolean> = () => Promise.resolve(true)
+  hasCapacity: (message: Message, signal: AbortSignal) => Promise<boolean> = () => Promise.resolve(true)
   /** The stub app. Returns result files by path. */
   app: (task: Task, io: TaskIo) => Promise<Readonly<Record<string, string>>> = () =>
     Promise.resolve({ 'out.bin': 'done' })
@@ -62,7 +62,8 @@ export class TwoStores {
       locks: this.holds,
       given: this.given,
       transport: {
-        sendBehind: async (_, message, signal) => (await this.hasRoom(message, signal)) && this.sent.push(message) > 0,
+        sendBehind: async (_, message, signal) =>
+          (await this.hasCapacity(message, signal)) && this.sent.push(message) > 0,
         secrets: () => Promise.resolve({}),
         fetch: async (_, ref, into, signal) => {
           await this.onFetch(ref, signal)

@@ -25,7 +25,7 @@ describe('task log forwarding', () => {
 
   it('flushes the log sequentially before the task completes', async () => {
     let atOnce = 0
-    stores.hasRoom = async () => {
+    stores.hasCapacity = async () => {
       const isAlone = ++atOnce === 1
       await new Promise(resolve => setImmediate(resolve))
       atOnce--
@@ -42,7 +42,7 @@ describe('task log forwarding', () => {
   it('truncates a log under backpressure on recall, with a notice', async () => {
     const attempt = await stores.attempt(0, await stores.spec())
     const recall = new AbortController()
-    stores.hasRoom = async ({ log }, signal) => {
+    stores.hasCapacity = async ({ log }, signal) => {
       if (log?.text.startsWith('x') !== true) return true
       const gaveUp = once(signal, 'abort')
       recall.abort()

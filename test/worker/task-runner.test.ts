@@ -205,7 +205,7 @@ describe('TaskRunner', () => {
     expect(stores.unused).not.toContain(first.app)
     // The quota drops to zero.
     stores.diskMiB = 0
-    stores.runner.makeRoom()
+    stores.runner.evictUnusedBundles()
     await expect.poll(() => stores.unused).toContain(first.app)
   })
 

@@ -15,7 +15,7 @@ function leaseLong(bench: Bench, chunk: number): void {
 }
 
 /** Finishes all remaining tasks and returns their count. */
-function workOff(bench: Bench, ranMs: number): number {
+function finishAll(bench: Bench, ranMs: number): number {
   for (let done = 0; ; done++) {
     const next = [...bench.state.attempts.values()].find(attempt => !isFinished(attempt))
     if (next === undefined) return done
@@ -38,7 +38,7 @@ it.each([
     if (keys > 1 && chunk >= 60 - keys) bench.turn({ kind: 'peer-down', peer: bench.peer })
   }
   // Three tasks exhaust two users' credit; four more are running by then.
-  expect(workOff(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
+  expect(finishAll(bench, 0.9 * HOUR_MS)).toBeLessThanOrEqual(7)
 })
 
 it('a host cannot exceed its credit by recalling tasks before their estimated end', () => {
@@ -73,7 +73,7 @@ it('releases queued leases with CREDIT_LIMIT only once credit runs out', () => {
   expect(declined()).toEqual([])
   bench.finish(1, HOUR_MS)
   expect(declined()).toEqual(Array.from({ length: 14 }, () => 'CREDIT_LIMIT'))
-  expect(workOff(bench, 1000)).toBe(4)
+  expect(finishAll(bench, 1000)).toBe(4)
 })
 
 it('declines a repeated lease while its recalled task is still running', () => {

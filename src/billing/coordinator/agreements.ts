@@ -2,16 +2,16 @@ import { executionsWanted } from '../../coordinator/scheduling/work-left.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
 import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
-import { type AgreedPay, agreedPay, limited } from '../../market/pricing.ts'
-import { MOST_UNITS } from '../../model/bytechip.ts'
+import { type AgreedPay, agreedPay, cappedPay } from '../../market/pricing.ts'
+import { MAX_UNITS } from '../../model/bytechip.ts'
 import { type Attempt, attemptsIn, hostOf } from '../../coordinator/attempt.ts'
 import type { Award } from '../../coordinator/awards.ts'
-import { workersThere } from '../../verification/collusion/credit.ts'
+import { presentWorkers } from '../../verification/collusion/credit.ts'
 import { participants } from '../../coordinator/scheduling/eligibility.ts'
 import { workMs } from '../../coordinator/scheduling/estimates.ts'
 import { chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { fundsOf, takeFunds } from './funds.ts'
+import { fundsOf, fundEscrow } from './funds.ts'
 import { billingOf, billingPolicy } from './policy.ts'
 import { askedPrice } from './prices.ts'
 import { releaseUnused } from './settlement.ts'
@@ -21,13 +21,13 @@ import { releaseUnused } from './settlement.ts'
 
 /** True if the job can fund another chunk for this worker. Own workers need no funds. */
 export function canAfford(turn: Turn, job: Job, award: Award): boolean {
-  return !billingPolicy(turn.state, job, award.worker).usesEscrow || moneyFor(turn, job, award) !== undefined
+  return !billingPolicy(turn.state, job, award.worker).usesEscrow || maxHoldFor(turn, job, award) !== undefined
 }
 
 /** True if the job can afford at most half the hosts. A coalition could bid zero and be left to verify itself. */
-export function affordsTooFew(turn: Turn, job: Job): boolean {
+export function cannotAffordMajority(turn: Turn, job: Job): boolean {
   const { state } = turn
-  const all = workersThere(state, job)
+  const all = presentWorkers(state, job)
   const afforded = all.filter(worker => {
     const { peer } = worker
     const award = job.awards.get(peer) ?? job.extraAwards.get(peer)
@@ -39,16 +39,16 @@ export function affordsTooFew(turn: Turn, job: Job): boolean {
 }
 
 /** Releases surplus holds if a worker is waiting for funds. Returns true if any were released. */
-export function findMoney(turn: Turn, job: Job): boolean {
+export function reclaimFunds(turn: Turn, job: Job): boolean {
   return [...job.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
 }
 
 /** Payment terms for the worker's next lease, capped at the available funds. */
 export function agreementFor(turn: Turn, job: Job, award: Award): Required<AgreedPay> {
-  if (!billingPolicy(turn.state, job, award.worker).usesEscrow) return longestRun(job, award, MOST_UNITS)
+  if (!billingPolicy(turn.state, job, award.worker).usesEscrow) return longestRun(job, award, MAX_UNITS)
   const agreed = longestRun(job, award)
-  const money = moneyFor(turn, job, award) ?? agreed.price
-  return money < agreed.price ? limited(agreed, money) : agreed
+  const money = maxHoldFor(turn, job, award) ?? agreed.price
+  return money < agreed.price ? cappedPay(agreed, money) : agreed
 }
 
 /** Pay at the bid rate for a full task timeout, capped at the maximum chunk price. */
@@ -57,7 +57,7 @@ function longestRun({ record }: Job, { price, estimatedMs }: Award, limit = reco
 }
 
 /** Maximum hold for the worker's next lease, in units; undefined if it must wait. */
-function moneyFor(turn: Turn, job: Job, award: Award): bigint | undefined {
+function maxHoldFor(turn: Turn, job: Job, award: Award): bigint | undefined {
   const { ledger, workers } = turn.state
   const funds = fundsOf(turn, job)
   const { price } = longestRun(job, award)
@@ -111,7 +111,7 @@ function countShares({ state }: Turn, job: Job): Shares {
 /** Reserves the price of a new attempt in the job's escrow account. */
 export function holdPayment(turn: Turn, job: Job, id: AttemptId, attempt: Attempt): void {
   if (!billingOf(attempt).usesEscrow) return
-  takeFunds(turn, job, attempt.price)
+  fundEscrow(turn, job, attempt.price)
   turn.book({
     key: `lease:${attemptKey(id)}`,
     transfers: [

@@ -21,21 +21,21 @@ function bytesOfChannel(channel: PayerChannel | undefined): number {
 }
 
 /** Charges a channel's change in size to its host. Call before replacing the stored channel. */
-export function countChannel({ state, now, hostsPaid }: Turn, channel: PayerChannel): void {
+export function chargeChannelQuota({ state, now, hostsPaid }: Turn, channel: PayerChannel): void {
   const host = hostsPaid.get(channel.payee) ?? state.workers.get(channel.payee)?.network
   if (host === undefined) return
   const more = bytesOfChannel(channel) - bytesOfChannel(state.channels.get(channel.payee))
   state.channelsUntil.set(host, Math.max(now, state.channelsUntil.get(host) ?? 0) + more * MS_PER_BYTE)
 }
 
-const NO_ROOM = reason(
+const QUOTA_EXCEEDED = reason(
   'NO_ANSWER',
   'its host has too many receipts stored here: work resumes once they are acknowledged, or in a few days'
 )
 
 /** Why a worker is over quota, if it is. Keys with substantial earnings are necessarily few, and exempt. */
-export function noRoomForChannel(state: CoordinatorState, worker: WorkerView, now: number): Reason | undefined {
+export function channelQuotaReason(state: CoordinatorState, worker: WorkerView, now: number): Reason | undefined {
   const until = worker.network === undefined ? 0 : (state.channelsUntil.get(worker.network) ?? 0)
   if (until - now <= LIMITS.receiptBytes * MS_PER_BYTE) return undefined
-  return state.ledger.account(peerAccount(worker.peer)).creditsPosted < BASE_CREDIT ? NO_ROOM : undefined
+  return state.ledger.account(peerAccount(worker.peer)).creditsPosted < BASE_CREDIT ? QUOTA_EXCEEDED : undefined
 }

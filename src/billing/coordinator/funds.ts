@@ -2,7 +2,7 @@ import { executionsWanted } from '../../coordinator/scheduling/work-left.ts'
 import { runsHere } from '../../verification/local-checks.ts'
 import { type Account, available, balance, escrowAccount, MINT, peerAccount, userAccount } from '../ledger/accounts.ts'
 import type { Transfer } from '../ledger/journal-entry.ts'
-import { CHOSEN_KEY } from '../ledger/ledger.ts'
+import { CLIENT_KEY_PREFIX } from '../ledger/ledger.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -21,7 +21,7 @@ import { hasFreeWorkers } from './policy.ts'
 
 /** Units the job can still spend: unused escrow plus what it may withdraw. */
 export function fundsOf(turn: Turn, job: Job): bigint {
-  return available(escrowOf(turn.state, job)) + takeable(turn, job)
+  return available(escrowOf(turn.state, job)) + withdrawable(turn, job)
 }
 
 function escrowOf({ ledger }: CoordinatorState, { record }: Job) {
@@ -29,20 +29,20 @@ function escrowOf({ ledger }: CoordinatorState, { record }: Job) {
 }
 
 /** The accounts that fund a user's jobs, in withdrawal order. */
-function purseAccounts({ ledger, contributors }: CoordinatorState, user: string): readonly Account[] {
+function fundingAccounts({ ledger, contributors }: CoordinatorState, user: string): readonly Account[] {
   const workers = [...contributors].filter(([, owner]) => owner === user).map(([worker]) => peerAccount(worker))
   return [userAccount(user), ...workers].map(id => ledger.account(id))
 }
 
 /** Units available for a user's jobs. */
-export function purseOf(state: CoordinatorState, user: string): bigint {
-  return purseAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
+export function userFunds(state: CoordinatorState, user: string): bigint {
+  return fundingAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
 }
 
-function takeable(turn: Turn, job: Job): bigint {
+function withdrawable(turn: Turn, job: Job): bigint {
   const { user } = job.record
   const left = budgetLeft(turn.state, job)
-  const limits = [purseOf(turn.state, user), limitLeft(turn, user) ?? left]
+  const limits = [userFunds(turn.state, user), limitLeft(turn, user) ?? left]
   return limits.reduce((least, limit) => (limit < least ? limit : least), left)
 }
 
@@ -56,13 +56,13 @@ function budgetLeft(state: CoordinatorState, job: Job): bigint {
 const MARGIN_PERCENT = 125n
 
 /** Moves the price of a lease into escrow, along with the job's estimated remaining cost. */
-export function takeFunds(turn: Turn, job: Job, price: bigint): void {
+export function fundEscrow(turn: Turn, job: Job, price: bigint): void {
   const { state } = turn
-  const there = available(escrowOf(state, job))
-  if (there >= price) return
-  const most = takeable(turn, job)
-  const rest = (price * BigInt(Math.max(1, executionsWanted(job))) * MARGIN_PERCENT) / 100n - there
-  const missing = price - there
+  const onHand = available(escrowOf(state, job))
+  if (onHand >= price) return
+  const most = withdrawable(turn, job)
+  const rest = (price * BigInt(Math.max(1, executionsWanted(job))) * MARGIN_PERCENT) / 100n - onHand
+  const missing = price - onHand
   const wanted = rest > missing ? rest : missing
   const amount = wanted < most ? wanted : most
   turn.book({ key: `funds:${job.record.id}:${state.ledger.head.seq}`, transfers: withdrawals(state, job, amount) })
@@ -73,7 +73,7 @@ function withdrawals(state: CoordinatorState, { record }: Job, amount: bigint): 
   const credit = escrowAccount(record.id)
   const transfers: Transfer[] = []
   let left = amount
-  for (const account of purseAccounts(state, record.user)) {
+  for (const account of fundingAccounts(state, record.user)) {
     const part = available(account) < left ? available(account) : left
     if (part <= 0n) continue
     transfers.push({ kind: 'direct', debit: account.id, credit, amount: part, ref: { job: record.id, note: 'funds' } })
@@ -90,30 +90,30 @@ export function checkFunds(turn: Turn, job: Job): void {
   const { state } = turn
   const { record, needs } = job
   if (hasFreeWorkers(state, job) || runsHere(state, job)) return
-  const there = purseOf(state, record.user)
+  const onHand = userFunds(state, record.user)
   const chunk = chunkPrice(needs, workMs(job), 1000)
   const least = chunk < record.budget ? chunk : record.budget
   checkLimit(turn, record.user, record.spec.config.budget === undefined ? least : record.budget)
-  if (there < least)
-    throw new NightshiftError('NS_E_FUNDS', emptyPurse(state, record), { remedy: whatHelps(state, record) })
-  if (record.spec.config.budget === undefined || there >= record.budget) return
+  if (onHand < least)
+    throw new NightshiftError('NS_E_FUNDS', emptyAccountText(state, record), { remedy: topUpRemedy(state, record) })
+  if (record.spec.config.budget === undefined || onHand >= record.budget) return
   throw new NightshiftError(
     'NS_E_FUNDS',
     `the job may cost ${formatByc(record.budget)} BYC, ` +
-      `and the account has ${formatByc(there)} BYC${takenByJobs(state, record)}`,
-    { remedy: `lower --budget, or ${whatHelps(state, record)}` }
+      `and the account has ${formatByc(onHand)} BYC${escrowNote(state, record)}`,
+    { remedy: `lower --budget, or ${topUpRemedy(state, record)}` }
   )
 }
 
-function whatHelps({ config }: CoordinatorState, { user }: JobRecord): string {
+function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord): string {
   return `add funds with "nightshift wallet topup AMOUNT${user === config.user ? '' : ` --user ${user}`}"`
 }
 
-function emptyPurse(state: CoordinatorState, record: JobRecord): string {
-  return `the account is empty: it has ${formatByc(purseOf(state, record.user))} BYC${takenByJobs(state, record)}`
+function emptyAccountText(state: CoordinatorState, record: JobRecord): string {
+  return `the account is empty: it has ${formatByc(userFunds(state, record.user))} BYC${escrowNote(state, record)}`
 }
 
-function takenByJobs(state: CoordinatorState, { user }: JobRecord): string {
+function escrowNote(state: CoordinatorState, { user }: JobRecord): string {
   const theirs = [...state.jobs.values()].filter(({ record }) => record.user === user)
   const taken = theirs.reduce((sum, job) => sum + balance(escrowOf(state, job)), 0n)
   return taken === 0n ? '' : `; jobs have taken ${formatByc(taken)} BYC, and give back what they do not use`
@@ -138,7 +138,7 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
     )
   return reason(
     'PURSE_EMPTY',
-    `${emptyPurse(state, job.record)}; the next chunk costs ${formatByc(price)} BYC: ${whatHelps(state, job.record)}`
+    `${emptyAccountText(state, job.record)}; the next chunk costs ${formatByc(price)} BYC: ${topUpRemedy(state, job.record)}`
   )
 }
 
@@ -151,7 +151,7 @@ export function topUp(
   const { ledger } = turn.state
   turn.book({
     // separate prefixes: a caller's key could equal a sequence number
-    key: key === undefined ? `top-up-after:${ledger.head.seq}` : CHOSEN_KEY + key,
+    key: key === undefined ? `top-up-after:${ledger.head.seq}` : CLIENT_KEY_PREFIX + key,
     transfers: [{ kind: 'direct', debit: MINT, credit: userAccount(user), amount, ref: { note } }]
   })
 }

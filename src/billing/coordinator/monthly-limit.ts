@@ -5,7 +5,7 @@ import { SPENDING } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 
 /** Months of history kept. */
-const MOST_MONTHS = 24
+const MAX_MONTHS = 24
 
 /** The calendar month, in UTC, as `2026-12`. */
 const monthOf = (now: number): string => new Date(now).toISOString().slice(0, 7)
@@ -16,7 +16,7 @@ const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(no
 function withSpending(spending: Spending, now: number, units: bigint): Spending {
   const sum = spentIn(spending, now) + units
   const months = Object.entries({ ...spending.months, [monthOf(now)]: sum > 0n ? sum : 0n })
-  const newest = months.sort(([a], [b]) => (a < b ? 1 : -1)).slice(0, MOST_MONTHS)
+  const newest = months.sort(([a], [b]) => (a < b ? 1 : -1)).slice(0, MAX_MONTHS)
   return { ...spending, months: Object.fromEntries(newest) }
 }
 

@@ -1,7 +1,7 @@
 import type { Attempt } from '../../coordinator/attempt.ts'
 import type { Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
-import { MOST_UNITS } from '../../model/bytechip.ts'
+import { MAX_UNITS } from '../../model/bytechip.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { holdIdOf } from '../ledger/accounts.ts'
 
@@ -35,7 +35,7 @@ const FREE: BillingPolicy = {
   resultBatchMs: 50,
   attemptFields: { own: true },
   cost: () => 0n,
-  priceLimit: () => MOST_UNITS,
+  priceLimit: () => MAX_UNITS,
   holdId: () => ''
 }
 

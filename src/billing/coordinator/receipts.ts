@@ -21,10 +21,10 @@ import {
   UNKNOWN_RECEIPTS
 } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { countChannel } from './channel-room.ts'
+import { chargeChannelQuota } from './channel-room.ts'
 
 /** Retransmission interval for unacknowledged receipts. */
-const SEND_AGAIN_MS = 10_000
+const RESEND_INTERVAL_MS = 10_000
 
 export function channelOf(state: CoordinatorState, worker: string): PayerChannel {
   return state.channels.get(worker) ?? newPayerChannel(state.self, worker)
@@ -50,7 +50,7 @@ function issueAll(turn: Turn, worker: string): void {
     const { channel, issued } = issueReceipt(channelOf(turn.state, worker), turn.state.ledger.head, turn.state.signer)
     if (issued === undefined) return
     saveChannel(turn, channel)
-    turn.write(UNACKED_RECEIPTS.put([worker, issued.receipt.seq], textsOf(issued)))
+    turn.write(UNACKED_RECEIPTS.put([worker, issued.receipt.seq], toStored(issued)))
     // Before its handshake, a worker may hold a newer receipt than a restored ledger knows. Conflicting receipts would
     // make it ban this coordinator.
     if (turn.state.workers.get(worker)?.greetedAt === undefined) continue
@@ -68,7 +68,7 @@ export function onReceiptAck(turn: Turn, worker: string, wire: ReceiptAck): void
     if (channel === before || channel.acked === undefined) return
     for (const receipt of before.unacked)
       if (receipt.receipt.seq <= ack.seq) turn.write(UNACKED_RECEIPTS.delete([worker, receipt.receipt.seq]))
-    turn.write(ACKED_RECEIPTS.put(worker, { ...textsOf(channel.acked.receipt), countersignature: ack.signature }))
+    turn.write(ACKED_RECEIPTS.put(worker, { ...toStored(channel.acked.receipt), countersignature: ack.signature }))
     saveChannel(turn, channel)
     turn.receiptsDue.add(worker)
   } catch (error) {
@@ -90,11 +90,11 @@ export function resendReceipts(turn: Turn, worker: string, has: number): void {
 }
 
 /** Retransmits receipts whose acknowledgement is overdue. */
-export function chaseReceipts(turn: Turn, worker: WorkerView): void {
+export function resendOverdueReceipts(turn: Turn, worker: WorkerView): void {
   // they could conflict with the lost ledger's receipts, and the worker would ban this coordinator
   if (turn.state.ahead.has(worker.peer)) return
   const { unacked, acked } = channelOf(turn.state, worker.peer)
-  if (unacked.length > 0 && turn.now - (worker.receiptsSentAt ?? 0) >= SEND_AGAIN_MS)
+  if (unacked.length > 0 && turn.now - (worker.receiptsSentAt ?? 0) >= RESEND_INTERVAL_MS)
     resendReceipts(turn, worker.peer, acked?.receipt.receipt.seq ?? 0)
 }
 
@@ -104,7 +104,7 @@ function noteSent(turn: Turn, peer: string): void {
 }
 
 export function saveChannel(turn: Turn, channel: PayerChannel): void {
-  countChannel(turn, channel)
+  chargeChannelQuota(turn, channel)
   turn.state.channels.set(channel.payee, channel)
   turn.receiptsDue.add(channel.payee)
   const { seq, cumulative, hash, owed } = channel
@@ -119,17 +119,17 @@ export function saveChannel(turn: Turn, channel: PayerChannel): void {
 }
 
 /** Resets the channel to this receipt, discarding conflicting ones. */
-export function resetChannel(turn: Turn, worker: string, truth: SignedReceipt, owed: PayerChannel['owed']): void {
+export function resetChannel(turn: Turn, worker: string, adopted: SignedReceipt, owed: PayerChannel['owed']): void {
   const before = channelOf(turn.state, worker)
   for (const receipt of before.unacked) turn.write(UNACKED_RECEIPTS.delete([worker, receipt.receipt.seq]))
   turn.write(ACKED_RECEIPTS.delete(worker))
   // the receipt and `owed` already include this turn's postings
   turn.posted.delete(worker)
-  const { seq, cumulative } = truth.receipt
-  saveChannel(turn, { ...newPayerChannel(turn.state.self, worker), seq, cumulative, hash: truth.hash, owed })
+  const { seq, cumulative } = adopted.receipt
+  saveChannel(turn, { ...newPayerChannel(turn.state.self, worker), seq, cumulative, hash: adopted.hash, owed })
 }
 
-function textsOf({ body, signature }: SignedReceipt): StoredReceipt {
+function toStored({ body, signature }: SignedReceipt): StoredReceipt {
   return { body, signature }
 }
 
@@ -140,12 +140,12 @@ function textsOf({ body, signature }: SignedReceipt): StoredReceipt {
 export async function loadChannels(store: Store, state: CoordinatorState): Promise<void> {
   const unacked = new Map<string, SignedReceipt[]>()
   for await (const stored of UNACKED_RECEIPTS.values(store)) {
-    const { receipt } = reopened(stored, state)
+    const { receipt } = fromStored(stored, state)
     const { payee } = receipt.receipt
     unacked.set(payee, [...(unacked.get(payee) ?? []), receipt])
   }
   const acked = new Map<string, PayerChannel['acked']>()
-  for await (const [worker, stored] of ACKED_RECEIPTS.entries(store)) acked.set(worker, reopened(stored, state))
+  for await (const [worker, stored] of ACKED_RECEIPTS.entries(store)) acked.set(worker, fromStored(stored, state))
   for await (const [worker, { seq, cumulative, hash, owed }] of CHANNELS.entries(store)) {
     const last = acked.get(worker)
     state.channels.set(worker, {
@@ -160,7 +160,7 @@ export async function loadChannels(store: Store, state: CoordinatorState): Promi
     })
   }
   for await (const [worker, stored] of UNKNOWN_RECEIPTS.entries(store))
-    state.ahead.set(worker, reopened(stored, state).receipt)
+    state.ahead.set(worker, fromStored(stored, state).receipt)
   const paid = [...state.ledger.accounts()]
     .filter(({ id }) => id.startsWith(PEER))
     .map(({ id }) => id.slice(PEER.length))
@@ -193,7 +193,7 @@ export function promised(channel: PayerChannel): bigint {
   return channel.owed.reduce((sum, hold) => sum + hold.amount, channel.cumulative)
 }
 
-function reopened(
+function fromStored(
   { body, signature, countersignature = '' }: StoredReceipt,
   { signer }: CoordinatorState
 ): { readonly receipt: SignedReceipt; readonly signature: string } {

@@ -5,10 +5,17 @@ import type { Transfer } from '../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../ledger/payment-channel.ts'
 import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
 import { payFor, priceFor } from '../../market/pricing.ts'
-import { type Attempt, attemptsIn, become, hostOf, listSize, type RevealedAttempt } from '../../coordinator/attempt.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  transitionAttempt,
+  hostOf,
+  listSize,
+  type RevealedAttempt
+} from '../../coordinator/attempt.ts'
 import { setChunkState } from '../../coordinator/scheduling/attempts.ts'
-import { workersThere } from '../../verification/collusion/credit.ts'
-import { calibrationOf, timesShown } from '../../coordinator/scheduling/estimates.ts'
+import { presentWorkers } from '../../verification/collusion/credit.ts'
+import { calibrationOf, hostDurations } from '../../coordinator/scheduling/estimates.ts'
 import { type Chunk, chunksAt, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { SHORT_LIST } from '../../coordinator/tables.ts'
@@ -18,9 +25,9 @@ import { billingOf } from './policy.ts'
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
 /** Maximum unpaid verified chunks per job. Their attempts stay in memory until paid. */
-const MOST_UNPAID = 2048
+const MAX_UNPAID_CHUNKS = 2048
 /** Maximum files in unpaid results, across all jobs. */
-const MOST_UNPAID_FILES = 1_000_000
+const MAX_UNPAID_FILES = 1_000_000
 /** Holds that one ledger entry posts or reduces. */
 const TRANSFERS_PER_ENTRY = 256
 
@@ -28,7 +35,7 @@ const TRANSFERS_PER_ENTRY = 256
  * Queues payment for an accepted chunk. Settlement happens when the job ends, after `SETTLE_AFTER_MS`, or once a
  * worker is owed half its credit limit. A result proved wrong before then is not paid.
  */
-export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
+export function queuePayment(turn: Turn, job: Job, chunk: Chunk): void {
   const owed = attemptsToPay(chunk)
   if (owed.length === 0 && !job.late.has(chunk.index)) {
     settleChunks(turn, job, [chunk])
@@ -41,15 +48,15 @@ export function owePay(turn: Turn, job: Job, chunk: Chunk): void {
     if (asksToSettle(turn.state.unpaid.get(worker) ?? 0n, creditLimit(BASE_CREDIT, settled, 0n)))
       settleWorker(turn, worker)
   }
-  if (job.unpaid.size > MOST_UNPAID || isOneListTooMany(turn.state, chunk)) settleJob(turn, job)
+  if (job.unpaid.size > MAX_UNPAID_CHUNKS || exceedsUnpaidFileLimit(turn.state, chunk)) settleJob(turn, job)
 }
 
-function isOneListTooMany({ openJobs }: CoordinatorState, newest: Chunk): boolean {
-  // short lists are bounded by `MOST_UNPAID`
+function exceedsUnpaidFileLimit({ openJobs }: CoordinatorState, newest: Chunk): boolean {
+  // short lists are bounded by `MAX_UNPAID_CHUNKS`
   if (filesIn(newest) <= SHORT_LIST) return false
   let files = 0
   for (const job of openJobs) for (const chunk of chunksAt(job, job.unpaid)) files += filesIn(chunk)
-  return files > MOST_UNPAID_FILES
+  return files > MAX_UNPAID_FILES
 }
 
 function filesIn({ attempts }: Chunk): number {
@@ -57,27 +64,28 @@ function filesIn({ attempts }: Chunk): number {
 }
 
 /** Caps paid time at this multiple of the median among a chunk's results, as machines and their claims vary. */
-const MOST_MEDIANS = 4
+const MAX_MEDIAN_MULTIPLE = 4
 
 /** Prices accepted attempts by run time, within the agreed terms, and releases the rest of their holds. */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(
     attempt => !billingOf(attempt).usesEscrow || attempt.holdId !== ''
   )
-  const times = accepted.map(shownMs).sort((a, b) => a - b)
+  const times = accepted.map(observedMs).sort((a, b) => a - b)
   // computed before these runs update their hosts' means: one chunk may really be long
   const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
   for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
   const [only] = accepted
   const half = Math.min(vouched, times[Math.floor((times.length - 1) / 2)] ?? 0)
-  const mostMs = MOST_MEDIANS * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
+  const mostMs =
+    MAX_MEDIAN_MULTIPLE * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
   const released: Transfer[] = []
   for (const attempt of accepted) {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
     const isBelieved = ran <= mostMs || turn.state.ownMachines.has(attempt.worker)
-    const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, surelyPaidMs(turn.state, job, ran)))
+    const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
     released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
     delete attempt.mostMs
   }
@@ -85,18 +93,18 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
 }
 
 /** Share of a run that is paid until enough hosts have timings. Workers count less than a quarter as a loss. */
-const SURE_PART = 1 / 3
+const GUARANTEED_SHARE = 1 / 3
 
 /**
  * Time paid regardless of a coalition's timings. Otherwise fast colluders could have honest workers underpaid until
  * they stop extending credit.
  */
-function surelyPaidMs(state: CoordinatorState, job: Job, ran: number): number {
-  const all = workersThere(state, job)
-  const shown = timesShown(job, all)
-  // unlike `usualMsOf`, take the lower median: the slower host may have slept
+function guaranteedPaidMs(state: CoordinatorState, job: Job, ran: number): number {
+  const all = presentWorkers(state, job)
+  const shown = hostDurations(job, all)
+  // unlike `robustDurationMs`, take the lower median: the slower host may have slept
   const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
-  return usual === undefined ? SURE_PART * ran : MOST_MEDIANS * usual
+  return usual === undefined ? GUARANTEED_SHARE * ran : MAX_MEDIAN_MULTIPLE * usual
 }
 
 /**
@@ -109,9 +117,9 @@ function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
   const pace = paceAt(attempt.worker, hostOf(attempt))
   // pace samples are clamped, so a rare extreme run would barely show in the pace
   const tookMs = Math.min(ranMs(attempt), PACE_RANGE[1] * Math.max(1, job.durations.value))
-  if (pace <= MOST_MEDIANS) return tookMs
+  if (pace <= MAX_MEDIAN_MULTIPLE) return tookMs
   // one sample per host, not per key
-  const hosts = new Map(workersThere(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
+  const hosts = new Map(presentWorkers(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
   const usual = [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)] ?? pace
   return tookMs * Math.min(1, usual / pace)
 }
@@ -123,14 +131,14 @@ function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
 function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
   const meanAt = (host: string): number => job.paidTimes.get(host)?.meanMs ?? job.durations.value
   const mean = meanAt(hostOf(attempt))
-  if (mean <= MOST_MEDIANS * job.durations.value) return shownMs(attempt)
-  const means = [...new Set(workersThere(state, job).map(hostOf))].map(meanAt).sort((a, b) => a - b)
+  if (mean <= MAX_MEDIAN_MULTIPLE * job.durations.value) return observedMs(attempt)
+  const means = [...new Set(presentWorkers(state, job).map(hostOf))].map(meanAt).sort((a, b) => a - b)
   const usual = means[Math.floor(means.length / 2)] ?? mean
-  return shownMs(attempt) * Math.min(1, usual / mean)
+  return observedMs(attempt) * Math.min(1, usual / mean)
 }
 
-function shownMs(attempt: Attempt): number {
-  return Math.max(ranMs(attempt), leastMs(attempt))
+function observedMs(attempt: Attempt): number {
+  return Math.max(ranMs(attempt), minRunMs(attempt))
 }
 
 /** Tracks pace in payment order: a worker could delay uploads so that fast results mask slow ones. */
@@ -138,7 +146,7 @@ function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): v
   const before = paidPaces.get(hostOf(attempt)) ?? 1
   paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
   const { meanMs = 0, count = 0 } = paidTimes.get(hostOf(attempt)) ?? {}
-  paidTimes.set(hostOf(attempt), { meanMs: (meanMs * count + shownMs(attempt)) / (count + 1), count: count + 1 })
+  paidTimes.set(hostOf(attempt), { meanMs: (meanMs * count + observedMs(attempt)) / (count + 1), count: count + 1 })
 }
 
 /**
@@ -188,14 +196,14 @@ function ranMs({ usage, leasedAt, commitment }: Attempt): number {
 }
 
 /** Allowance for delivering a lease and its commitment. */
-const WAY_MS = 1000
+const TRANSIT_MS = 1000
 
 /**
  * Lower bound on a run's duration when it caps others' pay. Otherwise a worker could report zero to have honest
  * workers underpaid until they leave the job to its accomplices.
  */
-function leastMs({ leasedAt, commitment, ahead }: Attempt): number {
-  return ((commitment?.at ?? leasedAt) - leasedAt - WAY_MS) / (1 + ahead)
+function minRunMs({ leasedAt, commitment, ahead }: Attempt): number {
+  return ((commitment?.at ?? leasedAt) - leasedAt - TRANSIT_MS) / (1 + ahead)
 }
 
 /** Queues a stored chunk for payment. */
@@ -289,7 +297,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
   for (const chunk of chunks) {
     removeUnpaid(turn.state, job, chunk)
     for (const attempt of attemptsIn(chunk, 'VERIFIED')) {
-      become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
+      transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'SETTLED' })
       // the chunk already stores the file list
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price

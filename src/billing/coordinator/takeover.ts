@@ -15,14 +15,14 @@ import { jobFinal } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Refusal, Resume, ResumeReply, Incarnation as WireIncarnation } from '../../protocol/control.ts'
 import { fromHex } from '../../util/hex.ts'
-import { explain } from '../../coordinator/scheduling/explanations.ts'
+import { recordExclusionReason } from '../../coordinator/scheduling/explanations.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { channelOf, ledgerIsBehind, postedTo, resendReceipts, resetChannel } from './receipts.ts'
 
 /** Rate limit for a worker's handshakes: verifying them and resending receipts is expensive. */
-const GREETING_MS = 1000
+const MIN_HANDSHAKE_INTERVAL_MS = 1000
 
 /**
  * Compares the latest receipt and incarnation in a worker's handshake with the ledger. This coordinator signed both,
@@ -30,11 +30,11 @@ const GREETING_MS = 1000
  */
 export function compareReceipts(turn: Turn, worker: string, resume: Resume): void {
   const { state } = turn
-  if (!mayGreet(turn, worker)) return
+  if (!admitHandshake(turn, worker)) return
   const receipt = ownReceipt(turn, worker, resume)
   const isNews =
     receipt !== undefined && contradictsLedger(state, worker, receipt) && noteUnknown(turn, worker, receipt)
-  if (resume.seen !== undefined) onLaterStart(turn, worker, resume.seen)
+  if (resume.seen !== undefined) onLaterIncarnation(turn, worker, resume.seen)
   if (isNews && areOfLostLedger(state)) adoptAll(turn, [])
   else if (ledgerIsBehind(state) && state.config.adoptReceipts === true) adoptReceipts(turn)
   else if (isNews) stopWork(turn, worker)
@@ -50,9 +50,9 @@ function areOfLostLedger({ ahead, adoptsUpTo, adoptedFrom, shown, incarnation }:
   return [...ahead].every(([worker, { receipt }]) => receipt.ledger.seq <= adoptsUpTo || adoptedFrom.has(worker))
 }
 
-function mayGreet({ state, now }: Turn, worker: string): boolean {
+function admitHandshake({ state, now }: Turn, worker: string): boolean {
   const view = state.workers.get(worker)
-  if (Math.abs(now - (view?.greetedAt ?? -Infinity)) < GREETING_MS) return false
+  if (Math.abs(now - (view?.greetedAt ?? -Infinity)) < MIN_HANDSHAKE_INTERVAL_MS) return false
   if (view !== undefined) view.greetedAt = now
   return true
 }
@@ -64,13 +64,13 @@ export function resumeStateFor(
 ): Pick<ResumeReply, 'claim' | 'receiptSeq' | 'receiptHash'> {
   const { seq, hash } = channelOf(state, worker)
   return {
-    claim: incarnationToWire(ownStart(state)),
+    claim: incarnationToWire(ownIncarnation(state)),
     receiptSeq: seq,
     receiptHash: seq === 0 ? new Uint8Array() : fromHex(hash)
   }
 }
 
-function ownStart(state: CoordinatorState): Incarnation {
+function ownIncarnation(state: CoordinatorState): Incarnation {
   const { incarnation, bootId, signer, claim } = state
   return claim?.incarnation === incarnation ? claim : (state.claim = signIncarnation(incarnation, bootId, signer))
 }
@@ -83,11 +83,11 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   delete view.offer
   for (const job of turn.state.openJobs) {
     // other jobs may not suit this worker at all; their next round explains
-    if (job.awards.has(worker)) explain(turn.state, job, worker, [view.rejection])
+    if (job.awards.has(worker)) recordExclusionReason(turn.state, job, worker, [view.rejection])
     job.awards.delete(worker)
   }
   turn.warn(`a worker rejected this coordinator: ${view.rejection.text}`, { worker, code: view.rejection.code })
-  if (refusal.seen !== undefined && mayGreet(turn, worker)) onLaterStart(turn, worker, refusal.seen)
+  if (refusal.seen !== undefined && admitHandshake(turn, worker)) onLaterIncarnation(turn, worker, refusal.seen)
 }
 
 export function behindReason(state: CoordinatorState): Reason | undefined {
@@ -99,11 +99,11 @@ export function behindReason(state: CoordinatorState): Reason | undefined {
   return reason(
     'COORDINATOR_BEHIND',
     `this coordinator has signed receipt ${receipt.seq} to ${worker} for ${formatByc(receipt.cumulative)} BYC, ` +
-      `its ledger knows receipt ${seq} for ${formatByc(cumulative)} BYC${more}: ${WHAT_TO_DO}`
+      `its ledger knows receipt ${seq} for ${formatByc(cumulative)} BYC${more}: ${BEHIND_REMEDY}`
   )
 }
 
-const WHAT_TO_DO =
+const BEHIND_REMEDY =
   'the data directory is an old copy, or the disk was lost. If another process runs with the newer ledger, ' +
   'stop this one; if this ledger is the only one left: nightshift ledger adopt-receipts'
 
@@ -120,7 +120,7 @@ export function adoptReceipts(turn: Turn): void {
       'there is nothing to adopt: the ledger knows every receipt that workers have shown'
     )
   const isFirstOfStart = state.adoptsUpTo !== Infinity
-  if (isFirstOfStart) noteLotsKnown(turn)
+  if (isFirstOfStart) markAuditSecretsExposed(turn)
   state.adoptsUpTo = Infinity
   turn.write(HAS_ADOPTED.put(true))
   const connected = [...state.workers.values()].filter(worker => worker.connected).map(worker => worker.peer)
@@ -128,7 +128,7 @@ export function adoptReceipts(turn: Turn): void {
 }
 
 /** Open jobs also ran under the lost ledger, so their audit secrets may have been disclosed. */
-function noteLotsKnown(turn: Turn): void {
+function markAuditSecretsExposed(turn: Turn): void {
   for (const job of turn.state.jobs.values()) {
     if (jobFinal(job.record.state)) continue
     job.record.areLotsKnown = true
@@ -151,28 +151,33 @@ function adoptAll(turn: Turn, others: readonly string[]): void {
     turn.send(worker, { resumeReply: { ...resumeStateFor(state, worker), drop: [] } })
 }
 
-function adoptOne(turn: Turn, worker: string, truth: SignedReceipt): void {
+function adoptOne(turn: Turn, worker: string, adopted: SignedReceipt): void {
   const { state } = turn
-  const missing = truth.receipt.cumulative - postedTo(state, worker)
+  const missing = adopted.receipt.cumulative - postedTo(state, worker)
   if (missing > 0n) {
     turn.book({
-      key: `adopt:${truth.hash}`,
+      key: `adopt:${adopted.hash}`,
       transfers: [
         {
           kind: 'direct',
           debit: MINT,
           credit: peerAccount(worker),
           amount: missing,
-          ref: { note: `adopted receipt ${truth.receipt.seq} ${truth.hash}` }
+          ref: { note: `adopted receipt ${adopted.receipt.seq} ${adopted.hash}` }
         }
       ]
     })
   }
-  resetChannel(turn, worker, truth, missing < 0n ? [carriedOver(state.self, worker, truth.receipt.seq, -missing)] : [])
+  resetChannel(
+    turn,
+    worker,
+    adopted,
+    missing < 0n ? [carriedOver(state.self, worker, adopted.receipt.seq, -missing)] : []
+  )
   turn.warn(`a receipt was adopted: ${formatByc(missing > 0n ? missing : 0n)} BYC booked`, {
     worker,
-    seq: truth.receipt.seq,
-    receipt: truth.hash
+    seq: adopted.receipt.seq,
+    receipt: adopted.hash
   })
 }
 
@@ -222,7 +227,7 @@ function stopWork(turn: Turn, worker: string): void {
 }
 
 /** Stops this process if a later incarnation exists, unless its ledger is behind and awaits repair. */
-function onLaterStart(turn: Turn, worker: string, wire: WireIncarnation): void {
+function onLaterIncarnation(turn: Turn, worker: string, wire: WireIncarnation): void {
   const { state } = turn
   const start = incarnationFromWire(wire)
   if (!incarnationIsValid(state.self, start, state.signer)) {

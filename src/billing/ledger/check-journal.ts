@@ -110,7 +110,7 @@ function startOf(
 function parsed(text: string, number: number): Line {
   try {
     const line = JSON.parse(text) as Line | null
-    if (line !== null && isAsWritten(line, text)) return line
+    if (line !== null && isCanonical(line, text)) return line
   } catch {
     // reported below
   }
@@ -118,7 +118,7 @@ function parsed(text: string, number: number): Line {
 }
 
 /** Rejects duplicate keys and entry fields on a checkpoint line: readers would see them, but no hash covers them. */
-function isAsWritten(line: Line, text: string): boolean {
+function isCanonical(line: Line, text: string): boolean {
   if (JSON.stringify(line) !== text.trim()) return false
   if (line.checkpoint === undefined) return typeof line.seq === 'number'
   return ['checkpoint', 'checkpoint,accounts,holds'].includes(Object.keys(line).join())

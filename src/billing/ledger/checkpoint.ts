@@ -6,7 +6,7 @@ import { closed, Count, PeerId, Sha256 } from '../../model/files.ts'
 import type { Signer } from '../../model/services.ts'
 import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 import { type Account, type Hold, isUnused } from './accounts.ts'
-import type { EntryPlace } from './journal-entry.ts'
+import type { EntryPosition } from './journal-entry.ts'
 
 const CheckpointSchema = Type.Object(
   {
@@ -34,7 +34,7 @@ const Format1Schema = Type.Object(
 export type Checkpoint = Readonly<Static<typeof CheckpointSchema> | Static<typeof Format1Schema>>
 
 export function signCheckpoint(
-  head: EntryPlace,
+  head: EntryPosition,
   accounts: Iterable<Account>,
   holds: Iterable<Hold>,
   at: number,
@@ -108,7 +108,7 @@ export const CHECKPOINT_IDLE_MS = 60 * 60_000
 
 export function checkpointIsDue(
   ledger: {
-    readonly head: Pick<EntryPlace, 'seq'>
+    readonly head: Pick<EntryPosition, 'seq'>
     readonly lastAt: number
     readonly checkpoint: Checkpoint | undefined
   },

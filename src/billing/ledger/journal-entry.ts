@@ -67,7 +67,7 @@ const END = '"}'
 
 /** Makes the next entry, and its text: the JSON that the hash covers, with the hash added at the end. */
 export function chain(
-  head: EntryPlace,
+  head: EntryPosition,
   command: Booking,
   transfers: readonly EntryTransfer[]
 ): { readonly entry: Entry; readonly text: string } {
@@ -123,7 +123,7 @@ export function entryIsIntact(entry: Entry): boolean {
 }
 
 /** Position of a stored entry, without parsing it. Undefined if it is corrupt or does not follow `head`. */
-export function placeAfter(head: EntryPlace, text: string): EntryPlace | undefined {
+export function entryPositionAfter(head: EntryPosition, text: string): EntryPosition | undefined {
   const covered = text.length - HASH.length - HASH_CHARS - END.length
   if (!text.startsWith(`{"seq":${head.seq + 1},"prevHash":"${head.hash}",`) || !text.startsWith(HASH, covered))
     return undefined
@@ -132,7 +132,7 @@ export function placeAfter(head: EntryPlace, text: string): EntryPlace | undefin
 }
 
 /** Position of an already verified entry. */
-export function entryPlaceOf(text: string): EntryPlace {
+export function entryPositionOf(text: string): EntryPosition {
   const { seq, hash } = JSON.parse(text) as Entry
   return { seq, hash }
 }
@@ -140,7 +140,7 @@ export function entryPlaceOf(text: string): EntryPlace {
 export const GENESIS_HASH = '0'.repeat(64)
 
 /** An entry of the journal, by its number and hash. */
-export interface EntryPlace {
+export interface EntryPosition {
   readonly seq: number
   readonly hash: string
 }

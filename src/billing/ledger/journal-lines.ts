@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JournalArchive, Signer } from '../../model/services.ts'
 import type { Account, Hold, LedgerBalances } from './accounts.ts'
 import { type Checkpoint, matchesBalances, openCheckpoint } from './checkpoint.ts'
-import type { Entry, EntryPlace } from './journal-entry.ts'
+import type { Entry, EntryPosition } from './journal-entry.ts'
 import { EMPTY_LEDGER, LEDGER_KEYS, type LedgerState } from './ledger.ts'
 import { entryTexts, type LedgerSource, newestStored, under } from './stored-ledger.ts'
 
@@ -28,7 +28,7 @@ export function seqOfLine(line: string): number | undefined {
 export async function* journalLines(store: LedgerSource, archive: Archive, from = 1): AsyncGenerator<string> {
   let next = from
   for (let before = -1; ;) {
-    const { seq: pruned } = JSON.parse((await store.get(LEDGER_KEYS.pruned)) ?? '{"seq":0}') as EntryPlace
+    const { seq: pruned } = JSON.parse((await store.get(LEDGER_KEYS.pruned)) ?? '{"seq":0}') as EntryPosition
     if (pruned === before)
       throw new NightshiftError(
         'NS_E_DATA_CORRUPT',

@@ -1,11 +1,11 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { type Account, available, emptyAccount, type Hold, isUnused, MINT } from './accounts.ts'
-import { type Entry, placeAfter } from './journal-entry.ts'
+import { type Entry, entryPositionAfter } from './journal-entry.ts'
 import type { LedgerState } from './ledger.ts'
 import { Replay } from './stored-ledger.ts'
 
 /** Steps of `compare` before it yields. */
-const PIECE = 1000
+const STEPS_PER_YIELD = 1000
 
 /**
  * A shadow ledger replayed from the on-disk journal. Divergence from memory means a bug or corruption, and the
@@ -29,7 +29,7 @@ export class LedgerWatch {
    * @throws NS_E_LEDGER if it is out of order, corrupt or invalid
    */
   follow(text: string): void {
-    if (placeAfter(this.#replay.head, text) === undefined)
+    if (entryPositionAfter(this.#replay.head, text) === undefined)
       throw violated(`entry ${this.seq + 1} of the journal is missing on the disk, or is not what was written`)
     this.#replay.enter(JSON.parse(text) as Entry, true)
   }
@@ -52,12 +52,12 @@ export class LedgerWatch {
       sameAccount(account, accounts.get(account.id) ?? emptyAccount(account.id))
       sums.posted += account.creditsPosted - account.debitsPosted
       sums.pending += account.debitsPending - account.creditsPending
-      if (++steps % PIECE === 0) yield
+      if (++steps % STEPS_PER_YIELD === 0) yield
     }
     for (const account of accounts.values()) {
       if (!ledger.accounts.has(account.id) && !isUnused(account))
         throw violated(`account ${account.id} is missing in memory`)
-      if (++steps % PIECE === 0) yield
+      if (++steps % STEPS_PER_YIELD === 0) yield
     }
     if (sums.posted !== 0n || sums.pending !== 0n)
       throw violated(`debits and credits differ by ${sums.posted} posted and ${sums.pending} pending units`)
@@ -65,31 +65,32 @@ export class LedgerWatch {
     for (const hold of ledger.holds.values()) {
       sameHold(hold, holds.get(hold.id))
       open.set(hold.debit, (open.get(hold.debit) ?? 0n) + hold.amount)
-      if (++steps % PIECE === 0) yield
+      if (++steps % STEPS_PER_YIELD === 0) yield
     }
     if (holds.size !== ledger.holds.size)
       throw violated(`${ledger.holds.size} holds are open in memory, ${holds.size} by the journal`)
     for (const { id, debitsPending } of ledger.accounts.values()) {
       if (debitsPending !== (open.get(id) ?? 0n))
         throw violated(`account ${id} has ${debitsPending} units pending, its open holds are for ${open.get(id) ?? 0n}`)
-      if (++steps % PIECE === 0) yield
+      if (++steps % STEPS_PER_YIELD === 0) yield
     }
   }
 }
 
-function sameAccount(is: Account, should: Account): void {
+function sameAccount(actual: Account, expected: Account): void {
   for (const sum of ['debitsPending', 'debitsPosted', 'creditsPending', 'creditsPosted'] as const) {
-    if (is[sum] !== should[sum])
-      throw violated(`account ${is.id} has ${sum} ${is[sum]}, the journal adds up to ${should[sum]}`)
-    if (is[sum] < 0n) throw violated(`account ${is.id} has ${sum} ${is[sum]}`)
+    if (actual[sum] !== expected[sum])
+      throw violated(`account ${actual.id} has ${sum} ${actual[sum]}, the journal adds up to ${expected[sum]}`)
+    if (actual[sum] < 0n) throw violated(`account ${actual.id} has ${sum} ${actual[sum]}`)
   }
-  if (is.id !== MINT && available(is) < 0n) throw violated(`account ${is.id} is negative: ${available(is)} units`)
+  if (actual.id !== MINT && available(actual) < 0n)
+    throw violated(`account ${actual.id} is negative: ${available(actual)} units`)
 }
 
-function sameHold(is: Hold, should: Hold | undefined): void {
-  if (should === undefined) throw violated(`hold ${is.id} is open in memory, the journal has it posted or voided`)
-  if (is.debit !== should.debit || is.credit !== should.credit || is.amount !== should.amount)
-    throw violated(`hold ${is.id} is another one than the journal has`)
+function sameHold(actual: Hold, expected: Hold | undefined): void {
+  if (expected === undefined) throw violated(`hold ${actual.id} is open in memory, the journal has it posted or voided`)
+  if (actual.debit !== expected.debit || actual.credit !== expected.credit || actual.amount !== expected.amount)
+    throw violated(`hold ${actual.id} is another one than the journal has`)
 }
 
 function violated(what: string): NightshiftError {

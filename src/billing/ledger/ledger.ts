@@ -1,4 +1,4 @@
-import { LateWrite } from '../../kernel/collection.ts'
+import { LazyWrite } from '../../kernel/collection.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Signer, sortable, type Write } from '../../model/services.ts'
 import { type Account, available, emptyAccount, encodeAccount, type Hold, isUnused, MINT } from './accounts.ts'
@@ -9,7 +9,7 @@ import {
   type Entry,
   type EntryTransfer,
   GENESIS_HASH,
-  type EntryPlace,
+  type EntryPosition,
   type Transfer
 } from './journal-entry.ts'
 
@@ -27,7 +27,7 @@ export const LEDGER_KEYS = {
 export interface LedgerState {
   readonly accounts: ReadonlyMap<string, Account>
   readonly holds: ReadonlyMap<string, Hold>
-  readonly head: EntryPlace
+  readonly head: EntryPosition
   /**
    * Idempotency keys of bookings with direct transfers, mapped to their entries; holds are deduplicated by ID. Pruning
    * drops all but client-supplied keys, since stored state then shows that the booking was applied.
@@ -38,13 +38,13 @@ export interface LedgerState {
   /** the latest ones, oldest first */
   readonly checkpoints: readonly Checkpoint[]
   /** only the archive has the entries up to this one */
-  readonly pruned: EntryPlace
+  readonly pruned: EntryPosition
 }
 
 /** Prefix of client-supplied idempotency keys, which may be retried at any time. */
-export const CHOSEN_KEY = 'top-up:'
+export const CLIENT_KEY_PREFIX = 'top-up:'
 
-const GENESIS: EntryPlace = { seq: 0, hash: GENESIS_HASH }
+const GENESIS: EntryPosition = { seq: 0, hash: GENESIS_HASH }
 
 export const EMPTY_LEDGER: LedgerState = {
   accounts: new Map(),
@@ -64,10 +64,10 @@ export class Ledger {
   readonly #accounts: Map<string, Account>
   readonly #holds: Map<string, Hold>
   readonly #keys: Map<string, number>
-  #head: EntryPlace
+  #head: EntryPosition
   #lastAt: number
   #checkpoints: readonly Checkpoint[]
-  #pruned: EntryPlace
+  #pruned: EntryPosition
 
   constructor(state: LedgerState) {
     this.#accounts = new Map(state.accounts)
@@ -109,13 +109,13 @@ export class Ledger {
     return { accounts: this.#accounts, holds: this.#holds }
   }
 
-  get head(): EntryPlace {
+  get head(): EntryPosition {
     return this.#head
   }
   get lastAt(): number {
     return this.#lastAt
   }
-  get pruned(): EntryPlace {
+  get pruned(): EntryPosition {
     return this.#pruned
   }
   get checkpoint(): Checkpoint | undefined {
@@ -138,7 +138,7 @@ export class Ledger {
    * Removes archived entries, their keys (unless client-supplied) and all but the last two checkpoints.
    * @throws NS_E_LEDGER if the entries are still needed or already pruned
    */
-  prune(upTo: EntryPlace): readonly Write[] {
+  prune(upTo: EntryPosition): readonly Write[] {
     if (upTo.seq <= this.#pruned.seq || upTo.seq > this.prunable) {
       throw new NightshiftError(
         'NS_E_LEDGER',
@@ -146,13 +146,13 @@ export class Ledger {
           `it is up to ${this.#pruned.seq}, and may be up to ${this.prunable}`
       )
     }
-    const writes: Write[] = [{ key: LEDGER_KEYS.pruned, value: encodePlace(upTo) }]
+    const writes: Write[] = [{ key: LEDGER_KEYS.pruned, value: encodePosition(upTo) }]
     for (let seq = this.#pruned.seq + 1; seq <= upTo.seq; seq++)
       writes.push({ key: LEDGER_KEYS.entry + sortable(seq), value: undefined })
     for (const [key, seq] of this.#keys) {
       // keys are in the order of their entries
       if (seq > upTo.seq) break
-      if (key.startsWith(CHOSEN_KEY)) continue
+      if (key.startsWith(CLIENT_KEY_PREFIX)) continue
       this.#keys.delete(key)
       writes.push({ key: LEDGER_KEYS.key + key, value: undefined })
     }
@@ -177,7 +177,7 @@ export class Ledger {
     const head = { seq: entry.seq, hash: entry.hash }
     const writes: Write[] = [
       { key: LEDGER_KEYS.entry + sortable(entry.seq), value: text },
-      new LateWrite(LEDGER_KEYS.head, head, encodePlace)
+      new LazyWrite(LEDGER_KEYS.head, head, encodePosition)
     ]
     for (const [id, account] of draft.accounts) {
       // drop empty accounts: Sybil keys could create any number through voided leases
@@ -187,7 +187,7 @@ export class Ledger {
         continue
       }
       this.#accounts.set(id, account)
-      writes.push(new LateWrite(LEDGER_KEYS.account + id, account, encodeAccount))
+      writes.push(new LazyWrite(LEDGER_KEYS.account + id, account, encodeAccount))
     }
     for (const [id, hold] of draft.holds) {
       if (hold === undefined) this.#holds.delete(id)
@@ -195,7 +195,7 @@ export class Ledger {
       writes.push(
         hold === undefined
           ? { key: LEDGER_KEYS.hold + id, value: undefined }
-          : new LateWrite(LEDGER_KEYS.hold + id, hold, encodeHold)
+          : new LazyWrite(LEDGER_KEYS.hold + id, hold, encodeHold)
       )
     }
     if (command.transfers.some(({ kind }) => kind === 'direct')) {
@@ -257,7 +257,7 @@ export class Ledger {
   }
 
   /** The command's own copy of an account. */
-  #drafted(id: string, { accounts }: Draft): Changing<Account> {
+  #drafted(id: string, { accounts }: Draft): Mutable<Account> {
     const known = accounts.get(id)
     if (known !== undefined) return known
     const { debitsPending, debitsPosted, creditsPending, creditsPosted } = this.account(id)
@@ -267,11 +267,11 @@ export class Ledger {
   }
 }
 
-type Changing<T> = { -readonly [Key in keyof T]: T[Key] }
+type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 /** A booking's changes, staged until all its transfers are validated. */
 interface Draft {
-  readonly accounts: Map<string, Changing<Account>>
+  readonly accounts: Map<string, Mutable<Account>>
   /** undefined for a hold that the command posts or voids */
   readonly holds: Map<string, Hold | undefined>
 }
@@ -291,7 +291,7 @@ function checkTransfer(transfer: Transfer & { kind: 'direct' | 'hold' }, debit: 
   }
 }
 
-function encodePlace({ seq, hash }: EntryPlace): string {
+function encodePosition({ seq, hash }: EntryPosition): string {
   return `{"seq":${seq},"hash":"${hash}"}`
 }
 

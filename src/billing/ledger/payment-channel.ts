@@ -139,7 +139,7 @@ export interface PayeeChannel {
 
 type ReceiptRefusal = 'NOT_OURS' | 'OLD' | 'GAP' | 'UNDERPAID' | 'WRONG_SUM'
 
-export type Taken =
+export type ReceiptOutcome =
   /** must be stored and synced before the payee acknowledges it */
   | { readonly kind: 'accepted'; readonly channel: PayeeChannel; readonly amount: bigint }
   /** the payee has it already, and acknowledges it again */
@@ -164,7 +164,7 @@ export function takeReceipt(
   channel: PayeeChannel,
   signed: SignedReceipt,
   priceOf: (holdId: string) => bigint | undefined
-): Taken {
+): ReceiptOutcome {
   const { receipt } = signed
   if (receipt.payer !== channel.payer || receipt.payee !== channel.payee)
     return refused('NOT_OURS', `it is from ${receipt.payer} to ${receipt.payee}`)
@@ -182,7 +182,7 @@ function checkSum(
   channel: PayeeChannel,
   signed: SignedReceipt,
   priceOf: (holdId: string) => bigint | undefined
-): Taken {
+): ReceiptOutcome {
   const { receipt } = signed
   const prices = receipt.covers.map(priceOf)
   const known = prices.reduce<bigint>((sum, price) => sum + (price ?? 0n), 0n)
@@ -233,7 +233,7 @@ function advanced(channel: PayeeChannel, signed: SignedReceipt): PayeeChannel {
   return { ...channel, seq, cumulative, hash: signed.hash, kept }
 }
 
-function refused(code: ReceiptRefusal, text: string): Taken {
+function refused(code: ReceiptRefusal, text: string): ReceiptOutcome {
   return { kind: 'refused', code, text }
 }
 
@@ -244,7 +244,7 @@ function refused(code: ReceiptRefusal, text: string): Taken {
 export const BASE_CREDIT = UNITS_PER_BYC
 
 /** Caps the limit at this multiple of the base, so that an exit scam does not pay. */
-const MOST_BASES = 50n
+const MAX_CREDIT_MULTIPLE = 50n
 
 /**
  * The limit grows by half of what was paid. A defaulting coordinator has thus paid at least twice its losses plus debt
@@ -254,7 +254,7 @@ const MOST_BASES = 50n
  */
 export function creditLimit(base: bigint, settled: bigint, lost: bigint): bigint {
   const limit = base + settled / 2n - lost
-  const most = base * MOST_BASES
+  const most = base * MAX_CREDIT_MULTIPLE
   if (limit <= 0n) return 0n
   return limit < most ? limit : most
 }
@@ -268,7 +268,7 @@ export function asksToSettle(exposure: bigint, limit: bigint): boolean {
  * True if another chunk would exceed the limit. Prices are indivisible, so with nothing outstanding one chunk is
  * allowed at any price, unless losses exhausted the limit.
  */
-export function beyondCredit(outstanding: bigint, price: bigint, limit: bigint): boolean {
+export function exceedsCredit(outstanding: bigint, price: bigint, limit: bigint): boolean {
   if (limit === 0n) return true
   return outstanding > 0n && outstanding + price > limit
 }

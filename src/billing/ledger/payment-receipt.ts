@@ -16,9 +16,9 @@ const MAX_RECEIPT_CHARS = 96 * 1024
 /**
  * Maximum keys, objects and arrays; a receipt has 13. Thousands would cost far more to parse than is accounted for.
  */
-const MOST_MARKS = 32
+const MAX_JSON_TOKENS = 32
 /** Matches arrays of anything but hold IDs. Numbers like 689e280 are ten times slower to parse. */
-const OTHER_LIST = /\[(?!(?:"[0-9a-f]{32}",?)*\])/
+const NON_HOLD_ARRAY = /\[(?!(?:"[0-9a-f]{32}",?)*\])/
 export const NO_RECEIPT_HASH = '0'.repeat(64)
 
 const ReceiptSchema = Type.Object(
@@ -79,8 +79,8 @@ export function openReceipt(body: string, signature: string, signer: Pick<Signer
 function parseReceipt(body: string): Receipt {
   if (body.length > MAX_RECEIPT_CHARS)
     throw invalid(`it has ${body.length} characters, ${MAX_RECEIPT_CHARS} are allowed`)
-  if (body.split(/[:[{]/, MOST_MARKS + 1).length > MOST_MARKS) throw invalid('it has too many parts')
-  if (OTHER_LIST.test(body)) throw invalid('it lists something else than holds')
+  if (body.split(/[:[{]/, MAX_JSON_TOKENS + 1).length > MAX_JSON_TOKENS) throw invalid('it has too many parts')
+  if (NON_HOLD_ARRAY.test(body)) throw invalid('it lists something else than holds')
   let value: unknown
   try {
     value = JSON.parse(body)

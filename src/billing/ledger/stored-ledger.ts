@@ -17,8 +17,8 @@ import {
   type Entry,
   entryIsIntact,
   type EntryTransfer,
-  type EntryPlace,
-  placeAfter,
+  type EntryPosition,
+  entryPositionAfter,
   type Transfer
 } from './journal-entry.ts'
 import { EMPTY_LEDGER, Ledger, LEDGER_KEYS, type LedgerState } from './ledger.ts'
@@ -36,11 +36,11 @@ export async function loadLedger(store: LedgerSource, signer: Pick<Signer, 'self
     for (const checkpoint of state.checkpoints) checkOwn(checkpoint, signer)
     const base = state.checkpoints.at(-1)
     const chain = readChain(store, state, base)
-    const told = base === undefined ? await replay(chain, undefined, true) : await replayAfter(base, state, chain)
-    compare('account', used(state.accounts), used(told.accounts), encodeAccount)
-    compare('hold', state.holds, told.holds, hold => `${hold.debit} ${hold.credit} ${hold.amount}`)
-    compare('key', state.keys, told.keys, String)
-    return new Ledger({ ...state, lastAt: told.lastAt })
+    const replayed = base === undefined ? await replay(chain, undefined, true) : await replayAfter(base, state, chain)
+    compare('account', used(state.accounts), used(replayed.accounts), encodeAccount)
+    compare('hold', state.holds, replayed.holds, hold => `${hold.debit} ${hold.credit} ${hold.amount}`)
+    compare('key', state.keys, replayed.keys, String)
+    return new Ledger({ ...state, lastAt: replayed.lastAt })
   } catch (error) {
     throw damaged(errorMessage(error), error)
   }
@@ -69,8 +69,8 @@ async function readState(store: LedgerSource): Promise<LedgerState> {
     holds,
     checkpoints,
     keys: new Map(keys.sort(([, a], [, b]) => a - b)),
-    head: await place(store, LEDGER_KEYS.head),
-    pruned: await place(store, LEDGER_KEYS.pruned),
+    head: await readPosition(store, LEDGER_KEYS.head),
+    pruned: await readPosition(store, LEDGER_KEYS.pruned),
     lastAt: 0
   }
 }
@@ -83,9 +83,9 @@ function checkOwn(checkpoint: Checkpoint, signer: Pick<Signer, 'self' | 'verify'
     )
 }
 
-async function place(store: LedgerSource, key: string): Promise<EntryPlace> {
+async function readPosition(store: LedgerSource, key: string): Promise<EntryPosition> {
   const text = await store.get(key)
-  return text === undefined ? EMPTY_LEDGER.head : (JSON.parse(text) as EntryPlace)
+  return text === undefined ? EMPTY_LEDGER.head : (JSON.parse(text) as EntryPosition)
 }
 
 /** Checks that the stored entries are one chain with every checkpoint on it. Yields the entries after `base`. */
@@ -97,14 +97,14 @@ async function* readChain(
   if (pruned.seq > (base?.seq ?? 0))
     throw new Error(`entries up to ${pruned.seq} were pruned, and there is no checkpoint after them`)
   const vouched = new Map(checkpoints.map(({ seq, hash }) => [seq, hash]))
-  const pass = ({ seq, hash }: EntryPlace): void => {
+  const pass = ({ seq, hash }: EntryPosition): void => {
     if ((vouched.get(seq) ?? hash) !== hash) throw new Error(`the checkpoint at entry ${seq} is of another journal`)
     vouched.delete(seq)
   }
   let at = pruned
   pass(at)
   for await (const [, text] of under(store, LEDGER_KEYS.entry)) {
-    const next = placeAfter(at, text)
+    const next = entryPositionAfter(at, text)
     if (next === undefined) throw new Error(`entry ${at.seq + 1} of the journal is missing or is not what was written`)
     at = next
     pass(at)
@@ -141,15 +141,15 @@ function used(accounts: ReadonlyMap<string, Account>): ReadonlyMap<string, Accou
 function compare<T>(
   what: string,
   stored: ReadonlyMap<string, T>,
-  told: ReadonlyMap<string, T>,
+  replayed: ReadonlyMap<string, T>,
   text: (value: T) => string
 ): void {
-  for (const id of new Set([...stored.keys(), ...told.keys()])) {
-    const [is, should] = [stored.get(id), told.get(id)]
-    if (is === undefined || should === undefined || text(is) !== text(should)) {
+  for (const id of new Set([...stored.keys(), ...replayed.keys()])) {
+    const [actual, expected] = [stored.get(id), replayed.get(id)]
+    if (actual === undefined || expected === undefined || text(actual) !== text(expected)) {
       throw new Error(
-        `${what} ${id} is ${is === undefined ? 'missing' : text(is)}, ` +
-          `the journal adds up to ${should === undefined ? 'none' : text(should)}`
+        `${what} ${id} is ${actual === undefined ? 'missing' : text(actual)}, ` +
+          `the journal adds up to ${expected === undefined ? 'none' : text(expected)}`
       )
     }
   }
@@ -186,7 +186,7 @@ export function sourceOf(values: ReadonlyMap<string, string>): LedgerSource {
 /** The result of replaying a journal. */
 export interface Replayed {
   readonly entries: number
-  readonly head: EntryPlace
+  readonly head: EntryPosition
   readonly accounts: ReadonlyMap<string, Account>
   readonly holds: ReadonlyMap<string, Hold>
   readonly keys: ReadonlyMap<string, number>
@@ -207,7 +207,7 @@ export class Replay {
     this.#ledger = new Ledger(start)
   }
 
-  get head(): EntryPlace {
+  get head(): EntryPosition {
     return this.#ledger.head
   }
 

@@ -63,25 +63,25 @@ export function saveRecord(turn: WorkerTurn, coordinator: string, change: Partia
 }
 
 /** Maximum remembered coordinators with receipts for unknown work. */
-const MOST_UNEXPLAINED = 16
+const MAX_UNEXPLAINED = 16
 /** Characters of an equivocation proof that count as one result. */
 const PROOF_CHARS = 128
 /** Maximum proof size, in results: proofs are rewritten with every change of the record. */
-const MOST_IN_PROOF = 32
+const MAX_PROOF_WEIGHT = 32
 
 /**
  * Evicts excess offline coordinators whose receipts cover more results than they accepted. Either this worker lost its
  * data, or the receipts are fabricated to exhaust memory. A pending result is no exemption: it may have taken a
  * millisecond.
  */
-export function forgetUnexplained(turn: WorkerTurn): void {
-  forgetFirst(turn, MOST_UNEXPLAINED, (peer, { channel, proof }) => {
+export function evictUnexplained(turn: WorkerTurn): void {
+  evictCoordinators(turn, MAX_UNEXPLAINED, (peer, { channel, proof }) => {
     const inProof =
       proof === undefined ? 0 : Math.floor((proof.first.body.length + proof.second.body.length) / PROOF_CHARS)
     // a verdict may have been lost
     const explained = 2 * (turn.state.earnings.get(peer)?.accepted ?? 0)
-    const isMadeUp = !hasPaid(turn.state, peer) && coversOf(channel.kept) + inProof > explained
-    return Number(inProof > MOST_IN_PROOF || isMadeUp)
+    const isFabricated = !hasPaid(turn.state, peer) && coversOf(channel.kept) + inProof > explained
+    return Number(inProof > MAX_PROOF_WEIGHT || isFabricated)
   })
 }
 
@@ -91,18 +91,18 @@ export function forgetUnexplained(turn: WorkerTurn): void {
  * @param most total slots
  * @param placesOf slots a record occupies; 0 exempts it
  */
-export function forgetFirst(
+export function evictCoordinators(
   turn: WorkerTurn,
   most: number,
   placesOf: (peer: string, record: CoordinatorRecord) => number
 ): void {
   const { records, coordinators } = turn.state
-  const away = [...records].flatMap(([peer, record]) => {
+  const offline = [...records].flatMap(([peer, record]) => {
     const places = coordinators.has(peer) ? 0 : placesOf(peer, record)
     return places === 0 ? [] : { peer, record, places, paid: hoursPaidBy(turn.state, peer) / places }
   })
   let taken = 0
-  for (const { peer, record, places } of away.reverse().sort((a, b) => b.paid - a.paid)) {
+  for (const { peer, record, places } of offline.reverse().sort((a, b) => b.paid - a.paid)) {
     taken += places
     if (taken <= most) continue
     if (hasPaid(turn.state, peer)) {

@@ -2,14 +2,14 @@ import { withBigints } from '../../kernel/collection.ts'
 import { stored } from '../../kernel/stored.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { coordinatorPolicy } from '../../worker/coordinator-policy.ts'
-import { beyondCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
+import { exceedsCredit, coversOf, creditLimit } from '../ledger/payment-channel.ts'
 import { type AgreedPay, payFor } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { SHARED_ADDRESS } from '../../protocol/transport.ts'
 import type { FinishedAttempt, WorkerAttempt } from '../../worker/attempts.ts'
 import { chargedFor, type Earnings, isNew, paidBy, recordOf } from './accounts.ts'
-import { EARNINGS, forgetFirst, hasPaid, saveRecord } from './coordinator-records.ts'
+import { EARNINGS, evictCoordinators, hasPaid, saveRecord } from './coordinator-records.ts'
 import type { WorkerState, WorkerTurn } from '../../worker/state.ts'
 import type { Outstanding } from './tally.ts'
 
@@ -73,7 +73,7 @@ function lossBy(state: WorkerState, { coordinator, charged }: Charged, now: numb
 }
 
 /** Members per coordinator whose losses are tracked, largest first. */
-const MOST_MEMBERS = 8
+const MAX_TRACKED_MEMBERS = 8
 
 function membersLosses(state: WorkerState, coordinator: string, now: number): Map<string, bigint> {
   const { lostBy = [], lostAt = 0 } = recordOf(state, coordinator)
@@ -107,7 +107,7 @@ export function addLoss(turn: WorkerTurn, { coordinator, charged, member }: Char
   if (!coordinatorPolicy(state, coordinator).limitsCredit) return
   const losses = membersLosses(state, coordinator, now)
   if (member !== undefined) losses.set(member, (losses.get(member) ?? 0n) + units)
-  const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MOST_MEMBERS)
+  const largest = [...losses].sort(([, a], [, b]) => Number(b - a)).slice(0, MAX_TRACKED_MEMBERS)
   const lostBy = largest.map(([who, lost]) => [who, String(lost)] as const)
   saveRecord(turn, coordinator, { unpaidLoss: ownLoss(state, coordinator, now) + units, lostAt: now, lostBy })
   // new coordinators only: a large one's daily failures would lock out all others at its host or relay
@@ -128,20 +128,20 @@ export function setOwedInSum(turn: WorkerTurn, coordinator: string, units: bigin
   const more = units - recordOf(state, coordinator).owedInSum
   saveRecord(turn, coordinator, { owedInSum: units })
   if (more < 0n || isNew(state, coordinator))
-    addForADay(turn, state.newcomersSums, chargedFor(state, coordinator), more)
+    addForADay(turn, state.newCoordinatorDebts, chargedFor(state, coordinator), more)
 }
 
 /** Maximum offline new coordinators to remember, since keys are free. */
-const MOST_REMEMBERED = LIMITS.newCoordinators
+const MAX_NEW_RECORDS = LIMITS.newCoordinators
 /** Covered results that occupy one more slot, since tiny tasks are nearly free too. */
-const COVERS_AS_ONE = 128
+const COVERS_PER_SLOT = 128
 
-export function forgetNewcomers(turn: WorkerTurn): void {
+export function evictNewCoordinators(turn: WorkerTurn): void {
   const { state } = turn
   const busy = new Set(turn.tally.parts.filter(part => part.live + part.results > 0).map(part => part.coordinator))
-  forgetFirst(turn, MOST_REMEMBERED, (peer, { channel }) => {
+  evictCoordinators(turn, MAX_NEW_RECORDS, (peer, { channel }) => {
     const isSpared = busy.has(peer) || !coordinatorPolicy(state, peer).limitsCredit || hasPaid(state, peer)
-    return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_AS_ONE)
+    return isSpared ? 0 : 1 + Math.floor(coversOf(channel.kept) / COVERS_PER_SLOT)
   })
 }
 
@@ -149,7 +149,7 @@ export function forgetNewcomers(turn: WorkerTurn): void {
  * Sybil limit: new coordinators together get this multiple of the base credit, and one host gets the base. Beyond
  * that, each host still gets one task or this fraction of the base, so that a few defaulters cannot lock out the rest.
  */
-const MOST_NEW = 8n
+const NEW_CREDIT_MULTIPLE = 8n
 
 /** All tally parts except those of this coordinator's excluded member. */
 function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: Credit) {
@@ -157,7 +157,7 @@ function partsBeside({ parts }: Books['tally'], coordinator: string, { apart }: 
 }
 
 /** Why a new coordinator is blocked by the shared limit for new coordinators. */
-function newcomersProblem(
+function sharedLimitProblem(
   { state, now, tally }: WorkerTurn,
   { coordinator, charged }: Charged,
   credit: Credit,
@@ -167,19 +167,21 @@ function newcomersProblem(
   if (!isNew(state, coordinator)) return undefined
   const owed = new Map<string, bigint>()
   const add = (charged: string, units: bigint) => owed.set(charged, (owed.get(charged) ?? 0n) + units)
-  for (const [host, { units, until }] of state.newcomersSums) if (now < until) add(host, units)
+  for (const [host, { units, until }] of state.newCoordinatorDebts) if (now < until) add(host, units)
   for (const part of partsBeside(tally, coordinator, credit))
     if (part.isNew) add(part.charged, part.exposure + part.promised)
   const ofHost = owed.get(charged) ?? 0n
-  const mostAt = (host: string): bigint => base * hostsAt(host)
-  if (beyondCredit(ofHost, price, mostAt(charged))) return newcomersReason(' on its host', ofHost, mostAt(charged))
-  if (charged !== coordinator && !beyondCredit(ofHost, price, base / MOST_NEW)) return undefined
+  const limitAt = (host: string): bigint => base * hostsAt(host)
+  if (exceedsCredit(ofHost, price, limitAt(charged))) return sharedLimitReason(' on its host', ofHost, limitAt(charged))
+  if (charged !== coordinator && !exceedsCredit(ofHost, price, base / NEW_CREDIT_MULTIPLE)) return undefined
   // cap each host's debt, or one absurd unpaid price would exhaust the shared limit
-  const ofAll = [...owed].reduce((sum, [host, units]) => sum + (units < mostAt(host) ? units : mostAt(host)), 0n)
-  return beyondCredit(ofAll, price, base * MOST_NEW) ? newcomersReason('', ofAll, base * MOST_NEW) : undefined
+  const ofAll = [...owed].reduce((sum, [host, units]) => sum + (units < limitAt(host) ? units : limitAt(host)), 0n)
+  return exceedsCredit(ofAll, price, base * NEW_CREDIT_MULTIPLE)
+    ? sharedLimitReason('', ofAll, base * NEW_CREDIT_MULTIPLE)
+    : undefined
 }
 
-function newcomersReason(where: string, owed: bigint, most: bigint): Reason {
+function sharedLimitReason(where: string, owed: bigint, most: bigint): Reason {
   return reason(
     'CREDIT_LIMIT',
     `coordinators that are new here${where} owe ${formatByc(owed)} BYC together, ` +
@@ -196,7 +198,7 @@ export function creditProblem(turn: WorkerTurn, debtor: Charged, price: bigint):
   if (!coordinatorPolicy(turn.state, coordinator).limitsCredit) return undefined
   const credit = creditFor(turn, coordinator, member, charged)
   const { exposure, promised, limit, lost } = credit
-  if (!beyondCredit(exposure + promised, price, limit)) return newcomersProblem(turn, debtor, credit, price)
+  if (!exceedsCredit(exposure + promised, price, limit)) return sharedLimitProblem(turn, debtor, credit, price)
   const losses =
     lost === 0n ? '' : `, less for ${formatByc(lost)} BYC of work that it, or another of its host, never paid`
   return reason(
@@ -215,7 +217,7 @@ export function lendsExtraRun(turn: WorkerTurn, coordinator: string, member: str
   const { state, now, tally } = turn
   const credit = creditFor(turn, coordinator, member)
   const charged = chargedFor(state, coordinator)
-  const { units = 0n, until = 0 } = state.newcomersSums.get(charged) ?? {}
+  const { units = 0n, until = 0 } = state.newCoordinatorDebts.get(charged) ?? {}
   return (
     credit.unpaid > 0 &&
     credit.limit > 0n &&
@@ -254,14 +256,14 @@ export function countLoss(turn: WorkerTurn, attempt: WorkerAttempt): void {
 }
 
 /** Pay below 1/N of the time's value counts the shortfall as a loss. */
-const FAIR_PART = 4n
+const UNDERPAYMENT_DIVISOR = 4n
 
 /**
  * Counts a run without a revealed result as a loss, since an app can log its answer and then fail. Only in part,
  * because honest apps fail and honest jobs are aborted.
  */
 export function addWaste(turn: WorkerTurn, task: Charged, units: bigint): void {
-  addLoss(turn, task, (units + FAIR_PART - 1n) / FAIR_PART)
+  addLoss(turn, task, (units + UNDERPAYMENT_DIVISOR - 1n) / UNDERPAYMENT_DIVISOR)
 }
 
 /** Records the actual pay for a result, at most the agreed price, and any serious shortfall. */
@@ -269,7 +271,7 @@ export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigi
   const { coordinator, id, price } = attempt
   if (amount >= price) return
   turn.state.attempts.setPrice(attempt, amount)
-  if (amount * FAIR_PART >= price) return
+  if (amount * UNDERPAYMENT_DIVISOR >= price) return
   const text = `paid ${formatByc(amount)} BYC for work that comes to ${formatByc(price)} BYC`
   turn.warn(text, { coordinator, ...id })
   addLoss(turn, attempt, price - amount)
@@ -279,7 +281,7 @@ export function setPaid(turn: WorkerTurn, attempt: FinishedAttempt, amount: bigi
 export const DAYS = stored('day').collection<Earnings>(withBigints('amount'))
 
 const NOTHING: Earnings = { amount: 0n, accepted: 0, rejected: 0, ranMs: 0 }
-const MOST_DAYS = 400
+const MAX_DAYS = 400
 
 /** Counts work that a coordinator accepted or rejected. Receipts say whether it was paid. */
 export function countEarnings(turn: WorkerTurn, coordinator: string, more: Partial<Earnings>): void {
@@ -291,7 +293,7 @@ export function countEarnings(turn: WorkerTurn, coordinator: string, more: Parti
   const ofDay = sumOf(days.get(date), more)
   days.set(date, ofDay)
   turn.write(DAYS.put(date, ofDay))
-  for (const old of [...days.keys()].sort().slice(0, -MOST_DAYS)) {
+  for (const old of [...days.keys()].sort().slice(0, -MAX_DAYS)) {
     days.delete(old)
     turn.write(DAYS.delete(old))
   }

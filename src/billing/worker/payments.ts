@@ -13,17 +13,10 @@ import { SEAL_END, type SealedLine, sealHead, sealLine } from '../../verificatio
 import type { PaymentLine, WorkerStatement } from '../../verification/rules/worker-receipt.ts'
 import { type FinishedAttempt, isFinished } from '../../worker/attempts.ts'
 import { type CoordinatorRecord, type Earnings, recordOf } from './accounts.ts'
-import {
-  EARNINGS,
-  forgetUnexplained,
-  loadRecords,
-  PAID_WORK,
-  type PaidWork,
-  saveRecord
-} from './coordinator-records.ts'
+import { EARNINGS, evictUnexplained, loadRecords, PAID_WORK, type PaidWork, saveRecord } from './coordinator-records.ts'
 import { equivocationReason, rejectCoordinator } from '../../worker/coordinator-session.ts'
-import { countEarnings, forgetNewcomers, setOwedInSum, setPaid } from './credit.ts'
-import { noteDeed } from '../../verification/worker/coordinator-fairness.ts'
+import { countEarnings, evictNewCoordinators, setOwedInSum, setPaid } from './credit.ts'
+import { recordConduct } from '../../verification/worker/coordinator-fairness.ts'
 import type { WorkerTurn } from '../../worker/state.ts'
 
 /**
@@ -37,12 +30,12 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
     const { channel } = recordOf(turn.state, peer)
     const unpaid = unpaidResults(turn, peer, signed.receipt.covers)
     const taken = takeReceipt(channel, signed, holdId => acceptedPrice(unpaid.get(holdId)?.attempt))
-    if (taken.kind === 'equivocation') return rejectForGood(turn, peer, taken.proof)
+    if (taken.kind === 'equivocation') return banForEquivocation(turn, peer, taken.proof)
     if (taken.kind === 'refused') {
       const restored = restoreFromAck(channel, signed, hex(wire.countersignature), signer)
       if (restored !== undefined) {
         saveRecord(turn, peer, { channel: restored })
-        forgetUnexplained(turn)
+        evictUnexplained(turn)
       } else if (taken.code !== 'OLD')
         return turn.warn(`receipt ${signed.receipt.seq} is rejected: ${taken.text}`, { coordinator: peer })
     }
@@ -66,9 +59,9 @@ export function onReceipt(turn: WorkerTurn, peer: string, wire: Receipt): void {
         )
       for (const { key, attempt } of paid) finishPaid(turn, key, attempt)
       if (paid.length < Math.max(1, signed.receipt.covers.length)) {
-        forgetUnexplained(turn)
+        evictUnexplained(turn)
         // such receipts can arrive without a handshake
-        forgetNewcomers(turn)
+        evictNewCoordinators(turn)
       }
     }
     acknowledge(turn, peer)
@@ -130,7 +123,7 @@ function paidWork({ id, input, spec, price, outcome }: FinishedAttempt): PaidWor
 
 function finishPaid(turn: WorkerTurn, key: string, attempt: FinishedAttempt): void {
   const { coordinator, price, state, outcome } = attempt
-  noteDeed(turn, coordinator, 'paid')
+  recordConduct(turn, coordinator, 'paid')
   if (state !== 'ACCEPTED')
     countEarnings(turn, coordinator, { amount: price, accepted: 1, ranMs: outcome.usage.wallMs })
   removeAttempt(turn, key, attempt)
@@ -144,10 +137,10 @@ function acknowledge(turn: WorkerTurn, peer: string): void {
 }
 
 /** Stores the proof and bans the coordinator permanently. */
-function rejectForGood(turn: WorkerTurn, coordinator: string, proof: EquivocationProof): void {
+function banForEquivocation(turn: WorkerTurn, coordinator: string, proof: EquivocationProof): void {
   if (recordOf(turn.state, coordinator).proof !== undefined) return
   saveRecord(turn, coordinator, { proof })
-  forgetUnexplained(turn)
+  evictUnexplained(turn)
   const view = turn.state.coordinators.get(coordinator)
   if (view !== undefined) rejectCoordinator(turn, view, equivocationReason(coordinator))
 }

@@ -4,14 +4,14 @@ import {
   type Attempts,
   countResult,
   isFinished,
-  type KeptResults,
-  noResultsOf,
+  type UnsettledTotals,
+  emptyUnsettledTotals,
   type WorkerAttempt
 } from '../../worker/attempts.ts'
 import { chargedFor, isNew, recordOf, type WorkerAccounts } from './accounts.ts'
 
 /** Totals for one (coordinator, charged host, member). `extraRuns` includes leases. */
-interface Part extends KeptResults {
+interface Part extends UnsettledTotals {
   readonly isNew: boolean
   /** expected length of its next task, milliseconds */
   readonly runMs: number
@@ -66,14 +66,14 @@ export class Tally {
     part.promised += BigInt(by) * payFor(attempt, part.runMs)
   }
 
-  #partOf(whose: KeptResults | WorkerAttempt): Part {
+  #partOf(whose: UnsettledTotals | WorkerAttempt): Part {
     const { coordinator, charged, member } = whose
     const parts = this.#byCoordinator.get(coordinator) ?? new Map<string, Part>()
     const key = member === undefined ? charged : `${charged}\n${member}`
     const known = parts.get(key)
     if (known !== undefined) return known
     // an object spread here would dominate the turn's CPU time
-    const part: Part = Object.assign(noResultsOf(whose), {
+    const part: Part = Object.assign(emptyUnsettledTotals(whose), {
       isNew: isNew(this.#state, coordinator),
       runMs: this.#state.queue.runMs(chargedFor(this.#state, coordinator)),
       leases: new Map<string, number>(),

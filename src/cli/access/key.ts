@@ -3,7 +3,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { KeyView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
-import { addCommand, type Run, someTime, withCoordinator } from '../options.ts'
+import { addCommand, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 import { resolveOutput } from '../../fs/ownership.ts'
@@ -12,7 +12,7 @@ export function define(key: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(key, spec, description))
   command('create <name>', 'create an API key; it is shown only once')
     .option('--user <id>', 'owner of the key; default: you')
-    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)
     .action(run(create))
   command('list', 'list your API keys, or all keys for an administrator').action(run(list))
   command('revoke <id>', 'revoke an API key').action(run(revoke))

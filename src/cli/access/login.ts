@@ -7,14 +7,14 @@ import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { configFolder } from '../../util/paths.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { givenText } from '../../fs/read-text.ts'
+import { readUserTextFile } from '../../fs/read-text.ts'
 import { readSecret } from '../user-input.ts'
 import { type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
 import { promptLine } from '../prompt.ts'
 
 /** Default port of the coordinator API. */
-const USUAL_PORT = 4800
+const DEFAULT_PORT = 4800
 
 export function define(command: Command, run: Run): void {
   const isAuth = command.name() === 'auth'
@@ -61,7 +61,7 @@ async function currentUser(client: ApiClient): Promise<string> {
 /** `nightshift login`: stores the URL and key of a remote coordinator for later commands. */
 async function login(address: string, { output, ca: caFile, keyFile }: LoginCommand): Promise<void> {
   const asked = urlOf(address)
-  const ca = caFile === undefined ? undefined : await givenText(caFile)
+  const ca = caFile === undefined ? undefined : await readUserTextFile(caFile)
   const token = (await readSecret(`API key for ${asked}`, keyFile)).trim()
   if (!/^[\w-]{1,256}$/.test(token))
     throw new NightshiftError('NS_E_USAGE', 'invalid API key format', {
@@ -81,20 +81,20 @@ async function login(address: string, { output, ca: caFile, keyFile }: LoginComm
   )
 }
 
-const THIS_MACHINE = /^(localhost|127\.[\d.]+|\[::1\])(:|$)/
+const LOOPBACK_HOST = /^(localhost|127\.[\d.]+|\[::1\])(:|$)/
 
 /** Plain HTTP would expose the key, so it is allowed only on loopback, where it is the default. */
 function urlOf(address: string): string {
-  const scheme = THIS_MACHINE.test(address) ? 'http' : 'https'
+  const scheme = LOOPBACK_HOST.test(address) ? 'http' : 'https'
   const full = address.includes('://')
     ? address
-    : `${scheme}://${/:\d+$/.test(address) ? address : `${address}:${USUAL_PORT}`}`
+    : `${scheme}://${/:\d+$/.test(address) ? address : `${address}:${DEFAULT_PORT}`}`
   const url = URL.canParse(full) ? new URL(full) : undefined
   if (url === undefined || !['http:', 'https:'].includes(url.protocol))
     throw new NightshiftError('NS_E_USAGE', `"${address}" is not a valid coordinator URL`, {
       remedy: 'write it like https://nights.example.org:4800'
     })
-  if (url.protocol === 'http:' && !THIS_MACHINE.test(url.hostname))
+  if (url.protocol === 'http:' && !LOOPBACK_HOST.test(url.hostname))
     throw new NightshiftError('NS_E_USAGE', `${url.origin} would get your key without encryption`, {
       remedy: 'use https://; the operator of the coordinator turns it on with --api-listen and --tls-cert'
     })

@@ -4,8 +4,8 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { SecretView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { SECRET_TYPES } from '../../server/service/secrets.ts'
-import { sayElsewhere } from '../connection.ts'
-import { addCommand, repeatable, type Run, someTime, withCoordinator } from '../options.ts'
+import { noteRemoteCoordinator } from '../connection.ts'
+import { addCommand, repeatable, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { pairOf } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
@@ -25,7 +25,7 @@ export function define(secret: Command, run: Run): void {
     .addOption(new Option('--profile <name>', 'import the keys and region of this AWS profile').conflicts(TYPED_KEYS))
     .addOption(new Option('--from-env', 'import them from the AWS_ variables').conflicts([...TYPED_KEYS, 'profile']))
     .option('--param <name=value>', 'endpoint or region of an S3-compatible service, repeatable', repeatable)
-    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)
     .action(run(set))
   command('list', 'list your secrets, without their values').action(run(list))
   command('delete <id>', 'delete a secret').addOption(type()).action(run(remove))
@@ -46,7 +46,7 @@ interface SetCommand extends CommandOptions {
 async function set(id: string, command: SetCommand): Promise<void> {
   const { data, output, type: secretType, param = [], expires } = command
   const client = await findCoordinator(data)
-  sayElsewhere(client)
+  noteRemoteCoordinator(client)
   const keys = await credentialsOf(id, command)
   const secret = {
     id,

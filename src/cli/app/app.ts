@@ -1,6 +1,6 @@
 import { basename, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
-import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
@@ -9,16 +9,16 @@ import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/bl
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
 import { deadline } from '../../util/deadline.ts'
-import { sayElsewhere } from '../connection.ts'
-import { givenText } from '../../fs/read-text.ts'
-import { namesFolder } from '../../sdk/jobs/block-name.ts'
+import { noteRemoteCoordinator } from '../connection.ts'
+import { readUserTextFile } from '../../fs/read-text.ts'
+import { refersToBlockDir } from '../../sdk/jobs/block-name.ts'
 import {
   addCommand,
   ALLOW_PROCESS_ISOLATION,
-  anyNumber,
+  parseNonNegativeNumber,
   repeatable,
   type Run,
-  wholeIn,
+  integerInRange,
   withCoordinator
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
@@ -73,18 +73,18 @@ export function define(group: Command, run: Run): void {
       '--input <file|dir|->',
       isApp ? 'the chunk; default its example/data.bin, if it has one' : 'the input files'
     )
-    .option('--repeat <n>', 'run N times and check that the results agree', wholeIn(1, 100), 1)
+    .option('--repeat <n>', 'run N times and check that the results agree', integerInRange(1, 100), 1)
     .option('--param <key=value>', 'a parameter, repeatable', repeatable)
     .option('--out <dir>', 'save the output to this directory')
     .option('--allow-wasm', 'allow python-wasm for a block on a stock python image')
     .option(...ALLOW_PROCESS_ISOLATION)
-    .option('--timeout <s>', 'timeout; default: 300, or the task timeout of the --chunk job', anyNumber)
-    .option('--memory <mib>', 'memory limit; default: 512, or the manifest minimum if higher', anyNumber)
+    .option('--timeout <s>', 'timeout; default: 300, or the task timeout of the --chunk job', parseNonNegativeNumber)
+    .option('--memory <mib>', 'memory limit; default: 512, or the manifest minimum if higher', parseNonNegativeNumber)
   if (isApp) test.option('--chunk <job/n>', 'replay this chunk of a job, with the same input and parameters')
   // Imported lazily, because it loads every sandbox.
   test.action(
     run(async (dir: string, command: TestCommand) =>
-      !isApp && builtinEngines.get(dir).length > 0 && !(await namesFolder(TERMINAL, dir))
+      !isApp && builtinEngines.get(dir).length > 0 && !(await refersToBlockDir(TERMINAL, dir))
         ? (await import('./partitioner-test.ts')).testPartitioner(dir, command)
         : (await import('./app-test.ts')).testBlock(dir, command)
     )
@@ -147,7 +147,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
   const files =
     requirements === undefined
       ? await scaffoldBlock(kind, dir, { name, platform: command.platform })
-      : await scaffoldBlock(kind, dir, { name, requirements: await givenText(requirements) })
+      : await scaffoldBlock(kind, dir, { name, requirements: await readUserTextFile(requirements) })
   await recordApproval(dir)
   printResult(
     command.output,
@@ -159,13 +159,13 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
 }
 
 /** Timeout for installing packages. */
-const INSTALL_MS = 15 * 60_000
+const INSTALL_TIMEOUT_MS = 15 * 60_000
 
 async function install(part: EnginePart, command: CommandOptions): Promise<void> {
   const { ENGINE_PARTS, installPart } = await import('../../data/engines/parts.ts')
   const { name, version } = ENGINE_PARTS[part]
   say(`installing ${name} ${version} with npm`)
-  const folder = await installPart(part, deadline(INSTALL_MS))
+  const folder = await installPart(part, deadline(INSTALL_TIMEOUT_MS))
   const engines = builtinEngines
     .list()
     .flatMap(engine => ('program' in engine && engine.program.part === part ? [engine.name] : []))
@@ -218,9 +218,9 @@ async function push(noun: Noun, dir: string, command: CommandOptions & PushOptio
   const read = await readFolder(noun, dir)
   await requireApproval(TERMINAL, read.dir, blockCapabilities(read.block))
   const client = await findCoordinator(command.data)
-  sayElsewhere(client)
-  const { pushFolder } = await import('../../sdk/push-block.ts')
-  const { tag, hash, isTemplateStored, templateId: id } = await pushFolder(TERMINAL, client, read, dir, command)
+  noteRemoteCoordinator(client)
+  const { pushBlockDir } = await import('../../sdk/push-block.ts')
+  const { tag, hash, isTemplateStored, templateId: id } = await pushBlockDir(TERMINAL, client, read, dir, command)
   if (id !== undefined && !isTemplateStored)
     say(
       `warning: the template ${id} stays as it is, as it did not come with this ${noun}; ` +
@@ -253,7 +253,9 @@ async function list(noun: Noun, command: CommandOptions): Promise<void> {
     }))
   // Built-in engines are listed even without a coordinator.
   const own =
-    (await ifItRuns(findCoordinator(command.data).then(async ({ blocks }) => await blocks.list('engines')))) ?? []
+    (await ifCoordinatorRunning(
+      findCoordinator(command.data).then(async ({ blocks }) => await blocks.list('engines'))
+    )) ?? []
   const rows = [...engines, ...own.map(block => ({ ...block, data: 'pushed' as const }))]
   rows.sort(
     (a, b) =>

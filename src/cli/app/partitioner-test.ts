@@ -6,7 +6,7 @@ import type { TestCommand } from './app-test.ts'
 import { TERMINAL } from '../terminal.ts'
 import { partitionLocally } from '../../sdk/local/partition.ts'
 
-const MOST_LISTED = 20
+const MAX_LISTED_CHUNKS = 20
 
 /** `nightshift engine test NAME`: runs a built-in partitioner locally. */
 export async function testPartitioner(name: string, command: TestCommand): Promise<number> {
@@ -15,8 +15,8 @@ export async function testPartitioner(name: string, command: TestCommand): Promi
   if (command.output === 'json') printJson({ ok: true, files: chunks, out: out ?? null, warnings })
   else {
     print(`${name} makes ${counted(chunks.length, 'chunk')}`)
-    for (const { path, size } of chunks.slice(0, MOST_LISTED)) print(`  ${path}  ${formatBytes(size)}`)
-    if (chunks.length > MOST_LISTED) print(`  and ${chunks.length - MOST_LISTED} more`)
+    for (const { path, size } of chunks.slice(0, MAX_LISTED_CHUNKS)) print(`  ${path}  ${formatBytes(size)}`)
+    if (chunks.length > MAX_LISTED_CHUNKS) print(`  and ${chunks.length - MAX_LISTED_CHUNKS} more`)
     if (out === undefined) say('keep them with --out DIR')
   }
   return EXIT.done

@@ -5,13 +5,13 @@ import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-awa
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobError } from '../../model/job.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { workFolder } from '../../fs/work-folder.ts'
+import { createScratchDirectory } from '../../fs/work-folder.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
-import { Leaving } from '../leaving.ts'
+import { WaitController } from '../leaving.ts'
 import { type CommandOptions, EXIT, say } from '../output.ts'
 import { type Example, libraryOf, prepareExample, withoutSamples } from '../../sdk/examples/catalog.ts'
-import { checkResult, type ExampleVerdict, checkParts } from '../../sdk/examples/check.ts'
-import { coordinatorRuns } from '../../sdk/client/connect.ts'
+import { checkResult, type ExampleVerdict, checkExampleDependencies } from '../../sdk/examples/check.ts'
+import { hasLocalCoordinator } from '../../sdk/client/connect.ts'
 import { TERMINAL } from '../terminal.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
@@ -40,10 +40,10 @@ const PLACEMENT_S = 60
 
 /** Installs an example's dependencies, runs it and checks the result. */
 export async function runAndCheck(example: Example, options: RunOptions): Promise<CheckedRun> {
-  const leaving = new Leaving()
+  const leaving = new WaitController()
   let dir = example.dir
   try {
-    if (options.data === undefined && !(await coordinatorRuns())) await checkParts(example.chosen)
+    if (options.data === undefined && !(await hasLocalCoordinator())) await checkExampleDependencies(example.chosen)
     dir = await prepareExample(
       TERMINAL,
       options.input === undefined ? example : withoutSamples(example),
@@ -83,10 +83,10 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
       remedy: `its page says what can be changed: nightshift app new my-${example.name} --like ${example.name}`
     })
   const input = options.input ?? (hasInput ? join(inputs, chosen?.input ?? '') : undefined)
-  const isRunning = options.data !== undefined || (await coordinatorRuns())
-  const work = count === 1 ? undefined : await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
+  const isRunning = options.data !== undefined || (await hasLocalCoordinator())
+  const work = count === 1 ? undefined : await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = work === undefined ? dir : join(work, example.name)
-  const leaving = new Leaving()
+  const leaving = new WaitController()
   let shared: ThrowAwayCluster | undefined
   try {
     if (count > 1 && !isRunning && options.cluster === undefined) {

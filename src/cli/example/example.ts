@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/words.ts'
-import { Leaving } from '../leaving.ts'
+import { WaitController } from '../leaving.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import {
@@ -22,7 +22,7 @@ import {
 import { formatDuration } from '../../util/format.ts'
 import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from '../../sdk/examples/catalog.ts'
 import { type CheckedRun, runAndCheck, WORKERS } from './example-run.ts'
-import { coordinatorRuns } from '../../sdk/client/connect.ts'
+import { hasLocalCoordinator } from '../../sdk/client/connect.ts'
 import type { ExampleVerdict } from '../../sdk/examples/check.ts'
 import { showVerdict } from './verdict.ts'
 import { fileText } from '../../fs/read-file.ts'
@@ -113,18 +113,18 @@ export async function claimFolder(dir: string): Promise<string> {
 }
 
 const PROBLEM = '.problem.txt'
-const MOST_PROBLEMS = 10
+const MAX_LISTED_PROBLEMS = 10
 
 /** Lists rejected inputs, for which the example wrote a problem file instead of a result. */
 async function sayProblems(out: string): Promise<void> {
   const found = (await readdir(out, { recursive: true })).filter(path => path.endsWith(PROBLEM)).sort()
   if (found.length > 0) say(`${counted(found.length, 'file')} could not be used:`)
-  for (const path of found.slice(0, MOST_PROBLEMS)) {
+  for (const path of found.slice(0, MAX_LISTED_PROBLEMS)) {
     const [why = ''] = (await fileText(join(out, path))).split('\n')
     say(`  ${escapeControls(why.slice(0, 300))}`)
   }
-  if (found.length > MOST_PROBLEMS)
-    say(`  and ${found.length - MOST_PROBLEMS} more: see the files *${PROBLEM} in ${out}`)
+  if (found.length > MAX_LISTED_PROBLEMS)
+    say(`  and ${found.length - MAX_LISTED_PROBLEMS} more: see the files *${PROBLEM} in ${out}`)
 }
 
 function isRight({ checks }: ExampleVerdict): boolean {
@@ -147,10 +147,10 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
       remedy: `name one of them: ${cases.map(([name]) => `${example.name}/${name}`).join(', ')}`
     })
   const out = command.out ?? (await claimFolder(`example-${example.name}`))
-  const isRunning = command.data !== undefined || (await coordinatorRuns())
+  const isRunning = command.data !== undefined || (await hasLocalCoordinator())
   if (!isRunning) await warnIfUnsandboxed(TERMINAL)
   const results: CaseResult[] = []
-  const leaving = new Leaving()
+  const leaving = new WaitController()
   let cluster: ThrowAwayCluster | undefined
   try {
     if (!isRunning) cluster = await throwAwayCluster({ workers: WORKERS, signal: leaving.signal })

@@ -15,7 +15,7 @@ import {
 import { jobStateText, counted, shortPeer } from '../../model/words.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
-import { sayElsewhere } from '../connection.ts'
+import { noteRemoteCoordinator } from '../connection.ts'
 import { untilInterrupted } from '../leaving.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
@@ -30,7 +30,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
   const prepared = await prepareJob(TERMINAL, command)
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
   const client = await findCoordinator(command.data)
-  sayElsewhere(client)
+  noteRemoteCoordinator(client)
   // A plan runs nothing, but the uploaded blocks remain and a template can reference them by hash.
   await approveForCluster(TERMINAL, [prepared.app, prepared.partitioner, prepared.assembler], client)
   const startedAt = Date.now()
@@ -64,7 +64,7 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
       `  limits      at most ${roundedAmount(price.ceiling)} BYC a run, ${roundedAmount(price.budget)} BYC in all` +
         (price.withinBudget ? '' : ': NOT ENOUGH for the typical price, raise --budget')
     )
-  if (plan.placed) lines.push(`  time        ${wholeTime(plan, uploadMs)}`)
+  if (plan.placed) lines.push(`  time        ${totalTimeText(plan, uploadMs)}`)
   if (missing === undefined) return lines
   lines.push(`  why         ${reasonText(missing.reason)}`)
   if (missing.lacks.length > 0)
@@ -89,7 +89,7 @@ function chunkTime({ source, medianMs, p90Ms, earlierJobs }: JobPlan['chunk']): 
 }
 
 /** Estimated total time as a range, including upload and partitioning. */
-function wholeTime({ eta, chunks }: JobPlan, uploadMs: number): string {
+function totalTimeText({ eta, chunks }: JobPlan, uploadMs: number): string {
   if (eta === undefined) return 'not known yet'
   const steps = [
     ['to upload', uploadMs],
@@ -97,10 +97,10 @@ function wholeTime({ eta, chunks }: JobPlan, uploadMs: number): string {
   ] as const
   const before = steps.reduce((sum, [, ms]) => sum + ms, 0)
   const [low, high] = [eta.p50Ms, eta.p90Ms].map(ms => formatDuration(before + ms))
-  const told = steps.filter(([, ms]) => ms >= 1000).map(([what, ms]) => `${formatDuration(ms)} ${what}`)
+  const slowSteps = steps.filter(([, ms]) => ms >= 1000).map(([what, ms]) => `${formatDuration(ms)} ${what}`)
   return (
     `about ${low === high ? '' : `${low ?? ''} to `}${high ?? ''}` +
-    (told.length === 0 ? '' : `, of it ${told.join(' and ')}`)
+    (slowSteps.length === 0 ? '' : `, of it ${slowSteps.join(' and ')}`)
   )
 }
 
@@ -149,8 +149,8 @@ function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: Awa
 
 function refusedLine({ worker, price, reasons }: Explanation['refused'][number]): string {
   // PRICE_TOO_HIGH already includes the price.
-  const isTold = price === undefined || reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')
-  const asks = isTold ? '' : `asks about ${roundedAmount(price)} BYC a chunk; `
+  const isConfigured = price === undefined || reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')
+  const asks = isConfigured ? '' : `asks about ${roundedAmount(price)} BYC a chunk; `
   const why = reasons.length === 0 ? 'fits, and is asked soon' : `does not run its chunks: ${reasonTexts(reasons)}`
   return `  ${shortPeer(worker)}  ${asks}${why}`
 }

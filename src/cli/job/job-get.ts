@@ -9,7 +9,7 @@ import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 import { saveFiles, saveResult } from '../../sdk/results/result-folder.ts'
-import { subdirectory, saveLogs, saveReceipt, saveInput, chunkFolder } from '../../sdk/results/job-files.ts'
+import { subdirectory, saveLogs, saveReceipt, saveInput, defaultChunkDir } from '../../sdk/results/job-files.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -72,7 +72,7 @@ async function getInput(client: Nightshift, chunk: ChunkView, command: GetComman
 
 async function getChunkResult(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
   const { jobId, chunk: index, state, result, error } = chunk
-  const out = command.out ?? chunkFolder(chunk)
+  const out = command.out ?? defaultChunkDir(chunk)
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
   if (result !== undefined) await saveFiles(TERMINAL, client, jobId, result, await subdirectory(out, 'result'))
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)

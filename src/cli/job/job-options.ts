@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
-import { anyNumber, numberIn, repeatable, wholeIn } from '../options.ts'
+import { parseNonNegativeNumber, numberIn, repeatable, integerInRange } from '../options.ts'
 
 /** Adds the options of `JobOptions`. */
 export function withJobOptions(command: Command): Command {
@@ -24,7 +24,7 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--name <text>', 'name of the job')
     .option('--confidence <percent>', 'minimum share of correct results; default 99', numberIn(50, 99.999))
-    .option('--replicas <n>', 'require N matching independent results, regardless of reputation', wholeIn(1, 7))
+    .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
     .addOption(
       new Option('--trust <level>', 'which workers may run chunks; default open (any worker)').choices([
         'open',
@@ -33,16 +33,16 @@ export function withJobOptions(command: Command): Command {
         'local'
       ])
     )
-    .option('--retries <n>', 'maximum retries per chunk; default 5', wholeIn(0, 100))
+    .option('--retries <n>', 'maximum retries per chunk; default 5', integerInRange(0, 100))
     .option('--task-timeout <s>', 'timeout per task; default 300', numberIn(0.001, 86_400))
-    .option('--job-timeout <s>', 'timeout for the whole job; default none', anyNumber)
+    .option('--job-timeout <s>', 'timeout for the whole job; default none', parseNonNegativeNumber)
     .option('--budget <byc>', 'maximum total cost; default 100, or your balance if lower', byteChips)
     .option('--max-price <byc>', 'maximum price per chunk', byteChips)
     .option('--estimate <s>', 'expected run time per chunk', numberIn(0.001, 86_400))
     .option(
       '--priority <n>',
       'priority among your jobs; lower ones keep 10% of the time; default 0',
-      wholeIn(-100, 100)
+      integerInRange(-100, 100)
     )
     .option('--allow-wasm', 'allow python-wasm for blocks on a stock python image')
     .option('--allow-partial', 'deliver partial results if some chunks fail')

@@ -1,5 +1,5 @@
 import type { JobView } from '../../model/job.ts'
-import { amountText, LiveText, Pace, progressBar } from '../progress.ts'
+import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
 import { jobStateText } from '../../model/words.ts'
@@ -8,7 +8,7 @@ import { jobStateText } from '../../model/words.ts'
 export class JobProgress {
   readonly #live = LiveText.on(process.stderr)
   #phase = ''
-  #pace = new Pace()
+  #pace = new ProgressThrottle()
   #shown: JobView | undefined
 
   show(job: JobView): void {
@@ -18,7 +18,7 @@ export class JobProgress {
       return
     }
     const phase = `${job.state} ${job.reason?.code ?? ''}`
-    if (phase !== this.#phase) this.#pace = new Pace()
+    if (phase !== this.#phase) this.#pace = new ProgressThrottle()
     this.#phase = phase
     if (this.#pace.isDue(Date.now())) say(progressLine(job))
   }

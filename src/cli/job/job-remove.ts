@@ -16,18 +16,18 @@ interface RemoveCommand extends CommandOptions {
 /** `nightshift job remove`: removes the given jobs, or all finished jobs that match the filters. */
 export async function removeJobs(ids: readonly string[], command: RemoveCommand): Promise<void> {
   const { olderThan, state, data, output } = command
-  const isChosen = olderThan !== undefined || state !== undefined
-  if (isChosen === ids.length > 0)
+  const hasFilter = olderThan !== undefined || state !== undefined
+  if (hasFilter === ids.length > 0)
     throw new NightshiftError(
       'NS_E_USAGE',
-      isChosen ? 'jobs are removed by id or by filter, not both' : 'no job is named',
+      hasFilter ? 'jobs are removed by id or by filter, not both' : 'no job is named',
       { remedy: 'write job remove ID…, or job remove --older-than 30d, or job remove --state failed' }
     )
   const client = await findCoordinator(data)
-  const owner = isChosen ? (command.user ?? (await client.get<{ user: { id: string } }>('/v1/auth/user')).user.id) : ''
-  const chosen = isChosen ? (await client.jobs.list()).filter(fits) : []
+  const owner = hasFilter ? (command.user ?? (await client.get<{ user: { id: string } }>('/v1/auth/user')).user.id) : ''
+  const chosen = hasFilter ? (await client.jobs.list()).filter(matchesFilter) : []
   const removed: string[] = []
-  for (const name of isChosen ? chosen.map(job => job.id) : ids) {
+  for (const name of hasFilter ? chosen.map(job => job.id) : ids) {
     const { id } = await client.jobs.get(name)
     await client.jobs.remove(id)
     removed.push(id)
@@ -40,7 +40,7 @@ export async function removeJobs(ids: readonly string[], command: RemoveCommand)
       : `${counted(removed.length, 'job')} removed, with output and logs: ${removed.join(', ')}`
   )
 
-  function fits(job: JobView): boolean {
+  function matchesFilter(job: JobView): boolean {
     return (
       job.user === owner &&
       jobEnded(job.state) &&

@@ -1,15 +1,15 @@
 import { randomBytes } from 'node:crypto'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import { askLasting } from '../../sdk/client/follow.ts'
+import { requestWithReconnect } from '../../sdk/client/follow.ts'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { locationOf } from '../../model/address.ts'
 import { counted } from '../../model/words.ts'
-import { sayAway, sayElsewhere } from '../connection.ts'
+import { noteCoordinatorOffline, noteRemoteCoordinator } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import { Leaving } from '../leaving.ts'
+import { WaitController } from '../leaving.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { type PreparedJob, prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
@@ -57,29 +57,29 @@ export async function runJob(command: RunCommand): Promise<number> {
 /** Like `runJob`, but returns the outcome, for commands that run a job as a step. */
 export async function runToEnd(command: RunCommand): Promise<JobEnd> {
   const submitted: Submitted = {}
-  const leaving = new Leaving(command.timeout)
+  const leaving = new WaitController(command.timeout)
   try {
-    return { exitCode: await runWhereAsked(command, leaving, submitted), job: submitted.waiting?.job }
+    return { exitCode: await runOnTarget(command, leaving, submitted), job: submitted.waiting?.job }
   } catch (caught) {
     const { waiting } = submitted
-    const isLeft = waiting === undefined && leaving.signal.aborted
-    const error = isLeft ? leftEarly(leaving) : caught
+    const isAborted = waiting === undefined && leaving.signal.aborted
+    const error = isAborted ? abortedBeforeSubmit(leaving) : caught
     const exitCode = printError(error)
     // The job is still running, and resubmitting it would cost twice.
     if (waiting !== undefined && !waiting.isLocal) sayNextCommands(waiting.job)
     if (command.output === 'json')
       printJson({
-        ...(waiting === undefined ? { ...NO_JOB, state: isLeft ? 'CANCELLED' : 'REFUSED' } : summaryOf(waiting.job)),
+        ...(waiting === undefined ? { ...NO_JOB, state: isAborted ? 'CANCELLED' : 'REFUSED' } : summaryOf(waiting.job)),
         error: errorView(error)
       })
-    return { exitCode: isLeft ? leaving.exitCode : exitCode, job: waiting?.job, error }
+    return { exitCode: isAborted ? leaving.exitCode : exitCode, job: waiting?.job, error }
   } finally {
     leaving.close()
   }
 }
 
 /** Runs the job on the given cluster, a temporary one, or the default coordinator. */
-async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: Submitted): Promise<number> {
+async function runOnTarget(command: RunCommand, leaving: WaitController, submitted: Submitted): Promise<number> {
   const job = await prepareJob(TERMINAL, {
     ...command,
     runsHere: (command.cluster ?? command.localCluster) !== undefined
@@ -104,7 +104,7 @@ async function runWhereAsked(command: RunCommand, leaving: Leaving, submitted: S
 
 const NO_JOB = { id: null, chunks: { total: 0, done: 0, failed: 0 }, out: null, cost: '0' }
 
-function leftEarly({ cause }: Leaving): NightshiftError {
+function abortedBeforeSubmit({ cause }: WaitController): NightshiftError {
   return new NightshiftError('NS_E_ABORTED', `${cause} before the job was submitted`, {
     remedy: 'run the command again; files that were sent whole are not sent again'
   })
@@ -119,7 +119,7 @@ async function runLocally(
   command: RunCommand,
   job: PreparedJob,
   workers: number,
-  leaving: Leaving,
+  leaving: WaitController,
   submitted: Submitted
 ): Promise<number> {
   if (command.detach === true || command.idOnly === true)
@@ -144,10 +144,10 @@ async function runLocally(
       submitted
     )
   } finally {
-    const told = setTimeout(() => say('taking its cluster down'), QUIET_MS)
+    const noticeTimer = setTimeout(() => say('taking its cluster down'), QUIET_MS)
     // A cleanup failure does not affect the result.
     await close().catch(printError)
-    clearTimeout(told)
+    clearTimeout(noticeTimer)
   }
 }
 
@@ -192,9 +192,9 @@ async function submit(
   const first = await reconnect()
   // Fail fast if the coordinator is unreachable from the start.
   await first.within(signal).get('/v1/computing/status')
-  sayElsewhere(first)
+  noteRemoteCoordinator(first)
   const blocks = [prepared.app, prepared.partitioner, prepared.assembler]
   await approveForCluster(TERMINAL, blocks, isLocal ? undefined : first)
   if (prepared.options.input === '-') return await send(first)
-  return await askLasting({ connect: reconnect, signal, onAway: sayAway }, send)
+  return await requestWithReconnect({ connect: reconnect, signal, onAway: noteCoordinatorOffline }, send)
 }

@@ -6,12 +6,12 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/words.ts'
-import { awayText } from '../connection.ts'
+import { coordinatorOfflineText } from '../connection.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { type CommandOptions, EXIT, print, printJson, say } from '../output.ts'
 import { roundedAmount } from '../../util/format.ts'
 import { saveInput, saveReceipt } from '../../sdk/results/job-files.ts'
-import { Leaving } from '../leaving.ts'
+import { WaitController } from '../leaving.ts'
 import { JobProgress } from './job-progress.ts'
 import { TERMINAL } from '../terminal.ts'
 import { saveResult } from '../../sdk/results/result-folder.ts'
@@ -34,7 +34,7 @@ export interface AwaitedJob {
   job: JobView
   readonly connect: () => Promise<Nightshift>
   readonly command: WaitCommand
-  readonly leaving: Leaving
+  readonly leaving: WaitController
   /** the job runs on a temporary cluster that stops with the command */
   readonly isLocal: boolean
   /** app directory, if given */
@@ -43,7 +43,7 @@ export interface AwaitedJob {
 
 /** `nightshift job wait`: reattaches to a job. With `--out`, downloads its result like `job run`. */
 export async function waitForJob(id: string, command: WaitCommand): Promise<number> {
-  const leaving = new Leaving(command.timeout)
+  const leaving = new WaitController(command.timeout)
   try {
     const client = await findCoordinator(command.data)
     const job = await client.jobs.get(id)
@@ -59,10 +59,10 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
   try {
     await follow(waiting)
     if (waiting.job.state === 'COMPLETED') return await deliver(waiting)
-    return failed(waiting, await withWayOn(waiting), EXIT.jobFailed)
+    return failed(waiting, await withDebugRemedy(waiting), EXIT.jobFailed)
   } catch (error) {
     if (!leaving.signal.aborted) throw error
-    return left(waiting)
+    return reportDetached(waiting)
   }
 }
 
@@ -71,11 +71,11 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
   const progress = new JobProgress()
   const warned = new Set<string>()
-  let stopClock: (() => void) | undefined
+  let cancelTimer: (() => void) | undefined
   const following = {
     connect,
     signal: leaving.signal,
-    onAway: ({ message }: Error) => progress.say(awayText(message)),
+    onAway: ({ message }: Error) => progress.say(coordinatorOfflineText(message)),
     onBack: () => progress.say('the coordinator is back')
   }
   try {
@@ -89,13 +89,13 @@ async function follow(waiting: AwaitedJob): Promise<void> {
         warned.add(warning)
       }
       if (view.state !== 'STALLED') {
-        stopClock?.()
-        stopClock = undefined
+        cancelTimer?.()
+        cancelTimer = undefined
       } else if (command.placementTimeout !== undefined)
-        stopClock ??= leaving.after(command.placementTimeout, 'stalled')
+        cancelTimer ??= leaving.after(command.placementTimeout, 'stalled')
     }
   } finally {
-    stopClock?.()
+    cancelTimer?.()
     progress.done()
   }
   for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
@@ -128,7 +128,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
 }
 
 /** Reports why the command stopped waiting, and how to reattach. */
-function left(waiting: AwaitedJob): number {
+function reportDetached(waiting: AwaitedJob): number {
   const { job, command, leaving, isLocal } = waiting
   const { cause, exitCode } = leaving
   if (leaving.isStalled) {
@@ -178,9 +178,9 @@ function failed({ command, isLocal }: AwaitedJob, job: JobView, exitCode: number
   say(`job ${job.id} ${job.state.toLowerCase()}`)
   if (job.error !== undefined) {
     say(`error ${job.error.code}: ${job.error.message}`)
-    // Remedies need the coordinator, which is gone for a temporary cluster. The one from `withWayOn` does not.
-    const isOfUse = !isLocal || job.error.code === 'NS_E_CHUNK_FAILED'
-    if (job.error.remedy !== undefined && isOfUse) say(`  what to do: ${job.error.remedy}`)
+    // Remedies need the coordinator, which is gone for a temporary cluster. The one from `withDebugRemedy` does not.
+    const isWorthDialing = !isLocal || job.error.code === 'NS_E_CHUNK_FAILED'
+    if (job.error.remedy !== undefined && isWorthDialing) say(`  what to do: ${job.error.remedy}`)
   }
   return exitCode
 }
@@ -205,7 +205,7 @@ export function sayNextCommands({ id }: JobView): void {
 /**
  * Adds ready-to-run debugging commands to a failed job's remedy. On a temporary cluster, saves the failed chunk first.
  */
-async function withWayOn({ job, connect, isLocal, appFolder = 'DIR', leaving }: AwaitedJob): Promise<JobView> {
+async function withDebugRemedy({ job, connect, isLocal, appFolder = 'DIR', leaving }: AwaitedJob): Promise<JobView> {
   const { error } = job
   if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
   const folder = quoted(appFolder)

@@ -5,17 +5,17 @@ import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { Incident } from '../../coordinator/state.ts'
 import type { JobView } from '../../model/job.ts'
-import { queryOf, sayAway } from '../connection.ts'
+import { queryOf, noteCoordinatorOffline } from '../connection.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import {
   addCommand,
-  anyWhole,
-  later,
+  parseNonNegativeInt,
+  lazyAction,
   numberIn,
   repeatable,
   type Run,
-  someTime,
-  wholeIn,
+  parseDurationOption,
+  integerInRange,
   withCoordinator
 } from '../options.ts'
 import {
@@ -42,52 +42,52 @@ export function define(job: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(job, spec, description))
   withJobOptions(command('run', 'run a job and wait for its result'))
     .option('--out <dir|address>', 'output directory, or an s3://, gs:// or az:// URL; default job-<id>/outputs')
-    .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', wholeIn(1, 64))
+    .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', integerInRange(1, 64))
     .option('--detach', 'do not wait')
     .option('--id-only', 'print the id and do not wait')
     .option('--timeout <s>', 'stop waiting after this long; a submitted job keeps running', SECONDS)
     .option('--placement-timeout <s>', 'stop waiting when the job has been stalled this long', SECONDS)
-    .action(run(later(async () => (await import('./job-run.ts')).runJob)))
+    .action(run(lazyAction(async () => (await import('./job-run.ts')).runJob)))
   command('wait <id>', 'wait for a job to finish; exit code 0 only if it has a result')
     .option('--out <dir>', 'download the result to this directory')
     .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
-    .action(run(later(async () => (await import('./job-wait.ts')).waitForJob)))
+    .action(run(lazyAction(async () => (await import('./job-wait.ts')).waitForJob)))
   withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
     .option(
       '--chunks <n>',
       'chunk count to assume for a custom partitioner, which a plan does not run',
-      wholeIn(1, 1_000_000)
+      integerInRange(1, 1_000_000)
     )
     .option('--explain', "show each worker's cost breakdown, or why it does not match")
-    .action(run(later(async () => (await import('./job-explain.ts')).planJob)))
+    .action(run(lazyAction(async () => (await import('./job-explain.ts')).planJob)))
   command('list', 'list jobs, newest first')
-    .option('--limit <n>', 'maximum number of rows', wholeIn(1, Number.MAX_SAFE_INTEGER), 50)
+    .option('--limit <n>', 'maximum number of rows', integerInRange(1, Number.MAX_SAFE_INTEGER), 50)
     .option('--size', 'show disk usage on the coordinator')
     .action(run(list))
   command('describe <id>', 'show details of a job').action(run(describe))
   command('explain <id>', "explain a job's waiting, placement, time and cost").action(
-    run(later(async () => (await import('./job-explain.ts')).printExplanation))
+    run(lazyAction(async () => (await import('./job-explain.ts')).printExplanation))
   )
   command('tasks <id>', "list a job's attempts by chunk")
-    .option('--limit <n>', 'maximum number of rows', wholeIn(1, 10_000), 100)
-    .option('--offset <n>', 'number of rows to skip', anyWhole, 0)
+    .option('--limit <n>', 'maximum number of rows', integerInRange(1, 10_000), 100)
+    .option('--offset <n>', 'number of rows to skip', parseNonNegativeInt, 0)
     .option('--state <state>', 'filter by state')
     .action(run(tasks))
   command('logs <id>', 'print task logs')
-    .option('--chunk <n>', 'filter by chunk', anyWhole)
+    .option('--chunk <n>', 'filter by chunk', parseNonNegativeInt)
     .option('-f, --follow', 'stream logs until the job ends')
     .action(run(logs))
   command('get <id>', "download a job's output, logs and receipt, or a single chunk")
     .option('--out <dir>', 'default job-<id>, for a chunk job-<id>/chunk-<n>')
-    .option('--chunk <n>', 'the result and the logs of this chunk', anyWhole)
+    .option('--chunk <n>', 'the result and the logs of this chunk', parseNonNegativeInt)
     .option('--input', 'with --chunk: download its input (data.bin) and parameters')
-    .action(run(later(async () => (await import('./job-get.ts')).getJob)))
+    .action(run(lazyAction(async () => (await import('./job-get.ts')).getJob)))
   command('abort <id>', 'cancel a job and release its unspent budget').action(run(abort))
   command('remove [id...]', 'delete finished jobs with their input, output and logs; ledger entries are kept')
-    .option('--older-than <time>', 'select jobs that ended at least this long ago, like 30d', someTime)
+    .option('--older-than <time>', 'select jobs that ended at least this long ago, like 30d', parseDurationOption)
     .addOption(new Option('--state <state>', 'select jobs in this state').choices(['completed', 'failed', 'cancelled']))
     .option('--user <id>', 'with --older-than or --state: the job owner; default: you')
-    .action(run(later(async () => (await import('./job-remove.ts')).removeJobs)))
+    .action(run(lazyAction(async () => (await import('./job-remove.ts')).removeJobs)))
   command('retry <id>', 'rerun failed or missing chunks')
     .option('--app <dir|tag>', 'use this fixed app; completed chunks are kept')
     .option('--assembler <name>', 'join the results with this built-in assembler')
@@ -114,14 +114,14 @@ async function list(command: CommandOptions & { readonly limit: number; readonly
     ...(command.size === true ? { size: (job: JobView) => formatBytes(job.bytes ?? 0) } : {}),
     created: job => formatTime(job.createdAt)
   })
-  if (command.output !== 'json') sayWhatGoesSoon(jobs)
+  if (command.output !== 'json') warnOfExpiringJobs(jobs)
 }
 
 /** How long before automatic removal the owner is warned. */
-const SOON_MS = 3 * 86_400_000
+const EXPIRY_WARNING_MS = 3 * 86_400_000
 
-function sayWhatGoesSoon(jobs: readonly JobView[]): void {
-  const soon = jobs.filter(({ removedAt = Infinity }) => removedAt - Date.now() < SOON_MS)
+function warnOfExpiringJobs(jobs: readonly JobView[]): void {
+  const soon = jobs.filter(({ removedAt = Infinity }) => removedAt - Date.now() < EXPIRY_WARNING_MS)
   const [first] = soon.sort((a, b) => (a.removedAt ?? 0) - (b.removedAt ?? 0))
   if (first?.removedAt === undefined) return
   say(
@@ -236,7 +236,7 @@ async function logs(
   const path = `/v1/computing/jobs/${id}/logs?${queryOf({ chunk: command.chunk, follow: command.follow })}`
   const lines =
     command.follow === true
-      ? followLogs<LogLine>(path, { connect: client.reconnect, onAway: sayAway })
+      ? followLogs<LogLine>(path, { connect: client.reconnect, onAway: noteCoordinatorOffline })
       : client.lines<LogLine>(path)
   for await (const line of lines) {
     if (command.output === 'json') printJson(line)
@@ -273,11 +273,11 @@ async function retry(id: string, command: RetryCommand): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
-  const mended =
+  const fixedApp =
     app === undefined
       ? undefined
       : await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, command)
-  const job = await client.jobs.retry(id, mended, { assembler, params })
+  const job = await client.jobs.retry(id, fixedApp, { assembler, params })
   const { total, done } = job.chunks
   const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
   const text =

@@ -2,8 +2,8 @@ import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { CouponView } from '../../server/api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
-import { sayElsewhere } from '../connection.ts'
-import { addCommand, numberIn, type Run, someTime, withCoordinator } from '../options.ts'
+import { noteRemoteCoordinator } from '../connection.ts'
+import { addCommand, numberIn, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 
@@ -12,7 +12,7 @@ export function defineCoupons(wallet: Command, run: Run): void {
   const group = wallet.command('coupon').description('create and redeem ByteChip coupons')
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(group, spec, description))
   command('new <amount>', 'create a coupon; its code is shown only once')
-    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', someTime)
+    .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)
     .action(run(create))
   command('redeem <code>', 'credit a coupon to your account; - reads the code from a prompt or stdin').action(
     run(redeem)
@@ -40,7 +40,7 @@ async function create(amount: string, command: CommandOptions & { readonly expir
 
 async function redeem(given: string, { data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
-  sayElsewhere(client)
+  noteRemoteCoordinator(client)
   // The code is a bearer token, and process arguments are visible to other local users.
   const code = given === '-' ? (await readSecret('coupon code')).trim() : given
   const { amount } = await client.wallet.redeem(code)

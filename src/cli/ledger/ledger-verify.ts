@@ -6,16 +6,14 @@ import { checkJournalFile, checkNodeData, type LedgerFindings, type ReceiptFindi
 /** Verifies an exported journal. Exits with 4 if it is invalid. */
 export async function verifyFile(file: string, checkpoint: string | undefined, format: Format): Promise<number> {
   try {
-    const figures = await checkJournalFile(file, checkpoint)
+    const stats = await checkJournalFile(file, checkpoint)
     printResult(
       format,
-      { ok: true, ...figures },
-      `${file} is intact: ${figures.entries} entries${figures.from > 1 ? ` from entry ${figures.from} on` : ''}, ` +
-        `${figures.issued} BYC issued, every credit has its debit`,
-      ...figures.signers.map(peer => `  its checkpoints are signed by ${peer}`),
-      ...(figures.unsigned === 0
-        ? []
-        : [`  no checkpoint signs its last ${figures.unsigned}: anybody can have added them`])
+      { ok: true, ...stats },
+      `${file} is intact: ${stats.entries} entries${stats.from > 1 ? ` from entry ${stats.from} on` : ''}, ` +
+        `${stats.issued} BYC issued, every credit has its debit`,
+      ...stats.signers.map(peer => `  its checkpoints are signed by ${peer}`),
+      ...(stats.unsigned === 0 ? [] : [`  no checkpoint signs its last ${stats.unsigned}: anybody can have added them`])
     )
     return EXIT.done
   } catch (error) {
@@ -49,7 +47,7 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
     },
     `database: ${DATABASE_TEXT[database.state]}${database.state === 'damaged' ? `: ${database.why}` : ''}`,
     'mirror: ' +
-      `  ${wholeUnless(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`)}`,
+      `  ${integrityText(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`)}`,
     ...('receipts' in money ? [receiptsLine(money)] : ledgerLines(money))
   )
   if (format !== 'json') {
@@ -64,7 +62,7 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
   return ok ? EXIT.done : EXIT.verification
 }
 
-function wholeUnless(damages: readonly string[], details: string): string {
+function integrityText(damages: readonly string[], details: string): string {
   return damages.length === 0 ? `intact, ${details}` : `DAMAGED: ${damages.join('; ')}`
 }
 
@@ -80,7 +78,7 @@ function ledgerLines({ archive, journal, ahead }: LedgerFindings): string[] {
     )
   ]
   if (archive.files > 0)
-    lines.unshift(`archive:  ${wholeUnless(archive.damages, `${counted(archive.files, 'file')}, each twice`)}`)
+    lines.unshift(`archive:  ${integrityText(archive.damages, `${counted(archive.files, 'file')}, each twice`)}`)
   return lines
 }
 

@@ -5,13 +5,13 @@ import type { Command } from 'commander'
 import { type Checkpoint, signedBalances } from '../../billing/ledger/checkpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
-import { checkDataFolder, storeFolders } from '../../node/data-folder.ts'
-import { archiveFolders, repairArchive } from '../../storage/journal-archive.ts'
+import { checkDataDir, storeDirs } from '../../node/data-folder.ts'
+import { archiveDirs, repairArchive } from '../../storage/journal-archive.ts'
 import { checkMirror } from '../../storage/mirror-files.ts'
 import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
 import { dataFolder } from '../../util/paths.ts'
-import { saveNamed } from '../../fs/replace-file.ts'
-import { coordinatorFolders, findCoordinator } from '../../sdk/client/connect.ts'
+import { saveToUserPath } from '../../fs/replace-file.ts'
+import { localCoordinatorDirs, findCoordinator } from '../../sdk/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
 import { verifyFile, verifyFolder } from './ledger-verify.ts'
@@ -53,7 +53,7 @@ async function verify(
 
 /** The given data directory, or the coordinator's. The node need not be running. */
 function folderOf(data: string | undefined): string {
-  return data ?? coordinatorFolders().find(folder => existsSync(join(folder, 'mirror'))) ?? dataFolder('coordinator')
+  return data ?? localCoordinatorDirs().find(folder => existsSync(join(folder, 'mirror'))) ?? dataFolder('coordinator')
 }
 
 async function checkpoint(command: CommandOptions & { readonly out?: string }): Promise<void> {
@@ -61,7 +61,7 @@ async function checkpoint(command: CommandOptions & { readonly out?: string }): 
   const api = await findCoordinator(command.data)
   const taken = await api.post<Checkpoint>('/v1/wallet/checkpoint')
   if (out !== undefined)
-    await saveNamed(out, async () => Readable.from(`${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`))
+    await saveToUserPath(out, async () => Readable.from(`${JSON.stringify(await api.get('/v1/wallet/checkpoint'))}\n`))
   printResult(
     command.output,
     taken,
@@ -118,10 +118,10 @@ async function repair(command: ConfirmedCommand): Promise<number> {
   const folder = folderOf(command.data)
   const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Continue?`
   if (!(await confirmed(command, question))) return EXIT.error
-  await checkDataFolder(folder)
-  const { dir, mirrorDir } = storeFolders(folder)
+  await checkDataDir(folder)
+  const { dir, mirrorDir } = storeDirs(folder)
   const { figures, lines } = await repairDatabase(dir, mirrorDir)
-  const archiveFiles = await repairArchive(archiveFolders(folder), say)
+  const archiveFiles = await repairArchive(archiveDirs(folder), say)
   printResult(
     command.output,
     { ...figures, archiveFiles },

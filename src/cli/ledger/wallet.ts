@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { EntryView, LedgerAccess } from '../../coordinator/access/ledger.ts'
 import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/views.ts'
@@ -10,7 +10,7 @@ import { dataFolder } from '../../util/paths.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
 import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
-import { addCommand, anyWhole, type Run, wholeIn, withCoordinator } from '../options.ts'
+import { addCommand, parseNonNegativeInt, type Run, integerInRange, withCoordinator } from '../options.ts'
 import {
   type Columns,
   type CommandOptions,
@@ -43,12 +43,12 @@ export function define(wallet: Command, run: Run): void {
     .action(run(peers))
   addCommand(wallet, 'earnings', "show this worker's daily earnings")
     .option('--data <dir>', 'data directory of the worker; default: that of your user')
-    .option('--days <n>', 'number of days', wholeIn(1, 400), 30)
+    .option('--days <n>', 'number of days', integerInRange(1, 400), 30)
     .action(run(earnings))
   defineCoupons(wallet, run)
   withCoordinator(addCommand(wallet, 'transactions', 'list transfers, newest first'))
     .option('--account <id>', 'filter by account')
-    .option('--limit <n>', 'maximum number of entries', anyWhole, 20)
+    .option('--limit <n>', 'maximum number of entries', parseNonNegativeInt, 20)
     .action(run(transactions))
 }
 
@@ -57,7 +57,9 @@ async function balance(command: CommandOptions): Promise<number> {
   const coordinators = (await readWallet(command.data ?? dataFolder('worker')))?.coordinators
   // Prefer the coordinator unless --data names a worker's directory.
   const client =
-    coordinators !== undefined && command.data !== undefined ? undefined : await ifItRuns(findCoordinator(command.data))
+    coordinators !== undefined && command.data !== undefined
+      ? undefined
+      : await ifCoordinatorRunning(findCoordinator(command.data))
   if (client !== undefined) return await printAccounts(command, client)
   if (coordinators === undefined) return await printAccounts(command, await findCoordinator(command.data))
   printEarnings(command.output, coordinators)

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
-import { numberIn, repeatable, wholeIn } from '../options.ts'
+import { numberIn, repeatable, integerInRange } from '../options.ts'
 import type { CommandOptions } from '../output.ts'
 import {
   type Halt,
@@ -153,13 +153,13 @@ export function withMapOptions(command: Command): Command {
     .option('-d, --delimiter <text>', 'what ends a line', text => unescaped(nonEmpty(text)))
     .option('--link', 'pair the input sources instead of combining them')
     .optionsGroup('Building commands:')
-    .option('-n, --max-args <n>', 'inputs per command', wholeIn(0, 100_000))
+    .option('-n, --max-args <n>', 'inputs per command', integerInRange(0, 100_000))
     .option(
       '-N, --max-replace-args <n>',
       'like -n, repeating the word around {}; or records per block',
-      wholeIn(0, 1e9)
+      integerInRange(0, 1e9)
     )
-    .option('-L, --max-lines <n>', 'lines per command, or per record of a block', wholeIn(1, 1e9))
+    .option('-L, --max-lines <n>', 'lines per command, or per record of a block', integerInRange(1, 1e9))
     .option('-m', 'as many inputs per command as fit, spread over all slots')
     .option('-X', 'like -m, repeating the word around {}')
     .option('--xargs', 'like -m, in as few commands as possible')
@@ -186,15 +186,15 @@ export function withMapOptions(command: Command): Command {
     .option('--image <name|dir>', 'run in this container image, or in one built from the image.json of this directory')
     .option('--network', 'allow network access; implied when every input is a URL')
     .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
-    .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', wholeIn(1, 100_000))
-    .option('--retries <n>', 'attempts of a failing command; default 2', wholeIn(1, 100))
+    .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', integerInRange(1, 100_000))
+    .option('--retries <n>', 'attempts of a failing command; default 2', integerInRange(1, 100))
     .option('--timeout <time>', 'kill a command that runs longer, like 90 or 5m', secondsFrom(0.1))
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
     .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
-    .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', wholeIn(0, 16))
+    .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', integerInRange(0, 16))
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
-    .option('--priority <n>', 'run before your jobs with a lower priority', wholeIn(-100, 100))
+    .option('--priority <n>', 'run before your jobs with a lower priority', integerInRange(-100, 100))
     .addOption(
       new Option('--trust <level>', 'open: also on untrusted workers, with verification; default private').choices([
         'open',

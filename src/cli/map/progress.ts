@@ -55,9 +55,9 @@ export class MapProgress implements Counts {
 
   /** A short run never loads the terminal code, which would add a tenth to its start-up time. */
   async #start(): Promise<void> {
-    const { LiveText, Pace, progressBar } = await import('../progress.ts')
+    const { LiveText, ProgressThrottle, progressBar } = await import('../progress.ts')
     if (this.#timer === undefined) return
-    const pace = new Pace()
+    const pace = new ProgressThrottle()
     this.#live = LiveText.on(process.stderr)
     this.#timer = setInterval(() => {
       if (this.#isMidLine) return

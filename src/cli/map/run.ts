@@ -1,6 +1,6 @@
 import { mkdir, rm } from 'node:fs/promises'
 import { availableParallelism, constants } from 'node:os'
-import { findCoordinator, ifItRuns } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import { isUnisolated } from '../../sdk/client/isolation.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { ThrowAwayCluster } from '../../cluster/throw-away.ts'
@@ -9,8 +9,8 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { commandMode, type CommandPlan, planCommands } from '../../sdk/commands/run.ts'
 import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
 import { type MappedCommand, programOf } from '../../sdk/template/expand.ts'
-import { sayAway, sayElsewhere } from '../connection.ts'
-import { Leaving } from '../leaving.ts'
+import { noteCoordinatorOffline, noteRemoteCoordinator } from '../connection.ts'
+import { WaitController } from '../leaving.ts'
 import { EXIT, printError, say } from '../output.ts'
 import { Joblog } from '../../sdk/commands/joblog.ts'
 import { isHalted } from './option-values.ts'
@@ -80,9 +80,9 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
 
 async function runningCoordinator({ data, dryRun }: MapOptions): Promise<Nightshift | undefined> {
   if (dryRun === true) return undefined
-  const client = data === undefined ? await ifItRuns(findCoordinator()) : await findCoordinator(data)
+  const client = data === undefined ? await ifCoordinatorRunning(findCoordinator()) : await findCoordinator(data)
   if (client === undefined) return undefined
-  sayElsewhere(client)
+  noteRemoteCoordinator(client)
   if (await isUnisolated(client)) say('this cluster was started without isolation: commands can do everything you can')
   return client
 }
@@ -94,7 +94,7 @@ async function slotsOf(client: Nightshift | undefined): Promise<number> {
 
 /** Without a coordinator, starts a cluster for this call. */
 async function runOn(client: Nightshift | undefined, call: Call): Promise<number> {
-  const leaving = new Leaving()
+  const leaving = new WaitController()
   let cluster: ThrowAwayCluster | undefined
   try {
     if (client === undefined) {
@@ -125,7 +125,7 @@ async function startCluster({ request, mode }: Call, signal: AbortSignal): Promi
   return await (await import('../../cluster/throw-away.ts')).throwAwayCluster({ ...size, signal })
 }
 
-async function runPlan(client: Nightshift, call: Call, leaving: Leaving): Promise<number> {
+async function runPlan(client: Nightshift, call: Call, leaving: WaitController): Promise<number> {
   const { words, options, request, plan, output } = call
   const { halt } = options
   if (options.results !== undefined) await makeResultsDirectory(options.results)
@@ -154,7 +154,7 @@ async function runPlan(client: Nightshift, call: Call, leaving: Leaving): Promis
       },
       onAway: error => {
         progress.clear()
-        sayAway(error)
+        noteCoordinatorOffline(error)
       },
       provideImage: async (name, recipeDir) => {
         const { provideImage } = await import('../image.ts')

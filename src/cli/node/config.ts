@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import { isSetting, type OwnerSettings } from '../../model/owner-rules.ts'
-import { readOwnerRules, writtenSettings } from '../../node/owner-watch.ts'
+import { readOwnerRules, readRawSettings } from '../../node/owner-watch.ts'
 import { addCommand, type Run } from '../options.ts'
 import { jsonOrText } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
@@ -33,7 +33,7 @@ export function withOwnerSettings(command: Command): Command {
 
 async function list(command: ConfigCommand): Promise<void> {
   const file = settingsFile(command)
-  const [settings, rules] = [await writtenSettings(file), await readOwnerRules(file)]
+  const [settings, rules] = [await readRawSettings(file), await readOwnerRules(file)]
   printResult(
     command.output,
     { file, settings, rules },
@@ -93,7 +93,7 @@ async function change(command: ConfigCommand, changed: (settings: OwnerSettings)
   const names = [...new Set([...before.keys(), ...after.keys()])].filter(name => before.get(name) !== after.get(name))
   printResult(
     command.output,
-    { file, settings: await writtenSettings(file), rules },
+    { file, settings: await readRawSettings(file), rules },
     names.length === 0 && 'nothing changes: that was in force already',
     ...names.map(name => `${name}  ${after.get(name) ?? 'none'}  (was ${before.get(name) ?? 'none'})`)
   )

@@ -4,10 +4,10 @@ import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
-import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
+import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { present } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
-import { followParent, serveUntilStopped, closeToOthers } from '../../node/process-lifecycle.ts'
+import { followParent, serveUntilStopped, hardenProcess } from '../../node/process-lifecycle.ts'
 import { type NodeCommand, nodeOptions, reportReady, withNodeOptions, withOwnCluster } from './node-command.ts'
 import { type RemoteApiCommand, remoteApiOf, withRemoteApi } from './remote-api.ts'
 import { say } from '../output.ts'
@@ -23,7 +23,7 @@ export function define(command: Command, run: Run): void {
     .option(
       '--api-port <port>',
       'loopback port of the HTTP API; 0: any free port; default: a persistent port from 4700 up',
-      wholeIn(0, 65_535)
+      integerInRange(0, 65_535)
     )
     .option('--opening-balance <byc>', 'initial ByteChip balance, at the first start only; default 1000')
     .option('--trust <peer-id>', 'trusted worker, whose results need no replication; repeatable', repeatable)
@@ -40,7 +40,7 @@ export function define(command: Command, run: Run): void {
       '--allow-inner-sources',
       'allow data sources and destinations at private addresses; every user can then reach your network (SSRF)'
     )
-    .addOption(new Option('--worker-slots <n>').argParser(wholeIn(1, 256)).hideHelp())
+    .addOption(new Option('--worker-slots <n>').argParser(integerInRange(1, 256)).hideHelp())
     .action(run(runCoordinator))
 }
 
@@ -59,19 +59,19 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
 }
 
 async function runCoordinator(given: CoordinatorCommand): Promise<void> {
-  closeToOthers()
+  hardenProcess()
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
   const dataDir = resolve(given.data ?? dataFolder('coordinator'))
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
   // Imported lazily (about a second), so that --help and usage errors are instant.
-  const [serve, { keepPort, lastingPort }] = await Promise.all([
+  const [serve, { savePort, findStablePort }] = await Promise.all([
     loadServer(command),
     import('../../node/listen-port.ts')
   ])
   const onTurn = crashHook()
-  const port = command.listen === undefined ? await lastingPort(dataDir) : undefined
+  const port = command.listen === undefined ? await findStablePort(dataDir) : undefined
   const node = await serve({
     ...nodeOptions(command, 'coordinator'),
     ...(port === undefined ? {} : { listen: [`/ip4/0.0.0.0/tcp/${port.port}`] }),
@@ -90,7 +90,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     onTurn
   })
   limitHeapGrowth()
-  if (port !== undefined) await keepPort(dataDir, port)
+  if (port !== undefined) await savePort(dataDir, port)
   const { peerId, addresses, apiUrl, remoteApiUrl, apiPortTaken } = node
   reportReady(
     command,

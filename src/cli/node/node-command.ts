@@ -5,11 +5,11 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../runtime/containers/owner-settings.ts'
 import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.ts'
 import type { ReachOptions } from '../../network/transport.ts'
-import { type Beside, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
+import { type ColocatedNode, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
 import { createLogger, type Logger } from '../../util/logger.ts'
 import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'
-import { numberIn, repeatable, wholeIn, withOutput } from '../options.ts'
+import { numberIn, repeatable, integerInRange, withOutput } from '../options.ts'
 import { type Format, printResult, say } from '../output.ts'
 
 /** Options shared by `coordinator` and `worker`. */
@@ -36,7 +36,7 @@ export interface NodeCommand {
   readonly logFormat?: 'text' | 'json'
   readonly metricsPort?: number
   readonly metricsAddress: string
-  readonly beside?: readonly Beside[]
+  readonly beside?: readonly ColocatedNode[]
   readonly exitWithParent?: boolean
   /** not a flag: the consent recorded by `up` or `join` */
   readonly unsandboxedForOwner?: boolean
@@ -84,9 +84,9 @@ export function withNodeOptions(command: Command, profile: Option): Command {
     .addOption(
       new Option('--log-format <format>', 'default: text at a terminal, else JSON lines').choices(['text', 'json'])
     )
-    .option('--metrics-port <port>', 'serve Prometheus metrics on this port', wholeIn(1, 65_535))
+    .option('--metrics-port <port>', 'serve Prometheus metrics on this port', integerInRange(1, 65_535))
     .option('--metrics-address <ip>', 'bind address of the metrics server', '127.0.0.1')
-    .addOption(new Option('--beside <peer-id=dir>').argParser(nodeBeside).hideHelp())
+    .addOption(new Option('--beside <peer-id=dir>').argParser(parseColocatedNode).hideHelp())
     .addOption(new Option('--exit-with-parent').hideHelp())
 }
 
@@ -98,7 +98,7 @@ function addresses(value: string, before: readonly string[] | undefined): readon
 }
 
 /** Parses PEER=DIR, a co-located node of the same user. */
-function nodeBeside(value: string, before: readonly Beside[] = []): readonly Beside[] {
+function parseColocatedNode(value: string, before: readonly ColocatedNode[] = []): readonly ColocatedNode[] {
   const at = value.indexOf('=')
   return [...before, { peer: value.slice(0, at), dataDir: value.slice(at + 1) }]
 }
@@ -140,18 +140,18 @@ export function nodeOptions(command: NodeCommand, role: 'coordinator' | 'worker'
 }
 
 /** Whether logs are human-readable text rather than JSON. */
-export function speaksText({ logFormat }: NodeCommand): boolean {
+export function usesTextLogs({ logFormat }: NodeCommand): boolean {
   return logFormat === undefined ? process.stderr.isTTY : logFormat === 'text'
 }
 
 function nodeLog(command: NodeCommand, role: string): Logger {
   // A node must survive a full log disk.
   process.stderr.on('error', () => undefined)
-  const write = speaksText(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined
+  const write = usesTextLogs(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined
   const log = createLogger(command.logLevel, { role }, write)
   // Libraries print untrusted input without a rate limit, which could fill the disk. Route it through the logger.
-  for (const way of ['log', 'info', 'warn', 'error'] as const)
-    console[way] = (...parts: unknown[]) => log.warn({}, format(...parts))
+  for (const method of ['log', 'info', 'warn', 'error'] as const)
+    console[method] = (...parts: unknown[]) => log.warn({}, format(...parts))
   return log
 }
 

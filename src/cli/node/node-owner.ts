@@ -7,7 +7,7 @@ import { isPeerId } from '../../protocol/signing.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { connectWorker } from '../../sdk/client/connect.ts'
 import type { AuctionView } from '../../worker/state.ts'
-import { addCommand, anyWhole, type Run, someTime } from '../options.ts'
+import { addCommand, parseNonNegativeInt, type Run, parseDurationOption } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { exactTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { changeSettings, settingsFile } from '../../node/owner-settings.ts'
@@ -19,11 +19,11 @@ export function defineOwnerCommands(node: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
     addCommand(node, spec, description).option('--data <dir>', "worker data directory; default: your user's")
   command('pause', 'suspend running tasks and accept no new ones')
-    .argument('[time]', 'duration, like 2h; default: until resumed', someTime)
+    .argument('[time]', 'duration, like 2h; default: until resumed', parseDurationOption)
     .option('--release', 'kill running tasks to free their memory; their chunks are reassigned')
     .action(
       run(async (forMs: number | undefined, given: PauseCommand) =>
-        tellWorker(given, 'pause', { release: given.release === true, forMs })
+        sendOwnerCommand(given, 'pause', { release: given.release === true, forMs })
       )
     )
   for (const [order, description] of [
@@ -31,9 +31,9 @@ export function defineOwnerCommands(node: Command, run: Run): void {
     ['finish', 'finish running tasks and accept no new ones until resumed'],
     ['drain', 'finish running tasks and accept no new ones until resumed or restarted']
   ] as const)
-    command(order, description).action(run(async (given: CommandOptions) => tellWorker(given, order)))
+    command(order, description).action(run(async (given: CommandOptions) => sendOwnerCommand(given, order)))
   command('auctions', "list this worker's recent auctions and why it lost them")
-    .option('--limit <n>', 'maximum number of rows', anyWhole, 20)
+    .option('--limit <n>', 'maximum number of rows', parseNonNegativeInt, 20)
     .action(run(auctions))
   const coordinators = (spec: string, description: string): Command =>
     withOwnerSettings(addCommand(node, spec, description))
@@ -48,7 +48,7 @@ interface PauseCommand extends CommandOptions {
   readonly release?: boolean
 }
 
-async function tellWorker({ data, output }: CommandOptions, order: string, body?: object): Promise<void> {
+async function sendOwnerCommand({ data, output }: CommandOptions, order: string, body?: object): Promise<void> {
   const status = await (await connectWorker(data)).post<WorkerStatus>(`/v1/owner/${order}`, body)
   printResult(output, status, ...workerLines(status, Date.now()))
 }
@@ -123,7 +123,7 @@ async function changeCoordinators(
   )
 }
 
-const SHORTEST_ENDING = 4
+const MIN_ID_SUFFIX_LENGTH = 4
 
 /** Resolves a full peer id, or a unique suffix of a connected coordinator's id as shown by `status`. */
 async function coordinatorPeer(named: string, { data }: ConfigCommand): Promise<string> {
@@ -133,7 +133,7 @@ async function coordinatorPeer(named: string, { data }: ConfigCommand): Promise<
     .catch(() => ({ coordinators: [] }))
   const [peer, ...others] = coordinators
     .map(coordinator => coordinator.peer)
-    .filter(id => named.length >= SHORTEST_ENDING && id.endsWith(named))
+    .filter(id => named.length >= MIN_ID_SUFFIX_LENGTH && id.endsWith(named))
   if (peer !== undefined && others.length === 0) return peer
   throw new NightshiftError(
     'NS_E_USAGE',

@@ -5,7 +5,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { checkEvidence, type Evidence, readEvidence } from '../../verification/rules/evidence.ts'
-import { givenText } from '../../fs/read-text.ts'
+import { readUserTextFile } from '../../fs/read-text.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
@@ -160,7 +160,7 @@ async function own(peer: string, command: CommandOptions & { readonly remove?: b
 
 /** Takes the JSON of `node describe`, or evidence alone. */
 export async function verifyEvidence(file: string, { output }: { readonly output: Format }): Promise<number> {
-  const checked = piecesOf(await givenText(file), file).map(piece => {
+  const checked = piecesOf(await readUserTextFile(file), file).map(piece => {
     try {
       const evidence = readEvidence(piece)
       checkEvidence(evidence, { verify: verifySignature })

@@ -4,7 +4,7 @@ import { asNightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
-import { awayText } from '../connection.ts'
+import { coordinatorOfflineText } from '../connection.ts'
 import { LiveText } from '../progress.ts'
 import { type Run, withOutput } from '../options.ts'
 import { colours, type CommandOptions, print, printResult } from '../output.ts'
@@ -38,16 +38,16 @@ async function watch(dataDir: string | undefined): Promise<never> {
     if (live === undefined) print(text)
     else live.show(text)
   }
-  const look = async (): Promise<string> => (await readNodes(dataDir)).flatMap(nodeLines).join('\n')
-  show(await look())
-  for (let isAway = false; ;) {
+  const poll = async (): Promise<string> => (await readNodes(dataDir)).flatMap(nodeLines).join('\n')
+  show(await poll())
+  for (let isOffline = false; ;) {
     await delay(WATCH_INTERVAL_MS)
     try {
-      show(await look())
-      isAway = false
+      show(await poll())
+      isOffline = false
     } catch (error) {
-      if (!isAway) show(awayText(asNightshiftError(error).message))
-      isAway = true
+      if (!isOffline) show(coordinatorOfflineText(asNightshiftError(error).message))
+      isOffline = true
     }
   }
 }
@@ -94,7 +94,7 @@ function reachabilityLines({ dialable, checkedAt, addresses, relay }: Reachabili
   return lines
 }
 
-const MOST_TASKS = 10
+const MAX_LISTED_TASKS = 10
 
 /** A worker's status screen: state, earnings, limits and next scheduled change. */
 export function workerLines(status: WorkerStatus, now: number): string[] {
@@ -117,11 +117,11 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
     `  running: ${running.length === 0 ? 'nothing' : counted(running.length, 'task')}` +
       (status.queued > 0 ? `, ${status.queued} more wait` : '')
   )
-  for (const task of running.slice(0, MOST_TASKS))
+  for (const task of running.slice(0, MAX_LISTED_TASKS))
     lines.push(
       `    ${task.job} chunk ${task.chunk}, for ${formatDuration(task.runningMs)}, from ${shortPeer(task.coordinator)}`
     )
-  if (running.length > MOST_TASKS) lines.push(`    and ${running.length - MOST_TASKS} more`)
+  if (running.length > MAX_LISTED_TASKS) lines.push(`    and ${running.length - MAX_LISTED_TASKS} more`)
   lines.push(
     `  today: ${roundedAmount(today.earned)} BYC earned for ${counted(today.accepted, 'result')}, ${today.rejected}` +
       ` rejected${Number(status.pending) === 0 ? '' : `; ${roundedAmount(status.pending)} BYC are still to be paid`}`

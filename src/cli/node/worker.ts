@@ -12,19 +12,19 @@ import type { OwnCluster } from '../../node/own-cluster.ts'
 import { systemRandom } from '../../node/system-services.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
-import { numberIn, repeatable, type Run, wholeIn } from '../options.ts'
+import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { say } from '../output.ts'
 import { containerConsent } from './container-consent.ts'
-import { followParent, serveUntilStopped, waitForParent, closeToOthers } from '../../node/process-lifecycle.ts'
+import { followParent, serveUntilStopped, waitForParent, hardenProcess } from '../../node/process-lifecycle.ts'
 import {
   type NodeCommand,
   nodeOptions,
   reportReady,
-  speaksText,
+  usesTextLogs,
   withNodeOptions,
   withOwnCluster
 } from './node-command.ts'
-import { containerNotice, WorkerNews } from '../../node/worker-news.ts'
+import { containerNotice, WorkerNotices } from '../../node/worker-news.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -37,11 +37,11 @@ export function define(command: Command, run: Run): void {
     ).choices(['desktop', 'always', 'nights', 'local', 'open'])
   )
     .option('--no-containers-of-others', 'refuse containers of untrusted peers and members; remembered')
-    .option('--slots <n>', 'concurrent tasks; default: half the cores', wholeIn(1, 256))
+    .option('--slots <n>', 'concurrent tasks; default: half the cores', integerInRange(1, 256))
     .option(
       '--price-level <per-mille>',
       'price relative to the suggested one; default 1000. See "nightshift config" for other pricing rules',
-      wholeIn(1, 1_000_000)
+      integerInRange(1, 1_000_000)
     )
     .option('--credit-limit <byc>', 'initial credit for a new coordinator; grows as it pays; default 1')
     .option('--name <name>', 'display name of this machine; default: its hostname')
@@ -66,7 +66,7 @@ export function define(command: Command, run: Run): void {
     .addOption(hidden('--simulate <file>', 'for tests: JSON that overrides the machine readings'))
     .addOption(
       hidden('--crew <n>', 'for large clusters: run N workers in this process, sharing sandboxes').argParser(
-        wholeIn(2, 100)
+        integerInRange(2, 100)
       )
     )
     .addOption(
@@ -102,7 +102,7 @@ const STOPPING =
   'once more to stop at once'
 
 async function runWorker(given: WorkerCommand): Promise<void> {
-  closeToOthers()
+  hardenProcess()
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
   // Imported lazily, so that --help and usage errors are instant.
@@ -111,7 +111,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const dataDir = given.data ?? dataFolder('worker')
   const command = await withOwnCluster(given, dataDir)
-  if (command.crew !== undefined) return await runCrew(command, command.crew)
+  if (command.crew !== undefined) return await runWorkerPool(command, command.crew)
   const consent = await containerConsent(command, dataDir)
   const options = workerOptions({ ...command, containersOfOthers: consent.isGiven })
   const node = await serveWorker(withLegacyFlags(options, command))
@@ -123,21 +123,21 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`,
     ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : notice)
   ])
-  const endNews = speaksText(command) ? tellNews(node, command.mdns || command.dht) : undefined
+  const stopStatusUpdates = usesTextLogs(command) ? printStatusChanges(node, command.mdns || command.dht) : undefined
   await serveUntilStopped({
     say,
     failed: node.failed,
     stopping: STOPPING,
     close: async hurry => {
-      endNews?.()
+      stopStatusUpdates?.()
       await node.close({ drain: true, hurry })
     }
   })
 }
 
-async function runCrew(command: WorkerCommand, count: number): Promise<void> {
-  const { startCrew } = await import('../../server/api/crew.ts')
-  const crew = await startCrew(count, withLegacyFlags(workerOptions(command), command))
+async function runWorkerPool(command: WorkerCommand, count: number): Promise<void> {
+  const { serveWorkerPool } = await import('../../server/api/crew.ts')
+  const crew = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
   const members = crew.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,
     addresses: node.addresses(),
@@ -156,15 +156,15 @@ async function runCrew(command: WorkerCommand, count: number): Promise<void> {
   })
 }
 
-const NEWS_MS = 2000
+const STATUS_POLL_MS = 2000
 
 /** Prints status changes to the terminal. Returns a function that stops it. */
-function tellNews(node: WorkerNode, searches: boolean): () => void {
-  const news = new WorkerNews()
+function printStatusChanges(node: WorkerNode, searches: boolean): () => void {
+  const news = new WorkerNotices()
   const timer = setInterval(() => {
     const seen = { status: node.status(), unreached: node.unreached(), searches }
     for (const line of news.next(seen, Date.now())) say(`  ${line}`)
-  }, NEWS_MS)
+  }, STATUS_POLL_MS)
   return () => clearInterval(timer)
 }
 

@@ -3,8 +3,8 @@ import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
 import { throwAwayFolder } from '../throw-away.ts'
-import { HostileCluster } from './hostile-cluster.ts'
-import { type InflictedFault, inflictFaults } from './inflicted-faults.ts'
+import { ChaosCluster } from './hostile-cluster.ts'
+import { type InjectedFault, injectPlannedFaults } from './inflicted-faults.ts'
 import type { ChaosOptions } from './plan.ts'
 import { compareWithReference, lastView, type PrepareRequest, tasksOf } from './compare-results.ts'
 import { type ChaosReport, checkLedger, workerRows } from './report.ts'
@@ -17,7 +17,7 @@ interface ChaosRun {
   readonly keep?: string
   readonly onPhase: (text: string) => void
   readonly onJob: (job: JobView) => void
-  readonly onFault: (fault: InflictedFault) => void
+  readonly onFault: (fault: InjectedFault) => void
 }
 
 /**
@@ -29,7 +29,7 @@ export async function runChaos(run: ChaosRun, signal: AbortSignal): Promise<Chao
   const { options, prepare, onPhase } = run
   onPhase(`starting a coordinator and ${options.workers} workers, each behind its own proxy`)
   const keeps = run.keep !== undefined
-  const cluster = await HostileCluster.open(run.keep ?? (await throwAwayFolder()), options, keeps, signal).catch(
+  const cluster = await ChaosCluster.open(run.keep ?? (await throwAwayFolder()), options, keeps, signal).catch(
     (error: unknown) => {
       throwIfStopped(signal)
       throw error
@@ -76,15 +76,15 @@ const AFTER_FAULTS_MS = 120_000
 /** Follows the job while the faults happen, and after they have ended. The cluster is healed when this resolves. */
 async function followUnderFaults(
   { options, onFault, onJob, onPhase }: ChaosRun,
-  cluster: HostileCluster,
+  cluster: ChaosCluster,
   id: string,
   signal: AbortSignal
-): Promise<{ readonly job: JobView | undefined; readonly faults: readonly InflictedFault[] }> {
-  const faults: InflictedFault[] = []
+): Promise<{ readonly job: JobView | undefined; readonly faults: readonly InjectedFault[] }> {
+  const faults: InjectedFault[] = []
   const jobOver = new AbortController()
   const clusterBroken = new AbortController()
   onPhase(`the faults of seed ${options.seed} begin`)
-  const healed = inflictFaults(cluster, options, deadline(options.durationMs, signal, jobOver.signal), fault => {
+  const healed = injectPlannedFaults(cluster, options, deadline(options.durationMs, signal, jobOver.signal), fault => {
     faults.push(fault)
     onFault(fault)
   }).then(async () => {

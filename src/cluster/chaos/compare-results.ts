@@ -76,10 +76,10 @@ async function outputsOf(api: Nightshift, id: string): Promise<string> {
 }
 
 /** The API's maximum page size. */
-const MOST_TASKS = 10_000
+const MAX_TASKS = 10_000
 
 export async function tasksOf(api: Nightshift, id: string): Promise<readonly AttemptView[]> {
-  return (await api.get<{ tasks: readonly AttemptView[] }>(`/v1/computing/jobs/${id}/tasks?limit=${MOST_TASKS}`)).tasks
+  return (await api.get<{ tasks: readonly AttemptView[] }>(`/v1/computing/jobs/${id}/tasks?limit=${MAX_TASKS}`)).tasks
 }
 
 function resultsOf(tasks: readonly AttemptView[]): ReadonlyMap<number, string> {

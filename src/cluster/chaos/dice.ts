@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto'
 
 /** Derives an independent random stream from a seed and a label. */
-export function diceOf(seed: number, part: string): Dice {
-  return new Dice(createHash('sha256').update(`${seed} ${part}`).digest().readUInt32LE())
+export function derivePrng(seed: number, part: string): Prng {
+  return new Prng(createHash('sha256').update(`${seed} ${part}`).digest().readUInt32LE())
 }
 
 /**
  * Seeded PRNG for simulation and fault plans: xoshiro128** seeded by splitmix32 (Blackman and Vigna 2018). Not
  * cryptographically secure.
  */
-export class Dice {
+export class Prng {
   #a: number
   #b: number
   #c: number
@@ -54,8 +54,8 @@ export class Dice {
   }
 
   /** uniform integer, bounds inclusive */
-  whole(least: number, most: number): number {
-    return least + Math.floor(this.fraction() * (most - least + 1))
+  whole(min: number, max: number): number {
+    return min + Math.floor(this.fraction() * (max - min + 1))
   }
 
   pick<T>(from: readonly T[]): T {

@@ -33,7 +33,7 @@ function taskHook(
 ): TaskHook {
   let changeResult: Change | undefined
   if (lies === true) changeResult = lie
-  if (onOff !== undefined) changeResult = lieAfter(onOff)
+  if (onOff !== undefined) changeResult = falsifyAfter(onOff)
   if (share !== undefined) changeResult = failSome(share, random, changeResult)
   return {
     changeResult,
@@ -58,7 +58,7 @@ const lie: Change = async (result, blobs, signal) => {
 }
 
 /** On-off attack: builds reputation first, then falsifies every second result. */
-function lieAfter(honest: number): Change {
+function falsifyAfter(honest: number): Change {
   let results = 0
   return async (result, blobs, signal) =>
     ++results > honest && results % 2 === 0 ? await lie(result, blobs, signal) : result

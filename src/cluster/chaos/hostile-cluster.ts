@@ -8,26 +8,26 @@ import { NightshiftError } from '../../model/errors.ts'
 import { type BehaviourName, flagsOf, localNetwork, WORKER } from '../cluster.ts'
 import { nodeIsRunning, type NodeProcess, startNodeProcess, stopNodeProcess, waitForAll } from '../node-process.ts'
 import { removeClusterFolder } from '../remove-folder.ts'
-import { diceOf } from './dice.ts'
+import { derivePrng } from './dice.ts'
 import { behavioursOf, type ChaosOptions, conditionsOf } from './plan.ts'
-import { Link } from './proxy.ts'
+import { ChaosProxy } from './proxy.ts'
 
-export interface HostileWorker {
-  readonly node: MortalNode
+export interface ChaosWorker {
+  readonly node: ChaosNode
   readonly behaviour: BehaviourName
   /** its only route to the coordinator */
-  readonly link: Link
+  readonly link: ChaosProxy
   partitions: number
 }
 
 /** A multi-process cluster with a fault-injecting proxy between each worker and the coordinator. */
-export class HostileCluster {
+export class ChaosCluster {
   readonly #dir: string
   readonly #keep: boolean
-  readonly coordinator: MortalNode
-  readonly workers: readonly HostileWorker[]
+  readonly coordinator: ChaosNode
+  readonly workers: readonly ChaosWorker[]
 
-  private constructor(dir: string, keep: boolean, coordinator: MortalNode, workers: readonly HostileWorker[]) {
+  private constructor(dir: string, keep: boolean, coordinator: ChaosNode, workers: readonly ChaosWorker[]) {
     this.#dir = dir
     this.#keep = keep
     this.coordinator = coordinator
@@ -38,13 +38,13 @@ export class HostileCluster {
    * Starts a cluster under `dir` with the network conditions in `options`. Tears everything down on failure or abort.
    * @param keep keep logs and data after closing
    */
-  static async open(dir: string, options: ChaosOptions, keep: boolean, signal: AbortSignal): Promise<HostileCluster> {
+  static async open(dir: string, options: ChaosOptions, keep: boolean, signal: AbortSignal): Promise<ChaosCluster> {
     const network = await localNetwork(dir)
-    const links: Link[] = []
-    const nodes: MortalNode[] = []
-    const start = async (name: string, args: readonly string[]): Promise<MortalNode> => {
+    const links: ChaosProxy[] = []
+    const nodes: ChaosNode[] = []
+    const start = async (name: string, args: readonly string[]): Promise<ChaosNode> => {
       signal.throwIfAborted()
-      const node = await MortalNode.start({
+      const node = await ChaosNode.start({
         name,
         args: [...args, ...network],
         dataDir: join(dir, name),
@@ -56,9 +56,9 @@ export class HostileCluster {
     try {
       const coordinator = await start('coordinator', ['coordinator'])
       const workers = await waitForAll(
-        behavioursOf(options).map(async (behaviour, index): Promise<HostileWorker> => {
+        behavioursOf(options).map(async (behaviour, index): Promise<ChaosWorker> => {
           const name = `worker-${index + 1}`
-          const link = await Link.open(portOf(coordinator), diceOf(options.seed, `link of ${name}`))
+          const link = await ChaosProxy.open(portOf(coordinator), derivePrng(options.seed, `link of ${name}`))
           links.push(link)
           link.set(conditionsOf(options))
           const peer = `/ip4/127.0.0.1/tcp/${link.port}/p2p/${coordinator.peerId}`
@@ -67,7 +67,7 @@ export class HostileCluster {
         })
       )
       signal.throwIfAborted()
-      return new HostileCluster(dir, keep, coordinator, workers)
+      return new ChaosCluster(dir, keep, coordinator, workers)
     } catch (error) {
       await Promise.allSettled([
         ...nodes.map(async node => await node.stop()),
@@ -115,7 +115,7 @@ export class HostileCluster {
   }
 }
 
-function portOf({ addresses }: MortalNode): number {
+function portOf({ addresses }: ChaosNode): number {
   const port = /\/tcp\/(\d+)/.exec(addresses[0] ?? '')?.[1]
   if (port === undefined)
     throw new NightshiftError('NS_E_CLUSTER', `the coordinator listens on no TCP port: ${addresses.join(', ')}`)
@@ -130,7 +130,7 @@ interface NodeInit {
 }
 
 /** Time allowed for a killed process to exit. */
-const DEATH_MS = 10_000
+const KILL_TIMEOUT_MS = 10_000
 
 /**
  * Suspends a process until the shell's stdin closes. That also happens if we are killed, so no node stays frozen. The
@@ -139,7 +139,7 @@ const DEATH_MS = 10_000
 const FREEZER = 'kill -STOP "$1" && echo frozen && read -r _; kill -CONT "$1"'
 
 /** A node process that can be killed, frozen and restarted on the same data. Exits with its parent. */
-export class MortalNode {
+export class ChaosNode {
   readonly #init: NodeInit
   #process: NodeProcess
   #freezer: ChildProcess | undefined
@@ -156,8 +156,8 @@ export class MortalNode {
     this.#process = process
   }
 
-  static async start(init: NodeInit): Promise<MortalNode> {
-    return new MortalNode(init, await launch(init))
+  static async start(init: NodeInit): Promise<ChaosNode> {
+    return new ChaosNode(init, await launch(init))
   }
 
   get name(): string {
@@ -187,7 +187,7 @@ export class MortalNode {
     this.#isDown = true
     this.kills++
     if (await nodeIsRunning(this.#process)) process.kill(this.#process.pid, 'SIGKILL')
-    const end = Date.now() + DEATH_MS
+    const end = Date.now() + KILL_TIMEOUT_MS
     while (await nodeIsRunning(this.#process)) {
       if (Date.now() > end) throw new NightshiftError('NS_E_CLUSTER', `process ${this.#process.pid} survives kill -9`)
       await delay(10)

@@ -1,10 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { waitForAll } from '../node-process.ts'
-import type { HostileCluster, HostileWorker, MortalNode } from './hostile-cluster.ts'
+import type { ChaosCluster, ChaosWorker, ChaosNode } from './hostile-cluster.ts'
 import { type ChaosOptions, coordinatorFaultsOf, type PlannedFault, plannedFaults } from './plan.ts'
 
 /** A fault that occurred: a planned one, or an unplanned node exit. */
-export interface InflictedFault {
+export interface InjectedFault {
   /** since fault injection began */
   readonly atMs: number
   readonly node: string
@@ -20,16 +20,16 @@ const CHECK_INTERVAL_MS = 300
  * Injects the seeded fault plan until the signal aborts, then reverts the active faults. Restarts nodes that crash.
  * @throws NS_E_CLUSTER if a restart fails
  */
-export async function inflictFaults(
-  cluster: HostileCluster,
+export async function injectPlannedFaults(
+  cluster: ChaosCluster,
   { seed, coordinatorKills }: ChaosOptions,
   signal: AbortSignal,
-  onFault: (fault: InflictedFault) => void
+  onFault: (fault: InjectedFault) => void
 ): Promise<void> {
   const startedAt = performance.now()
   const report = (
-    node: MortalNode,
-    { kind, lastsMs, directions }: Pick<InflictedFault, 'kind' | 'lastsMs' | 'directions'>
+    node: ChaosNode,
+    { kind, lastsMs, directions }: Pick<InjectedFault, 'kind' | 'lastsMs' | 'directions'>
   ): void => {
     onFault({
       atMs: Math.round(performance.now() - startedAt),
@@ -41,16 +41,16 @@ export async function inflictFaults(
   }
   const giveUp = new AbortController()
   const until = AbortSignal.any([signal, giveUp.signal])
-  const inflictAll = async (node: MortalNode, faults: Iterable<PlannedFault>, inflict: Inflict): Promise<void> => {
+  const injectAll = async (node: ChaosNode, faults: Iterable<PlannedFault>, inject: Injector): Promise<void> => {
     for (const fault of faults) {
       if (!(await slept(fault.waitMs, until))) return
-      const end = await inflict(fault)
+      const end = await inject(fault)
       report(node, fault)
       await slept(fault.lastsMs, until)
       await end()
     }
   }
-  const restartWhenDead = async (node: MortalNode, restart: () => Promise<void>): Promise<void> => {
+  const restartWhenDead = async (node: ChaosNode, restart: () => Promise<void>): Promise<void> => {
     while (await slept(CHECK_INTERVAL_MS, until)) {
       if (!(await node.isLost())) continue
       node.deaths++
@@ -61,13 +61,13 @@ export async function inflictFaults(
   const { coordinator, workers } = cluster
   const restartCoordinator = async (): Promise<void> => await cluster.restartCoordinator()
   const activities = [
-    inflictAll(coordinator, coordinatorFaultsOf(seed, coordinatorKills), async () => {
+    injectAll(coordinator, coordinatorFaultsOf(seed, coordinatorKills), async () => {
       await coordinator.kill()
       return restartCoordinator
     }),
     restartWhenDead(coordinator, restartCoordinator),
     ...workers.flatMap(worker => [
-      inflictAll(worker.node, plannedFaults(seed, worker.node.name, worker.behaviour), inflicterOf(worker)),
+      injectAll(worker.node, plannedFaults(seed, worker.node.name, worker.behaviour), injectorFor(worker)),
       restartWhenDead(worker.node, async () => await worker.node.restart())
     ])
   ]
@@ -82,9 +82,9 @@ export async function inflictFaults(
 }
 
 /** Begins a fault, and returns the function that ends it. */
-type Inflict = (fault: PlannedFault) => Promise<() => Promise<void>>
+type Injector = (fault: PlannedFault) => Promise<() => Promise<void>>
 
-function inflicterOf(worker: HostileWorker): Inflict {
+function injectorFor(worker: ChaosWorker): Injector {
   const { node, link } = worker
   return async ({ kind, directions }) => {
     switch (kind) {
@@ -98,7 +98,7 @@ function inflicterOf(worker: HostileWorker): Inflict {
         worker.partitions++
         link.partition(...directions)
         return () => {
-          link.mend()
+          link.endPartition()
           return Promise.resolve()
         }
     }

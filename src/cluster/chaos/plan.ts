@@ -1,15 +1,15 @@
 import type { BehaviourName } from '../cluster.ts'
-import { type Dice, diceOf } from './dice.ts'
+import { type Prng, derivePrng } from './dice.ts'
 import type { Direction, LinkConditions } from './proxy.ts'
 
 /** How many workers have each behaviour; the others are honest. */
-export type Cast = Readonly<Record<Exclude<BehaviourName, 'honest'>, number>>
+export type BehaviourCounts = Readonly<Record<Exclude<BehaviourName, 'honest'>, number>>
 
 export interface ChaosOptions {
   /** determines the faults and their order; exact timing depends on the machine */
   readonly seed: number
   readonly workers: number
-  readonly cast: Cast
+  readonly cast: BehaviourCounts
   /** number of coordinator kills and restarts */
   readonly coordinatorKills: number
   /** between every worker and the coordinator, each way */
@@ -43,12 +43,12 @@ const KINDS: Partial<Record<BehaviourName, PlannedFault['kind']>> = {
 const FIRST_MS = [500, 3000] as const
 const BETWEEN_MS = [3000, 10_000] as const
 /** Duration ranges, chosen so that some faults outlast the 10 s lease. */
-const LASTS_MS: Readonly<Record<PlannedFault['kind'], readonly [number, number]>> = {
+const DURATION_MS: Readonly<Record<PlannedFault['kind'], readonly [number, number]>> = {
   partition: [2000, 15_000],
   kill: [0, 4000],
   freeze: [1000, 14_000]
 }
-const WAYS: readonly (readonly Direction[])[] = [['forth', 'back'], ['forth'], ['back']]
+const PARTITION_DIRECTIONS: readonly (readonly Direction[])[] = [['forth', 'back'], ['forth'], ['back']]
 
 /** The behaviour of each worker, the honest ones first. */
 export function behavioursOf({ workers, cast }: Pick<ChaosOptions, 'workers' | 'cast'>): readonly BehaviourName[] {
@@ -67,24 +67,24 @@ export function conditionsOf({ latencyMs, jitterMs, bandwidth, resetsPerMinute }
 /** An infinite fault schedule, or an empty one if the behaviour has no external faults. */
 export function* plannedFaults(seed: number, name: string, behaviour: BehaviourName): Generator<PlannedFault, void> {
   const kind = KINDS[behaviour]
-  if (kind !== undefined) yield* faults(diceOf(seed, name), kind)
+  if (kind !== undefined) yield* faults(derivePrng(seed, name), kind)
 }
 
 export function* coordinatorFaultsOf(seed: number, kills: number): Generator<PlannedFault, void> {
   let left = kills
-  for (const fault of faults(diceOf(seed, 'coordinator'), 'kill')) {
+  for (const fault of faults(derivePrng(seed, 'coordinator'), 'kill')) {
     if (left-- <= 0) return
     yield fault
   }
 }
 
-function* faults(dice: Dice, kind: PlannedFault['kind']): Generator<PlannedFault, never> {
+function* faults(dice: Prng, kind: PlannedFault['kind']): Generator<PlannedFault, never> {
   for (let range: readonly [number, number] = FIRST_MS; ; range = BETWEEN_MS) {
     yield {
       kind,
       waitMs: dice.whole(...range),
-      lastsMs: dice.whole(...LASTS_MS[kind]),
-      directions: kind === 'partition' ? dice.pick(WAYS) : []
+      lastsMs: dice.whole(...DURATION_MS[kind]),
+      directions: kind === 'partition' ? dice.pick(PARTITION_DIRECTIONS) : []
     }
   }
 }

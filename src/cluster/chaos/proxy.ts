@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import type { Dice } from './dice.ts'
+import type { Prng } from './dice.ts'
 
 /** `forth`: from the dialler to the target. */
 export type Direction = 'forth' | 'back'
@@ -12,7 +12,7 @@ export interface LinkConditions {
   readonly resetsPerMinute: number
 }
 
-interface LinkFigures {
+interface ProxyStats {
   readonly connections: number
   readonly resets: number
   /** bytes delivered, by direction */
@@ -25,9 +25,9 @@ interface LinkFigures {
 /** Further concurrent connections are refused. */
 const MAX_CONNECTIONS = 64
 
-export const UNTROUBLED: Conditions = { latencyMs: 0, jitterMs: 0, bandwidth: 0 }
+export const NO_IMPAIRMENT: Conditions = { latencyMs: 0, jitterMs: 0, bandwidth: 0 }
 
-const CALM: LinkConditions = { forth: UNTROUBLED, back: UNTROUBLED, resetsPerMinute: 0 }
+const HEALTHY: LinkConditions = { forth: NO_IMPAIRMENT, back: NO_IMPAIRMENT, resetsPerMinute: 0 }
 const MINUTE_MS = 60_000
 
 interface Connection {
@@ -42,16 +42,16 @@ interface Connection {
  * A loopback TCP proxy that injects latency, bandwidth limits, resets and one- or two-way partitions. Buffers at most
  * 2 MiB per connection, then applies backpressure.
  */
-export class Link {
+export class ChaosProxy {
   readonly #server: Server
-  readonly #dice: Dice
+  readonly #dice: Prng
   readonly #connections = new Set<Connection>()
   #target: number
-  #conditions: LinkConditions = CALM
+  #conditions: LinkConditions = HEALTHY
   readonly #cut = new Set<Direction>()
   readonly #past = { connections: 0, resets: 0, forth: 0, back: 0, swallowed: 0, peak: 0 }
 
-  private constructor(server: Server, target: number, dice: Dice) {
+  private constructor(server: Server, target: number, dice: Prng) {
     this.#server = server
     this.#target = target
     this.#dice = dice
@@ -60,9 +60,9 @@ export class Link {
   }
 
   /** Listens on a free loopback port and forwards to port `target`. The PRNG drives jitter and resets. */
-  static async open(target: number, dice: Dice): Promise<Link> {
+  static async open(target: number, dice: Prng): Promise<ChaosProxy> {
     const server = createServer({ allowHalfOpen: true, noDelay: true })
-    const link = new Link(server, target, dice)
+    const link = new ChaosProxy(server, target, dice)
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     return link
@@ -77,7 +77,7 @@ export class Link {
     return [...this.#connections].flatMap(({ far }) => far.localPort ?? [])
   }
 
-  get figures(): LinkFigures {
+  get stats(): ProxyStats {
     const { connections, resets, forth, back, swallowed, peak } = this.#past
     const open = [...this.#connections]
     const sum = (of: (connection: Connection) => number): number =>
@@ -99,7 +99,7 @@ export class Link {
   /** Changes the conditions for new data. Data in flight is unaffected. */
   set(conditions: LinkConditions): void {
     this.#conditions = conditions
-    for (const connection of this.#connections) this.#drawReset(connection)
+    for (const connection of this.#connections) this.#scheduleReset(connection)
   }
 
   /** Silently drops all traffic in these directions, including connection closes. */
@@ -108,7 +108,7 @@ export class Link {
   }
 
   /** Ends a partition. Connections that lost bytes are reset, because a TCP stream cannot have gaps. */
-  mend(): void {
+  endPartition(): void {
     this.#cut.clear()
     for (const connection of [...this.#connections])
       if (connection.forth.torn || connection.back.torn) this.#drop(connection)
@@ -116,8 +116,8 @@ export class Link {
 
   /** Clears all faults. */
   heal(): void {
-    this.set(CALM)
-    this.mend()
+    this.set(HEALTHY)
+    this.endPartition()
   }
 
   /** Resets every connection. Returns how many there were. */
@@ -147,7 +147,7 @@ export class Link {
     const connection: Connection = { near, far, forth: pipe('forth', near, far), back: pipe('back', far, near) }
     this.#connections.add(connection)
     this.#past.connections++
-    this.#drawReset(connection)
+    this.#scheduleReset(connection)
     this.#watch(connection, near, connection.forth)
     this.#watch(connection, far, connection.back)
   }
@@ -166,7 +166,7 @@ export class Link {
     })
   }
 
-  #drawReset(connection: Connection): void {
+  #scheduleReset(connection: Connection): void {
     clearTimeout(connection.timer)
     const { resetsPerMinute } = this.#conditions
     if (resetsPerMinute <= 0) return
@@ -211,7 +211,7 @@ export const PIPE_BYTES = 1024 * 1024
 /** Maximum segment size under a bandwidth limit, to smooth the flow. */
 const PIECE_BYTES = 16 * 1024
 
-interface Waiting {
+interface QueuedSegment {
   /** milliseconds, as of performance.now() */
   readonly due: number
   /** undefined: the end of the stream */
@@ -231,7 +231,7 @@ interface PipeInit {
 /** One direction of a connection: forwards data in order, delayed and rate-limited. */
 class Pipe {
   readonly #init: PipeInit
-  readonly #waiting: Waiting[] = []
+  readonly #waiting: QueuedSegment[] = []
   #queued = 0
   #lastDue = 0
   /** earliest time at which the next segment can be sent */

@@ -11,8 +11,8 @@ import { readWallet } from '../../node/wallet-file.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { BehaviourName } from '../cluster.ts'
-import type { HostileCluster } from './hostile-cluster.ts'
-import type { InflictedFault } from './inflicted-faults.ts'
+import type { ChaosCluster } from './hostile-cluster.ts'
+import type { InjectedFault } from './inflicted-faults.ts'
 import type { Comparison } from './compare-results.ts'
 
 export interface ChaosReport {
@@ -25,7 +25,7 @@ export interface ChaosReport {
   readonly time: { readonly ms: number }
   readonly comparison: Comparison | undefined
   readonly ledger: LedgerCheck
-  readonly faults: readonly InflictedFault[]
+  readonly faults: readonly InjectedFault[]
 }
 
 /** `right`: the output is right and the ledger balances. `wrong`: a wrong result was accepted. */
@@ -119,7 +119,7 @@ const LOST = ['FAILED', 'EXPIRED', 'RECALLED', 'REVOKED']
 
 export async function workerRows(
   api: Nightshift,
-  cluster: HostileCluster,
+  cluster: ChaosCluster,
   tasks: readonly AttemptView[]
 ): Promise<readonly WorkerRow[]> {
   const { machines } = await api.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
@@ -139,7 +139,7 @@ export async function workerRows(
       strikes: view?.strikes ?? 0,
       banned: view?.banned ?? false,
       paid: view?.earned ?? '0',
-      suffered: { kills, freezes, partitions, resets: link.figures.resets, deaths }
+      suffered: { kills, freezes, partitions, resets: link.stats.resets, deaths }
     }
   })
 }
@@ -152,16 +152,16 @@ interface LedgerCheck {
 }
 
 /** Time allowed for the last receipts to be countersigned. */
-const AGREEMENT_MS = 45_000
+const SETTLE_TIMEOUT_MS = 45_000
 const POLL_MS = 250
 
 /** Checks the coordinator's whole journal, and compares its accounts with the wallets of all workers. */
-export async function checkLedger(cluster: HostileCluster, signal: AbortSignal): Promise<LedgerCheck> {
+export async function checkLedger(cluster: ChaosCluster, signal: AbortSignal): Promise<LedgerCheck> {
   const api = await cluster.api()
-  const patience = deadline(AGREEMENT_MS, signal)
+  const timeout = deadline(SETTLE_TIMEOUT_MS, signal)
   let disagreements = await disagreementsOf(api, cluster)
-  while (disagreements.length > 0 && !patience.aborted) {
-    await delay(POLL_MS, undefined, { signal: patience }).catch(() => undefined)
+  while (disagreements.length > 0 && !timeout.aborted) {
+    await delay(POLL_MS, undefined, { signal: timeout }).catch(() => undefined)
     disagreements = await disagreementsOf(api, cluster)
   }
   try {
@@ -185,7 +185,7 @@ export async function checkLedger(cluster: HostileCluster, signal: AbortSignal):
 }
 
 /** Workers whose own receipts differ from the coordinator's ledger. */
-async function disagreementsOf(api: Nightshift, cluster: HostileCluster): Promise<readonly string[]> {
+async function disagreementsOf(api: Nightshift, cluster: ChaosCluster): Promise<readonly string[]> {
   const { workers } = await api.get<{ workers: readonly WorkerAccount[] }>('/v1/wallet/workers')
   const { peerId } = cluster.coordinator
   const found = await Promise.all(

@@ -1,5 +1,5 @@
 import { randomInt } from 'node:crypto'
-import type { Cast, ChaosOptions } from './plan.ts'
+import type { BehaviourCounts, ChaosOptions } from './plan.ts'
 
 /** The faults that the user requested; `chaosOptions` applies the defaults. */
 export interface ChaosSettings {
@@ -25,7 +25,7 @@ export interface ChaosSettings {
 const HONEST_WORKERS = 2
 
 /** Used when no fault option is given. */
-const USUAL_FAULTS = {
+const DEFAULT_FAULTS = {
   liars: 1,
   flaky: 1,
   slow: 1,
@@ -38,11 +38,11 @@ const USUAL_FAULTS = {
 } as const
 
 export function chaosOptions(settings: ChaosSettings): ChaosOptions {
-  const namesFault = Object.keys(USUAL_FAULTS)
+  const hasFaultOption = Object.keys(DEFAULT_FAULTS)
     .concat('onOff', 'secretive', 'killCoordinator', 'bandwidth', 'workers')
     .some(name => settings[name as keyof ChaosSettings] !== undefined)
-  const wanted: Partial<ChaosSettings> = namesFault ? settings : { ...settings, ...USUAL_FAULTS }
-  const cast: Cast = {
+  const wanted: Partial<ChaosSettings> = hasFaultOption ? settings : { ...settings, ...DEFAULT_FAULTS }
+  const cast: BehaviourCounts = {
     liar: wanted.liars ?? 0,
     'on-off': wanted.onOff ?? 0,
     secretive: wanted.secretive ?? 0,

@@ -8,7 +8,7 @@ import { readOwnCluster } from '../../node/own-cluster.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { VERSION } from '../../util/program-files.ts'
-import { nodeFolders } from '../../sdk/client/connect.ts'
+import { localNodeDirs } from '../../sdk/client/connect.ts'
 import type { CoordinatorStatus } from '../node-status.ts'
 import { formatDuration } from '../../util/format.ts'
 import { stoppedServiceOf } from '../service/service-node.ts'
@@ -57,7 +57,7 @@ async function findingsOf(...checks: readonly Promise<readonly Finding[]>[]): Pr
 
 /** Data directories that a node has used, or else the default worker directory. */
 function usedFolders(): readonly string[] {
-  const used = nodeFolders().filter(folder => existsSync(join(folder, 'identity.key')))
+  const used = localNodeDirs().filter(folder => existsSync(join(folder, 'identity.key')))
   return used.length > 0 ? used : [dataFolder('worker')]
 }
 

@@ -3,7 +3,7 @@ import { access, constants, open, readdir } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
-import { exposureToContainers, OUT_OF_REACH } from '../../runtime/containers/exposure.ts'
+import { exposureToContainers, CONTAINERS_UNKILLABLE } from '../../runtime/containers/exposure.ts'
 import { ControlGroups } from '../../runtime/programs/control-groups.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
@@ -12,8 +12,8 @@ import { isLendable } from '../../model/machine.ts'
 import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { NUMBER_HASHES, numberHashesAreKnown } from '../../util/number-hashes.ts'
-import { mostOpenFiles } from '../../util/open-files.ts'
+import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/number-hashes.ts'
+import { openFileLimitOf } from '../../util/open-files.ts'
 import { formatBytes } from '../../util/format.ts'
 import os from 'node:os'
 
@@ -23,9 +23,9 @@ const SLOW_SYNC_MS = 50
 const SYNCS = 5
 const FOLDER_REMEDY = 'make it writable for this user, or choose another with --data'
 /** A coordinator needs a socket per peer, plus its database files. */
-const FEW_FILES = 4096
+const MIN_OPEN_FILES = 4096
 /** Above this fraction of the file descriptor limit, connections will soon fail. */
-const MOST_USED = 0.8
+const MAX_FD_USAGE = 0.8
 
 /** Checks the data directory for write access, fsync latency and free space. */
 export async function checkFolder(folder: string): Promise<readonly Finding[]> {
@@ -103,19 +103,19 @@ async function space(folder: string): Promise<Finding> {
 export async function checkOpenFiles(pid: number | undefined): Promise<readonly Finding[]> {
   if (process.platform !== 'linux') return []
   const folder = `/proc/${pid ?? 'self'}`
-  const limit = mostOpenFiles(pid)
+  const limit = openFileLimitOf(pid)
   if (limit === undefined)
     return [note('OPEN_FILES', 'how many files the node may open is not known: it runs as another user')]
   const used = pid === undefined ? 0 : (await readdir(`${folder}/fd`).catch(() => [])).length
   const text = `${used === 0 ? '' : `${used} of `}${limit === Infinity ? 'unlimited' : limit} files may be open`
   const remedy = 'raise the limit: "ulimit -n 65536" before its start, or LimitNOFILE in its service'
-  if (used > limit * MOST_USED) return [broken('OPEN_FILES', `${text}: connections will be refused`, remedy)]
-  return [limit < FEW_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
+  if (used > limit * MAX_FD_USAGE) return [broken('OPEN_FILES', `${text}: connections will be refused`, remedy)]
+  return [limit < MIN_OPEN_FILES ? warning('OPEN_FILES', text, remedy) : ok('OPEN_FILES', text)]
 }
 
 /** Approximate minimum for a node and its apps. */
-const LITTLE_MEMORY_MIB = 768
-const ENGINE_MS = 10_000
+const LOW_MEMORY_MIB = 768
+const ENGINE_TIMEOUT_MS = 10_000
 
 /** Checks the Node version, sandbox, container support and capacity. */
 export async function checkMachine(): Promise<readonly Finding[]> {
@@ -127,8 +127,8 @@ function nodeVersion(): Finding {
   const [major = 0, minor = 0] = node.split('.').map(Number)
   if (major < 20 || (major === 20 && minor < 19))
     return broken('NODE_VERSION', `Node ${node} is too old`, 'install Node 20.19 or newer')
-  return numberHashesAreKnown()
-    ? warning('NODE_VERSION', `${NUMBER_HASHES.hole}, so nodes start only in private networks`, NUMBER_HASHES.remedy)
+  return isVulnerableToHashFlooding()
+    ? warning('NODE_VERSION', `${HASH_FLOODING.hole}, so nodes start only in private networks`, HASH_FLOODING.remedy)
     : ok('NODE_VERSION', `Node ${node}`)
 }
 
@@ -160,7 +160,7 @@ async function containers(): Promise<readonly Finding[]> {
       )
     ]
   try {
-    const { info } = await connectEngine(socket, deadline(ENGINE_MS))
+    const { info } = await connectEngine(socket, deadline(ENGINE_TIMEOUT_MS))
     return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(info))]
   } catch (error) {
     if (runsDirectly)
@@ -186,7 +186,7 @@ async function containers(): Promise<readonly Finding[]> {
 async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
   const found =
     engine?.name === 'podman' && process.platform !== 'linux'
-      ? OUT_OF_REACH
+      ? CONTAINERS_UNKILLABLE
       : exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open())?.limitsCpu === true)
   if (found === undefined)
     return [ok('EXPOSURE', 'a node here takes containers of other people only with --containers-of-others')]
@@ -208,7 +208,7 @@ async function capacity(): Promise<readonly Finding[]> {
           'if that is unintended, raise the limits of the container or service it runs in'
         )
       : ok('CAPACITY', has),
-    memoryAvailableMiB < LITTLE_MEMORY_MIB
+    memoryAvailableMiB < LOW_MEMORY_MIB
       ? warning(
           'MEMORY_LOW',
           `${memoryAvailableMiB} MiB of memory are free: apps will fail for lack of it`,

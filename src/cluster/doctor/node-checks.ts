@@ -1,10 +1,10 @@
-import type { AwayMachine } from '../../coordinator/reports/views.ts'
+import type { OfflineMachine } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { counted, shortPeer } from '../../model/words.ts'
 import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
 import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.ts'
-import { allowanceOf, NOTHING_SEEN } from '../../worker/owner/allowance.ts'
+import { allowanceOf, IDLE_CONDITIONS } from '../../worker/owner/allowance.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { AuctionView } from '../../worker/state.ts'
 import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-status.ts'
@@ -67,7 +67,7 @@ export function checkUnreached(unreached: readonly UnreachedPeer[], now: number)
 }
 
 /** The protocol tolerates clock skew, but schedules, receipts and TLS certificates do not. */
-const MOST_DRIFT_MS = 5000
+const MAX_CLOCK_SKEW_MS = 5000
 
 /** Compares this machine's clock with the median of its peers' clocks. */
 export function checkClock(peers: readonly PeerIntroduction[]): Finding {
@@ -80,7 +80,7 @@ export function checkClock(peers: readonly PeerIntroduction[]): Finding {
     )
   const whose =
     `${known.length === 1 ? 'that of the one peer' : `the median of ${known.length} peers' clocks`} ` + 'connected'
-  if (Math.abs(aheadMs) <= MOST_DRIFT_MS)
+  if (Math.abs(aheadMs) <= MAX_CLOCK_SKEW_MS)
     return ok('CLOCK', `its clock is within ${(Math.abs(aheadMs) / 1000).toFixed(1)} s of ${whose}`)
   return warning(
     'CLOCK_DRIFT',
@@ -152,7 +152,7 @@ export function checkCoordinator({ condition, workers, away }: CoordinatorStatus
   ]
 }
 
-function checkAway(machine: AwayMachine, now: number): Finding {
+function checkAway(machine: OfflineMachine, now: number): Finding {
   const text = `a machine is away: ${machineAwayText(machine, now)}`
   const remedy = 'check that it is on and that "nightshift service status" there says that its worker runs'
   return machine.own ? warning('MACHINE_AWAY', text, remedy) : note('MACHINE_AWAY', text, remedy)
@@ -213,7 +213,7 @@ export async function checkOwnerFile(dataDir: string, now: number): Promise<read
   try {
     const rules = await readOwnerRules(ownerFile(dataDir))
     const machine = { cores: 1, memoryMiB: 1024, tasks: 1 }
-    const { takesWork, reason } = allowanceOf(rules, machine, NOTHING_SEEN, undefined, now)
+    const { takesWork, reason } = allowanceOf(rules, machine, IDLE_CONDITIONS, undefined, now)
     return takesWork || reason === undefined
       ? []
       : [note('OWNER_STOPS', `it would take no work now: ${reasonText(reason)}`, 'see "nightshift config list"')]
@@ -228,7 +228,7 @@ export type SeenAuction = Pick<AuctionView, 'at' | 'state' | 'reason' | 'lostOn'
 
 const HOUR_MS = 3_600_000
 /** Minimum sample size for an auction finding. */
-const LEAST_AUCTIONS = 3
+const MIN_AUCTIONS = 3
 
 /** Remedies by the term of the score on which auctions were lost. */
 const AUCTION_REMEDIES: Readonly<Record<string, string>> = {
@@ -258,7 +258,8 @@ export function checkAuctions(all: readonly SeenAuction[], now: number): readonl
   const [won, unneeded, open] = [inState('won'), inState('unneeded'), inState('bid')]
   const lost = groups(inState('lost'), ({ lostOn, reason }) => lostOn?.term ?? codeOf(reason))
   const notEntered = groups(inState('no-bid'), ({ reason }) => codeOf(reason))
-  const isTelling = ([, auctions]: Group): boolean => auctions.length >= LEAST_AUCTIONS && auctions.length > won.length
+  const isSignificant = ([, auctions]: Group): boolean =>
+    auctions.length >= MIN_AUCTIONS && auctions.length > won.length
   const parts = present(
     `won ${won.length}`,
     ...lost.map(([term, auctions]) => `lost ${auctions.length} on ${term}${marginText(auctions)}`),
@@ -269,7 +270,7 @@ export function checkAuctions(all: readonly SeenAuction[], now: number): readonl
   return [
     ok('AUCTIONS', `saw ${counted(seen.length, 'auction')} in the last hour: ${parts.join(', ')}`),
     ...lost
-      .filter(isTelling)
+      .filter(isSignificant)
       .map(([term, auctions]) =>
         warning(
           'AUCTIONS_LOST',
@@ -278,7 +279,7 @@ export function checkAuctions(all: readonly SeenAuction[], now: number): readonl
         )
       ),
     ...notEntered
-      .filter(isTelling)
+      .filter(isSignificant)
       .map(([code, auctions]) =>
         note(
           'AUCTIONS_NOT_ENTERED',

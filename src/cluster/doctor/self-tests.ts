@@ -6,9 +6,9 @@ import { createContainerExecutor, NO_CONTAINERS } from '../../runtime/containers
 import { closeExecutors, openExecutors, type SelfTestListener } from '../../runtime/executors.ts'
 import { LazyExecutor } from '../../runtime/lazy-executor.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
-import { claimOwnFolders, claimTemporaryFolder } from '../../fs/private-folder.ts'
+import { claimStateDirectories, claimTempDirectory } from '../../fs/private-folder.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
-import { workFolder } from '../../fs/work-folder.ts'
+import { createScratchDirectory } from '../../fs/work-folder.ts'
 import { createLogger } from '../../util/logger.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { broken, type Finding, ok, warning } from './machine-checks.ts'
@@ -19,10 +19,10 @@ import { broken, type Finding, ok, warning } from './machine-checks.ts'
  * @throws NS_E_PATH_UNSAFE when the cache, which holds the runtimes, cannot be trusted
  */
 export async function runSelfTests(): Promise<readonly Finding[]> {
-  await claimOwnFolders()
-  await claimTemporaryFolder()
+  await claimStateDirectories()
+  await claimTempDirectory()
   const results = new Map<string, string | undefined>()
-  const dir = await workFolder(join(cacheFolder(), 'doctor'))
+  const dir = await createScratchDirectory(join(cacheFolder(), 'doctor'))
   try {
     await testPlatforms(dir, (platform, failure) => results.set(platform, failure))
   } finally {

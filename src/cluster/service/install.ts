@@ -3,17 +3,24 @@ import { dirname } from 'node:path'
 import { stopBackgroundNode } from '../node-process.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
-import { checkLasting } from '../../fs/private-folder.ts'
+import { checkPersistentProgramPath } from '../../fs/private-folder.ts'
 import { dataFolder } from '../../util/paths.ts'
-import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { type ServiceRole, ROLES, type ServiceSpec } from './unit-files.ts'
-import { managerHere, type ServiceState, type ServiceManager } from './manager.ts'
-import { dataFolderIn, installedFile, otherHolder, type StartOutcome, startService, troubleOf } from './service-node.ts'
+import { platformServiceManager, type ServiceState, type ServiceManager } from './manager.ts'
+import {
+  dataFolderIn,
+  installedFile,
+  findConflictingNode,
+  type StartOutcome,
+  startService,
+  lastServiceFailure
+} from './service-node.ts'
 
 /** @throws NS_E_USAGE when it is not installed */
 export async function requireService(role: ServiceRole) {
-  const manager = managerHere()
+  const manager = platformServiceManager()
   const text = await installedFile(manager, role)
   if (text === undefined)
     throw new NightshiftError('NS_E_USAGE', `no ${role} is installed as a service`, {
@@ -33,7 +40,7 @@ export interface ServiceReport extends Partial<ServiceState> {
 }
 
 export async function serviceReports(roles: readonly ServiceRole[]): Promise<ServiceReport[]> {
-  const manager = managerHere()
+  const manager = platformServiceManager()
   const services: ServiceReport[] = []
   for (const role of roles) {
     const text = await installedFile(manager, role)
@@ -43,8 +50,8 @@ export async function serviceReports(roles: readonly ServiceRole[]): Promise<Ser
     }
     await manager.check()
     const state = await manager.state(role)
-    const held = await otherHolder(role, dataFolderIn(manager.command(text), role), state)
-    const trouble = held ?? (state.failed || state.restarts > 0 ? await troubleOf(manager, role) : undefined)
+    const held = await findConflictingNode(role, dataFolderIn(manager.command(text), role), state)
+    const trouble = held ?? (state.failed || state.restarts > 0 ? await lastServiceFailure(manager, role) : undefined)
     const stopped = { why: 'it was stopped', remedy: `"nightshift service start ${role}"` }
     const { why, remedy } = trouble ?? (state.active ? {} : stopped)
     services.push({ role, installed: true, file: manager.file(role), ...state, why, remedy })
@@ -75,10 +82,13 @@ export async function installService(
   const text = manager.text(spec)
   const file = manager.file(role)
   await manager.check()
-  for (const program of [process.execPath, PROGRAM_FOLDER]) await checkLasting(program)
+  for (const program of [process.execPath, PACKAGE_ROOT]) await checkPersistentProgramPath(program)
   const dataDir = dataFolderIn(spec.command, role)
   // The service takes over from a background node.
-  if ((await readOwnCluster(dataDir)) !== undefined && (await otherHolder(role, dataDir, await manager.state(role))))
+  if (
+    (await readOwnCluster(dataDir)) !== undefined &&
+    (await findConflictingNode(role, dataDir, await manager.state(role)))
+  )
     await stopBackgroundNode(role, dataDir)
   const isSame = (await installedFile(manager, role)) === text
   const { active, pid } = isSame ? await manager.state(role) : { active: false }

@@ -49,7 +49,7 @@ export interface ServiceManager {
 }
 
 /** @throws NS_E_CONFIG on a system without systemd or launchd */
-export function managerHere(): ServiceManager {
+export function platformServiceManager(): ServiceManager {
   if (process.platform === 'linux') return SYSTEMD
   if (process.platform === 'darwin') return LAUNCHD
   throw new NightshiftError('NS_E_CONFIG', `services need systemd or launchd, and this is ${process.platform}`, {

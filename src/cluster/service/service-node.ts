@@ -6,11 +6,11 @@ import { readEndpoint } from '../../server/api/endpoint.ts'
 import { lastErrorIn } from '../node-process.ts'
 import { dataFolder } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { managerHere, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
+import { platformServiceManager, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
 
 /** Why a service is not running. */
-interface Trouble {
+interface ServiceFailure {
   readonly kind: 'trouble'
   readonly why: string
   readonly remedy: string
@@ -20,7 +20,7 @@ export type StartOutcome =
   | { readonly kind: 'runs'; readonly pid: number }
   /** still starting: neither failed nor responding */
   | { readonly kind: 'starts' }
-  | Trouble
+  | ServiceFailure
 
 /** The content of a service's file; undefined when it is not installed. */
 export async function installedFile(manager: ServiceManager, role: ServiceRole): Promise<string | undefined> {
@@ -41,11 +41,11 @@ export function dataFolderIn(command: readonly string[], role: ServiceRole): str
 }
 
 /** Detects a node other than the service's own running on its data directory. */
-export async function otherHolder(
+export async function findConflictingNode(
   role: ServiceRole,
   dataDir: string,
   { pid }: Pick<ServiceState, 'pid'>
-): Promise<Trouble | undefined> {
+): Promise<ServiceFailure | undefined> {
   const endpoint = await readEndpoint(dataDir).catch(() => undefined)
   if (endpoint === undefined || endpoint.pid === pid) return undefined
   // The endpoint file may be stale after a crash.
@@ -65,30 +65,30 @@ export async function otherHolder(
 }
 
 /** Startup timeout. The first start also prepares the sandboxes. */
-const START_MS = 60_000
-const LOOK_MS = 250
+const START_TIMEOUT_MS = 60_000
+const POLL_MS = 250
 
 /** Starts a service, and waits until its node answers or has failed. */
 export async function startService(manager: ServiceManager, role: ServiceRole, dataDir: string): Promise<StartOutcome> {
-  const held = await otherHolder(role, dataDir, await manager.state(role))
+  const held = await findConflictingNode(role, dataDir, await manager.state(role))
   if (held !== undefined) return held
   await manager.restart(role)
   const before = await manager.state(role)
-  for (const end = Date.now() + START_MS; Date.now() < end; await delay(LOOK_MS)) {
+  for (const end = Date.now() + START_TIMEOUT_MS; Date.now() < end; await delay(POLL_MS)) {
     const state = await manager.state(role)
     const endpoint = await readEndpoint(dataDir).catch(() => undefined)
     if (state.pid !== undefined && endpoint?.pid === state.pid) return { kind: 'runs', pid: state.pid }
-    if (state.failed || state.restarts > before.restarts) return await troubleOf(manager, role)
+    if (state.failed || state.restarts > before.restarts) return await lastServiceFailure(manager, role)
   }
   return { kind: 'starts' }
 }
 
 /** Log lines searched for the cause of a failure. */
-const LOOKED_AT = 200
+const LOG_SCAN_LINES = 200
 
 /** The last error in the service's log. */
-export async function troubleOf(manager: ServiceManager, role: ServiceRole): Promise<Trouble> {
-  const log = await programOutput(...manager.logs(role, LOOKED_AT, false)).catch(() => '')
+export async function lastServiceFailure(manager: ServiceManager, role: ServiceRole): Promise<ServiceFailure> {
+  const log = await programOutput(...manager.logs(role, LOG_SCAN_LINES, false)).catch(() => '')
   const last = lastErrorIn(log)
   return {
     kind: 'trouble',
@@ -101,15 +101,17 @@ export async function troubleOf(manager: ServiceManager, role: ServiceRole): Pro
 export async function managerOf(role: ServiceRole, dataDir: string): Promise<ServiceManager | undefined> {
   let manager: ServiceManager
   try {
-    manager = managerHere()
+    manager = platformServiceManager()
   } catch {
     // without a service manager there are no services
     return undefined
   }
   const text = await installedFile(manager, role)
   if (text === undefined) return undefined
-  const place = async (dir: string): Promise<string> => await realpath(dir).catch(() => resolve(dir))
-  return (await place(dataFolderIn(manager.command(text), role))) === (await place(dataDir)) ? manager : undefined
+  const canonical = async (dir: string): Promise<string> => await realpath(dir).catch(() => resolve(dir))
+  return (await canonical(dataFolderIn(manager.command(text), role))) === (await canonical(dataDir))
+    ? manager
+    : undefined
 }
 
 /** The role of the installed service that would run the node of this data folder, if it is not running. */

@@ -5,7 +5,7 @@ import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import {} from '../../fs/private-folder.ts'
-import { dataFolder, foldersByVariable, homeSharing } from '../../util/paths.ts'
+import { dataFolder, directoryEnv, homeSharing } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import type { ServiceRole, ServiceSpec } from './unit-files.ts'
 import { systemdVersion } from './manager.ts'
@@ -47,7 +47,7 @@ export async function serviceSpec(
       ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
     ],
     // The node needs the other nodes' directories too, to hide them from apps.
-    env: { ...foldersByVariable(), ...Object.fromEntries(inherited) },
+    env: { ...directoryEnv(), ...Object.fromEntries(inherited) },
     host: homeSharing() === 'none' ? undefined : hostname(),
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,

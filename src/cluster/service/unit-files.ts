@@ -65,7 +65,7 @@ export function systemdUnit({
       `MemoryMax=${memoryMax}`,
       'TasksMax=8192',
       'LimitNOFILE=65536',
-      // Too small for a core dump. With 0, the node could not set its apps' limit to `DUMP_BYTES`.
+      // Too small for a core dump. With 0, the node could not set its apps' limit to `CORE_LIMIT_BYTES`.
       'LimitCORE=1',
       ...(worker
         ? ['Nice=10', 'CPUWeight=20', 'IOSchedulingClass=best-effort', 'IOSchedulingPriority=7', 'OOMScoreAdjust=300']

@@ -1,12 +1,12 @@
 import { Readable } from 'node:stream'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import { type CommandOptions, printResult, printRows, say } from '../../cli/output.ts'
-import { givenText } from '../../fs/read-text.ts'
+import { readUserTextFile } from '../../fs/read-text.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { shortPeer } from '../../model/words.ts'
 import { readWallet } from '../../node/wallet-file.ts'
-import { saveNamed } from '../../fs/replace-file.ts'
+import { saveToUserPath } from '../../fs/replace-file.ts'
 import type { Bank } from './coordinator.ts'
 import type { SignedOwnership, Redemption } from './documents.ts'
 import type { NettingStep } from './routes.ts'
@@ -55,7 +55,7 @@ export async function redeemCommand(workerDir: string, options: CommandOptions &
 }
 
 export async function redeemedCommand(file: string, options: CommandOptions): Promise<void> {
-  const text = await givenText(file)
+  const text = await readUserTextFile(file)
   const { peerId } = await (await findCoordinator(options.data)).get<{ peerId: string }>('/v1/computing/status')
   let ours: readonly Redeemed[]
   try {
@@ -99,12 +99,12 @@ export async function acceptCommand(
   file: string,
   options: CommandOptions & { decline?: boolean; out: string }
 ): Promise<void> {
-  await step(options, 'answer', { document: (await givenText(file)).trim(), accepted: options.decline !== true })
+  await step(options, 'answer', { document: (await readUserTextFile(file)).trim(), accepted: options.decline !== true })
   say(`next, at the other coordinator: nightshift wallet net finish ${options.out}`)
 }
 
 export async function finishCommand(file: string, options: CommandOptions): Promise<void> {
-  await step(options, 'finish', { document: (await givenText(file)).trim() })
+  await step(options, 'finish', { document: (await readUserTextFile(file)).trim() })
 }
 
 async function step(options: CommandOptions & { out?: string }, name: string, body: object): Promise<void> {
@@ -125,7 +125,7 @@ async function post<T>({ data }: CommandOptions, path: string, body: object): Pr
 }
 
 async function save(file: string, value: object): Promise<void> {
-  await saveNamed(file, async () => Readable.from(`${JSON.stringify(value)}\n`))
+  await saveToUserPath(file, async () => Readable.from(`${JSON.stringify(value)}\n`))
 }
 
 async function walletIn(dir: string): Promise<Wallet> {

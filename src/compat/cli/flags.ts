@@ -2,12 +2,12 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import {
   addCommand,
-  anyWhole,
-  later,
+  parseNonNegativeInt,
+  lazyAction,
   numberIn,
   repeatable,
   type Run,
-  wholeIn,
+  integerInRange,
   withCoordinator,
   withOutput
 } from '../../cli/options.ts'
@@ -42,12 +42,12 @@ const optionOf = ({ options }: Command, flag: string): Option | undefined => opt
 
 /** `up` was `cluster up`, and still is with any of that command's flags. */
 function up(command: Command, run: Run): void {
-  const ensureCluster = run(later(async () => (await import('./actions.ts')).ensureCluster))
+  const ensureCluster = run(lazyAction(async () => (await import('./actions.ts')).ensureCluster))
   for (const option of [
     hidden('--data <dir>'),
-    hidden('--workers <n>').argParser(wholeIn(1, 100)),
-    hidden('--liars <n>').argParser(anyWhole),
-    hidden('--slow <n>').argParser(anyWhole)
+    hidden('--workers <n>').argParser(integerInRange(1, 100)),
+    hidden('--liars <n>').argParser(parseNonNegativeInt),
+    hidden('--slow <n>').argParser(parseNonNegativeInt)
   ])
     command.addOption(option).on(`option:${option.name()}`, () => command.action(ensureCluster))
 }
@@ -63,8 +63,8 @@ function worker(command: Command): void {
     hidden('--owner <peer-id>'),
     hidden('--lie'),
     hidden('--secretive'),
-    hidden('--slow <ms>').argParser(anyWhole),
-    hidden('--on-off <n>').argParser(anyWhole),
+    hidden('--slow <ms>').argParser(parseNonNegativeInt),
+    hidden('--on-off <n>').argParser(parseNonNegativeInt),
     hidden('--flaky <percent>').argParser(numberIn(0, 100))
   ])
     command.addOption(option)
@@ -79,7 +79,7 @@ function tariff(text: string): object {
 
 function wallet(command: Command, run: Run): void {
   const action = (name: keyof typeof import('../bank/commands.ts')) =>
-    run(later(async () => (await import('../bank/commands.ts'))[name]))
+    run(lazyAction(async () => (await import('../bank/commands.ts'))[name]))
   const add = (spec: string, description: string): Command =>
     withCoordinator(withOutput(command.command(spec, { hidden: true }).description(description)))
   add('deposit <peer> <byc>', 'as a bank: credit a node').action(action('depositCommand'))

@@ -6,7 +6,7 @@ import type { Service } from '../../server/service/service.ts'
 export function legacyBlockRoutes(server: Routes, { catalog, people }: Service): void {
   server.post('/blocks', { schema: { body: PushedBlockSchema } }, async request => {
     // In 7e27023 a push always replaced the same version.
-    return await catalog.push(request.user, { ...request.body, replace: true }, people.rightOf(request))
+    return await catalog.push(request.user, { ...request.body, replace: true }, people.accessCheck(request))
   })
   server.get('/blocks', async ({ user }) => ({
     blocks: (await catalog.list(user)).map(({ tag, active, block: { hash, manifest } }) => {

@@ -5,7 +5,7 @@ import { errorBody } from '../../server/api/errors.ts'
 import { ById, type Routes } from '../../server/api/routes/common-schemas.ts'
 import { contentRoutes } from '../../server/api/routes/content.ts'
 import { imageRoutes } from '../../server/api/routes/images.ts'
-import { takeLongBodies } from '../../server/api/server.ts'
+import { allowLargeBodies } from '../../server/api/server.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Service } from '../../server/service/service.ts'
 import { bankRoutes } from '../bank/routes.ts'
@@ -35,7 +35,7 @@ export function legacyCoordinatorRoutes(server: FastifyInstance, service: Servic
         if (!(error instanceof NightshiftError) || error.code !== 'NS_E_JOB_STATE') throw error
         await reply.status(409).send(errorBody(error, 409))
       })
-      takeLongBodies(scope)
+      allowLargeBodies(scope)
       for (const add of [
         legacyJobRoutes,
         legacyBlockRoutes,

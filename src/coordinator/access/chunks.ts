@@ -9,7 +9,7 @@ import type { Limits } from '../../model/task.ts'
 import { attemptsIn } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { chunkEnvironment } from '../io/reference-run.ts'
-import { isContentOf, noteShown } from '../io/content/user-content.ts'
+import { isContentOf, grantContentAccess } from '../io/content/user-content.ts'
 import { chunkRuns, chunkStep } from '../reports/profile/chunk-runs.ts'
 import { JobProfile } from '../reports/profile/job-profile.ts'
 import { appLimits, specOfApp } from '../scheduling/task.ts'
@@ -52,8 +52,8 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
   const { name, version } = spec.app.manifest
   const result = await RESULTS.get(io.store, [id, index])
   const isLost = record.state === 'COMPLETED' && chunk.state === 'FAILED'
-  await noteShown(io, record, isLost ? 'kept' : 'piece', [chunk.input])
-  await noteShown(io, record, 'piece', result ?? [])
+  await grantContentAccess(io, record, isLost ? 'kept' : 'piece', [chunk.input])
+  await grantContentAccess(io, record, 'piece', result ?? [])
   // content released by a finished job may still be stored for another user's job
   const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
   const { sha256, size } = chunk.input
@@ -92,7 +92,7 @@ export function attemptViews(chunk: Chunk) {
 }
 
 /** Polls of a running job between full scans. */
-const FULL_LOOK = 50
+const FULL_SCAN_INTERVAL = 50
 
 /**
  * Tracks per-chunk progress. A poll visits only chunks that may have changed, so a chunk that was reopened and decided
@@ -106,7 +106,7 @@ export class ChunkWatch {
   #open: readonly number[] = []
   #freshFrom = 0
   #state = ''
-  #looks = 0
+  #polls = 0
 
   constructor(io: CoordinatorIo, job: Job) {
     this.#io = io
@@ -114,8 +114,8 @@ export class ChunkWatch {
   }
 
   /** Flat pairs of chunk index and new step; undefined if most chunks changed. */
-  async look(): Promise<readonly number[] | undefined> {
-    const { record, chunks, active, wanting, freshFrom } = this.#job
+  async poll(): Promise<readonly number[] | undefined> {
+    const { record, chunks, active, needsAttempt: wanting, freshFrom } = this.#job
     const { state } = record
     const open = [...active, ...wanting]
     const changes: number[] = []
@@ -125,10 +125,10 @@ export class ChunkWatch {
       changes.push(index, step)
     }
     let isNew = this.steps.length !== record.chunkCount
-    if (!isNew && state === 'RUNNING' && this.#state === 'RUNNING' && ++this.#looks % FULL_LOOK !== 0) {
-      const maybe = new Set([...this.#open, ...open])
-      for (let index = this.#freshFrom; index < freshFrom; index++) maybe.add(index)
-      for (const index of maybe) note(index, stepOf(this.#io, record, chunks[index]))
+    if (!isNew && state === 'RUNNING' && this.#state === 'RUNNING' && ++this.#polls % FULL_SCAN_INTERVAL !== 0) {
+      const candidates = new Set([...this.#open, ...open])
+      for (let index = this.#freshFrom; index < freshFrom; index++) candidates.add(index)
+      for (const index of candidates) note(index, stepOf(this.#io, record, chunks[index]))
     } else {
       const steps = await allSteps(this.#io, this.#job)
       isNew = this.steps.length !== steps.length

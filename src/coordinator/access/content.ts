@@ -1,6 +1,6 @@
 import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { isContentOf, noteUpload } from '../io/content/user-content.ts'
+import { isContentOf, recordUpload } from '../io/content/user-content.ts'
 
 /** Content-addressed files of jobs and blocks. */
 export class ContentAccess {
@@ -23,7 +23,7 @@ export class ContentAccess {
     const lock = async (sha256: string): Promise<void> => {
       await locks.lock(sha256)
       // record the upload first: this fails on a full disk, and unrecorded blobs are never collected
-      await noteUpload(this.#io, user, sha256)
+      await recordUpload(this.#io, user, sha256)
     }
     const ref = await blobs.put(data, { ...options, lock })
     await blobs.sync()
@@ -37,14 +37,14 @@ export class ContentAccess {
   async lend(user: string, name: string, file: Parameters<CoordinatorIo['blobs']['lend']>[1]): Promise<void> {
     await this.#io.locks.lock(file.sha256)
     await this.#io.blobs.lend(name, file)
-    await noteUpload(this.#io, user, file.sha256)
+    await recordUpload(this.#io, user, file.sha256)
   }
 
   /** Returns the size of a stored blob that the user may access, and retains it like an upload. */
   async reserve(user: string, sha256: string): Promise<number | undefined> {
     await this.#io.locks.lock(sha256)
     const size = await this.size(sha256)
-    if (size !== undefined) await noteUpload(this.#io, user, sha256)
+    if (size !== undefined) await recordUpload(this.#io, user, sha256)
     return size
   }
 

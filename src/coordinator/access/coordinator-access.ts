@@ -7,16 +7,16 @@ import { VERSION } from '../../util/program-files.ts'
 import type { BlockRegistry } from '../io/block-registry.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import { behindReason } from '../../billing/coordinator/takeover.ts'
-import { type CoordinatorFigures, figuresOf } from '../reports/figures.ts'
+import { type CoordinatorGauges, coordinatorGauges } from '../reports/figures.ts'
 import { type MachineActivity, machineActivity } from '../reports/machine-load.ts'
-import { awayMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
+import { offlineMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
 import type { Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
 import { JobAccess } from './jobs.ts'
 import { LedgerAccess } from './ledger.ts'
 
 /** Offline machines listed in the status. */
-const MOST_AWAY = 10
+const MAX_OFFLINE_LISTED = 10
 /** Only the most recent incidents are returned. */
 const MAX_INCIDENTS = 1000
 
@@ -58,7 +58,7 @@ export class CoordinatorAccess {
       /** apps outside containers run with the full privileges of the coordinator's user */
       isUnisolated: [...executors.values()].some(({ isolation }) => isolation === 'process'),
       workers: [...state.workers.values()].filter(worker => worker.connected && worker.offer !== undefined).length,
-      away: awayMachines(state, clock.now()).slice(0, MOST_AWAY),
+      away: offlineMachines(state, clock.now()).slice(0, MAX_OFFLINE_LISTED),
       jobs: state.jobs.size,
       ownOnly: state.config.ownOnly === true,
       isPrivate: state.config.ownOnly === true || state.config.isPrivate === true,
@@ -70,9 +70,9 @@ export class CoordinatorAccess {
   }
 
   /** Snapshot of the current metrics. */
-  figures(): CoordinatorFigures {
+  figures(): CoordinatorGauges {
     const { state, clock } = this.#io
-    return figuresOf(state, awayMachines(state, clock.now()).length)
+    return coordinatorGauges(state, offlineMachines(state, clock.now()).length)
   }
 
   /** Listen addresses. */
@@ -143,14 +143,14 @@ export class CoordinatorAccess {
     return { ...machine, running: machine.running + running, accepted: machine.accepted + accepted }
   }
 
-  #find(end: string, mayBeMeant: (machine: MachineView) => boolean = () => true): string {
+  #find(end: string, isCandidate: (machine: MachineView) => boolean = () => true): string {
     const all = this.workers()
     // an exact id wins, or a peer could evade dismissal by using that id as another key's name
     if (all.some(({ peer }) => peer === end)) return end
-    const called = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
-    const found = called.filter(mayBeMeant)
+    const matching = all.filter(({ peer, name }) => peer.endsWith(end) || name === end)
+    const found = matching.filter(isCandidate)
     const [worker] = found
-    if (worker === undefined && called.length > 0)
+    if (worker === undefined && matching.length > 0)
       throw new NightshiftError('NS_E_USAGE', `${end} is not a machine of yours, and names can be spoofed`, {
         remedy: 'use its peer id, shown by "nightshift status" on that machine'
       })

@@ -5,16 +5,16 @@ import { jobEnded } from '../../model/states.ts'
 import { rest } from '../../util/breaks.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
 import type { LogLine } from '../io/job-logs.ts'
-import { noteShown } from '../io/content/user-content.ts'
+import { grantContentAccess } from '../io/content/user-content.ts'
 import type { Job } from '../job-state.ts'
 import { RESULTS } from '../tables.ts'
 
 // Live feeds of running jobs. `JobAccess` documents the contract of each.
 
 /** Minimum interval between updates of a feed. */
-const CHANGES_MS = 100
+const THROTTLE_MS = 100
 /** Access grants for result files are written in batches of this size. */
-const FILES_AT_ONCE = 256
+const GRANT_BATCH_FILES = 256
 
 interface Followed {
   readonly record: Pick<Job['record'], 'id' | 'state'>
@@ -26,16 +26,16 @@ export async function* viewsOfJob(
   view: () => JobView,
   signal: AbortSignal
 ): AsyncGenerator<JobView> {
-  const news = new JobNews(io, job.record.id, signal)
+  const changeSignal = new JobChangeSignal(io, job.record.id, signal)
   try {
     while (!signal.aborted) {
       yield view()
       if (jobEnded(job.record.state)) return
-      await news.next()
-      await rest(CHANGES_MS)
+      await changeSignal.next()
+      await rest(THROTTLE_MS)
     }
   } finally {
-    news.stop()
+    changeSignal.stop()
   }
 }
 
@@ -56,7 +56,7 @@ export async function* idsOfChangedJobs(io: CoordinatorIo, signal: AbortSignal):
       const ids = [...changed]
       changed.clear()
       yield* ids
-      await rest(CHANGES_MS)
+      await rest(THROTTLE_MS)
     }
   } finally {
     stop()
@@ -65,18 +65,18 @@ export async function* idsOfChangedJobs(io: CoordinatorIo, signal: AbortSignal):
 
 export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: AbortSignal): AsyncGenerator<ChunkResult> {
   const { id } = job.record
-  const news = new JobNews(io, id, signal)
+  const changeSignal = new JobChangeSignal(io, id, signal)
   /** each chunk's epoch when its result was last emitted */
   const seen = new Map<number, number>()
-  const shown = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
+  const grantAccess = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
     try {
-      await Promise.all(results.map(async ({ files }) => await noteShown(io, job.record, 'piece', files)))
+      await Promise.all(results.map(async ({ files }) => await grantContentAccess(io, job.record, 'piece', files)))
       return results
     } catch (error) {
       if (signal.aborted || asNightshiftError(error).code !== 'NS_E_DISK') throw error
       // the job also pauses until disk space is available
       await io.reserve.room(signal)
-      return await shown(results)
+      return await grantAccess(results)
     }
   }
   try {
@@ -94,18 +94,18 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
         seen.set(index, epoch)
         read.push({ chunk: index, files })
         listed += files.length + 1
-        if (listed < FILES_AT_ONCE) continue
-        yield* await shown(read)
+        if (listed < GRANT_BATCH_FILES) continue
+        yield* await grantAccess(read)
         read = []
         listed = 0
       }
-      yield* await shown(read)
+      yield* await grantAccess(read)
       if (isLast) return
-      await news.next()
-      await rest(CHANGES_MS)
+      await changeSignal.next()
+      await rest(THROTTLE_MS)
     }
   } finally {
-    news.stop()
+    changeSignal.stop()
   }
 }
 
@@ -117,8 +117,8 @@ export async function* linesOfJob(
   signal: AbortSignal
 ): AsyncGenerator<LogLine> {
   const { logs } = io
-  const news = new JobNews(io, job.record.id, signal)
-  const stopLines = logs.fresh.add(job.record.id, () => news.tell())
+  const changeSignal = new JobChangeSignal(io, job.record.id, signal)
+  const stopLines = logs.fresh.add(job.record.id, () => changeSignal.notify())
   try {
     for (let position = 0; ;) {
       const isLast = !follow || signal.aborted || jobEnded(job.record.state)
@@ -129,43 +129,43 @@ export async function* linesOfJob(
         if (isWanted(line)) yield line
       }
       if (isLast) return
-      await news.next()
-      await rest(CHANGES_MS)
+      await changeSignal.next()
+      await rest(THROTTLE_MS)
     }
   } finally {
     stopLines()
-    news.stop()
+    changeSignal.stop()
   }
 }
 
 /** Change notifications of a job for one reader. A change that arrives while the reader is busy is latched. */
-export class JobNews {
+export class JobChangeSignal {
   readonly stop: () => void
-  #isNew = false
+  #hasChanged = false
   #wake: (() => void) | undefined
 
   /** @param signal counts as a change when it aborts */
   constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal) {
-    const tell = (): void => this.tell()
-    const stop = io.changes.add(jobId, tell)
-    signal.addEventListener('abort', tell, { once: true })
+    const onChange = (): void => this.notify()
+    const stop = io.changes.add(jobId, onChange)
+    signal.addEventListener('abort', onChange, { once: true })
     this.stop = () => {
       stop()
-      signal.removeEventListener('abort', tell)
+      signal.removeEventListener('abort', onChange)
     }
   }
 
-  tell(): void {
-    this.#isNew = true
+  notify(): void {
+    this.#hasChanged = true
     this.#wake?.()
   }
 
   async next(): Promise<void> {
-    if (!this.#isNew)
+    if (!this.#hasChanged)
       await new Promise<void>(resolve => {
         this.#wake = resolve
       })
-    this.#isNew = false
+    this.#hasChanged = false
     this.#wake = undefined
   }
 }

@@ -10,34 +10,34 @@ import { chunkTaskId } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { openAttempts } from '../attempt.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { bytesOf } from '../io/content/job-content.ts'
+import { jobDiskUsage } from '../io/content/job-content.ts'
 import type { LogLine } from '../io/job-logs.ts'
 import { countChunks } from '../io/partition.ts'
 import {
   requireUnusedId,
   resolveAssembly,
   resolveJobRequest,
-  resolveMendedApp,
-  type RequireRight,
+  resolveReplacementApp,
+  type AuthorizationCheck,
   type Submitter
 } from '../io/submit.ts'
 import { readOutputs } from '../io/content/output-list.ts'
-import { noteShown, noteUploadsUsed } from '../io/content/user-content.ts'
+import { grantContentAccess, markUploadsUsed } from '../io/content/user-content.ts'
 import { newJob } from '../jobs.ts'
-import { keptUntil } from '../removal.ts'
+import { jobExpiresAt } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
 import { explainJob, type Explanation } from '../reports/explain.ts'
 import { type JobPlan, planOf } from '../reports/plan.ts'
 import type { JobProfile } from '../reports/profile/job-profile.ts'
 import { viewJob } from '../reports/views.ts'
 import { type Chunk, chunksAt, type Job, type JobRecord } from '../job-state.ts'
-import { FULL } from '../scheduling/filters.ts'
+import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
 import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
-import { acceptedResults, idsOfChangedJobs, JobNews, linesOfJob, viewsOfJob } from './job-feeds.ts'
+import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOfJob } from './job-feeds.ts'
 
 /** How long to wait for a pending receipt. */
-const RECEIPT_MS = 60_000
+const RECEIPT_TIMEOUT_MS = 60_000
 /** Database size of a pending chunk. */
 const CHUNK_BYTES = 256
 
@@ -56,9 +56,9 @@ export class JobAccess {
   readonly #io: CoordinatorIo
   /** weak cache of output lists, which can have millions of files and many readers */
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
-  readonly #oneByOne = pLimit(1)
+  readonly #outputMutex = pLimit(1)
   /** serializes submissions by id, so no job is created and removed during the unused-id check */
-  readonly #beginnings = new Limiter(1)
+  readonly #submitLocks = new Limiter(1)
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -70,7 +70,7 @@ export class JobAccess {
     const { reserve } = this.#io
     const bytes = JSON.stringify(record.spec).length
     await reserve.record(bytes, async () => {
-      await this.#beginnings.run(record.id, async () => await this.#begin(record))
+      await this.#submitLocks.run(record.id, async () => await this.#begin(record))
     })
     return this.get(record.id)
   }
@@ -147,15 +147,20 @@ export class JobAccess {
     const job = this.#find(id)
     const { id: jobId, user, spec, state } = job.record
     // a failed job has not been cleaned up, and cleanup after removal no longer knows its user
-    if (jobEnded(state)) await noteUploadsUsed(this.#io, user, spec.source, this.#io.clock.now())
+    if (jobEnded(state)) await markUploadsUsed(this.#io, user, spec.source, this.#io.clock.now())
     await this.#io.request({ kind: 'remove', jobId })
     return this.#view(job)
   }
 
   /** @param app a fixed app to run the remaining chunks; completed chunks are kept */
-  async retry(id: string, app?: string, requireRight?: RequireRight, change: AssemblyChange = {}): Promise<JobView> {
+  async retry(
+    id: string,
+    app?: string,
+    requireRight?: AuthorizationCheck,
+    change: AssemblyChange = {}
+  ): Promise<JobView> {
     const job = this.#find(id)
-    const mended = app === undefined ? undefined : await resolveMendedApp(this.#io, job, app)
+    const mended = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app)
     const assembly = await resolveAssembly(this.#io, job.record, change)
     requireRight?.()
     // a retry rewrites all remaining chunks, and the spec if it changes
@@ -206,7 +211,7 @@ export class JobAccess {
     const sized: JobView[] = []
     for (const view of views) {
       const record = this.#io.state.jobs.get(view.id)?.record
-      if (record !== undefined) sized.push({ ...view, bytes: await bytesOf(this.#io, record) })
+      if (record !== undefined) sized.push({ ...view, bytes: await jobDiskUsage(this.#io, record) })
     }
     return sized
   }
@@ -225,7 +230,7 @@ export class JobAccess {
 
   async outputs(id: string): Promise<readonly FileRef[]> {
     const { record } = this.#find(id)
-    return await this.#oneByOne(async () => {
+    return await this.#outputMutex(async () => {
       const known = this.#outputs.get(record)?.deref()
       if (known !== undefined) return known
       await this.#io.flushed()
@@ -237,10 +242,10 @@ export class JobAccess {
   }
 
   /** Lists the output and grants the job's user access to its files by hash. */
-  async shownOutputs(id: string): Promise<readonly FileRef[]> {
+  async grantOutputs(id: string): Promise<readonly FileRef[]> {
     const files = await this.outputs(id)
     // the grant is missing if the user was an administrator at the time, or an earlier release ran the job
-    await noteShown(this.#io, this.#find(id).record, 'kept', files)
+    await grantContentAccess(this.#io, this.#find(id).record, 'kept', files)
     return files
   }
 
@@ -277,12 +282,12 @@ export class JobAccess {
         'NS_E_JOB_STATE',
         `job ${record.id} is ${record.state}: its receipt is made when it has ended`
       )
-    const tooLong = deadline(RECEIPT_MS)
-    const news = new JobNews(this.#io, record.id, tooLong)
+    const timeout = deadline(RECEIPT_TIMEOUT_MS)
+    const changeSignal = new JobChangeSignal(this.#io, record.id, timeout)
     try {
-      while (record.receipt === undefined && record.receiptDue === true && !tooLong.aborted) await news.next()
+      while (record.receipt === undefined && record.receiptDue === true && !timeout.aborted) await changeSignal.next()
     } finally {
-      news.stop()
+      changeSignal.stop()
     }
     if (record.receipt !== undefined) return record.receipt
     throw new NightshiftError('NS_E_BLOB_MISSING', `there is no receipt of job ${record.id} yet`, {
@@ -326,9 +331,9 @@ export class JobAccess {
 
   #view(job: Job): JobView {
     const step = this.#io.steps.view(job.record.id)
-    const removedAt = keptUntil(job.record, this.#io.state.config.keepJobsMs)
+    const removedAt = jobExpiresAt(job.record, this.#io.state.config.keepJobsMs)
     return {
-      ...(this.#io.isFull === true && job.record.state === 'RUNNING' ? { reason: FULL } : {}),
+      ...(this.#io.isFull === true && job.record.state === 'RUNNING' ? { reason: COORDINATOR_DISK_FULL } : {}),
       ...viewJob(this.#io.state, job, this.#io.clock.now()),
       ...(step === undefined ? {} : { step }),
       ...(removedAt === undefined ? {} : { removedAt })

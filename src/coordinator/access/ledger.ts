@@ -7,7 +7,7 @@ import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { attachedExtension } from '../extension.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
-import { purseOf } from '../../billing/coordinator/funds.ts'
+import { userFunds } from '../../billing/coordinator/funds.ts'
 import { spendingOf } from '../../billing/coordinator/monthly-limit.ts'
 import { viewWorkerAccounts } from '../reports/views.ts'
 import type { Turn } from '../turn.ts'
@@ -69,7 +69,7 @@ export class LedgerAccess {
   ): Promise<{ readonly added: string; readonly available: string }> {
     const units = parseByc(amount)
     await this.#io.request({ kind: 'top-up', user, amount: units, note, ...(key === undefined ? {} : { key }) })
-    return { added: formatByc(units), available: formatByc(purseOf(this.#io.state, user)) }
+    return { added: formatByc(units), available: formatByc(userFunds(this.#io.state, user)) }
   }
 
   /**
@@ -78,7 +78,7 @@ export class LedgerAccess {
    */
   async linkWorker(worker: string, user: string | undefined): Promise<{ readonly available: string }> {
     await this.#io.request({ kind: 'link-worker', worker, ...(user === undefined ? {} : { user }) })
-    return { available: formatByc(user === undefined ? 0n : purseOf(this.#io.state, user)) }
+    return { available: formatByc(user === undefined ? 0n : userFunds(this.#io.state, user)) }
   }
 
   /** A user's monthly spending, newest first, and monthly limit. */

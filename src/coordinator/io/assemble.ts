@@ -1,22 +1,22 @@
 import { blobInputs, FILE_BYTES, layoutResults, resultsIndex, tooManyResults } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import { assemblerApart } from '../../data/engines/process/engine-process.ts'
+import { isolatedAssembler } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { countFolders, type FileRef } from '../../model/files.ts'
+import { countImpliedDirs, type FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { InputFile, Task } from '../../model/task.ts'
-import { gather } from '../../util/byte-queue.ts'
+import { collectBytes } from '../../util/byte-queue.ts'
 import type { Job } from '../job-state.ts'
 import { CUTS, RESULTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { writeOutputs } from './content/output-list.ts'
-import { noteShown } from './content/user-content.ts'
+import { grantContentAccess } from './content/user-content.ts'
 import { processLimits, runEngine } from './run-engine.ts'
-import { takeTurn } from './user-turns.ts'
+import { acquireUserPermit } from './user-turns.ts'
 
 interface Assembled {
   /** number of output files */
@@ -37,23 +37,24 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
   const { bytes, listBytes } = await sizeOf(results, signal)
   // other assemblers keep no result list, or keep it in a subprocess
   const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
-  const leave = listsHere && listBytes > SHORT_LIST_BYTES ? await takeTurn(io, `list ${user}`, 1, signal) : undefined
+  const release =
+    listsHere && listBytes > SHORT_LIST_BYTES ? await acquireUserPermit(io, `list ${user}`, 1, signal) : undefined
   const outputs = new OutputCollector(io, id, signal)
   const warnings = new Warnings()
   const context = { signal, warn: warnings.warn }
   try {
-    if ('assemble' in engine) await assembleHere(io, job, engine, { ...results, bytes }, outputs, context)
+    if ('assemble' in engine) await assembleBuiltin(io, job, engine, { ...results, bytes }, outputs, context)
     else await assembleInSandbox(io, job, engine, results, outputs, context)
     const files = outputs.files()
     // the user may be downloading results that are also output files
-    await noteShown(io, job.record, 'kept', files)
+    await grantContentAccess(io, job.record, 'kept', files)
     await io.blobs.sync()
     await writeOutputs(io, id, files, signal)
     return { outputs: files.length, warnings: warnings.texts }
   } catch (error) {
     throw withRetryHint(error, id)
   } finally {
-    leave?.()
+    release?.()
     outputs.end()
   }
 }
@@ -79,7 +80,7 @@ async function sizeOf(results: ResultSet, signal: AbortSignal): Promise<{ bytes:
   return { bytes, listBytes }
 }
 
-async function assembleHere(
+async function assembleBuiltin(
   io: CoordinatorIo,
   job: Job,
   engine: Assembler,
@@ -90,7 +91,7 @@ async function assembleHere(
   const step = io.steps.start(job.record.id, results.bytes)
   try {
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
-    const assemble = assemblerApart(engine, processLimits(io, job.record.user))
+    const assemble = isolatedAssembler(engine, processLimits(io, job.record.user))
     await assemble(counted, outputs, job.record.spec.params.assembler, context)
   } finally {
     step.end()
@@ -126,8 +127,8 @@ async function assembleInSandbox(
   context: AssembleContext
 ): Promise<void> {
   const { id, user, spec, chunkCount } = job.record
-  const { input, index } = await resultFolder(io, results)
-  const told = 'program' in engine ? await toldToProgram(io, job, engine) : {}
+  const { input, index } = await resultDirectory(io, results)
+  const extras = 'program' in engine ? await programInputs(io, job, engine) : {}
   await runEngine(io, 'assembler', {
     engine,
     jobId: id,
@@ -135,8 +136,8 @@ async function assembleInSandbox(
     spec,
     chunkCount,
     input,
-    ...told,
-    extraFiles: { RESULTS_INDEX: index, ...told.extraFiles },
+    ...extras,
+    extraFiles: { RESULTS_INDEX: index, ...extras.extraFiles },
     ...context,
     keepsLog: true,
     collect: async file => await outputs.write(file.path, file.data)
@@ -144,17 +145,17 @@ async function assembleInSandbox(
 }
 
 /** The results index is built in memory and contains each name three times. */
-const MOST_INDEX_BYTES = 256 * 1024 * 1024
+const MAX_INDEX_BYTES = 256 * 1024 * 1024
 
 /** The results directory and its index file, for a sandboxed engine. */
-async function resultFolder(
+async function resultDirectory(
   io: CoordinatorIo,
   results: ResultSet
 ): Promise<{ readonly input: Task['input']; readonly index: InputFile }> {
   const placed: FileRef[] = []
   const layout = layoutResults(() => results.chunks(), results.chunkCount)
   for await (const { file, placedPath } of layout) placed.push({ ...file, path: placedPath })
-  const index = await gather(resultsIndex(layout), MOST_INDEX_BYTES, tooManyResults)
+  const index = await collectBytes(resultsIndex(layout), MAX_INDEX_BYTES, tooManyResults)
   return {
     input: { directory: 'TASK_RESULTS_DIR', files: await blobInputs(placed, io.blobs) },
     index: { path: 'results-index.json', size: index.length, content: index }
@@ -162,7 +163,7 @@ async function resultFolder(
 }
 
 /** Extra inputs of a program engine: the partitioner's cut points and, if requested, the job's source. */
-async function toldToProgram(
+async function programInputs(
   io: CoordinatorIo,
   { record: { id, spec } }: Job,
   { program }: ProgramEngine
@@ -176,31 +177,31 @@ async function toldToProgram(
 }
 
 /** Bounds the output list, which is held in memory while it is built or read. */
-const MOST_LIST_CHARS = 64 * 1024 * 1024
+const MAX_LIST_CHARS = 64 * 1024 * 1024
 
 /** Collects output files and rejects duplicate paths. */
 export class OutputCollector implements OutputSink {
-  readonly #kept: StepContent
+  readonly #content: StepContent
   readonly #signal: AbortSignal
-  readonly #mostChars: number
+  readonly #maxChars: number
   readonly #files = new Map<string, FileRef>()
   #chars = 0
 
-  constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal, mostChars = MOST_LIST_CHARS) {
-    this.#kept = io.locks.openStep(jobId, io.blobs)
+  constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal, maxChars = MAX_LIST_CHARS) {
+    this.#content = io.locks.openStep(jobId, io.blobs)
     this.#signal = signal
-    this.#mostChars = mostChars
+    this.#maxChars = maxChars
   }
 
   async write(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
     const checked = checkRelativePath(path)
     if (this.#files.has(checked))
       throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
-    const { size, sha256 } = await this.#kept.put(data, { signal: this.#signal })
+    const { size, sha256 } = await this.#content.put(data, { signal: this.#signal })
     const file: FileRef = { path: checked, size, sha256 }
     // the database mirror stores the record double-encoded
     this.#chars += JSON.stringify(JSON.stringify(file)).length
-    if (this.#chars > this.#mostChars)
+    if (this.#chars > this.#maxChars)
       throw new NightshiftError('NS_E_TOO_LARGE', `the list of ${this.#files.size} output files is too long`, {
         remedy: 'run the job again with an assembler that makes fewer files, such as "zip"'
       })
@@ -208,12 +209,12 @@ export class OutputCollector implements OutputSink {
   }
 
   end(): void {
-    this.#kept.close()
+    this.#content.close()
   }
 
   /** @throws NS_E_TOO_LARGE for too many directories */
   files(): readonly FileRef[] {
-    const folders = countFolders([...this.#files.keys()])
+    const folders = countImpliedDirs([...this.#files.keys()])
     if (folders > LIMITS.folders)
       throw new NightshiftError('NS_E_TOO_LARGE', `the output has ${folders} folders, ${LIMITS.folders} are allowed`, {
         remedy: 'run the job again with an assembler that makes fewer, such as "zip"'

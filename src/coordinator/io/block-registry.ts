@@ -42,7 +42,7 @@ export class BlockRegistry {
   /** shared cache by tag; otherwise each request would load its own copy of all users' blocks */
   #registered: Promise<Map<string, RegisteredBlock>> | undefined
   /** prevents deleting a block while it is being tagged: a dangling tag would break every listing */
-  readonly #oneByOne = pLimit(1)
+  readonly #mutex = pLimit(1)
 
   /** @param reserve disk space that blocks must leave free */
   constructor(store: Store, blobs: BlobStore, credentials: ImageCredentials, reserve: DiskReserve) {
@@ -92,7 +92,7 @@ export class BlockRegistry {
     const hash = blockHash(parts)
     const tag = `${manifest.name}@${manifest.version}`
     if (credentials !== undefined) await this.#credentials.set(hash, credentials, pushed.by)
-    await this.#oneByOne(async () => {
+    await this.#mutex(async () => {
       const writes = [BLOCKS.put(hash, { ...parts, hash })]
       if (pushed.by === undefined) writes.push(GUEST_BLOCKS.delete(hash))
       else if ((await BLOCKS.get(this.#store, hash)) === undefined) writes.push(GUEST_BLOCKS.put(hash, true))
@@ -104,29 +104,29 @@ export class BlockRegistry {
 
   /**
    * Points a tag at a pushed block.
-   * @param notes written atomically with the tag
+   * @param extraWrites written atomically with the tag
    * @throws NS_E_BLOCK_EXISTS if the tag points to another block, NS_E_BLOCK_UNKNOWN if the block has been deleted
    */
   async register(
     { hash, tag }: { readonly hash: string; readonly tag: string },
     replace = false,
-    notes: readonly Write[] = []
+    extraWrites: readonly Write[] = []
   ): Promise<void> {
-    await this.#oneByOne(async () => {
+    await this.#mutex(async () => {
       const block = await this.#byHash(hash)
-      if (!replace) await this.#checkFree(tag, hash)
-      await this.#save({ tag, active: true, block }, notes)
+      if (!replace) await this.#requireTagAvailable(tag, hash)
+      await this.#save({ tag, active: true, block }, extraWrites)
     })
   }
 
   /**
    * Deletes a block unless it is tagged.
-   * @param notes written atomically with the deletion
+   * @param extraWrites written atomically with the deletion
    */
-  async forget(hash: string, notes: readonly Write[]): Promise<void> {
-    await this.#oneByOne(async () => {
+  async deleteUntagged(hash: string, extraWrites: readonly Write[]): Promise<void> {
+    await this.#mutex(async () => {
       if ((await this.list()).some(({ block }) => block.hash === hash)) return
-      await this.#store.batch([BLOCKS.delete(hash), GUEST_BLOCKS.delete(hash), ...notes])
+      await this.#store.batch([BLOCKS.delete(hash), GUEST_BLOCKS.delete(hash), ...extraWrites])
     })
   }
 
@@ -140,8 +140,8 @@ export class BlockRegistry {
   }
 
   /** Whether the owner pushed the block. False if it has been deleted. */
-  async isOfOwner(hash: string): Promise<boolean> {
-    return await this.#oneByOne(
+  async isPushedByOwner(hash: string): Promise<boolean> {
+    return await this.#mutex(
       async () =>
         (await GUEST_BLOCKS.get(this.#store, hash)) === undefined && (await BLOCKS.get(this.#store, hash)) !== undefined
     )
@@ -158,9 +158,9 @@ export class BlockRegistry {
     }))
   }
 
-  async #save({ tag, active, block }: RegisteredBlock, notes: readonly Write[] = []): Promise<void> {
+  async #save({ tag, active, block }: RegisteredBlock, extraWrites: readonly Write[] = []): Promise<void> {
     const all = await this.#byTag()
-    await this.#store.batch([TAGS.put(tag, { hash: block.hash, active }), ...notes])
+    await this.#store.batch([TAGS.put(tag, { hash: block.hash, active }), ...extraWrites])
     all.set(tag, { tag, active, block })
   }
 
@@ -192,16 +192,16 @@ export class BlockRegistry {
   }
 
   /** Removes a tag. Started jobs keep their block. */
-  async remove(tag: string, notes: readonly Write[] = []): Promise<void> {
+  async remove(tag: string, extraWrites: readonly Write[] = []): Promise<void> {
     const all = await this.#byTag()
-    await this.#store.batch([TAGS.delete(tag), ...notes])
+    await this.#store.batch([TAGS.delete(tag), ...extraWrites])
     all.delete(tag)
   }
 
   /** Reusing a version for different code would silently change what the same command runs. */
-  async #checkFree(tag: string, hash: string): Promise<void> {
-    const there = await TAGS.get(this.#store, tag)
-    if (there === undefined || there.hash === hash) return
+  async #requireTagAvailable(tag: string, hash: string): Promise<void> {
+    const existing = await TAGS.get(this.#store, tag)
+    if (existing === undefined || existing.hash === hash) return
     throw new NightshiftError('NS_E_BLOCK_EXISTS', `${tag} was pushed before, with other content`, {
       remedy: 'raise "version" in its manifest.json, or replace what is there with --force'
     })

@@ -15,7 +15,7 @@ import type { ImageCredentials } from './image-credentials.ts'
 import type { JobListeners, JobLogs } from './job-logs.ts'
 import type { StepProgress } from './step-progress.ts'
 
-export interface OpenPlace {
+export interface OpenedLocation {
   readonly store: RemoteStore
   /** display name */
   readonly name: string
@@ -47,11 +47,11 @@ export interface CoordinatorIo {
   readonly openPlace: (
     job: { readonly id: string; readonly user: string },
     location: DataLocation
-  ) => Promise<OpenPlace>
+  ) => Promise<OpenedLocation>
   /** resolves a user's secrets to environment variables */
   readonly secrets: (user: string, ids: readonly string[]) => Promise<Variables>
   /** hashes of blocks that future jobs reference; undefined until the service has started */
-  readonly blocksNamed: () => Promise<ReadonlySet<string>> | undefined
+  readonly referencedBlocks: () => Promise<ReadonlySet<string>> | undefined
   /** whether a user may read any blob, as administrators may; see user-content.ts */
   readonly hasAllContent: (user: string) => boolean
   readonly logs: JobLogs

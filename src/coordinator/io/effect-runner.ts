@@ -6,24 +6,24 @@ import { attemptKey } from '../../model/task.ts'
 import type { Message } from '../../protocol/control.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
-import { NoteLog } from '../../util/logger.ts'
+import { RateLimitedLog } from '../../util/logger.ts'
 import type { CoordinatorEffect } from '../effects.ts'
 import type { Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { removeJobContent, tidyContent } from './content/job-content.ts'
+import { removeJobContent, collectContentGarbage } from './content/job-content.ts'
 import { ingestJob } from './ingest.ts'
 import { storeReceipt } from './job-receipt.ts'
 import { partitionJob } from './partition.ts'
-import { placeOfEngine } from './run-engine.ts'
+import { platformOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 import { limiterOf } from './user-turns.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
-const AT_ONCE = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
+const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
 
 type Step = (job: Job, signal: AbortSignal) => Promise<void>
 
@@ -34,7 +34,7 @@ function fetchKey({ jobId, chunk, value }: Extract<CoordinatorEffect, { readonly
 /** Executes the output of turns: sends messages and runs job steps. */
 export class EffectRunner {
   readonly #io: CoordinatorIo
-  readonly #notes: NoteLog
+  readonly #notes: RateLimitedLog
   /** aborts a job's running steps */
   readonly #steps = new Map<string, AbortController>()
   /** running result fetches and their keys */
@@ -43,14 +43,14 @@ export class EffectRunner {
   readonly #closing = new AbortController()
   /** jobs awaiting content cleanup; ids only, so that removed jobs can be freed */
   readonly #ended: string[] = []
-  readonly #removing = pLimit(1)
+  readonly #cleanupQueue = pLimit(1)
   /** serialized, as passes modify the same, possibly large, lists */
-  readonly #tidying = pLimit(1)
-  #tidyWaits = false
+  readonly #gcQueue = pLimit(1)
+  #isGcQueued = false
 
   constructor(io: CoordinatorIo) {
     this.#io = io
-    this.#notes = new NoteLog(io.log)
+    this.#notes = new RateLimitedLog(io.log)
     // each queued receipt adds a listener
     expectManyListeners(this.#closing.signal)
   }
@@ -82,7 +82,7 @@ export class EffectRunner {
     const io = this.#io
     switch (effect.kind) {
       case 'changed':
-        io.changes.tell(effect.jobId)
+        io.changes.notify(effect.jobId)
         break
       case 'note':
         this.#notes.write(effect.level, effect.about, effect.text)
@@ -97,29 +97,29 @@ export class EffectRunner {
         this.#makeReceipt(effect.jobId)
         break
       case 'tidy':
-        this.#tidy()
+        this.#collectGarbage()
         break
       case 'fetch-input':
-        this.#startInTurn(effect, async (job, signal) => {
+        this.#startLimitedStep(effect, async (job, signal) => {
           const files = await fetchInput(io, job, signal)
           if (!signal.aborted) io.post({ kind: 'input-fetched', jobId: effect.jobId, files })
         })
         break
       case 'partition':
-        this.#startInTurn(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
+        this.#startLimitedStep(effect, async (job, signal) => await partitionJob(io, job, effect.run, signal))
         break
       case 'ingest':
-        this.#startInTurn(effect, async (job, signal) => await ingestJob(io, job, signal))
+        this.#startLimitedStep(effect, async (job, signal) => await ingestJob(io, job, signal))
         break
       case 'assemble':
-        this.#startInTurn(effect, async (job, signal) => {
+        this.#startLimitedStep(effect, async (job, signal) => {
           const assembled = await assembleJob(io, job, signal)
           signal.throwIfAborted()
           io.post({ kind: 'assembled', jobId: effect.jobId, ...assembled })
         })
         break
       case 'deliver':
-        this.#startInTurn(effect, async (job, signal) => {
+        this.#startLimitedStep(effect, async (job, signal) => {
           await deliverOutputs(io, job, signal)
           if (!signal.aborted) io.post({ kind: 'delivered', jobId: effect.jobId })
         })
@@ -190,13 +190,16 @@ export class EffectRunner {
     )
   }
 
-  #startInTurn({ jobId, kind }: { readonly jobId: string; readonly kind: keyof typeof AT_ONCE }, step: Step): void {
+  #startLimitedStep(
+    { jobId, kind }: { readonly jobId: string; readonly kind: keyof typeof STEP_CONCURRENCY },
+    step: Step
+  ): void {
     this.#startStep(jobId, async (job, signal) => {
       const { user, spec } = job.record
-      const place = kind === 'partition' || kind === 'assemble' ? placeOfEngine(kind, spec) : ''
-      const name = `${user} ${kind} ${place}`
+      const platform = kind === 'partition' || kind === 'assemble' ? platformOfEngine(kind, spec) : ''
+      const name = `${user} ${kind} ${platform}`
       // abortable, so that the queue does not retain a removed job
-      const release = await limiterOf(this, AT_ONCE[kind]).acquire({ scope: name, signal })
+      const release = await limiterOf(this, STEP_CONCURRENCY[kind]).acquire({ scope: name, signal })
       if (release === undefined) return
       try {
         signal.throwIfAborted()
@@ -239,7 +242,7 @@ export class EffectRunner {
 
   /** Passes are serialized and cover all jobs ended so far, since each must mark possibly millions of live files. */
   #removeContent(): void {
-    this.#cleanUp(this.#removing, async signal => {
+    this.#cleanUp(this.#cleanupQueue, async signal => {
       const jobs = this.#ended.splice(0).flatMap(id => this.#io.state.jobs.get(id) ?? [])
       await removeJobContent(this.#io, jobs, signal)
     })
@@ -254,18 +257,18 @@ export class EffectRunner {
   }
 
   /** Requests coalesce into one queued pass. */
-  #tidy(): void {
-    if (this.#tidyWaits) return
-    this.#tidyWaits = true
-    this.#cleanUp(this.#tidying, async signal => {
-      this.#tidyWaits = false
-      await tidyContent(this.#io, signal)
+  #collectGarbage(): void {
+    if (this.#isGcQueued) return
+    this.#isGcQueued = true
+    this.#cleanUp(this.#gcQueue, async signal => {
+      this.#isGcQueued = false
+      await collectContentGarbage(this.#io, signal)
     })
   }
 
-  #cleanUp(inLine: LimitFunction, work: (signal: AbortSignal) => Promise<void>): void {
+  #cleanUp(enqueue: LimitFunction, work: (signal: AbortSignal) => Promise<void>): void {
     const { signal } = this.#closing
-    const done = inLine(async () => {
+    const done = enqueue(async () => {
       if (!signal.aborted) await work(signal)
     })
     this.#track(done, error => {

@@ -4,7 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
 
 /** Logins per member; the oldest are evicted. Every job with a private image reads all of them. */
-const MOST_LOGINS = 100
+const MAX_LOGINS = 100
 
 /**
  * Registry logins for private images, keyed by block hash and, for members, by user. The file is readable only by its
@@ -12,12 +12,12 @@ const MOST_LOGINS = 100
  */
 export class ImageCredentials {
   readonly #path: string
-  readonly #most: number
+  readonly #maxLogins: number
   #writing: Promise<void> = Promise.resolve()
 
-  constructor(path: string, most = MOST_LOGINS) {
+  constructor(path: string, maxLogins = MAX_LOGINS) {
     this.#path = path
-    this.#most = most
+    this.#maxLogins = maxLogins
   }
 
   /** The user's own login, else the owner's, else that of somebody who pushed the block. */
@@ -36,7 +36,7 @@ export class ImageCredentials {
     const done = this.#writing.then(async () => {
       const others = Object.entries(await this.#read()).filter(([it]) => it !== key)
       const theirs = others.filter(([it]) => by !== undefined && it.endsWith(`/${by}`))
-      const old = new Set(theirs.slice(0, Math.max(0, theirs.length + 1 - this.#most)))
+      const old = new Set(theirs.slice(0, Math.max(0, theirs.length + 1 - this.#maxLogins)))
       const kept = others.filter(login => !old.has(login))
       await replaceFile(this.#path, JSON.stringify(Object.fromEntries([...kept, [key, { username, token }]])))
     })

@@ -7,7 +7,7 @@ import type { BlobStore } from '../../model/services.ts'
 import type { Job } from '../job-state.ts'
 import { LOOSE } from '../tables.ts'
 import type { StepContent } from './content/job-locks.ts'
-import { noteUploadsUsed } from './content/user-content.ts'
+import { markUploadsUsed } from './content/user-content.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 /**
@@ -25,7 +25,7 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
       await io.blobs.sync()
       signal.throwIfAborted()
       io.post({ kind: 'chunk-ingested', jobId, index, sha256: stored.sha256 })
-      content.handOn([stored])
+      content.handOff([stored])
     }
     await io.caughtUp()
     await hashJobSource(io, job, content, signal)
@@ -59,7 +59,7 @@ export async function hashJobSource(
   const inputs = chunks.map(({ input }) => input)
   const files = await hashedSource(io, record.spec.source, content, signal, inputs)
   // the clean-up after the job will no longer see these keys
-  await noteUploadsUsed(io, record.user, provisional, record.createdAt)
+  await markUploadsUsed(io, record.user, provisional, record.createdAt)
   await io.store.batch(provisional.map(({ sha256 }) => LOOSE.put(sha256, 0)))
   signal.throwIfAborted()
   io.post({ kind: 'source-hashed', jobId: record.id, files })

@@ -17,7 +17,7 @@ export function blocksOf({
 }
 
 /** Timeout of an image pull during submission. */
-const PULL_MS = 30 * 60_000
+const PULL_TIMEOUT_MS = 30 * 60_000
 
 /**
  * Pulls and pins the blocks' container images, so a tag that moves later does not affect the job.
@@ -45,8 +45,12 @@ export async function resolveImages(
     }
     const credentials = isPrivate === true ? await io.credentials.get(block.hash, user) : undefined
     // the block's author chose the image and can run it once it is pulled
-    const isForGuest = user !== io.state.config.user || !(await io.blocks.isOfOwner(block.hash))
-    images[block.hash] ??= await io.images.ensure(container, { credentials, isForGuest, signal: deadline(PULL_MS) })
+    const isForGuest = user !== io.state.config.user || !(await io.blocks.isPushedByOwner(block.hash))
+    images[block.hash] ??= await io.images.ensure(container, {
+      credentials,
+      isForGuest,
+      signal: deadline(PULL_TIMEOUT_MS)
+    })
   }
   return images
 }

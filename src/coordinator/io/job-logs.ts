@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { whileOwn } from '../../fs/same-owners.ts'
+import { ownerGuardedPath } from '../../fs/same-owners.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
 export interface LogLine {
@@ -20,7 +20,7 @@ export interface LogLine {
 export class JobLogs {
   readonly #dir: () => string
   readonly #onError: (error: unknown) => void
-  readonly #mostChars: number
+  readonly #maxChars: number
   readonly #reserve: DiskReserve
   /** characters stored, by job and attempt */
   readonly #attemptChars = new Map<string, Map<string, number>>()
@@ -38,11 +38,11 @@ export class JobLogs {
   constructor(
     dir: string,
     onError: (error: unknown) => void,
-    mostChars = LIMITS.jobLogChars,
+    maxChars = LIMITS.jobLogChars,
     reserve = new DiskReserve(dir)
   ) {
-    this.#dir = whileOwn(dir)
-    this.#mostChars = mostChars
+    this.#dir = ownerGuardedPath(dir)
+    this.#maxChars = maxChars
     this.#reserve = reserve
     this.#onError = onError
   }
@@ -84,10 +84,10 @@ export class JobLogs {
     const key = `${attempt.chunk}/${attempt.epoch}`
     const used = attempts.get(key) ?? 0
     const total = this.#jobChars.get(attempt.jobId) ?? 0
-    const room = Math.min(2 * LIMITS.attemptLogBytes - used, this.#mostChars - total)
-    if (room <= 0) return ''
+    const remaining = Math.min(2 * LIMITS.attemptLogBytes - used, this.#maxChars - total)
+    if (remaining <= 0) return ''
     attempts.set(key, used + text.length)
-    return text.length <= room ? text : text.slice(0, room) + '\n[log cut here]\n'
+    return text.length <= remaining ? text : text.slice(0, remaining) + '\n[log cut here]\n'
   }
 
   async #flush(jobId: string): Promise<void> {
@@ -98,7 +98,7 @@ export class JobLogs {
     const text = `\n${lines.join('\n')}\n`
     await this.#reserve.admit(text.length)
     await appendFile(this.#file(jobId), text)
-    this.fresh.tell(jobId)
+    this.fresh.notify(jobId)
   }
 
   /** Reads a job's log from byte offset `start`. Yields each line with its end offset. */
@@ -155,17 +155,17 @@ function parsedLine(text: string, defaultAt: number): LogLine | undefined {
 /** Listeners by job. */
 export class JobListeners {
   readonly #byJob = new Map<string, Set<() => void>>()
-  readonly #ofAll = new Set<(jobId: string) => void>()
+  readonly #global = new Set<(jobId: string) => void>()
 
-  tell(jobId: string): void {
+  notify(jobId: string): void {
     for (const listener of this.#byJob.get(jobId) ?? []) listener()
-    for (const listener of this.#ofAll) listener(jobId)
+    for (const listener of this.#global) listener(jobId)
   }
 
   /** Subscribes to all jobs. Returns the unsubscribe function. */
   addForAll(listener: (jobId: string) => void): () => void {
-    this.#ofAll.add(listener)
-    return () => this.#ofAll.delete(listener)
+    this.#global.add(listener)
+    return () => this.#global.delete(listener)
   }
 
   /** Subscribes to one job. Returns the unsubscribe function. */

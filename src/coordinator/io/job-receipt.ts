@@ -6,7 +6,7 @@ import { FileRefSchema, resultHash } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { hasProvisionalKey, UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import type { Signer, Store } from '../../model/services.ts'
-import { ranOf } from '../../model/task.ts'
+import { provenanceHashesOf } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
 import type { RecipeApp } from '../../verification/rules/check-receipt.ts'
@@ -16,7 +16,7 @@ import {
   type ChunkLine,
   type JobStatement,
   LineSums,
-  type Way
+  type VerificationMethod
 } from '../../verification/rules/job-receipt.ts'
 import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/rules/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
@@ -26,8 +26,8 @@ import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
 import { hasUnverifiableResults } from '../../verification/pipeline/summary.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
-import { LEAST_USUAL } from './partition.ts'
-import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
+import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
+import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-turns.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -91,7 +91,7 @@ function statementOf(
     coordinator: signer.self,
     createdAt: record.createdAt,
     endedAt: record.endedAt ?? 0,
-    ...ranOf(taskOf(spec, record.chunkCount)),
+    ...provenanceHashesOf(taskOf(spec, record.chunkCount)),
     specHash,
     recipeHash,
     // a failed job can be retried, and its seed would make the audit draws predictable
@@ -198,7 +198,7 @@ function verifiedBy(
     return line === undefined ? [] : [{ line, place }]
   })
   return {
-    how: wayOf(chunk, winners, batch !== undefined, isChecked),
+    how: verificationMethodOf(chunk, winners, batch !== undefined, isChecked),
     groups: winners.length,
     risk: chunk.risk ?? CERTAIN,
     ...(chunk.disputed ? { disputed: true } : {}),
@@ -206,7 +206,12 @@ function verifiedBy(
   }
 }
 
-function wayOf(chunk: Chunk, winners: readonly Attempt[], inBatch: boolean, isChecked: boolean): Way {
+function verificationMethodOf(
+  chunk: Chunk,
+  winners: readonly Attempt[],
+  inBatch: boolean,
+  isChecked: boolean
+): VerificationMethod {
   if (winners.some(({ trusted }) => trusted)) return 'trusted'
   if (isChecked) return 'checked'
   if (winners.length > 1) return inBatch && chunk.audit !== undefined ? 'audited' : 'agreed'
@@ -225,7 +230,7 @@ const checkRecipe = schemaCheck(
     app: RecipeBlock,
     earlier: Type.Optional(Type.Array(Type.Object({ app: RecipeBlock, params: ParamsSchema }))),
     params: JobParams,
-    usualBytes: Type.Optional(Type.Integer({ minimum: LEAST_USUAL })),
+    usualBytes: Type.Optional(Type.Integer({ minimum: MIN_DEFAULT_CHUNK_BYTES })),
     config: Type.Object({ taskTimeout: Type.Number() })
   })
 )
@@ -238,7 +243,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
     const spec = specOfApp(recipe, place)
     const task = taskOf(spec, chunks)
     return {
-      ...ranOf(task),
+      ...provenanceHashesOf(task),
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
       determinism: spec.app.manifest.determinism,
       specHash: textHash(JSON.stringify(task))
@@ -246,10 +251,10 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
   })
 }
 
-const PIECE_CHARS = 64 * 1024
+const WRITE_BUFFER_CHARS = 64 * 1024
 
 /** Concurrent receipts per user. Any number of jobs may end together or be due at startup. */
-const RECEIPTS_OF_USER = 4
+const RECEIPTS_PER_USER = 4
 
 /** Builds and durably stores a finished job's receipt, then posts `receipt-made`. */
 export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortSignal): Promise<void> {
@@ -257,14 +262,14 @@ export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortS
   const { user, outputs = 0, endedAt } = io.state.jobs.get(id)?.record ?? {}
   if (user === undefined) return
   // the output list is held in memory several times
-  const [name, most] = outputs > FEW_OUTPUTS ? ['long receipt', 1] : ['receipt', RECEIPTS_OF_USER]
-  const leave = await takeTurn(io, `${name} ${user}`, most, signal)
+  const [name, limit] = outputs > LONG_OUTPUT_LIST_FILES ? ['long receipt', 1] : ['receipt', RECEIPTS_PER_USER]
+  const release = await acquireUserPermit(io, `${name} ${user}`, limit, signal)
   try {
     const record = io.state.jobs.get(id)?.record
     // the job may be retried meanwhile, so snapshot this run's record
     if (record !== undefined && record.endedAt === endedAt) await writeReceipt(io, { ...record }, signal)
   } finally {
-    leave()
+    release()
   }
 }
 
@@ -275,7 +280,7 @@ async function writeReceipt(io: CoordinatorIo, record: JobRecord, signal: AbortS
   const owner = `receipt ${id} ${endedAt}`
   try {
     const lock = async (sha256: string): Promise<void> => await locks.lock(sha256, owner)
-    const text = inPieces(jobReceipt({ record, store, signer: state.signer }), signal)
+    const text = buffered(jobReceipt({ record, store, signer: state.signer }), signal)
     const receipt = await blobs.put(text, { signal, lock })
     await blobs.sync()
     post({ kind: 'receipt-made', jobId: id, endedAt, receipt })
@@ -284,12 +289,12 @@ async function writeReceipt(io: CoordinatorIo, record: JobRecord, signal: AbortS
   }
 }
 
-async function* inPieces(texts: AsyncIterable<string>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+async function* buffered(texts: AsyncIterable<string>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   let piece = ''
   for await (const text of texts) {
     signal.throwIfAborted()
     piece += text
-    if (piece.length < PIECE_CHARS) continue
+    if (piece.length < WRITE_BUFFER_CHARS) continue
     yield Buffer.from(piece)
     piece = ''
   }

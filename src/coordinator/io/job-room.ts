@@ -5,7 +5,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** Limit on input files and chunks across a member's jobs. They stay in memory until the job is done. */
-const MOST = LIMITS.memberFilesAndChunks
+const MAX_PARTS = LIMITS.memberFilesAndChunks
 
 /** Memory per file or chunk. */
 const PART_BYTES = 300
@@ -13,22 +13,22 @@ const PART_BYTES = 300
 /** Memory for all members' files and chunks. The rest of their job data gets the same amount again. */
 export const SHARED_BYTES = HEAP_BYTES * LIMITS.memberHeapShare
 /** Guaranteed per user, so that small jobs always run. */
-const LEAST_BYTES = 4 * 1024 * 1024
+const GUARANTEED_BYTES = 4 * 1024 * 1024
 
 /**
  * Limits a user to half the memory that the others leave free. A few users within their own quotas could otherwise
  * exhaust memory, again at every restart.
  * @throws NS_E_TOO_LARGE
  */
-export function requireShare(ownBytes: number, othersBytes: number, sharedBytes: number): void {
-  if (ownBytes <= Math.max(LEAST_BYTES, (sharedBytes - othersBytes) / 2)) return
+export function requireMemoryShare(ownBytes: number, othersBytes: number, sharedBytes: number): void {
+  if (ownBytes <= Math.max(GUARANTEED_BYTES, (sharedBytes - othersBytes) / 2)) return
   throw new NightshiftError('NS_E_TOO_LARGE', 'the coordinator has no memory left for this user', {
     remedy: 'delete jobs, or ask an administrator to delete those of others or to give the coordinator more memory'
   })
 }
 
 /** Path characters that use as much memory as one short-path entry. */
-const CHARS_OF_ONE = 128
+const CHARS_PER_PART = 128
 
 interface File {
   readonly path: string
@@ -37,7 +37,7 @@ const counted = new WeakMap<readonly File[], number>()
 
 /** Memory use of a file list, in short-path entries. */
 export function partsIn(files: readonly File[]): number {
-  const parts = counted.get(files) ?? files.reduce((sum, { path }) => sum + Math.ceil(path.length / CHARS_OF_ONE), 0)
+  const parts = counted.get(files) ?? files.reduce((sum, { path }) => sum + Math.ceil(path.length / CHARS_PER_PART), 0)
   counted.set(files, parts)
   return parts
 }
@@ -47,7 +47,7 @@ export function partsIn(files: readonly File[]): number {
  * @param parts its count so far
  * @throws NS_E_TOO_LARGE if the user's jobs together exceed the quota
  */
-export function requireRoom(
+export function requireJobQuota(
   { jobs, config }: CoordinatorState,
   { record }: Job,
   parts: number,
@@ -62,8 +62,10 @@ export function requireRoom(
     if (other.user === user) own += count
     else others += count
   }
-  if (own <= MOST) return requireShare(own * PART_BYTES, others * PART_BYTES, sharedBytes)
-  throw new NightshiftError('NS_E_TOO_LARGE', `the jobs of ${user} have more than ${MOST} files and chunks together`, {
-    remedy: 'run it again when others are done, delete failed ones, or choose larger chunks'
-  })
+  if (own <= MAX_PARTS) return requireMemoryShare(own * PART_BYTES, others * PART_BYTES, sharedBytes)
+  throw new NightshiftError(
+    'NS_E_TOO_LARGE',
+    `the jobs of ${user} have more than ${MAX_PARTS} files and chunks together`,
+    { remedy: 'run it again when others are done, delete failed ones, or choose larger chunks' }
+  )
 }

@@ -1,5 +1,5 @@
 import { balance, escrowAccount, peerAccount } from '../../billing/ledger/accounts.ts'
-import { type EntryPlace, entryPlaceOf } from '../../billing/ledger/journal-entry.ts'
+import { type EntryPosition, entryPositionOf } from '../../billing/ledger/journal-entry.ts'
 import { databaseLines, seqOfLine } from '../../billing/ledger/journal-lines.ts'
 import { LedgerWatch } from '../../billing/ledger/ledger-watch.ts'
 import { entryTexts } from '../../billing/ledger/stored-ledger.ts'
@@ -11,13 +11,13 @@ import { postedTo, promised } from '../../billing/coordinator/receipts.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** Batch sizes, in journal entries. */
-const FOLLOWED = 500
-const ARCHIVED = 5000
+const REPLAY_BATCH = 500
+const ARCHIVE_BATCH = 5000
 /** Polling for pending writes to reach the disk. After the last try, the check is deferred to the next round. */
 const FLUSH_TRIES = 200
-const LOOK_MS = 25
+const POLL_MS = 25
 
-interface Keeping {
+interface KeeperDeps {
   readonly state: CoordinatorState
   readonly store: Store
   readonly archive: JournalArchive
@@ -32,13 +32,13 @@ interface Keeping {
  * entries leave the database.
  */
 export class LedgerKeeper {
-  readonly #keeping: Keeping
+  readonly #deps: KeeperDeps
   readonly #watch: LedgerWatch
 
   /** Requires a freshly loaded, and therefore verified, state. */
-  constructor(keeping: Keeping) {
-    this.#keeping = keeping
-    this.#watch = new LedgerWatch(keeping.state.ledger.snapshot())
+  constructor(deps: KeeperDeps) {
+    this.#deps = deps
+    this.#watch = new LedgerWatch(deps.state.ledger.snapshot())
   }
 
   /**
@@ -47,19 +47,19 @@ export class LedgerKeeper {
    */
   async round(signal: AbortSignal): Promise<void> {
     await this.#check(signal)
-    while (!signal.aborted) if (!(await this.#archivePiece())) return
+    while (!signal.aborted) if (!(await this.#archiveBatch())) return
   }
 
   async #check(signal: AbortSignal): Promise<void> {
-    const { state, pause } = this.#keeping
-    for (const _ of checkPromises(state)) {
+    const { state, pause } = this.#deps
+    for (const _ of checkInvariants(state)) {
       await pause(0)
       if (signal.aborted) return
     }
     const ledger = state.ledger.snapshot()
     // recent entries may not be on disk yet
     for (let i = 0; i < FLUSH_TRIES && this.#watch.seq < ledger.head.seq; i++) {
-      if (i > 0) await pause(LOOK_MS)
+      if (i > 0) await pause(POLL_MS)
       if (signal.aborted) return
       await this.#follow(ledger.head.seq, signal)
     }
@@ -72,31 +72,31 @@ export class LedgerKeeper {
 
   async #follow(to: number, signal: AbortSignal): Promise<void> {
     let steps = 0
-    for await (const text of entryTexts(this.#keeping.store, this.#watch.seq + 1)) {
+    for await (const text of entryTexts(this.#deps.store, this.#watch.seq + 1)) {
       this.#watch.follow(text)
       if (this.#watch.seq >= to || signal.aborted) return
-      if (++steps % FOLLOWED === 0) await this.#keeping.pause(0)
+      if (++steps % REPLAY_BATCH === 0) await this.#deps.pause(0)
     }
   }
 
   /** Returns true if a batch was archived, so more may remain. */
-  async #archivePiece(): Promise<boolean> {
+  async #archiveBatch(): Promise<boolean> {
     const {
       state: { ledger },
       store,
       archive,
       request
-    } = this.#keeping
+    } = this.#deps
     const first = ledger.pruned.seq + 1
-    const last = Math.min(ledger.prunable, this.#watch.seq, first + ARCHIVED - 1)
+    const last = Math.min(ledger.prunable, this.#watch.seq, first + ARCHIVE_BATCH - 1)
     if (last < first) return false
     const lines: string[] = []
-    let upTo: EntryPlace | undefined
+    let upTo: EntryPosition | undefined
     for await (const line of databaseLines(store, first)) {
       const seq = seqOfLine(line)
       if (seq !== undefined && seq > last) break
       lines.push(line)
-      if (seq !== undefined) upTo = entryPlaceOf(line)
+      if (seq !== undefined) upTo = entryPositionOf(line)
     }
     if (upTo?.seq !== last) return false
     await archive.append(first, lines)
@@ -107,25 +107,25 @@ export class LedgerKeeper {
 
 const PEER = peerAccount('')
 
-/** Steps of `checkPromises` before it yields. */
-const PIECE = 500
+/** Steps of `checkInvariants` before it yields. */
+const STEPS_PER_YIELD = 500
 
 /**
  * Checks between turns that finished jobs have empty escrow, that issued and owed receipts equal the posted amounts,
  * and that each channel's receipts form a chain. The checks are independent, so turns may run at any yield.
  * @throws NS_E_LEDGER on the first violation
  */
-function* checkPromises(state: CoordinatorState): Generator<undefined, void> {
+function* checkInvariants(state: CoordinatorState): Generator<undefined, void> {
   let steps = 0
   for (const { record } of state.jobs.values()) {
-    if (++steps % PIECE === 0) yield
+    if (++steps % STEPS_PER_YIELD === 0) yield
     if (!jobEnded(record.state)) continue
     const escrow = state.ledger.account(escrowAccount(record.id))
     if (balance(escrow) !== 0n || escrow.debitsPending !== 0n)
-      throw broken(`the escrow of ${record.id}, which has ended, keeps ${balance(escrow)} units`)
+      throw invariantError(`the escrow of ${record.id}, which has ended, keeps ${balance(escrow)} units`)
   }
   for (const channel of state.channels.values()) {
-    if (++steps % PIECE === 0) yield
+    if (++steps % STEPS_PER_YIELD === 0) yield
     const { payee, seq, cumulative, hash, unacked, acked } = channel
     let last = acked?.receipt
     for (const receipt of unacked) {
@@ -135,7 +135,7 @@ function* checkPromises(state: CoordinatorState): Generator<undefined, void> {
           receipt.receipt.cumulative < last.receipt.cumulative ||
           receipt.receipt.prevHash !== last.hash)
       ) {
-        throw broken(`receipt ${receipt.receipt.seq} to ${payee} does not follow receipt ${last.receipt.seq}`)
+        throw invariantError(`receipt ${receipt.receipt.seq} to ${payee} does not follow receipt ${last.receipt.seq}`)
       }
       last = receipt
     }
@@ -143,21 +143,23 @@ function* checkPromises(state: CoordinatorState): Generator<undefined, void> {
       last !== undefined &&
       (last.receipt.seq !== seq || last.receipt.cumulative !== cumulative || last.hash !== hash)
     )
-      throw broken(`the last receipt to ${payee} is ${last.receipt.seq}, the channel is at ${seq}`)
+      throw invariantError(`the last receipt to ${payee} is ${last.receipt.seq}, the channel is at ${seq}`)
   }
   for (const { id } of state.ledger.accounts()) {
-    if (++steps % PIECE === 0) yield
+    if (++steps % STEPS_PER_YIELD === 0) yield
     if (state.ahead.size > 0) return
     if (!id.startsWith(PEER)) continue
     const worker = id.slice(PEER.length)
     const channel = state.channels.get(worker)
-    const told = channel === undefined ? 0n : promised(channel)
-    if (told !== postedTo(state, worker))
-      throw broken(`receipts to ${worker} account for ${told} units, ${postedTo(state, worker)} are posted`)
+    const receipted = channel === undefined ? 0n : promised(channel)
+    if (receipted !== postedTo(state, worker))
+      throw invariantError(
+        `receipts to ${worker} account for ${receipted} units, ${postedTo(state, worker)} are posted`
+      )
   }
 }
 
-function broken(what: string): NightshiftError {
+function invariantError(what: string): NightshiftError {
   return new NightshiftError('NS_E_LEDGER', `ledger invariant violated: ${what}`, {
     remedy: 'keep the data directory and see "nightshift ledger verify"'
   })

@@ -1,6 +1,6 @@
 import { blobInputs, chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import { partitionerApart } from '../../data/engines/process/engine-process.ts'
+import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -11,17 +11,17 @@ import { LIMITS } from '../../model/limits.ts'
 import type { ChunkRef } from '../../model/pending-hash.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { blobSource, bypassSource } from '../../data/sources/input-files.ts'
-import { Breaks } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
 import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { hashedSource, hashJobSource } from './ingest.ts'
-import { requireRoom } from './job-room.ts'
+import { requireJobQuota } from './job-room.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 import { scanInput } from './scan-input.ts'
-import { takeTurn } from './user-turns.ts'
+import { acquireUserPermit } from './user-turns.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -36,15 +36,15 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
   const { record } = job
   const content = io.locks.openStep(record.id, io.blobs)
   try {
-    const usualBytes = usualBytesOf(io, record.spec)
+    const usualBytes = defaultChunkBytes(io, record.spec)
     const warnings = new Warnings()
     let count = 0
     let pending: ChunkRef[] = []
     const postPending = (): void => {
-      requireRoom(io.state, job, count)
+      requireJobQuota(io.state, job, count)
       if (pending.length > 0)
         io.post({ kind: 'chunks', jobId: record.id, run, first: count - pending.length, inputs: pending })
-      content.handOn(pending)
+      content.handOff(pending)
       pending = []
     }
     for await (const chunk of jobChunks(io, job, content, { signal, usualBytes, warn: warnings.warn })) {
@@ -80,7 +80,7 @@ export interface ChunkCount {
 }
 
 /** Concurrent plans per user. Hundreds may be requested, and each can buffer a long input line. */
-const PLANS_OF_USER = 2
+const PLANS_PER_USER = 2
 
 /**
  * Counts the chunks for a plan. Runs a built-in partitioner and discards its output; a custom one is not run without
@@ -120,9 +120,9 @@ export async function countChunks(
     }
     return { count, inputBytes: Math.ceil(size / count), exact: true }
   }
-  const leave = await takeTurn(io, `plan ${user}`, PLANS_OF_USER, signal)
+  const release = await acquireUserPermit(io, `plan ${user}`, PLANS_PER_USER, signal)
   try {
-    const options = { signal, usualBytes: usualBytesOf(io, spec) }
+    const options = { signal, usualBytes: defaultChunkBytes(io, spec) }
     const scanned = await scanInput(io, { user, spec }, options)
     if (scanned !== undefined) [count, size] = [scanned.length, sizeOf(scanned)]
     else
@@ -131,7 +131,7 @@ export async function countChunks(
         checkCount(++count)
       }
   } finally {
-    leave()
+    release()
   }
   if (count === 0) throw noChunks('the partitioner made no chunk')
   return { count, inputBytes: Math.ceil(size / count), exact: true }
@@ -225,27 +225,27 @@ async function* builtinChunks(
     throw new NightshiftError('NS_E_BLOCK_UNKNOWN', `this version has no built-in partitioner ${name}`)
   const source = spec.source.length === 0 ? bypassSource() : blobSource(io.blobs, spec.source)
   const counted = source.map(file => ({ ...file, open: (range?: ByteRange) => count(file.open(range)) }))
-  const breaks = new Breaks()
-  const partition = partitionerApart(engine, processLimits(io, user))
+  const yielder = new TimeSlicer()
+  const partition = isolatedPartitioner(engine, processLimits(io, user))
   for await (const chunk of partition(counted, spec.params.partitioner, options)) {
     // yield explicitly, as a million small chunks may never block on I/O
-    await breaks.take()
+    await yielder.yieldIfDue()
     options.signal.throwIfAborted()
     yield chunk
   }
 }
 
 /** Bounds of the default chunk size. */
-export const LEAST_USUAL = 1024 ** 2
-const MOST_USUAL = 64 * 1024 ** 2
+export const MIN_DEFAULT_CHUNK_BYTES = 1024 ** 2
+const MAX_DEFAULT_CHUNK_BYTES = 64 * 1024 ** 2
 /** Enough chunks for all slots to finish at about the same time. */
 const CHUNKS_PER_SLOT = 8
 
-function usualBytesOf({ state }: CoordinatorIo, { source }: JobSpec): number {
+function defaultChunkBytes({ state }: CoordinatorIo, { source }: JobSpec): number {
   let slots = 0
   for (const { connected, offer } of state.workers.values()) slots += connected ? (offer?.slotsTotal ?? 0) : 0
   const share = Math.ceil(sizeOf(source) / (CHUNKS_PER_SLOT * Math.max(1, slots)))
-  return Math.min(MOST_USUAL, Math.max(LEAST_USUAL, share))
+  return Math.min(MAX_DEFAULT_CHUNK_BYTES, Math.max(MIN_DEFAULT_CHUNK_BYTES, share))
 }
 
 /** Stores small chunks concurrently, since per-write latency would dominate. */
@@ -271,10 +271,10 @@ async function* store(
   yield* await Promise.all(window)
 }
 
-/** Buffers content of up to `most` bytes, and streams anything longer. */
+/** Buffers content of up to `maxBuffered` bytes, and streams anything longer. */
 async function head(
   data: AsyncIterable<Uint8Array>,
-  most: number
+  maxBuffered: number
 ): Promise<{ whole: Uint8Array } | { rest: AsyncIterable<Uint8Array> }> {
   const iterator = data[Symbol.asyncIterator]()
   const parts: Uint8Array[] = []
@@ -284,7 +284,7 @@ async function head(
     if (next.done === true) return { whole: Buffer.concat(parts) }
     parts.push(Buffer.from(next.value))
     size += next.value.length
-    if (size > most) break
+    if (size > maxBuffered) break
   }
   return {
     rest: (async function* () {
@@ -296,7 +296,7 @@ async function head(
 
 /** Cut points, which a program engine writes next to its chunks. */
 const CUTS_FILE = 'cuts.json'
-const MOST_CUTS_BYTES = 16 * 1024 * 1024
+const MAX_CUTS_BYTES = 16 * 1024 * 1024
 
 async function partitionInSandbox(
   io: CoordinatorIo,
@@ -331,7 +331,7 @@ async function cutInSandbox(
     input: { directory: 'SOURCE_DIR', files },
     collect: async file => {
       if ('manifest' in run.engine || file.path !== CUTS_FILE) await onChunk(file)
-      else if (file.size <= MOST_CUTS_BYTES) cuts = await jsonOf(file.data)
+      else if (file.size <= MAX_CUTS_BYTES) cuts = await jsonOf(file.data)
     }
   })
   return cuts

@@ -1,4 +1,10 @@
-import { check, compare, type Opinion, resultCheckerLimits, type RunChecker } from '../../data/blocks/result-checker.ts'
+import {
+  check,
+  compare,
+  type ResultCheckerOutcome,
+  resultCheckerLimits,
+  type RunChecker
+} from '../../data/blocks/result-checker.ts'
 import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
@@ -81,7 +87,7 @@ export async function runResultChecker(
     ...found
   })
   try {
-    const folders: (readonly InputFile[])[] = []
+    const dirs: (readonly InputFile[])[] = []
     for (const { files, from } of results) {
       if (
         !(await fetchFiles(
@@ -93,7 +99,7 @@ export async function runResultChecker(
         ))
       )
         return done({ text: 'the result files could not be fetched' })
-      folders.push(await blobInputs(files, io.blobs))
+      dirs.push(await blobInputs(files, io.blobs))
     }
     const entrypoint = resultCheckerOf(spec.app.manifest) ?? ''
     const base = await chunkTask(io, job, index)
@@ -112,18 +118,21 @@ export async function runResultChecker(
           }
         }
       })
-    const opinion = await askChecker(run, folders)
+    const opinion = await askChecker(run, dirs)
     if (opinion.verdict !== undefined) return done(opinion)
     // a check that cannot run is retried indefinitely, so a result whose files prevent it from running must fail
-    const empty = folders.map(() => [])
+    const empty = dirs.map(() => [])
     const runsWithoutThem = (await askChecker(run, empty)).verdict !== undefined
-    return done(runsWithoutThem ? { verdict: 'failed', ...(await askChecker(run, folders)) } : opinion)
+    return done(runsWithoutThem ? { verdict: 'failed', ...(await askChecker(run, dirs)) } : opinion)
   } finally {
     content.close()
   }
 }
 
-async function askChecker(run: RunChecker, [first = [], second]: readonly (readonly InputFile[])[]): Promise<Opinion> {
+async function askChecker(
+  run: RunChecker,
+  [first = [], second]: readonly (readonly InputFile[])[]
+): Promise<ResultCheckerOutcome> {
   try {
     return second === undefined ? await check(run, first) : await compare(run, first, second)
   } catch (error) {

@@ -3,18 +3,18 @@ import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { checkRelativePath, keptName } from '../../model/paths.ts'
-import { readRemoteFile, untilDone } from '../../data/sources/remote-stores.ts'
+import { checkRelativePath, defuseGitPath } from '../../model/paths.ts'
+import { readRemoteFile, withRemoteRetries } from '../../data/sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { partsIn, requireRoom } from './job-room.ts'
+import { partsIn, requireJobQuota } from './job-room.ts'
 import { readOutputs } from './content/output-list.ts'
-import { FEW_OUTPUTS, takeTurn } from './user-turns.ts'
+import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-turns.ts'
 
 /** Concurrent transfers; small files are latency-bound. */
-const FILES_AT_ONCE = 8
+const TRANSFER_CONCURRENCY = 8
 /** Concurrent jobs per user with a long file list, each of which takes up to 100 MiB. */
-const LONG_LISTS = 2
+const LONG_LISTS_PER_USER = 2
 
 /** Downloads a job's input from its data source. Starts over after a restart. */
 export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
@@ -22,19 +22,19 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
   if (spec.dataSource === undefined) return []
   const { store, name } = await io.openPlace(job.record, spec.dataSource)
   const content = io.locks.openStep(id, io.blobs)
-  let leave: (() => void) | undefined
-  const whileLong = async (): Promise<void> => {
-    leave ??= await takeTurn(io, `fetch ${job.record.user}`, LONG_LISTS, signal)
+  let release: (() => void) | undefined
+  const onLongList = async (): Promise<void> => {
+    release ??= await acquireUserPermit(io, `fetch ${job.record.user}`, LONG_LISTS_PER_USER, signal)
   }
   try {
-    const patience = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
-    const files = await untilDone(async () => await store.list(signal, whileLong), patience)
+    const retryOptions = { code: 'NS_E_INPUT_UNREADABLE', what: `${name} could not be read`, signal } as const
+    const files = await withRemoteRetries(async () => await store.list(signal, onLongList), retryOptions)
     if (files.length === 0)
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no file at ${name}`, {
         remedy: 'check the address: "nightshift datasource test" lists what is there'
       })
-    requireRoom(io.state, job, partsIn(files))
-    requireEachOnce(files, name)
+    requireJobQuota(io.state, job, partsIn(files))
+    requireUniquePaths(files, name)
     const step = io.steps.start(id, sumOf(files))
     const fetched = await inParallel(files, signal, async (file, stop) => {
       const data = step.count(readRemoteFile(file, stop))
@@ -45,7 +45,7 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
     await io.blobs.sync()
     return fetched
   } finally {
-    leave?.()
+    release?.()
     content.close()
   }
 }
@@ -54,12 +54,12 @@ export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSigna
  * Chunks refer to their source file by path. With duplicates, a chunk could resolve to the wrong file, still count as
  * stored, and fail every user's jobs that share its hash.
  */
-function requireEachOnce(files: readonly { readonly path: string }[], place: string): void {
+function requireUniquePaths(files: readonly { readonly path: string }[], location: string): void {
   const seen = new Set<string>()
   for (const file of files) {
     const path = checkRelativePath(file.path)
     if (seen.has(path))
-      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${place} has ${path} twice, maybe in two spellings`, {
+      throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${location} has ${path} twice, maybe in two spellings`, {
         remedy: 'rename one of them, or check the endpoint'
       })
     seen.add(path)
@@ -71,15 +71,15 @@ const LARGE_BYTES = 8 * 1024 * 1024
 /** Other files are buffered whole, which is negligible up to this size. */
 const SMALL_BYTES = 1024 * 1024
 /** Concurrent uploads per user. */
-const SENT_AT_ONCE = { large: 4, medium: 16 } as const
+const UPLOADS_PER_USER = { large: 4, medium: 16 } as const
 
 /** Uploads a job's output to its destination. Starts over, idempotently, after a restart. */
 export async function deliverOutputs(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<void> {
   const { user, spec, outputs: count } = job.record
   if (spec.dataDestination === undefined) return
   // a slow server can keep the list in memory indefinitely
-  const leave = count > FEW_OUTPUTS ? await takeTurn(io, `deliver ${user}`, 1, signal) : undefined
-  await deliver(io, job, spec.dataDestination, signal).finally(leave)
+  const release = count > LONG_OUTPUT_LIST_FILES ? await acquireUserPermit(io, `deliver ${user}`, 1, signal) : undefined
+  await deliver(io, job, spec.dataDestination, signal).finally(release)
 }
 
 async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, signal: AbortSignal): Promise<void> {
@@ -91,16 +91,18 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
   await inParallel(outputs, signal, async ({ path, size, sha256 }, stop) => {
     const kind = size > LARGE_BYTES ? 'large' : 'medium'
     const write = async (): Promise<void> => {
-      const leave =
-        size > SMALL_BYTES ? await takeTurn(io, `send ${kind} ${user}`, SENT_AT_ONCE[kind], stop) : undefined
+      const release =
+        size > SMALL_BYTES
+          ? await acquireUserPermit(io, `send ${kind} ${user}`, UPLOADS_PER_USER[kind], stop)
+          : undefined
       try {
         // sanitize the name, since a bucket may be mounted or copied to a directory
-        await store.write(keptName(path), step.count(io.blobs.open(sha256)), size, stop)
+        await store.write(defuseGitPath(path), step.count(io.blobs.open(sha256)), size, stop)
       } finally {
-        leave?.()
+        release?.()
       }
     }
-    await untilDone(async () => await (size > LARGE_BYTES ? oneLarge(write) : write()), {
+    await withRemoteRetries(async () => await (size > LARGE_BYTES ? oneLarge(write) : write()), {
       code: 'NS_E_OUTPUT_UNWRITABLE',
       what: `${path} could not be written to ${name}`,
       signal: stop
@@ -123,7 +125,7 @@ async function inParallel<T, R>(
   const results: R[] = []
   // a shared iterator: one promise per queued item would take ten times the list's memory
   const left = items.entries()
-  const runs = Array.from({ length: FILES_AT_ONCE }, async () => {
+  const runs = Array.from({ length: TRANSFER_CONCURRENCY }, async () => {
     for (const [i, item] of left) {
       stop.throwIfAborted()
       results[i] = await work(item, stop)

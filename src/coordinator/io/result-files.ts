@@ -3,7 +3,7 @@ import type { FileRef } from '../../model/files.ts'
 import type { BlobRef, BlobStore, Store } from '../../model/services.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import type { Chunk } from '../job-state.ts'
-import { isNamed } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 import { CHUNKS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import type { StepContent } from './content/job-locks.ts'
@@ -54,8 +54,8 @@ export async function fetchResultFiles(
     // A member's worker could claim another user's blob as its result, to exfiltrate it through the job's output or
     // the verdicts of a result checker.
     const isHarmless = io.hasAllContent(user) && result.unacceptedOf === undefined
-    const isBelieved = isHarmless || from.some(peer => isNamed(io.state, peer))
-    const wanted = { ...result, onHeld, ...(isBelieved ? {} : { onlyGivenFor: jobId }) }
+    const skipsProof = isHarmless || from.some(peer => isOwnOrAllowlisted(io.state, peer))
+    const wanted = { ...result, onHeld, ...(skipsProof ? {} : { onlyGivenFor: jobId }) }
     const stored = await fetchFiles(io, content, wanted, unavailableAt, signal)
     if (stored) await io.blobs.sync()
     // a faster worker's copy was accepted in the meantime
@@ -85,16 +85,16 @@ export async function fetchFiles(
   for (const file of files)
     if ((await content.size(file.sha256)) !== file.size || !isGiven(file.sha256)) missing.push(file)
   if (missing.length === 0) return !signal.aborted
-  const into = onlyGivenFor === undefined ? io.blobs : givenFor(io, onlyGivenFor)
+  const into = onlyGivenFor === undefined ? io.blobs : jobScopedStore(io, onlyGivenFor)
   const fetch = async (): Promise<boolean> => await fetchFromAny(io, from, missing, into, unavailableAt, signal)
   if (unacceptedOf === undefined) return await fetch()
-  return await inShareOf(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
+  return await withHostQuota(io, { host: unacceptedOf, files: missing, onHeld }, fetch, signal)
 }
 
-type Into = Pick<BlobStore, 'has' | 'put'>
+type FetchTarget = Pick<BlobStore, 'has' | 'put'>
 
 /** A view of the store with only the blobs that workers transferred for this job. */
-function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): Into {
+function jobScopedStore({ blobs, locks: { given } }: CoordinatorIo, jobId: string): FetchTarget {
   return {
     has: async sha256 => given.has(jobId, sha256) && (await blobs.has(sha256)),
     put: async (data, options) => {
@@ -106,7 +106,7 @@ function givenFor({ blobs, locks: { given } }: CoordinatorIo, jobId: string): In
 }
 
 /** Waits for the host's quota of unaccepted files, and charges it for those received. */
-async function inShareOf(
+async function withHostQuota(
   { locks, reserve, blobs, log }: CoordinatorIo,
   { host, files, onHeld }: { host: string; files: readonly FileRef[]; onHeld: ResultFiles['onHeld'] },
   fetch: () => Promise<boolean>,
@@ -124,16 +124,16 @@ async function inShareOf(
     end = await claim()
     if (end !== undefined) onHeld?.(false)
   }
-  const came: BlobRef[] = []
+  const received: BlobRef[] = []
   try {
     const stored = await fetch()
     for (const file of files) {
       const size = stored ? file.size : await blobs.size(file.sha256)
-      if (size !== undefined && size <= file.size) came.push({ sha256: file.sha256, size })
+      if (size !== undefined && size <= file.size) received.push({ sha256: file.sha256, size })
     }
     return stored
   } finally {
-    end(came)
+    end(received)
   }
 }
 
@@ -141,29 +141,29 @@ async function fetchFromAny(
   io: CoordinatorIo,
   from: readonly string[],
   missing: readonly FileRef[],
-  into: Into,
+  into: FetchTarget,
   unavailableAt: Set<string>,
   signal: AbortSignal
 ): Promise<boolean> {
-  const allCame = new AbortController()
-  const over = AbortSignal.any([signal, allCame.signal])
+  const completed = new AbortController()
+  const over = AbortSignal.any([signal, completed.signal])
   const asked: Promise<boolean>[] = []
   for (const peer of from) {
     if (over.aborted) break
     if (unavailableAt.has(peer)) continue
-    const coming = fetchFrom(io, peer, [...missing], into, over).then(came => {
-      if (came) allCame.abort()
+    const coming = fetchFrom(io, peer, [...missing], into, over).then(received => {
+      if (received) completed.abort()
       else unavailableAt.add(peer)
-      return came
+      return received
     })
     asked.push(coming)
-    await endOrDeadline(coming, mostMsFor(missing) * HEAD_START)
+    await waitAtMost(coming, fetchTimeoutMs(missing) * HEDGE_FRACTION)
   }
   return (await Promise.all(asked)).includes(true) && !signal.aborted
 }
 
 /** Resolves when the work settles, or after `ms`. */
-async function endOrDeadline(work: Promise<unknown>, ms: number): Promise<void> {
+async function waitAtMost(work: Promise<unknown>, ms: number): Promise<void> {
   await new Promise<void>(resolve => {
     const late = new Watchdog(ms, () => new Error('timed out'))
     late.signal.addEventListener('abort', () => resolve(), { once: true })
@@ -175,17 +175,17 @@ async function endOrDeadline(work: Promise<unknown>, ms: number): Promise<void> 
 }
 
 // Slowloris protection: a minimum transfer rate that even a slow link exceeds.
-const LEAST_BYTES_PER_MS = 16
-const MOST_MS_PER_FILE = 500
-const MOST_MS_TO_BEGIN = 60_000
+const MIN_BYTES_PER_MS = 16
+const TIMEOUT_PER_FILE_MS = 500
+const BASE_TIMEOUT_MS = 60_000
 /** Fraction of the timeout after which the next worker is asked too, so that one cannot stall up to the limit. */
-const HEAD_START = 1 / 16
+const HEDGE_FRACTION = 1 / 16
 
 /** Hides the round trips of many small files. */
-const FILES_AT_ONCE = 4
+const FETCH_CONCURRENCY = 4
 
-function mostMsFor(files: readonly FileRef[]): number {
-  return files.reduce((ms, { size }) => ms + MOST_MS_PER_FILE + size / LEAST_BYTES_PER_MS, MOST_MS_TO_BEGIN)
+function fetchTimeoutMs(files: readonly FileRef[]): number {
+  return files.reduce((ms, { size }) => ms + TIMEOUT_PER_FILE_MS + size / MIN_BYTES_PER_MS, BASE_TIMEOUT_MS)
 }
 
 /**
@@ -196,16 +196,16 @@ async function fetchFrom(
   io: CoordinatorIo,
   peer: string,
   missing: FileRef[],
-  into: Into,
+  into: FetchTarget,
   signal: AbortSignal
 ): Promise<boolean> {
-  const inTime = new Watchdog(mostMsFor(missing), () => new Error('the transfer is too slow'), signal)
+  const watchdog = new Watchdog(fetchTimeoutMs(missing), () => new Error('the transfer is too slow'), signal)
   try {
     while (missing.length > 0) {
-      const next = missing.slice(-FILES_AT_ONCE)
+      const next = missing.slice(-FETCH_CONCURRENCY)
       const fetched = await Promise.allSettled(
         next.map(async ({ sha256, size }) => {
-          await io.transport.fetch(peer, { sha256, size }, into, inTime.signal)
+          await io.transport.fetch(peer, { sha256, size }, into, watchdog.signal)
           // existing blobs are not fetched, and result limits were checked only against the declared sizes
           if ((await io.blobs.size(sha256)) !== size) throw new Error(`size differs from the declared ${size} bytes`)
         })
@@ -222,12 +222,12 @@ async function fetchFrom(
       return await fetchFrom(io, peer, missing, into, signal)
     }
     if (!signal.aborted) {
-      const why = errorMessage(inTime.signal.aborted ? inTime.signal.reason : error)
+      const why = errorMessage(watchdog.signal.aborted ? watchdog.signal.reason : error)
       io.log.warn({ peer, sha256: missing.at(-1)?.sha256, why }, 'a result file could not be fetched')
     }
     return signal.aborted
   } finally {
-    inTime.close()
+    watchdog.close()
   }
 }
 

@@ -14,32 +14,32 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { rest } from '../../util/breaks.ts'
 import { deadline } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
-import { type Attempt, hostOf, listSize, mayShowAtOnce } from '../attempt.ts'
+import { type Attempt, hostOf, listSize, mayRevealDirectly } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
-import { isNamed } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 import { chunksAt } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 /** Errors attributable to the sender. No other error justifies a strike. */
-const THEIR_FAULT: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']
+const SENDER_ERRORS: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']
 
 /** Concurrent reveals with inline files, per worker. */
-const INLINE_AT_A_TIME = 64
+const INLINE_REVEALS_PER_WORKER = 64
 /** Concurrent file list downloads per worker. */
-const LISTS_OF_ONE = 1
+const LIST_FETCHES_PER_WORKER = 1
 /** File lists parsed concurrently, for untrusted and for allowlisted workers each. */
-const LISTS_OF_ALL = 4
+const MAX_LIST_READERS = 4
 
 /** Limit on files in undecided results. Their lists are in memory, and disputes can last long. */
-const MOST_UNDECIDED_FILES = LIMITS.unverifiedFiles
+const MAX_UNDECIDED_FILES = LIMITS.unverifiedFiles
 /**
  * Guaranteed beyond that limit: to each host for short lists, and to all allowlisted workers together for any. Bounded
  * because each can have thousands of results per job.
  */
-const SURE_OF_HOST = MOST_UNDECIDED_FILES / 16
+const GUARANTEED_FILES = MAX_UNDECIDED_FILES / 16
 /** A list this small adds little to its attempt's memory use. */
 const TINY_LIST = 16
 
@@ -49,13 +49,13 @@ const TINY_LIST = 16
  */
 export class RevealInbox {
   readonly #io: CoordinatorIo
-  readonly #inlineReveals = new Limiter(INLINE_AT_A_TIME)
-  readonly #listReveals = new Limiter(LISTS_OF_ONE)
+  readonly #inlineReveals = new Limiter(INLINE_REVEALS_PER_WORKER)
+  readonly #listReveals = new Limiter(LIST_FETCHES_PER_WORKER)
   /** reveals in progress by worker and attempt: arrival time and the lease's host */
-  readonly #coming = new Map<string, { readonly at: number; readonly host: string }>()
+  readonly #pending = new Map<string, { readonly at: number; readonly host: string }>()
   readonly #lists: ResultLists
   /** files that can be admitted from any host before a recount */
-  #sureRoom = 0
+  #headroom = 0
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -81,9 +81,9 @@ export class RevealInbox {
     const found = findAttempt(this.#io.state, peer, attempt)
     if (attempt === undefined || found === undefined || !isExpected(found.attempt)) return
     const key = `${peer}/${attemptKey(attempt)}`
-    if (this.#coming.has(key)) return
+    if (this.#pending.has(key)) return
     // use the lease's host: a disconnected worker is evicted, and each of its keys would then count as a host
-    this.#coming.set(key, { at: this.#io.clock.now(), host: hostOf(found.attempt) })
+    this.#pending.set(key, { at: this.#io.clock.now(), host: hostOf(found.attempt) })
     this.#io.post({ kind: 'reveal-coming', peer, attempt })
     const limiter = reveal.fileList === undefined ? this.#inlineReveals : this.#listReveals
     void limiter.run(peer, async () => await this.#complete(peer, message, reveal, attempt, key))
@@ -94,15 +94,15 @@ export class RevealInbox {
     const { blobs, log } = this.#io
     const post = (event: Extract<CoordinatorEvent, { readonly kind: 'message' | 'reveal-lost' }>): void => {
       // allow the reveal to be requested and received again
-      this.#coming.delete(key)
+      this.#pending.delete(key)
       this.#io.post(event)
     }
     try {
-      this.#takeRoom(peer, reveal, reveal.files)
+      this.#reserveQuota(peer, reveal, reveal.files)
       const { fileList } = reveal
       const files = fileList === undefined ? reveal.files : await this.#filesOf(peer, attempt, fileList, key)
       // other keys' lists may have arrived in the meantime
-      if (fileList !== undefined) this.#takeRoom(peer, reveal, files)
+      if (fileList !== undefined) this.#reserveQuota(peer, reveal, files)
       // all writes must settle before a finished job's locks are released
       const puts = await Promise.allSettled(
         files.map(async ({ content }) => {
@@ -111,7 +111,7 @@ export class RevealInbox {
           await this.#io.locks.lock(sha256, attempt.jobId)
           await blobs
             .put(content.inline, { expect: sha256 })
-            .then(() => this.#io.locks.given.add(attempt.jobId, sha256), unlessFull)
+            .then(() => this.#io.locks.given.add(attempt.jobId, sha256), ignoreDiskFull)
         })
       )
       for (const put of puts) if (put.status === 'rejected') throw put.reason
@@ -121,7 +121,7 @@ export class RevealInbox {
       log.warn({ peer, code, why }, 'a revealed result could not be read')
       // request it again once there is space: the worker must not lose its payment
       if (code === 'NS_E_DISK') await this.#io.reserve.room()
-      if (THEIR_FAULT.includes(code))
+      if (SENDER_ERRORS.includes(code))
         post({ kind: 'message', peer, message: { ...message, reveal: { ...reveal, nonce: new Uint8Array(32) } } })
       else post({ kind: 'reveal-lost', peer, attempt })
     }
@@ -129,16 +129,16 @@ export class RevealInbox {
   }
 
   /** Caches the headroom, because counting scans all active chunks. */
-  #takeRoom(peer: string, reveal: Reveal, files: Reveal['files']): void {
+  #reserveQuota(peer: string, reveal: Reveal, files: Reveal['files']): void {
     if (!isListAbove(TINY_LIST, reveal)) return
-    if (this.#sureRoom <= 0) this.#sureRoom = requireRoomForList(this.#io.state, peer, reveal)
-    this.#sureRoom -= listSize(files)
+    if (this.#headroom <= 0) this.#headroom = requireListQuota(this.#io.state, peer, reveal)
+    this.#headroom -= listSize(files)
   }
 
   async #filesOf(peer: string, attempt: AttemptId, list: Ref, key: string): Promise<Reveal['files']> {
     // queue time counts, or hundreds of slow lists in sequence could stall a job for hours
-    const { at = 0, host = peer } = this.#coming.get(key) ?? {}
-    const leftMs = at + FETCH_MS - this.#io.clock.now()
+    const { at = 0, host = peer } = this.#pending.get(key) ?? {}
+    const leftMs = at + FETCH_TIMEOUT_MS - this.#io.clock.now()
     if (leftMs <= 0) throw new NightshiftError('NS_E_UNREACHABLE', 'the result list timed out in the queue')
     const files = await this.#lists.fetch({ peer, host, attempt }, refFromWire(list), leftMs)
     return files.map(file => ({ path: file.path, content: refToWire(file) }))
@@ -153,7 +153,7 @@ export class RevealInbox {
 }
 
 /** Ignores a full disk: the file is fetched later if its result is accepted. */
-function unlessFull(error: unknown): void {
+function ignoreDiskFull(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_DISK') throw error
 }
 
@@ -163,31 +163,32 @@ function unlessFull(error: unknown): void {
  * @returns how many more files can be admitted from any host
  * @throws NS_E_UNREACHABLE if the host is over its quota
  */
-function requireRoomForList(state: CoordinatorState, peer: string, reveal: Reveal): number {
+function requireListQuota(state: CoordinatorState, peer: string, reveal: Reveal): number {
   const found = findAttempt(state, peer, reveal.attempt)
   const host = hostOf(found?.attempt ?? { peer })
-  let [all, ofNamed, ofHost, forOthers] = [0, 0, 0, 0]
+  let [all, ofAllowlisted, ofHost, forOthers] = [0, 0, 0, 0]
   for (const job of state.openJobs)
     for (const { attempts } of chunksAt(job, job.active))
       for (const attempt of attempts) {
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
         all += size
-        if (size > 0 && isNamed(state, attempt.worker)) ofNamed += size
+        if (size > 0 && isOwnOrAllowlisted(state, attempt.worker)) ofAllowlisted += size
         if (attempt.trusted || hostOf(attempt) !== host) continue
         ofHost += size
         if (found !== undefined && job.record.user !== found.job.record.user) forOthers += size
       }
   // five hosts can exhaust the quota, which would block long lists from own workers in every job
-  const isSure =
-    (ofHost <= SURE_OF_HOST && !isListAbove(SHORT_LIST, reveal)) || (ofNamed <= SURE_OF_HOST && isNamed(state, peer))
-  if (isSure || ofHost - forOthers <= MOST_UNDECIDED_FILES - all) return MOST_UNDECIDED_FILES / 2 - all
+  const isGuaranteed =
+    (ofHost <= GUARANTEED_FILES && !isListAbove(SHORT_LIST, reveal)) ||
+    (ofAllowlisted <= GUARANTEED_FILES && isOwnOrAllowlisted(state, peer))
+  if (isGuaranteed || ofHost - forOthers <= MAX_UNDECIDED_FILES - all) return MAX_UNDECIDED_FILES / 2 - all
   throw new NightshiftError('NS_E_UNREACHABLE', 'result list deferred: too many files await verification', {
     remedy: 'it will be requested again; if this persists, write fewer files per task'
   })
 }
 
 function isExpected(attempt: Attempt): boolean {
-  return mayShowAtOnce(attempt) || (attempt.state === 'COMMITTED' && attempt.reveal.askedAt !== undefined)
+  return mayRevealDirectly(attempt) || (attempt.state === 'COMMITTED' && attempt.reveal.askedAt !== undefined)
 }
 
 function isListAbove(size: number, { fileList, files }: Reveal): boolean {
@@ -199,23 +200,23 @@ function carriesContent(reveal: Reveal): boolean {
 }
 
 /** Per-host limit on lists queued on disk. They stay queued after their workers disconnect. */
-const MOST_WAITING_BYTES = LIMITS.queuedResultListBytes
+const MAX_QUEUED_BYTES = LIMITS.queuedResultListBytes
 /** Disk amplification: a list is stored per worker that revealed it, and several are written concurrently. */
 const LIST_COPIES = 16
 /** Download deadline, counted from the reveal. */
-const FETCH_MS = 60_000
+const FETCH_TIMEOUT_MS = 60_000
 /**
  * Pause after each list so that other work can run. Parsing, validating and storing it blocks the event loop for about
  * an eighth of this.
  */
-const REST_MS_PER_FILE = 0.1
+const PAUSE_MS_PER_FILE = 0.1
 /** Bytes that count as one file, if that gives more: a long accented path costs as much as thirty short ones. */
 const FILE_BYTES = 200
-const MARK_BYTES = 16
+const SALT_BYTES = 16
 const FileList = Type.Array(FileRefSchema, { maxItems: LIMITS.resultFiles })
 
 /** The worker, lease host and attempt that a list came from. */
-interface Shown {
+interface ListOrigin {
   readonly peer: string
   readonly host: string
   readonly attempt: AttemptId
@@ -228,10 +229,10 @@ interface Shown {
 class ResultLists {
   readonly #io: CoordinatorIo
   /** Taken after the download. Trusted workers have their own scope, as a long list takes ten seconds. */
-  readonly #readers = new Limiter(LISTS_OF_ALL)
+  readonly #readers = new Limiter(MAX_LIST_READERS)
   /** untrusted workers on one host share a permit */
   readonly #hosts = new Limiter(1)
-  readonly #queuedBytes = new Limiter(MOST_WAITING_BYTES)
+  readonly #queuedBytes = new Limiter(MAX_QUEUED_BYTES)
 
   constructor(io: CoordinatorIo) {
     this.#io = io
@@ -241,7 +242,7 @@ class ResultLists {
    * @throws NS_E_TOO_LARGE, NS_E_PROTOCOL or NS_E_BLOB_CORRUPT if the worker is at fault; other codes if the list is
    * unavailable
    */
-  async fetch({ peer, host, attempt }: Shown, ref: BlobRef, mostMs: number): Promise<readonly FileRef[]> {
+  async fetch({ peer, host, attempt }: ListOrigin, ref: BlobRef, timeoutMs: number): Promise<readonly FileRef[]> {
     if (ref.size > LIMITS.resultListBytes)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
@@ -252,25 +253,25 @@ class ResultLists {
     const content = locks.openStep(attempt.jobId, blobs)
     let kept = ''
     const put: BlobStore['put'] = async (data, options) => {
-      const list = marked(random.bytes(MARK_BYTES), data instanceof Uint8Array ? [data] : data, ref)
-      kept = (await content.put(list, { signal: options?.signal, maxBytes: MARK_BYTES + ref.size })).sha256
+      const list = salted(random.bytes(SALT_BYTES), data instanceof Uint8Array ? [data] : data, ref)
+      kept = (await content.put(list, { signal: options?.signal, maxBytes: SALT_BYTES + ref.size })).sha256
       return ref
     }
     try {
-      await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(mostMs))
-      return await this.#inTurn(host, ref.size, async () => {
+      await transport.fetch(peer, ref, { has: () => Promise.resolve(false), put }, deadline(timeoutMs))
+      return await this.#withReadPermit(host, ref.size, async () => {
         // lists of departed workers could otherwise hold a host's permit and a global one for 15 minutes
         if (findAttempt(state, peer, attempt) === undefined)
           throw new NightshiftError('NS_E_ABORTED', 'the lease ended while its result list was queued')
         const parts: Uint8Array[] = []
-        for await (const part of blobs.open(kept, { start: MARK_BYTES })) parts.push(part)
+        for await (const part of blobs.open(kept, { start: SALT_BYTES })) parts.push(part)
         let files: readonly FileRef[] = []
         try {
           files = parseResultList(Buffer.concat(parts).toString('utf8'))
           return files
         } finally {
           // also for a rejected list, which may be valid up to its last byte
-          await rest(Math.min(LIMITS.resultFiles, Math.max(files.length, ref.size / FILE_BYTES)) * REST_MS_PER_FILE)
+          await rest(Math.min(LIMITS.resultFiles, Math.max(files.length, ref.size / FILE_BYTES)) * PAUSE_MS_PER_FILE)
         }
       })
     } finally {
@@ -279,23 +280,23 @@ class ResultLists {
     }
   }
 
-  async #inTurn<T>(host: string, bytes: number, read: () => Promise<T>): Promise<T> {
+  async #withReadPermit<T>(host: string, bytes: number, read: () => Promise<T>): Promise<T> {
     const release = this.#queuedBytes.tryReserve(host, bytes)
     if (release === undefined)
       throw new NightshiftError('NS_E_UNREACHABLE', 'too many result lists are queued for this host')
     // an allowlisted worker is its own host
-    const scope = isNamed(this.#io.state, host) ? 'trusted' : 'untrusted'
+    const scope = isOwnOrAllowlisted(this.#io.state, host) ? 'trusted' : 'untrusted'
     return await this.#hosts.run(host, async () => await this.#readers.run(scope, read)).finally(release)
   }
 }
 
 /** @throws NS_E_BLOB_CORRUPT at the end of the stream, on a hash mismatch */
-async function* marked(
-  mark: Uint8Array,
+async function* salted(
+  salt: Uint8Array,
   list: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   { sha256 }: BlobRef
 ): AsyncGenerator<Uint8Array> {
-  yield mark
+  yield salt
   const hash = createHash('sha256')
   for await (const part of list) {
     hash.update(part)

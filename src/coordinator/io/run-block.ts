@@ -5,7 +5,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { surroundingsOf } from '../scheduling/task.ts'
+import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { limiterOf } from './user-turns.ts'
 
@@ -60,14 +60,14 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     ...(run.extraFiles === undefined ? {} : { extraFiles: run.extraFiles }),
     ...(run.extraInputs === undefined ? {} : { extraInputs: run.extraInputs }),
     limits: { ...run.limits, memoryMiB: Math.min(run.limits.memoryMiB, io.memoryMiB) },
-    ...surroundingsOf(block, run.images)
+    ...platformSettingsOf(block, run.images)
   }
   const imagePart = (part: ImagePart): Promise<AsyncIterable<Uint8Array>> => Promise.resolve(io.images.part(part))
   // a run that checks an untrusted worker starts with an empty cache, as that worker did
   const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
   const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true
   const withCache = hasCache ? { ...task, ...io.caches?.forTask(user, task) } : task
-  return await runInTurn(executor, user ?? '', withCache, {
+  return await runQueuedForUser(executor, user ?? '', withCache, {
     signal: run.signal,
     collect: run.collect,
     imagePart,
@@ -101,7 +101,7 @@ export function requireSandboxFor(io: CoordinatorIo, user: string, { manifest, i
 export const SANDBOX_RUNS = 4
 
 /** Runs a task after the user's earlier tasks on this executor. */
-export async function runInTurn(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
+export async function runQueuedForUser(executor: Executor, user: string, task: Task, io: TaskIo): Promise<TaskOutcome> {
   const release = await limiterOf(executor, 1).acquire({ scope: user, signal: io.signal })
   if (release === undefined) return withoutRun(cancelledFailure())
   try {

@@ -1,4 +1,4 @@
-import { CHECKING_PROGRAM } from '../../data/blocks/params.ts'
+import { PARAMS_VALIDATOR_PROGRAM } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../data/engines/parts.ts'
@@ -10,15 +10,15 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { missingTools } from '../../model/machine-tools.ts'
 import type { Executor, Limits, Task, TaskIo, Usage } from '../../model/task.ts'
-import { heldProgram } from '../../util/program-files.ts'
+import { cachedProgramSource } from '../../util/program-files.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { runBlock, runInTurn } from './run-block.ts'
-import { takeTurn } from './user-turns.ts'
+import { runBlock, runQueuedForUser } from './run-block.ts'
+import { acquireUserPermit } from './user-turns.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
-export function holdPrograms(): void {
+export function preloadPrograms(): void {
   const ofEngines = builtinEngines.list().flatMap(engine => ('program' in engine ? [programOfEngine(engine)] : []))
-  for (const name of [CHECKING_PROGRAM, ENGINE_PROCESS, ...ofEngines]) heldProgram(name)
+  for (const name of [PARAMS_VALIDATOR_PROGRAM, ENGINE_PROCESS, ...ofEngines]) cachedProgramSource(name)
 }
 
 /** A step of a job that runs in a sandbox of the coordinator: a block, or a built-in engine that is a program. */
@@ -42,7 +42,7 @@ const STEPS = {
 } as const
 
 /** The platform on which a step runs and may queue; empty if it needs no sandbox. */
-export function placeOfEngine(step: 'partition' | 'assemble', { partitioner, assembler, source }: JobSpec): string {
+export function platformOfEngine(step: 'partition' | 'assemble', { partitioner, assembler, source }: JobSpec): string {
   const choice = step === 'partition' ? partitioner : assembler
   if ('block' in choice) return choice.block.manifest.platform
   const { builtin } = choice
@@ -101,7 +101,7 @@ interface ProgramRun
   extends
     Pick<Task, 'id' | 'input' | 'extraFiles' | 'extraInputs' | 'limits'>,
     Pick<TaskIo, 'signal' | 'collect' | 'onLog'> {
-  /** selects the per-user queue; see `runInTurn` */
+  /** selects the per-user queue; see `runQueuedForUser` */
   readonly user?: string
   readonly engine: ProgramEngine
   readonly env: EnvironmentInput
@@ -143,7 +143,7 @@ function sandboxFor({ executors }: Pick<CoordinatorIo, 'executors'>, { name }: P
 export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run: ProgramRun): Promise<Usage> {
   const { engine, signal } = run
   const bundle = await programBundle(engine)
-  const outcome = await runInTurn(
+  const outcome = await runQueuedForUser(
     sandboxFor(io, engine),
     run.user ?? '',
     {
@@ -166,21 +166,21 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
   forwardWarnings(outcome.logs.stderr, run.warn)
   if (outcome.ok) return outcome.usage
   signal.throwIfAborted()
-  const told = failureIn(outcome.logs.stderr)
+  const reported = failureIn(outcome.logs.stderr)
   throw new NightshiftError(
     'NS_E_ENGINE_FAILED',
-    `the ${engine.kind} ${engine.name} failed: ${told?.message ?? outcome.message}`,
-    told?.remedy === undefined ? {} : { remedy: told.remedy }
+    `the ${engine.kind} ${engine.name} failed: ${reported?.message ?? outcome.message}`,
+    reported?.remedy === undefined ? {} : { remedy: reported.remedy }
   )
 }
 
-interface ToldFailure {
+interface EngineFailureReport {
   readonly message: string
   readonly remedy?: string
 }
 
 /** The last failure that the program reported. Untrusted, as its input may have compromised it. */
-function failureIn(stderr: string): ToldFailure | undefined {
+function failureIn(stderr: string): EngineFailureReport | undefined {
   const line = stderr.split('\n').findLast(text => text.startsWith(FAILURE_MARK))
   if (line === undefined) return undefined
   try {
@@ -193,16 +193,16 @@ function failureIn(stderr: string): ToldFailure | undefined {
 }
 
 /** Concurrent engine subprocesses per user. */
-const PROCESSES_OF_USER = 3
+const PROCESSES_PER_USER = 3
 const PROCESS_MEMORY_MIB = 2048
-const PROCESS_SILENT_MS = 120_000
+const PROCESS_IDLE_TIMEOUT_MS = 120_000
 
 /** Resource limits of a built-in engine that needs no sandbox. */
 export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
   return {
     memoryMiB: Math.min(PROCESS_MEMORY_MIB, io.memoryMiB),
     scratch: io.reserve,
-    silentMs: PROCESS_SILENT_MS,
-    enter: async signal => await takeTurn(io, `process ${user}`, PROCESSES_OF_USER, signal)
+    silentMs: PROCESS_IDLE_TIMEOUT_MS,
+    enter: async signal => await acquireUserPermit(io, `process ${user}`, PROCESSES_PER_USER, signal)
   }
 }

@@ -1,4 +1,4 @@
-import { scanApart } from '../../data/engines/process/engine-process.ts'
+import { isolatedScan } from '../../data/engines/process/engine-process.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { MIN_SCANNED_CHUNK_BYTES } from '../../data/engines/process/scan.ts'
 import type { SourceFile } from '../../model/block.ts'
@@ -17,7 +17,7 @@ const MIN_SCANNED_BYTES = 16 * 1024 ** 2
 export async function scanInput(
   io: CoordinatorIo,
   { user, spec }: Pick<JobRecord, 'user' | 'spec'>,
-  options: Parameters<typeof scanApart>[4]
+  options: Parameters<typeof isolatedScan>[4]
 ): Promise<readonly ChunkRef[] | undefined> {
   const { partitioner, source, params } = spec
   if ('block' in partitioner || !SCANNING.includes(partitioner.builtin)) return undefined
@@ -36,7 +36,7 @@ export async function scanInput(
     return hostPath === undefined ? file : { ...file, hostPath }
   })
   try {
-    return await scanApart(engine.name, processLimits(io, user), files, params.partitioner, options)
+    return await isolatedScan(engine.name, processLimits(io, user), files, params.partitioner, options)
   } finally {
     // throws for a file that changed meanwhile, which is then the cause of any parse error too
     await locate()

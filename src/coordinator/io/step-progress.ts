@@ -3,7 +3,7 @@ import type { Clock } from '../../model/services.ts'
 import type { JobListeners } from './job-logs.ts'
 
 /** Minimum interval between progress notifications. */
-const TELL_MS = 1000
+const NOTIFY_INTERVAL_MS = 1000
 
 /** Bytes read by partitioning and assembly. For display only: it changes too often to be stored. */
 export class StepProgress {
@@ -24,13 +24,13 @@ export class StepProgress {
   ): { readonly count: Count; readonly add: (bytes: number) => void; readonly end: () => void } {
     const step = { total, startedAt: this.#clock.now(), bytes: 0 }
     this.#steps.set(jobId, step)
-    let toldAt = step.startedAt
+    let notifiedAt = step.startedAt
     const add = (bytes: number): void => {
       step.bytes += bytes
       const now = this.#clock.now()
-      if (now - toldAt < TELL_MS) return
-      toldAt = now
-      this.#changes.tell(jobId)
+      if (now - notifiedAt < NOTIFY_INTERVAL_MS) return
+      notifiedAt = now
+      this.#changes.notify(jobId)
     }
     return {
       add,

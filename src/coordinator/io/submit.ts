@@ -2,14 +2,14 @@ import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
-import { MOST_UNITS, parseByc } from '../../model/bytechip.ts'
+import { MAX_UNITS, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { Assembly, AssemblyChange, EngineChoice, Submission, JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { compacted } from '../../util/json-memory.ts'
-import type { MendedApp } from '../job-app.ts'
+import type { ReplacementApp } from '../job-app.ts'
 import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { REMOVED } from '../tables.ts'
@@ -23,14 +23,14 @@ export interface Submitter {
   readonly user?: string
   /** a preassigned job id */
   readonly id?: string
-  readonly requireRight?: RequireRight
+  readonly requireRight?: AuthorizationCheck
 }
 
 /**
  * Throws if the caller is no longer authorized. Prevents a TOCTOU race, as callers can delay a request with their own
  * registry or schemas.
  */
-export type RequireRight = () => void
+export type AuthorizationCheck = () => void
 
 /**
  * Turns a request into a job record: resolves blocks and images, and validates parameters, input and budget. Stores
@@ -50,7 +50,7 @@ export async function resolveJobRequest(
     app,
     partitioner: await chooseEngine(io, request.partitioner, 'partitioner', search, request.source),
     assembler: await chooseEngine(io, request.assembler, 'assembler', search),
-    params: { partitioner: {}, app: await validateParams(named(app), request.params.app, user), assembler: {} },
+    params: { partitioner: {}, app: await validateParams(paramsTarget(app), request.params.app, user), assembler: {} },
     source: request.source.map(file => ({ ...file, path: checkRelativePath(file.path) })),
     ...(request.dataSource === undefined ? {} : { dataSource: request.dataSource }),
     ...(request.dataDestination === undefined ? {} : { dataDestination: request.dataDestination }),
@@ -78,7 +78,7 @@ export async function resolveJobRequest(
     startedAt: now,
     budget,
     // a higher price cannot be encoded, so the job could never be announced
-    maxPrice: maxPrice < MOST_UNITS ? maxPrice : MOST_UNITS,
+    maxPrice: maxPrice < MAX_UNITS ? maxPrice : MAX_UNITS,
     seed: hex(io.random.bytes(32)),
     state: 'SUBMITTED',
     stateSince: now,
@@ -119,22 +119,26 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
  * Resolves and validates a retry's replacement app, and stores its task spec.
  * @returns undefined if the job already runs exactly this app
  */
-export async function resolveMendedApp(io: CoordinatorIo, job: Job, name: string): Promise<MendedApp | undefined> {
+export async function resolveReplacementApp(
+  io: CoordinatorIo,
+  job: Job,
+  name: string
+): Promise<ReplacementApp | undefined> {
   const { id, user, spec } = job.record
   const { allowWasm } = spec.config
   const app = await findBlock(io, name, 'app', { allowWasm, isOwner: user === io.state.config.user })
-  const params = await validateParams(named(app), spec.params.app, user)
+  const params = await validateParams(paramsTarget(app), spec.params.app, user)
   // the other blocks keep their pinned images
   const images = await resolveImages(io, [app], user)
-  const mended = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
-  checkResultChecker(io, mended)
-  await checkSecrets(io, mended, user)
-  checkPlatforms(io, mended, user)
+  const updated = { ...spec, app, params: { ...spec.params, app: params }, images: { ...spec.images, ...images } }
+  checkResultChecker(io, updated)
+  await checkSecrets(io, updated, user)
+  checkPlatforms(io, updated, user)
   const found = { app, params, ...(images === undefined ? {} : { images }) }
   if (job.task === undefined) return found
   const content = io.locks.openStep(id, io.blobs)
   try {
-    const task = await content.put(Buffer.from(JSON.stringify(taskOf(mended, job.record.chunkCount))))
+    const task = await content.put(Buffer.from(JSON.stringify(taskOf(updated, job.record.chunkCount))))
     await io.blobs.sync()
     return task.sha256 === job.task.ref.sha256 ? undefined : { ...found, task }
   } finally {
@@ -164,11 +168,11 @@ export async function resolveAssembly(
   return { assembler, params: await engineParams(assembler, 'assembler', params, user) }
 }
 
-function named(block: Block): { name: string; paramsSchema: Block['paramsSchema'] } {
+function paramsTarget(block: Block): { name: string; paramsSchema: Block['paramsSchema'] } {
   return { name: `${block.manifest.name}@${block.manifest.version}`, paramsSchema: block.paramsSchema }
 }
 
-interface Search {
+interface BlockLookup {
   readonly allowWasm: boolean
   /** the job is for the owner of this coordinator */
   readonly isOwner: boolean
@@ -178,7 +182,7 @@ async function findBlock(
   io: CoordinatorIo,
   name: string,
   kind: BlockKind,
-  { allowWasm, isOwner }: Search
+  { allowWasm, isOwner }: BlockLookup
 ): Promise<Block> {
   const block = await io.blocks.find(name).catch((error: unknown) => {
     throw withEngineNames(error, kind)
@@ -201,7 +205,7 @@ async function findBlock(
   // members must not reach the owner's private network
   const config = isOwner || network !== 'egress' ? {} : { network: 'internet' as const }
   // a member's container is as dangerous to the kernel in the owner's job
-  const isOfMember = isOwner && platform === 'docker' && !(await io.blocks.isOfOwner(block.hash))
+  const isOfMember = isOwner && platform === 'docker' && !(await io.blocks.isPushedByOwner(block.hash))
   return {
     ...block,
     ...(isOfMember ? { isMembersContainer: true } : {}),
@@ -234,7 +238,7 @@ async function chooseEngine(
   io: CoordinatorIo,
   name: string,
   kind: 'partitioner' | 'assembler',
-  search: Search,
+  search: BlockLookup,
   source: readonly { readonly path: string }[] = []
 ): Promise<EngineChoice> {
   const builtin = kind === 'partitioner' ? builtinEngines.partitioner(name, source) : builtinEngines.assembler(name)
@@ -265,7 +269,7 @@ async function engineParams(
   params: Readonly<Record<string, unknown>>,
   user: string
 ): Promise<Record<string, unknown>> {
-  if ('block' in choice) return await validateParams(named(choice.block), params, user)
+  if ('block' in choice) return await validateParams(paramsTarget(choice.block), params, user)
   const engine = builtinEngines[kind](choice.builtin)
   return await validateParams({ name: choice.builtin, paramsSchema: engine?.paramsSchema }, params, user)
 }
@@ -281,9 +285,9 @@ function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
       { remedy: 'submit without --replicas' }
     )
   }
-  const isBelieved =
+  const skipsChecker =
     config.trust === 'private' || config.trust === 'local' || (determinism === 'fuzzy' && config.replicas === 1)
-  if (isBelieved || io.executors.has(platform)) return
+  if (skipsChecker || io.executors.has(platform)) return
   throw new NightshiftError(
     'NS_E_PLATFORM',
     `${name} checks its own results (determinism "${determinism}"), with a script this coordinator cannot run: ` +

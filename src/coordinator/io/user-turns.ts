@@ -4,7 +4,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 // Per-user concurrency limits for expensive work, so that one user cannot block the others.
 
 /** A longer output list needs a permit to be loaded into memory. */
-export const FEW_OUTPUTS = 10_000
+export const LONG_OUTPUT_LIST_FILES = 10_000
 
 const limiters = new WeakMap<object, Map<number, Limiter>>()
 
@@ -16,14 +16,14 @@ export function limiterOf(owner: object, perScope: number): Limiter {
   return limiter
 }
 
-/** Acquires one of the `most` permits of a named semaphore. Resolves with the release function. */
-export async function takeTurn(
+/** Acquires one of the `limit` permits of a named semaphore. Resolves with the release function. */
+export async function acquireUserPermit(
   { state }: CoordinatorIo,
   name: string,
-  most: number,
+  limit: number,
   signal: AbortSignal
 ): Promise<() => void> {
-  const release = await limiterOf(state, most).acquire({ scope: name, signal })
+  const release = await limiterOf(state, limit).acquire({ scope: name, signal })
   if (release === undefined) throw signal.reason
   return release
 }

@@ -97,7 +97,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
 function refusedView(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Explanation['refused'] {
   const { peer, offer } = worker
   const hasAward = job.awards.has(peer)
-  const why = hasAward ? lonely(job, worker) : reportedObstacles(state, job, worker, now)
+  const why = hasAward ? numericClassObstacles(job, worker) : reportedObstacles(state, job, worker, now)
   const reasons = why.length > 0 ? why : (job.explanations.get(peer) ?? [])
   if (hasAward && reasons.length === 0) return []
   const price = offer === undefined ? undefined : formatByc(askedPrice(state, job, worker))
@@ -128,11 +128,11 @@ function awardedView(turn: Turn, job: Job, award: Award, worker: WorkerView, val
     kappa: toHundredths(calibrationOf(turn.state, job, award.worker).kappa),
     pace: toHundredths(paceOf(turn.state, job, worker)),
     score: scoreView(costTerms(turn, job, worker, award, value)),
-    ...(outcome === undefined ? {} : { outcome: told(job, outcome) })
+    ...(outcome === undefined ? {} : { outcome: outcomeView(job, outcome) })
   }
 }
 
-function told(job: Job, outcome: BidOutcome): NonNullable<AwardedView['outcome']> {
+function outcomeView(job: Job, outcome: BidOutcome): NonNullable<AwardedView['outcome']> {
   const { outcome: kind, term, byUnits, byPerMille, reason: why } = roundResultOf(job, outcome)
   return {
     kind,
@@ -151,7 +151,7 @@ export function toHundredths(value: number): number {
 }
 
 /** Why an awarded worker starts no chunk: no other node in its numeric class could verify its results. */
-function lonely(job: Job, worker: WorkerView): readonly Reason[] {
+function numericClassObstacles(job: Job, worker: WorkerView): readonly Reason[] {
   if (job.avoidedClasses.has(workerClass(job, worker)))
     return [reason('NUMERIC_CLASS_DIFFERS', 'its numeric class has left a chunk of this job undecided')]
   return comparesByClass(job)

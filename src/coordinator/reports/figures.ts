@@ -4,16 +4,16 @@ import { jobEnded, type JobState } from '../../model/states.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** A snapshot of a coordinator's gauges. */
-export interface CoordinatorFigures {
+export interface CoordinatorGauges {
   readonly workers: { readonly connected: number; readonly away: number; readonly slots: number }
   readonly jobs: ReadonlyMap<JobState, number>
   /** stalled jobs, by reason code */
   readonly stalled: ReadonlyMap<string, number>
-  readonly users: ReadonlyMap<string, UserFigures>
+  readonly users: ReadonlyMap<string, UserGauges>
 }
 
 /** Per-user gauges. Amounts are ByteChips. */
-interface UserFigures {
+interface UserGauges {
   /** chunks of open jobs */
   running: number
   queued: number
@@ -23,11 +23,11 @@ interface UserFigures {
 }
 
 /** @param away number of offline machines */
-export function figuresOf(state: CoordinatorState, away: number): CoordinatorFigures {
+export function coordinatorGauges(state: CoordinatorState, away: number): CoordinatorGauges {
   const jobs = new Map<JobState, number>()
   const stalled = new Map<string, number>()
-  const users = new Map<string, UserFigures>()
-  const userOf = (user: string): UserFigures => {
+  const users = new Map<string, UserGauges>()
+  const userOf = (user: string): UserGauges => {
     const known = users.get(user)
     if (known !== undefined) return known
     const left = byc(available(state.ledger.account(userAccount(user))))

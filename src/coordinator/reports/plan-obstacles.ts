@@ -4,31 +4,39 @@ import { counted } from '../../model/words.ts'
 import type { Job } from '../job-state.ts'
 
 /** Why a job cannot be placed, with a remedy. */
-export interface Missing {
+export interface PlacementFailure {
   readonly reason: Reason
   /** each unmet requirement, with the number of workers affected */
   readonly lacks: readonly { readonly code: ReasonCode; readonly workers: number; readonly text: string }[]
   readonly remedy: string
 }
 
-interface Looked {
+interface EvaluatedWorker {
   readonly offer?: OfferView
   readonly why: readonly Reason[]
 }
 
 /** Groups all connected workers by obstacle, most frequent first. */
-export function missingOf(job: Job, reason: Reason, looked: readonly Looked[]): Missing {
+export function explainPlacementFailure(
+  job: Job,
+  reason: Reason,
+  evaluated: readonly EvaluatedWorker[]
+): PlacementFailure {
   const byCode = new Map<ReasonCode, { count: number; first: Reason }>()
-  for (const { why } of looked) {
+  for (const { why } of evaluated) {
     for (const code of new Set(why.map(entry => entry.code))) {
       const first = why.find(entry => entry.code === code) as Reason
       byCode.set(code, { count: (byCode.get(code)?.count ?? 0) + 1, first: byCode.get(code)?.first ?? first })
     }
   }
-  const offers = looked.flatMap(({ offer }) => (offer === undefined ? [] : [offer]))
+  const offers = evaluated.flatMap(({ offer }) => (offer === undefined ? [] : [offer]))
   const lacks = [...byCode]
     .sort(([, a], [, b]) => b.count - a.count)
-    .map(([code, { count, first }]) => ({ code, workers: count, text: sentence(job, code, count, first, offers) }))
+    .map(([code, { count, first }]) => ({
+      code,
+      workers: count,
+      text: describeObstacle(job, code, count, first, offers)
+    }))
   return {
     reason,
     lacks,
@@ -39,7 +47,7 @@ export function missingOf(job: Job, reason: Reason, looked: readonly Looked[]): 
   }
 }
 
-function sentence(
+function describeObstacle(
   { needs }: Job,
   code: ReasonCode,
   count: number,

@@ -9,7 +9,7 @@ import type { ChunkCount } from '../io/partition.ts'
 import { reportedObstacles } from '../reported-obstacles.ts'
 import {
   calibrationOf,
-  ENOUGH_DURATIONS,
+  MIN_DURATION_SAMPLES,
   estimateOf,
   p90Ms,
   paceOf,
@@ -26,7 +26,7 @@ import { Turn } from '../turn.ts'
 import { slotsOf } from '../workers.ts'
 import { votersAmong } from '../../verification/collusion/votes.ts'
 import { toHundredths, scoreView, type ScoreView } from './explain.ts'
-import { type Missing, missingOf } from './plan-obstacles.ts'
+import { type PlacementFailure, explainPlacementFailure } from './plan-obstacles.ts'
 import { type PlannedTime, plannedTime } from './time-left.ts'
 
 interface Band<T> {
@@ -83,13 +83,13 @@ export interface JobPlan {
   readonly matching: readonly PlannedWorker[]
   readonly refused: readonly { readonly worker: string; readonly reasons: readonly Reason[] }[]
   /** why it could not be placed */
-  readonly missing?: Missing
+  readonly missing?: PlacementFailure
 }
 
 /** Allowance for occasional wrong results, retries and speculative copies. */
-const MISHAPS = 1.1
+const RERUN_FACTOR = 1.1
 /** Results that a chunk may need when its workers are unproven. */
-const MOST_AMONG_STRANGERS = 4
+const MAX_UNPROVEN_RUNS = 4
 
 /** @param job a scratch job that is not part of the state */
 export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, now: number): JobPlan {
@@ -103,22 +103,22 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
   // one representative chunk is enough to test placement
   job.chunks.push(newChunk(0, { sha256: '', size: chunks.inputBytes }, 1))
   const turn = new Turn(state, now)
-  const looked = connected.map((worker, i) => {
+  const evaluated = connected.map((worker, i) => {
     const asked = announced[i] as bigint
     return { worker, price: askedPrice(state, job, worker), why: obstaclesAt(state, job, worker, asked, ceiling, now) }
   })
-  const matching = looked.filter(({ why }) => why.length === 0)
-  const here = runsHere(state, job)
+  const matching = evaluated.filter(({ why }) => why.length === 0)
+  const isLocal = runsHere(state, job)
   const waiting =
     whyStalled(turn, job) ??
-    (matching.length === 0 && !here ? reason('NO_MATCHING_WORKER', 'no connected worker matches') : undefined)
+    (matching.length === 0 && !isLocal ? reason('NO_MATCHING_WORKER', 'no connected worker matches') : undefined)
   const slots = matching.reduce((sum, { worker }) => sum + slotsOf(worker), 0)
   const value = valuePerMs(job, slots, now)
   const workers = matching
     .map(({ worker, price }) => planned(turn, job, worker, price, value))
     .sort((a, b) => Number(a.score.total) - Number(b.score.total) || (a.worker < b.worker ? -1 : 1))
   const executions =
-    here && matching.length === 0
+    isLocal && matching.length === 0
       ? { low: 1, typical: 1, high: 1 }
       : executionBand(
           turn,
@@ -132,7 +132,7 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
     chunk: { medianMs: workMs(job), p90Ms: p90Ms(job), source, earlierJobs: job.earlier?.jobs ?? 0 },
     workers: { connected: connected.length, matching: matching.length, slots },
     executions,
-    price: priceBand(job, matching, chunks.count, executions, ceiling, here),
+    price: priceBand(job, matching, chunks.count, executions, ceiling, isLocal),
     ...(waiting !== undefined || source === 'unknown'
       ? {}
       : {
@@ -146,16 +146,19 @@ export function planOf(state: CoordinatorState, job: Job, chunks: ChunkCount, no
           )
         }),
     matching: workers,
-    refused: looked
+    refused: evaluated
       .filter(({ why }) => why.length > 0)
       .map(({ worker, why }) => ({ worker: worker.peer, reasons: why })),
     ...(waiting === undefined
       ? {}
       : {
-          missing: missingOf(
+          missing: explainPlacementFailure(
             job,
             waiting,
-            looked.map(({ worker, why }) => ({ ...(worker.offer === undefined ? {} : { offer: worker.offer }), why }))
+            evaluated.map(({ worker, why }) => ({
+              ...(worker.offer === undefined ? {} : { offer: worker.offer }),
+              why
+            }))
           )
         })
   }
@@ -166,7 +169,7 @@ function learnDurations(state: CoordinatorState, job: Job): JobPlan['chunk']['so
   learnFromEarlierJobs(state, job)
   const known = job.earlier?.durations.values() ?? []
   if (known.length === 0) return job.record.spec.config.estimate === undefined ? 'unknown' : 'estimated'
-  for (let i = 0; i < Math.max(ENOUGH_DURATIONS, known.length); i++) job.durations.add(known[i % known.length] ?? 0)
+  for (let i = 0; i < Math.max(MIN_DURATION_SAMPLES, known.length); i++) job.durations.add(known[i % known.length] ?? 0)
   return 'measured'
 }
 
@@ -213,10 +216,13 @@ function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], cou
     const current = executionsOf(state, job, worker.peer, now)
     if (!isAdaptive(job) || reputationLevelOf(state, job, worker.peer, now) === 'trusted')
       return { share, runs: current }
-    const its = Math.max(1, count * share)
-    const probation = Math.min(its, Math.max(0, establishedAfter - passesFor(state, job, worker.peer, now)) / voters)
+    const workerChunks = Math.max(1, count * share)
+    const probation = Math.min(
+      workerChunks,
+      Math.max(0, establishedAfter - passesFor(state, job, worker.peer, now)) / voters
+    )
     const proven = 1 + auditRate(establishedAfter, job.policy)
-    return { share, runs: (probation * voters + (its - probation) * proven) / its }
+    return { share, runs: (probation * voters + (workerChunks - probation) * proven) / workerChunks }
   })
   const expected = shares.reduce((sum, { share, runs }) => sum + share * runs, 0)
   const unproven =
@@ -225,7 +231,7 @@ function executionBand(turn: Turn, job: Job, workers: readonly WorkerView[], cou
   return {
     low: toHundredths(low),
     typical: toHundredths(expected),
-    high: toHundredths(Math.max(expected * MISHAPS, unproven && count <= establishedAfter ? MOST_AMONG_STRANGERS : 0))
+    high: toHundredths(Math.max(expected * RERUN_FACTOR, unproven && count <= establishedAfter ? MAX_UNPROVEN_RUNS : 0))
   }
 }
 

@@ -1,10 +1,10 @@
-import { leftOfRun } from '../../market/estimate.ts'
-import { byTurn, type Claim } from '../../market/job-queue.ts'
+import { remainingRunMs } from '../../market/estimate.ts'
+import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { attemptsIn } from '../attempt.ts'
 import type { ChunkCount } from '../io/partition.ts'
 import { calibrationOf, estimateOf, p90Ms, paceOf, workMs } from '../scheduling/estimates.ts'
 import { obstacles } from '../scheduling/placement.ts'
-import { lineOf, machineMsLeft, measuredRuns, pendingChunks } from '../scheduling/work-left.ts'
+import { queuedJobClaims, machineMsLeft, measuredRuns, pendingChunks } from '../scheduling/work-left.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
@@ -27,42 +27,42 @@ export function timeLeft(state: CoordinatorState, job: Job, now: number): number
 }
 
 /** A snapshot of the job queue, with the machine time ahead of each job. */
-interface Line {
+interface QueueSnapshot {
   readonly at: number
   readonly claims: readonly Claim[]
   readonly msBefore: ReadonlyMap<string, number>
 }
 
-const lines = new WeakMap<CoordinatorState, Line>()
+const snapshots = new WeakMap<CoordinatorState, QueueSnapshot>()
 /** Snapshots are cached: building one scans every job, and a listing may show a thousand. */
-const SHARED_MS = 1000
+const SNAPSHOT_TTL_MS = 1000
 
-function sharedLine(state: CoordinatorState, now: number): Line {
-  const known = lines.get(state)
-  if (known !== undefined && Math.abs(now - known.at) < SHARED_MS) return known
-  const claims = lineOf(state, now)
+function cachedQueue(state: CoordinatorState, now: number): QueueSnapshot {
+  const known = snapshots.get(state)
+  if (known !== undefined && Math.abs(now - known.at) < SNAPSHOT_TTL_MS) return known
+  const claims = queuedJobClaims(state, now)
   const msBefore = new Map<string, number>()
   let ms = 0
   for (const claim of claims) {
     msBefore.set(claim.jobId, ms)
     ms += timeOf(state, [claim])
   }
-  const line = { at: now, claims, msBefore }
-  lines.set(state, line)
-  return line
+  const snapshot = { at: now, claims, msBefore }
+  snapshots.set(state, snapshot)
+  return snapshot
 }
 
 function msBefore(state: CoordinatorState, { record }: Job, now: number): number {
-  const known = sharedLine(state, now).msBefore.get(record.id)
+  const known = cachedQueue(state, now).msBefore.get(record.id)
   if (known !== undefined) return known
   // the job was queued after the snapshot
-  lines.delete(state)
-  return sharedLine(state, now).msBefore.get(record.id) ?? 0
+  snapshots.delete(state)
+  return cachedQueue(state, now).msBefore.get(record.id) ?? 0
 }
 
 function runsLeft(job: Job, runMs: number, now: number): readonly number[] {
   const running = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
-  return running.map(({ leasedAt }) => leftOfRun(now - leasedAt, runMs))
+  return running.map(({ leasedAt }) => remainingRunMs(now - leasedAt, runMs))
 }
 
 /** Remaining machine time of these jobs, excluding stalled ones. */
@@ -113,7 +113,7 @@ export function plannedTime(
   }, 0)
   const { id, user, spec } = job.record
   const leftMs = count * executions.typical * workMs(job)
-  const before = sharedLine(state, now).claims.filter(claim => {
+  const before = cachedQueue(state, now).claims.filter(claim => {
     // ignores other users' recent usage and compares only current demand
     const own = {
       ...claim,
@@ -121,7 +121,7 @@ export function plannedTime(
       leftMs,
       priority: user === claim.user ? (spec.config.priority ?? 0) : claim.priority
     }
-    return byTurn(claim, own) < 0
+    return compareClaims(claim, own) < 0
   })
   const slots = workers.reduce((sum, worker) => sum + slotsOf(worker), 0)
   const firsts = workers.map(worker => estimateOf(state, job, worker, inputBytes).expectedMs).sort((a, b) => a - b)

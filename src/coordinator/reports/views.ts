@@ -182,7 +182,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
 }
 
 /** A known worker that is offline. */
-export interface AwayMachine {
+export interface OfflineMachine {
   readonly peer: string
   readonly name: string
   /** last seen, milliseconds since the epoch */
@@ -192,12 +192,12 @@ export interface AwayMachine {
 }
 
 /** Machines offline for longer are no longer reported. */
-const MISSED_MS = 7 * 86_400_000
+const MAX_OFFLINE_MS = 7 * 86_400_000
 
 /** Offline machines: own workers first, then the most recently seen. */
-export function awayMachines({ machines, workers, ownMachines }: CoordinatorState, now: number): AwayMachine[] {
+export function offlineMachines({ machines, workers, ownMachines }: CoordinatorState, now: number): OfflineMachine[] {
   return [...machines]
-    .filter(([peer, { seenAt }]) => workers.get(peer)?.connected !== true && now - seenAt < MISSED_MS)
+    .filter(([peer, { seenAt }]) => workers.get(peer)?.connected !== true && now - seenAt < MAX_OFFLINE_MS)
     .map(([peer, { name, seenAt }]) => ({ peer, name, since: seenAt, own: ownMachines.has(peer) }))
     .sort((a, b) => Number(b.own) - Number(a.own) || b.since - a.since)
 }
@@ -223,14 +223,14 @@ export function viewMachine(state: CoordinatorState, peer: string, now: number):
     ...(calibration === undefined ? {} : { calibration }),
     incidents: state.incidents
       .filter(incident => incident.worker === peer)
-      .slice(-MOST_SHOWN)
+      .slice(-MAX_INCIDENTS)
       .map(({ evidence: _, ...incident }) => incident),
-    evidence: evidenceAgainst(state, peer).slice(-MOST_SHOWN)
+    evidence: evidenceAgainst(state, peer).slice(-MAX_INCIDENTS)
   }
 }
 
 /** Only a machine's most recent incidents and evidence are listed. */
-const MOST_SHOWN = 1000
+const MAX_INCIDENTS = 1000
 
 function evidenceAgainst(state: CoordinatorState, peer: string): readonly Evidence[] {
   return state.incidents.flatMap(({ worker, evidence }) =>

@@ -10,16 +10,16 @@ import { withNodeFailure } from '../../verification/rules/worker-reputation.ts'
 import {
   type Attempt,
   attemptsIn,
-  become,
+  transitionAttempt,
   type EndedAttempt,
   firstResults,
-  forgetChecks,
+  demoteChecks,
   holdersOf,
   isOfHost,
   openAttempts
 } from '../attempt.ts'
-import { appPlace } from '../job-app.ts'
-import { type Chunk, type Found, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
+import { currentAppIndex } from '../job-app.ts'
+import { type Chunk, type AttemptContext, idOf, type Job, newChunk, noteFailure } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
@@ -31,7 +31,11 @@ import { earnLeases } from './leases-in-vain.ts'
 import { reputationOf } from '../../verification/trust.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */
-export function findAttempt(state: CoordinatorState, worker: string, id: AttemptId | undefined): Found | undefined {
+export function findAttempt(
+  state: CoordinatorState,
+  worker: string,
+  id: AttemptId | undefined
+): AttemptContext | undefined {
   if (id === undefined) return undefined
   const job = state.jobs.get(id.jobId)
   const chunk = job?.chunks[id.chunk]
@@ -46,7 +50,7 @@ export function findAttempt(state: CoordinatorState, worker: string, id: Attempt
  */
 export function endAttempt(
   turn: Turn,
-  found: Found,
+  found: AttemptContext,
   to: EndedAttempt['state'],
   why: Reason,
   { evidence, retryAtMs }: { readonly evidence?: Evidence; readonly retryAtMs?: number } = {}
@@ -55,7 +59,11 @@ export function endAttempt(
   const id = idOf(found)
   const wasLive = attemptIsLive(attempt.state)
   if (attempt.commitment === undefined) attempt.endedAt ??= turn.now
-  become<EndedAttempt>(attempt, id, { state: to, reason: why, ...(retryAtMs === undefined ? {} : { retryAtMs }) })
+  transitionAttempt<EndedAttempt>(attempt, id, {
+    state: to,
+    reason: why,
+    ...(retryAtMs === undefined ? {} : { retryAtMs })
+  })
   if (attempt.result?.files !== undefined) {
     // an untrusted worker's list can take tens of megabytes
     if (turn.state.longLists.delete(attempt.result)) turn.write(LONG_LISTS.delete([id.jobId, id.chunk, id.epoch]))
@@ -67,7 +75,7 @@ export function endAttempt(
     turn.effect({ kind: 'stop-fetch', jobId: id.jobId, chunk: id.chunk, value })
   // Colluders could trigger draws with a result that they then withdraw, and cheat where accomplices were drawn. Keep
   // the checks while another result remains, or they could repeatedly void those of a correct one.
-  if (value !== undefined && firstResults(chunk).length === 0) forgetChecks(chunk)
+  if (value !== undefined && firstResults(chunk).length === 0) demoteChecks(chunk)
   if (attempt.holdId !== '') {
     turn.book({
       key: `void:${attemptKey(id)}`,
@@ -80,7 +88,7 @@ export function endAttempt(
       ]
     })
   }
-  freePlace(turn, found)
+  releaseAttemptSlot(turn, found)
   // refund the lease: the app or other workers may be at fault, and this is bounded per chunk
   if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
     earnLeases(job, attempt.worker, 1)
@@ -99,7 +107,7 @@ export function endAttempt(
       }
     })
   if (to === 'FAILED' || to === 'DECLINED' || to === 'EXPIRED') noteMissed(found, why)
-  forgetIdle(chunk)
+  pruneUninformative(chunk)
   if (wasLive || to === 'REJECTED') requeue(turn, job, chunk)
   turn.saveChunk(job, chunk)
 }
@@ -110,12 +118,12 @@ function recallReason(why: Reason): Reason {
 }
 
 /** Recalls an attempt whose chunk was decided by others. */
-export function endUnneeded(turn: Turn, found: Found): void {
+export function recallSuperseded(turn: Turn, found: AttemptContext): void {
   endAttempt(turn, found, 'RECALLED', reason('SUPERSEDED', 'the chunk was decided by other results'))
 }
 
 /** Releases the attempt's slot at its worker. */
-export function freePlace(turn: Turn, found: Found): void {
+export function releaseAttemptSlot(turn: Turn, found: AttemptContext): void {
   const key = attemptKey(idOf(found))
   const worker = turn.state.workers.get(found.attempt.worker)
   if (found.attempt.worker === turn.state.self) turn.state.referenceRuns.delete(key)
@@ -128,9 +136,9 @@ export function freePlace(turn: Turn, found: Found): void {
 }
 
 /** Uninformative attempts kept in a chunk's record. */
-const MOST_IDLE = 8
+const MAX_UNINFORMATIVE = 8
 /** Like a decline, these outcomes say nothing about the chunk. */
-const IDLE: readonly ReasonCode[] = [
+const UNINFORMATIVE: readonly ReasonCode[] = [
   'LEASE_LOST',
   'BAD_REVEAL',
   'RESULT_UNAVAILABLE',
@@ -142,30 +150,31 @@ const IDLE: readonly ReasonCode[] = [
  * Such attempts are free for a Sybil attacker. They must neither grow the chunk's record, which is rewritten on every
  * change, nor exhaust its retries.
  */
-function forgetIdle(chunk: Chunk): void {
+function pruneUninformative(chunk: Chunk): void {
   // keep those with a retry time: `retryLater` counts them, and they are bounded per host
-  const idle = attemptsIn(chunk, 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED').filter(
-    ({ state, reason, retryAtMs }) => state === 'DECLINED' || (IDLE.includes(reason.code) && retryAtMs === undefined)
+  const uninformative = attemptsIn(chunk, 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED').filter(
+    ({ state, reason, retryAtMs }) =>
+      state === 'DECLINED' || (UNINFORMATIVE.includes(reason.code) && retryAtMs === undefined)
   )
-  if (idle.length <= MOST_IDLE) return
-  const forgotten = new Set<Attempt>(idle.slice(0, -MOST_IDLE))
+  if (uninformative.length <= MAX_UNINFORMATIVE) return
+  const forgotten = new Set<Attempt>(uninformative.slice(0, -MAX_UNINFORMATIVE))
   chunk.attempts = chunk.attempts.filter(attempt => !forgotten.has(attempt))
 }
 
 /** Bounds a chunk's exclusion list, since peers with fresh keys can decline it indefinitely. */
-const MOST_EXCLUDED = 256
+const MAX_EXCLUDED = 256
 
 /** Bars the worker from this chunk. */
 export function exclude(chunk: Chunk, worker: string): void {
-  if (!chunk.excluded.includes(worker)) chunk.excluded = [...chunk.excluded, worker].slice(-MOST_EXCLUDED)
+  if (!chunk.excluded.includes(worker)) chunk.excluded = [...chunk.excluded, worker].slice(-MAX_EXCLUDED)
 }
 
 /** Retries of a chunk after failed transfers, per worker or untrusted host. */
-const MOST_RETRIES = 3
-const RETRY_LATER: Backoff = { firstMs: 5_000, mostMs: 300_000 }
+const MAX_TRANSFER_RETRIES = 3
+const TRANSFER_BACKOFF: Backoff = { firstMs: 5_000, mostMs: 300_000 }
 
 /** Ends an attempt after a failed transfer. The worker is not at fault and may retry after a backoff. */
-export function retryLater(turn: Turn, found: Found, to: 'EXPIRED' | 'FAILED', why: Reason): void {
+export function retryLater(turn: Turn, found: AttemptContext, to: 'EXPIRED' | 'FAILED', why: Reason): void {
   const { chunk, attempt } = found
   const before = chunk.attempts.filter(
     other =>
@@ -173,9 +182,9 @@ export function retryLater(turn: Turn, found: Found, to: 'EXPIRED' | 'FAILED', w
       'retryAtMs' in other &&
       other.retryAtMs !== undefined
   ).length
-  const mayRetry = before < MOST_RETRIES
+  const mayRetry = before < MAX_TRANSFER_RETRIES
   if (!mayRetry) exclude(chunk, attempt.worker)
-  endAttempt(turn, found, to, why, mayRetry ? { retryAtMs: turn.now + backoff(RETRY_LATER, before + 1, 0.5) } : {})
+  endAttempt(turn, found, to, why, mayRetry ? { retryAtMs: turn.now + backoff(TRANSFER_BACKOFF, before + 1, 0.5) } : {})
 }
 
 /** Initial quorum: the requested replica count, or 1 until the first worker is known. */
@@ -184,8 +193,8 @@ export function firstQuorum(job: Job): number {
 }
 
 /** A fresh copy of the chunk for the job's current app. */
-export function restarted(job: Job, { index, input, epoch }: Chunk): Chunk {
-  const app = appPlace(job.record.spec)
+export function resetChunk(job: Job, { index, input, epoch }: Chunk): Chunk {
+  const app = currentAppIndex(job.record.spec)
   return { ...newChunk(index, input, firstQuorum(job)), epoch, ...(app === 0 ? {} : { app }) }
 }
 
@@ -197,8 +206,8 @@ export function requeue(turn: Turn, job: Job, chunk: Chunk): void {
   setChunkState(job, chunk, isActive ? 'ACTIVE' : 'PENDING')
   if (isActive) job.active.add(chunk.index)
   else job.active.delete(chunk.index)
-  if (attemptsWanted(chunk) > 0) job.wanting.add(chunk.index)
-  else job.wanting.delete(chunk.index)
+  if (attemptsWanted(chunk) > 0) job.needsAttempt.add(chunk.index)
+  else job.needsAttempt.delete(chunk.index)
 }
 
 export function setChunkState(job: Job, chunk: Chunk, to: ChunkState): void {
@@ -209,7 +218,7 @@ export function setChunkState(job: Job, chunk: Chunk, to: ChunkState): void {
  * Falls back to a reference run for a chunk that workers fail, since untrusted workers can fake failures. Returns
  * false if the coordinator cannot run it.
  */
-export function runHereInstead(turn: Turn, job: Job, chunk: Chunk): boolean {
+export function fallBackToReferenceRun(turn: Turn, job: Job, chunk: Chunk): boolean {
   if (!canRunReference(turn.state, job, chunkNumericClass(chunk))) return false
   chunk.audit = 'trusted'
   chunk.quorum = 1
@@ -231,9 +240,9 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   chunk.error = {
     code: 'NS_E_APP_FAILED',
     message: `${code}: ${message}`,
-    remedy: mendingSteps(job.record.id, chunk.index)
+    remedy: debuggingSteps(job.record.id, chunk.index)
   }
-  job.wanting.delete(chunk.index)
+  job.needsAttempt.delete(chunk.index)
   job.active.delete(chunk.index)
   noteFailure(job, chunk)
   job.record.failed++
@@ -241,7 +250,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
 }
 
 /** Commands for debugging and retrying a failed chunk. DIR is the app's directory. */
-function mendingSteps(id: string, chunk: number): string {
+function debuggingSteps(id: string, chunk: number): string {
   return [
     'see what the app printed, try the fixed app on this chunk, then run only what is missing:',
     `nightshift job logs ${id} --chunk ${chunk}`,
@@ -251,7 +260,7 @@ function mendingSteps(id: string, chunk: number): string {
 }
 
 /** Notifies a worker that its result was accepted, and of the amount owed. */
-export function tellAccepted(turn: Turn, found: Found): void {
+export function notifyAccepted(turn: Turn, found: AttemptContext): void {
   turn.sendWithNext(found.attempt.worker, {
     verdict: {
       attempt: idOf(found),

@@ -19,8 +19,8 @@ import { COALITION, independentAmong } from '../../verification/collusion/hosts.
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { estimatedMs, timesShown, valuePerMs, workMs } from './estimates.ts'
-import { explain, keptReason } from './explanations.ts'
+import { estimatedMs, hostDurations, valuePerMs, workMs } from './estimates.ts'
+import { recordExclusionReason, truncatedWorkerReason } from './explanations.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, pendingChunks } from './work-left.ts'
@@ -41,19 +41,19 @@ export function runAuction(turn: Turn, job: Job): void {
     if (!worker.connected || job.awards.has(worker.peer)) continue
     const why = obstacles(turn.state, job, worker, turn.now)
     if (why.length === 0) asked.push(worker.peer)
-    else explain(turn.state, job, worker.peer, why)
+    else recordExclusionReason(turn.state, job, worker.peer, why)
   }
   if (asked.length === 0) return
   job.roundNumber++
   job.askedAt = turn.now
   job.announcedMs = timeToAnnounce(turn.state, job, asked)
   job.round = openRound(job.roundNumber, turn.now, asked)
-  const whose = whoseJob(turn.state, job)
+  const whose = submitterFields(turn.state, job)
   for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
 }
 
 /** Identifies a member to workers by a signature prefix. A plain hash would allow guessing the name. */
-function whoseJob({ config, signer }: CoordinatorState, { record: { user, spec } }: Job) {
+function submitterFields({ config, signer }: CoordinatorState, { record: { user, spec } }: Job) {
   if (user !== config.user) return { member: signDocument('member', user, signer).slice(0, 16) }
   return spec.app.isMembersContainer === true ? { isMembersContainer: true } : {}
 }
@@ -66,7 +66,7 @@ function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly strin
   if (priceCeiling(job) < job.record.maxPrice) return workMs(job)
   const workers = [...job.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? [])
   const honestMs =
-    timesShown(job, workers).at(-1 - Math.floor(COALITION * independentAmong(workers))) ?? estimatedMs(job)
+    hostDurations(job, workers).at(-1 - Math.floor(COALITION * independentAmong(workers))) ?? estimatedMs(job)
   return Math.min(workMs(job), Math.max(1, Math.ceil(honestMs)))
 }
 
@@ -121,13 +121,13 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
 /** Records a refusal immediately: excluded workers count as hosts, and any bidder can delay the end of the round. */
 function explainRefusal({ state }: Turn, job: Job, worker: string): void {
   const why = job.round?.refusals.get(worker)
-  if (why !== undefined) explain(state, job, worker, [why])
+  if (why !== undefined) recordExclusionReason(state, job, worker, [why])
 }
 
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round || !job.round.waiting.has(worker)) return
-  job.round = withRefusal(job.round, worker, keptReason(turn.state, worker, reasonFromWire(refusal.reason)))
+  job.round = withRefusal(job.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
   explainRefusal(turn, job, worker)
   const price = refusal.extraPrice
   if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
@@ -150,7 +150,7 @@ function slotsBid(round: Round): number {
 function endRound(turn: Turn, job: Job): void {
   if (job.round === undefined) return
   // do not recreate state for workers that left during the round
-  const isHere = (worker: string): boolean => turn.state.workers.get(worker)?.connected === true
+  const isConnected = (worker: string): boolean => turn.state.workers.get(worker)?.connected === true
   const value = valuePerMs(job, job.awards.slots + slotsBid(job.round), turn.now)
   const { ranking, refusals, outcomes } = closeRound(
     job.round,
@@ -159,16 +159,16 @@ function endRound(turn: Turn, job: Job): void {
   )
   for (const bid of ranking) {
     const { offer, rejection } = turn.state.workers.get(bid.worker) ?? {}
-    if (rejection !== undefined) explain(turn.state, job, bid.worker, [rejection])
+    if (rejection !== undefined) recordExclusionReason(turn.state, job, bid.worker, [rejection])
     // without an offer it has no numeric class, so it could join any chunk and move it to a class of accomplices
     if (offer === undefined) continue
     job.awards.set(bid.worker, { ...bid, estimatedMs: job.announcedMs })
     job.extraAwards.delete(bid.worker)
     job.explanations.delete(bid.worker)
   }
-  for (const [worker, why] of refusals) if (isHere(worker)) explain(turn.state, job, worker, [why])
+  for (const [worker, why] of refusals) if (isConnected(worker)) recordExclusionReason(turn.state, job, worker, [why])
   for (const [worker, outcome] of outcomes) {
-    if (!isHere(worker)) continue
+    if (!isConnected(worker)) continue
     job.outcomes.set(worker, outcome)
     turn.send(worker, { roundResult: roundResultOf(job, outcome) })
   }
@@ -179,7 +179,7 @@ function endRound(turn: Turn, job: Job): void {
   job.nextRoundAt = turn.now + (ranking.length > 0 && refusals.size === 0 ? 0 : REOPEN_MS)
 }
 
-const WHAT: Readonly<Record<ScoreTerm, string>> = {
+const LOSS_REASONS: Readonly<Record<ScoreTerm, string>> = {
   price: 'its price is higher',
   time: 'a chunk is expected to take longer here',
   failure: 'more attempts are expected to fail here',
@@ -188,13 +188,13 @@ const WHAT: Readonly<Record<ScoreTerm, string>> = {
 
 /** The round result for a bidder, including the term on which it lost and by how much. */
 export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
-  const told = { jobId: job.record.id, round: job.roundNumber, outcome: 'won', term: '', byUnits: 0n, byPerMille: 0 }
+  const base = { jobId: job.record.id, round: job.roundNumber, outcome: 'won', term: '', byUnits: 0n, byPerMille: 0 }
   switch (outcome.kind) {
     case 'won':
-      return told
+      return base
     case 'unneeded':
       return {
-        ...told,
+        ...base,
         outcome: 'unneeded',
         reason: reason(
           'NOT_NEEDED',
@@ -206,20 +206,20 @@ export function roundResultOf(job: Job, outcome: BidOutcome): RoundResult {
         `its price is ${formatByc(outcome.byUnits)} BYC ` +
         `(${percent(outcome.byPerMille)}) above what the job pays for a chunk`
       return {
-        ...told,
+        ...base,
         outcome: 'lost',
         term: 'price',
         byUnits: outcome.byUnits,
-        byPerMille: Math.min(outcome.byPerMille, MOST_PER_MILLE),
+        byPerMille: Math.min(outcome.byPerMille, MAX_PER_MILLE),
         reason: reason('PRICE_TOO_HIGH', text)
       }
     }
     case 'lost': {
       const { term, byUnits, byPerMille } = outcome.loss
       const text =
-        `better bids cover what waits: ${WHAT[term]} than with the last one needed, ` +
+        `better bids cover what waits: ${LOSS_REASONS[term]} than with the last one needed, ` +
         `by ${formatByc(BigInt(byUnits))} BYC, of ${percent(byPerMille)} more expected cost in all; the bid stands by`
-      return { ...told, outcome: 'lost', term, byUnits: BigInt(byUnits), byPerMille, reason: reason('OUTSCORED', text) }
+      return { ...base, outcome: 'lost', term, byUnits: BigInt(byUnits), byPerMille, reason: reason('OUTSCORED', text) }
     }
   }
 }
@@ -238,7 +238,7 @@ function tooLate(job: Job, round: number): RoundResult {
 }
 
 /** Protocol limit. */
-const MOST_PER_MILLE = 1_000_000
+const MAX_PER_MILLE = 1_000_000
 
 function percent(perMille: number): string {
   return `${perMille / 10} %`

@@ -9,8 +9,8 @@ import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { nextInputBytes, paceOf, transferMs, workMs } from './estimates.ts'
 import { isOnTrial } from './lease-backoff.ts'
-import { noLeaseLeft } from './leases-in-vain.ts'
-import { isFreeWithin, isFull } from './work-left.ts'
+import { leaseQuotaObstacle } from './leases-in-vain.ts'
+import { isFreeWithin, isAtParallelLimit } from './work-left.ts'
 
 /**
  * A worker's remaining capacity for this job: prefetch depth times slots, minus its leases of the job. Zero while its
@@ -19,8 +19,8 @@ import { isFreeWithin, isFull } from './work-left.ts'
 export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerView): number {
   const { inFlight } = worker
   // further attempts of a started chunk do not count against the parallelism limit
-  if (isFull(job) && job.wanting.size === 0) return 0
-  if (noLeaseLeft(turn.state, job, worker, turn.now) !== undefined) return 0
+  if (isAtParallelLimit(job) && job.needsAttempt.size === 0) return 0
+  if (leaseQuotaObstacle(turn.state, job, worker, turn.now) !== undefined) return 0
   if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
   if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
   const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)
@@ -33,8 +33,8 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
     workers: job.awards.slots
   })
   const ahead = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots
-  const most = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)
-  return most <= 0 || isFreeSoon(turn, job, worker) ? most : 0
+  const capacity = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)
+  return capacity <= 0 || isFreeSoon(turn, job, worker) ? capacity : 0
 }
 
 /**
@@ -42,14 +42,14 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
  * more, lose its award and end up in backoff.
  */
 function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
-  const room = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
-  return Math.max(1, Math.floor(room / Math.max(1, nextInputBytes(job))))
+  const diskBytes = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
+  return Math.max(1, Math.floor(diskBytes / Math.max(1, nextInputBytes(job))))
 }
 
 /** Approximate limit on queueing at a worker, so that prefetched chunks do not block later jobs. */
-const MOST_AHEAD_MS = 500
+const MAX_PREFETCH_MS = 500
 
 function isFreeSoon({ state, now }: Turn, job: Job, worker: WorkerView): boolean {
-  const onTheWayMs = 1.5 * Math.max(worker.overheadMs, worker.roundTripMs, transferMs(job, worker))
-  return isFreeWithin(state, worker, MOST_AHEAD_MS + onTheWayMs, now)
+  const deliveryMs = 1.5 * Math.max(worker.overheadMs, worker.roundTripMs, transferMs(job, worker))
+  return isFreeWithin(state, worker, MAX_PREFETCH_MS + deliveryMs, now)
 }

@@ -14,44 +14,44 @@ import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isNamed, reputationOf } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted, reputationOf } from '../../verification/trust.ts'
 
 /** Samples needed before measurements replace the submitter's estimate. */
-export const ENOUGH_DURATIONS = 5
+export const MIN_DURATION_SAMPLES = 5
 /** Chunk duration without an estimate or measurement. */
-const UNKNOWN_S = 1
+const DEFAULT_ESTIMATE_S = 1
 /** Clamps the effect of advertised speeds, which are used only until there are measurements. */
-const MOST_ADVERTISED = 4
+const MAX_ADVERTISED_FACTOR = 4
 
 /** Chunk duration: the measured median, or the submitter's estimate until there are enough samples. */
 export function workMs(job: Job): number {
-  return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.value)) : estimatedMs(job)
+  return job.durations.count >= MIN_DURATION_SAMPLES ? Math.max(1, Math.ceil(job.durations.value)) : estimatedMs(job)
 }
 
 /** The submitter's estimate of the chunk duration. */
 export function estimatedMs({ record }: Job): number {
-  return Math.ceil((record.spec.config.estimate ?? UNKNOWN_S) * 1000)
+  return Math.ceil((record.spec.config.estimate ?? DEFAULT_ESTIMATE_S) * 1000)
 }
 
 /** 90th percentile of the chunk duration. */
 export function p90Ms(job: Job): number {
-  return job.durations.count >= ENOUGH_DURATIONS ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
+  return job.durations.count >= MIN_DURATION_SAMPLES ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
 }
 
 /**
  * The latest chunk duration of each of these workers' hosts, ascending. Departed hosts are ignored, or attackers could
  * gain a majority by changing address.
  */
-export function timesShown({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
+export function hostDurations({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
   const hosts = new Set(workers.map(hostOf))
   return [...hosts].flatMap(host => hostMs.get(host) ?? []).sort((a, b) => a - b)
 }
 
 /** A typical chunk duration that colluders among these workers cannot lower. */
-export function usualMsOf(job: Job, workers: readonly WorkerView[]): number | undefined {
-  const shown = timesShown(job, workers)
+export function robustDurationMs(job: Job, workers: readonly WorkerView[]): number | undefined {
+  const durations = hostDurations(job, workers)
   // the fastest may all collude; the next took at least as long as an honest host
-  return shown[Math.floor(Math.max(shown.length / 2, COALITION * independentAmong(workers)))]
+  return durations[Math.floor(Math.max(durations.length / 2, COALITION * independentAmong(workers)))]
 }
 
 /** Per-turn cache: the value is needed for each worker, and computing it scans all workers. */
@@ -65,9 +65,13 @@ export function longestVouchedMs(state: CoordinatorState, job: Job, now: number)
   const last = lastVouched.get(job)
   if (last?.at === now) return last.ms
   const all = [...state.workers.values()]
-  const named = all.filter(({ peer }) => isNamed(state, peer))
-  const liars = Math.max(1, Math.floor(COALITION * independentAmong(all)))
-  const ms = Math.max(estimatedMs(job), ...timesShown(job, named), timesShown(job, all).at(-1 - liars) ?? 0)
+  const allowlisted = all.filter(({ peer }) => isOwnOrAllowlisted(state, peer))
+  const maxColluders = Math.max(1, Math.floor(COALITION * independentAmong(all)))
+  const ms = Math.max(
+    estimatedMs(job),
+    ...hostDurations(job, allowlisted),
+    hostDurations(job, all).at(-1 - maxColluders) ?? 0
+  )
   lastVouched.set(job, { at: now, ms })
   return ms
 }
@@ -83,7 +87,7 @@ export function paceOf(state: CoordinatorState, job: Job, worker: WorkerView): n
   const own = worker.offer?.speed ?? 0
   if (own === 0) return 1
   const usual = (state.usualSpeed ??= usualSpeed(state))
-  return Math.min(MOST_ADVERTISED, Math.max(1 / MOST_ADVERTISED, usual / own))
+  return Math.min(MAX_ADVERTISED_FACTOR, Math.max(1 / MAX_ADVERTISED_FACTOR, usual / own))
 }
 
 function usualSpeed(state: CoordinatorState): number {

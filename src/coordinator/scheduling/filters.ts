@@ -1,4 +1,4 @@
-import { noRoomForChannel } from '../../billing/coordinator/channel-room.ts'
+import { channelQuotaReason } from '../../billing/coordinator/channel-room.ts'
 import { behindReason } from '../../billing/coordinator/takeover.ts'
 import { MAX_COVERS } from '../../billing/ledger/payment-receipt.ts'
 import { mismatches } from '../../market/pricing.ts'
@@ -10,8 +10,8 @@ import { accuserIn, reputationOf } from '../../verification/trust.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
-import { pausedBecause } from './lease-backoff.ts'
-import { noLeaseLeft } from './leases-in-vain.ts'
+import { leaseBackoffReason } from './lease-backoff.ts'
+import { leaseQuotaObstacle } from './leases-in-vain.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -35,14 +35,14 @@ export const DISMISSAL = reason(
   'dismissed by the operator; undo with "nightshift node dismiss PEER --remove"'
 )
 
-export const FULL = reason(
+export const COORDINATOR_DISK_FULL = reason(
   'COORDINATOR_FULL',
   'the coordinator has no disk space for results: free some space, and the job resumes automatically'
 )
 
 /** Why the coordinator leases nothing at all, if so. */
 export function whyClosed(state: CoordinatorState): Reason | undefined {
-  return behindReason(state) ?? (state.isFull === true ? FULL : undefined)
+  return behindReason(state) ?? (state.isFull === true ? COORDINATOR_DISK_FULL : undefined)
 }
 
 export const coordinatorOpen: WorkerFilter = ({ state }) => rejectIf(whyClosed(state))
@@ -52,13 +52,13 @@ export const notDismissed: WorkerFilter = ({ state, worker }) => (state.dismisse
 export const workerAvailable: WorkerFilter = ({ state, job, worker, now }) => {
   // trust comes first: a worker that claims to await payment counts as a host of the job, which an ineligible one must
   // not
-  const ownWord = (why: Reason): Reason => trustObstacle(state, job, worker.peer, now) ?? why
-  if (worker.rejection !== undefined) return [ownWord(worker.rejection)]
+  const selfReported = (why: Reason): Reason => trustObstacle(state, job, worker.peer, now) ?? why
+  if (worker.rejection !== undefined) return [selfReported(worker.rejection)]
   if (worker.offer === undefined) return [reason('NO_ANSWER', 'has not sent an offer yet')]
   // each payment rewrites everything not yet covered by a receipt
   if ((state.channels.get(worker.peer)?.owed.length ?? 0) >= MAX_COVERS)
     return [reason('NO_ANSWER', 'has not acknowledged its receipts')]
-  if (worker.offer.suspended !== undefined) return [ownWord(worker.offer.suspended)]
+  if (worker.offer.suspended !== undefined) return [selfReported(worker.offer.suspended)]
   if (worker.offer.slotsTotal < 1) return [reason('BUSY', 'offers no slot')]
   if (worker.draining) return [reason('DRAINING', 'takes no new work: it is shutting down')]
   if (worker.offer.validUntil < now) return [reason('OFFER_EXPIRED', 'its offer was not renewed')]
@@ -95,10 +95,10 @@ export const hostAppAllowed: WorkerFilter = ({ state, job, worker }) => {
   return PASS
 }
 
-export const notBackingOff: WorkerFilter = ({ job, worker, now }) => rejectIf(pausedBecause(job, worker.peer, now))
+export const notBackingOff: WorkerFilter = ({ job, worker, now }) => rejectIf(leaseBackoffReason(job, worker.peer, now))
 
 export const withinQuotas: WorkerFilter = ({ state, job, worker, now }) =>
-  rejectIf(noLeaseLeft(state, job, worker, now) ?? noRoomForChannel(state, worker, now))
+  rejectIf(leaseQuotaObstacle(state, job, worker, now) ?? channelQuotaReason(state, worker, now))
 
 export const trustedEnough: WorkerFilter = ({ state, job, worker, now }) =>
   rejectIf(trustObstacle(state, job, worker.peer, now))
@@ -122,13 +122,16 @@ export const meetsRequirements: WorkerFilter = ({ state, job, worker, now }) => 
  * Caps the required free time, in chunk durations. A malicious worker or app can inflate measurements, and excluded
  * machines get no chunk to correct them.
  */
-const MOST_CHUNK_TIMES = 10
+const MAX_CHUNK_DURATIONS = 10
 
 /** Rejects a machine whose availability ends within the p90 chunk duration. */
 function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
   const until = worker.offer?.freeUntil
   if (until === undefined) return []
-  const needed = Math.min(p90Ms(job) * paceOf(state, job, worker), MOST_CHUNK_TIMES * longestVouchedMs(state, job, now))
+  const needed = Math.min(
+    p90Ms(job) * paceOf(state, job, worker),
+    MAX_CHUNK_DURATIONS * longestVouchedMs(state, job, now)
+  )
   if (until - now >= needed) return []
   const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`
   return [

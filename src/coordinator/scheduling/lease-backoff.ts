@@ -4,34 +4,34 @@ import type { Expiries, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 
 /** Consecutive expiries after which a worker enters backoff for the job. */
-const MOST_IN_A_ROW = 3
-const PAUSE: Backoff = { firstMs: 60_000, mostMs: 3_600_000 }
+const MAX_CONSECUTIVE_EXPIRIES = 3
+const EXPIRY_BACKOFF: Backoff = { firstMs: 60_000, mostMs: 3_600_000 }
 
 /**
  * Records an expired or lost lease. All in one turn count as one, since a disconnect or restart loses them together.
  */
-export function noteExpiry(turn: Turn, job: Job, worker: string, pauses = PAUSE): void {
+export function recordLeaseExpiry(turn: Turn, job: Job, worker: string, pauses = EXPIRY_BACKOFF): void {
   const before = job.expiries.get(worker)
   if (before?.lastAt === turn.now) return
   const inARow = (before?.inARow ?? 0) + 1
-  const pause = inARow < MOST_IN_A_ROW ? 0 : backoff(pauses, inARow - MOST_IN_A_ROW + 1, 0.5)
+  const pause = inARow < MAX_CONSECUTIVE_EXPIRIES ? 0 : backoff(pauses, inARow - MAX_CONSECUTIVE_EXPIRIES + 1, 0.5)
   job.expiries.set(worker, { inARow, lastAt: turn.now, until: turn.now + pause })
   if (pause > 0) job.awards.delete(worker)
 }
 
 /** Shorter backoff for declined leases: the worker may just be busy elsewhere. */
-const SHORT_PAUSE: Backoff = { firstMs: 30_000, mostMs: 30_000 }
+const DECLINE_BACKOFF: Backoff = { firstMs: 30_000, mostMs: 30_000 }
 /** Declines within this window count as one. */
-const TOGETHER_MS = 1000
+const DECLINE_WINDOW_MS = 1000
 
 /** Records a declined lease. Taking and declining leases is free for an attacker, and fills the journal. */
-export function noteReturn(turn: Turn, job: Job, worker: string): void {
-  if (turn.now - (job.expiries.get(worker)?.lastAt ?? -Infinity) >= TOGETHER_MS)
-    noteExpiry(turn, job, worker, SHORT_PAUSE)
+export function recordLeaseDecline(turn: Turn, job: Job, worker: string): void {
+  if (turn.now - (job.expiries.get(worker)?.lastAt ?? -Infinity) >= DECLINE_WINDOW_MS)
+    recordLeaseExpiry(turn, job, worker, DECLINE_BACKOFF)
 }
 
 /** The reason, if the worker is in backoff for this job. */
-export function pausedBecause({ expiries }: Job, worker: string, now: number): Reason | undefined {
+export function leaseBackoffReason({ expiries }: Job, worker: string, now: number): Reason | undefined {
   const found = expiries.get(worker)
   if (!isOnTrial(found) || found.until <= now) return undefined
   return reason(
@@ -43,5 +43,5 @@ export function pausedBecause({ expiries }: Job, worker: string, now: number): R
 
 /** After a backoff, a worker gets one lease at a time until it delivers a result. */
 export function isOnTrial(expiries: Expiries | undefined): expiries is Expiries {
-  return expiries !== undefined && expiries.inARow >= MOST_IN_A_ROW
+  return expiries !== undefined && expiries.inARow >= MAX_CONSECUTIVE_EXPIRIES
 }

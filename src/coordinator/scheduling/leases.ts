@@ -7,10 +7,10 @@ import { attemptKey } from '../../model/task.ts'
 import { refToWire } from '../../protocol/codec.ts'
 import { once } from '../../util/once.ts'
 import { canSkipCommitment, prepareVerification } from '../../verification/pipeline/lease-setup.ts'
-import { decidesItsClass, isAdaptive, isNewcomer, verificationPolicy } from '../../verification/policy.ts'
-import { lotHash, lotOf } from '../../verification/rules/audit-draw.ts'
+import { decidesItsClass, isAdaptive, isOnProbation, verificationPolicy } from '../../verification/policy.ts'
+import { lotHash, auditSecretOf } from '../../verification/rules/audit-draw.ts'
 import { type Attempt, revealedAttempts } from '../attempt.ts'
-import { agreementFor, findMoney, holdPayment } from '../../billing/coordinator/agreements.ts'
+import { agreementFor, reclaimFunds, holdPayment } from '../../billing/coordinator/agreements.ts'
 import type { Award } from '../awards.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
@@ -19,16 +19,16 @@ import { slotsOf } from '../workers.ts'
 import { comparesByClass, workerClass } from '../../verification/comparability.ts'
 import { decisiveClasses } from '../../verification/collusion/decisive-classes.ts'
 import { attemptsWanted } from './eligibility.ts'
-import { ENOUGH_DURATIONS, estimateOf, valuePerMs, workMs } from './estimates.ts'
+import { MIN_DURATION_SAMPLES, estimateOf, valuePerMs, workMs } from './estimates.ts'
 import { spendLease } from './leases-in-vain.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { provenAwards } from '../../verification/collusion/checkers.ts'
 import { nextChunk } from './next-chunk.ts'
 import { canTakeLease, selectAward } from './placement.ts'
-import { lineOf } from './work-left.ts'
+import { queuedJobClaims } from './work-left.ts'
 
 /** A job that could lease chunks in this turn. */
-interface Lessor extends WaitingJob {
+interface SchedulableJob extends WaitingJob {
   readonly job: Job
   /** awards whose workers had capacity at the last check */
   readonly open: Award[]
@@ -42,7 +42,7 @@ interface Lessor extends WaitingJob {
 }
 
 /** Keeps turns short. Remaining chunks are leased in the next turn. */
-const MOST_IN_A_TURN = 256
+const MAX_LEASES_PER_TURN = 256
 
 /**
  * Leases chunks to awarded workers. Jobs share free capacity fairly, and each chunk goes to the best of three randomly
@@ -50,29 +50,29 @@ const MOST_IN_A_TURN = 256
  */
 export function leaseChunks(turn: Turn): void {
   const { jobs, jobQueue } = turn.state
-  const all = lineOf(turn.state, turn.now)
-  jobQueue.attend(all)
-  let line = all.flatMap(({ jobId }) => lessorOf(turn, jobs.get(jobId) as Job) ?? [])
+  const all = queuedJobClaims(turn.state, turn.now)
+  jobQueue.setActive(all)
+  let queue = all.flatMap(({ jobId }) => schedulableJob(turn, jobs.get(jobId) as Job) ?? [])
   let leased = 0
-  for (const lessor of line.length > 1 ? line : [])
-    for (const award of drawnAwards(lessor)) {
-      if (leased === MOST_IN_A_TURN || !leaseCheck(turn, lessor, award)) continue
-      jobQueue.charge(line, lessor)
+  for (const candidate of queue.length > 1 ? queue : [])
+    for (const award of drawnAwards(candidate)) {
+      if (leased === MAX_LEASES_PER_TURN || !leaseCheck(turn, candidate, award)) continue
+      jobQueue.charge(queue, candidate)
       leased++
     }
-  while (leased < MOST_IN_A_TURN) {
-    const next = jobQueue.next(line)
+  while (leased < MAX_LEASES_PER_TURN) {
+    const next = jobQueue.next(queue)
     if (next === undefined) return
     if (leaseNext(turn, next)) {
-      jobQueue.charge(line, next)
+      jobQueue.charge(queue, next)
       leased++
-    } else line = line.filter(lessor => lessor !== next)
+    } else queue = queue.filter(candidate => candidate !== next)
   }
 }
 
 /** Awards of workers that have capacity and were drawn to verify a chunk. */
-function drawnAwards({ job, open }: Lessor): readonly Award[] {
-  const drawn = new Set([...job.secondWorkers.values()].map(({ peer }) => peer))
+function drawnAwards({ job, open }: SchedulableJob): readonly Award[] {
+  const drawn = new Set([...job.drawnVerifiers.values()].map(({ peer }) => peer))
   return open.filter(({ worker }) => drawn.has(worker))
 }
 
@@ -80,18 +80,18 @@ function drawnAwards({ job, open }: Lessor): readonly Award[] {
  * Leases a proven worker its drawn check ahead of the job queue. Otherwise other jobs keep it busy until it is
  * skipped, which costs another run. Unproven workers mostly run checks, so they would starve the first job.
  */
-function leaseCheck(turn: Turn, { job, proven }: Lessor, award: Award): boolean {
+function leaseCheck(turn: Turn, { job, proven }: SchedulableJob, award: Award): boolean {
   const worker = turn.state.workers.get(award.worker)
-  if (worker === undefined || isNewcomer(turn, job, worker) || !canTakeLease(turn, job, award)) return false
+  if (worker === undefined || isOnProbation(turn, job, worker) || !canTakeLease(turn, job, award)) return false
   const chunk = nextChunk(turn, job, worker, proven, false)
   if (chunk !== undefined) lease(turn, job, chunk, award, worker)
   return chunk !== undefined
 }
 
-function lessorOf(turn: Turn, job: Job): Lessor | undefined {
+function schedulableJob(turn: Turn, job: Job): SchedulableJob | undefined {
   const findOpen = (): Award[] => [...job.awards.values()].filter(award => canTakeLease(turn, job, award))
   let open = findOpen()
-  if (open.length === 0 && findMoney(turn, job)) open = findOpen()
+  if (open.length === 0 && reclaimFunds(turn, job)) open = findOpen()
   if (open.length === 0) return undefined
   // recount now: hosts may have left since the last tick, and colluders need less than a tick
   if (job.record.mostHosts !== undefined) countHosts(turn, job)
@@ -112,10 +112,10 @@ function lessorOf(turn: Turn, job: Job): Lessor | undefined {
 }
 
 /** Leases one chunk; false when no worker can have one. */
-function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Lessor): boolean {
+function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: SchedulableJob): boolean {
   while (open.length > 0) {
-    const place = selectAward(turn, job, open, value, costs)
-    const award = open[place] as Award
+    const index = selectAward(turn, job, open, value, costs)
+    const award = open[index] as Award
     const worker = turn.state.workers.get(award.worker)
     const chunk =
       worker === undefined || !canTakeLease(turn, job, award)
@@ -135,7 +135,7 @@ function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Les
     }
     // swap-remove; order is irrelevant
     const last = open.pop() as Award
-    if (place < open.length) open[place] = last
+    if (index < open.length) open[index] = last
   }
   return false
 }
@@ -173,7 +173,7 @@ export function lease(
     leasedAt: turn.now,
     ahead: worker.inFlight.size / slotsOf(worker),
     // an unmeasured estimate is useless for calibration
-    ...(job.durations.count < ENOUGH_DURATIONS
+    ...(job.durations.count < MIN_DURATION_SAMPLES
       ? {}
       : { expectedMs: Math.round(estimateOf(turn.state, job, worker, chunk.input.size).plainMs) }),
     state: 'LEASED',
@@ -183,8 +183,8 @@ export function lease(
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
   job.active.add(chunk.index)
-  if (attemptsWanted(chunk) > 0) job.wanting.add(chunk.index)
-  else job.wanting.delete(chunk.index)
+  if (attemptsWanted(chunk) > 0) job.needsAttempt.add(chunk.index)
+  else job.needsAttempt.delete(chunk.index)
   job.record.executions++
   worker.inFlight.add(attemptKey(id), chunk.input.sha256, slotsOf(worker), turn.now, workMs(job))
   turn.saveChunk(job, chunk)
@@ -196,7 +196,7 @@ export function lease(
       input: refToWire(chunk.input),
       ...agreed,
       chunkSeed: chunkSeed(job.record.seed, chunk.index),
-      lotHash: lotHash(lotOf(job.record.seed, id)),
+      lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})
     }

@@ -2,39 +2,44 @@ import { LIMITS } from '../../model/limits.ts'
 import { attemptsIn } from '../attempt.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { isNamed } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 
 // An unsuccessful attempt stays in memory, with kilobytes of worker-supplied text, until its chunk is decided. Failing
 // is free for an attacker, and the coordinator reruns such chunks one at a time, if at all.
 
 /** Limits per host. Users are counted separately, since one user's app can make all hosts fail. */
-const MOST = { inJob: LIMITS.fruitlessAttemptsPerJob, forUser: LIMITS.fruitlessAttemptsPerUser } as const
-const LEFT_OVER = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
+const MAX_WASTED = { inJob: LIMITS.fruitlessAttemptsPerJob, forUser: LIMITS.fruitlessAttemptsPerUser } as const
+const WASTED_STATES = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
 /** An unknown host, whose attempts count against every host. */
-const ANY = ''
+const UNKNOWN_HOST = ''
 
 /** Recounts unsuccessful attempts. Called on every tick. */
-export function countLeftovers({ openJobs, leftovers }: CoordinatorState): void {
+export function countWastedAttempts({ openJobs, wastedAttempts: leftovers }: CoordinatorState): void {
   leftovers.clear()
   for (const job of openJobs)
     for (const chunk of chunksAt(job, triedChunks(job)))
-      for (const { network = ANY, trusted } of attemptsIn(chunk, ...LEFT_OVER))
+      for (const { network = UNKNOWN_HOST, trusted } of attemptsIn(chunk, ...WASTED_STATES))
         for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
           leftovers.set(key, (leftovers.get(key) ?? 0) + 1)
 }
 
 /** After a retry a million chunks can wait, of which few have an attempt. */
-function triedChunks({ chunks, wanting, active }: Job): ReadonlySet<number> {
+function triedChunks({ chunks, needsAttempt: wanting, active }: Job): ReadonlySet<number> {
   const tried = new Set(active)
   for (const index of wanting) if (chunks[index]?.attempts.length !== 0) tried.add(index)
   return tried
 }
 
 /** Whether an untrusted worker is barred from starting chunks. Never blocks a job with nothing in progress. */
-export function hasLeftTooMany(state: CoordinatorState, job: Job, { peer, network = ANY }: WorkerView): boolean {
-  const { leftovers } = state
-  if (leftovers.size === 0 || isNamed(state, peer) || job.wanting.size + job.active.size === 0) return false
+export function exceedsWastedAttempts(
+  state: CoordinatorState,
+  job: Job,
+  { peer, network = UNKNOWN_HOST }: WorkerView
+): boolean {
+  const { wastedAttempts: leftovers } = state
+  if (leftovers.size === 0 || isOwnOrAllowlisted(state, peer) || job.needsAttempt.size + job.active.size === 0)
+    return false
   const count = (where: string): number =>
-    [...new Set([network, ANY])].reduce((sum, host) => sum + (leftovers.get(`${host} ${where}`) ?? 0), 0)
-  return count(`job ${job.record.id}`) >= MOST.inJob || count(`user ${job.record.user}`) >= MOST.forUser
+    [...new Set([network, UNKNOWN_HOST])].reduce((sum, host) => sum + (leftovers.get(`${host} ${where}`) ?? 0), 0)
+  return count(`job ${job.record.id}`) >= MAX_WASTED.inJob || count(`user ${job.record.user}`) >= MAX_WASTED.forUser
 }

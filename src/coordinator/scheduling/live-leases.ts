@@ -4,43 +4,43 @@ import { OWNER_CODES, type Reason, reason, type ReasonCode } from '../../model/r
 import { attemptIsLive } from '../../model/states.ts'
 import { type AttemptId, attemptKey, parseAttempt } from '../../model/task.ts'
 import type { Heartbeat, Resume } from '../../protocol/control.ts'
-import { type Attempt, become, type CommittedAttempt, type RunningAttempt } from '../attempt.ts'
+import { type Attempt, transitionAttempt, type CommittedAttempt, type RunningAttempt } from '../attempt.ts'
 import { resumeStateFor } from '../../billing/coordinator/takeover.ts'
-import { chunksAt, type Found, idOf, type Job } from '../job-state.ts'
+import { chunksAt, type AttemptContext, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { DISMISSED } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { onResultsStored, reviewChunk } from '../../verification/pipeline/apply.ts'
-import { failEndlessChunk } from '../../verification/pipeline/failures.ts'
+import { failExhaustedChunk } from '../../verification/pipeline/failures.ts'
 import { recallUndecided } from '../../verification/pipeline/strikes.ts'
 import { noteUnable } from '../../verification/collusion/unable-hosts.ts'
 import { endAwards } from '../workers.ts'
 import { endAttempt, exclude, findAttempt, noteNodeFailure } from './attempts.ts'
-import { explain } from './explanations.ts'
-import { isNamed } from '../../verification/trust.ts'
+import { recordExclusionReason } from './explanations.ts'
+import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 import { DISMISSAL } from './filters.ts'
-import { noteExpiry, noteReturn } from './lease-backoff.ts'
+import { recordLeaseExpiry, recordLeaseDecline } from './lease-backoff.ts'
 
 /** A worker loses its leases after this long without a heartbeat; see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
 /** The grace period grows to this fraction of a lease's age, since a rerun would repeat all of that work. */
-const SILENT_PART = 0.1
+const GRACE_FRACTION = 0.1
 
 /** When a silent worker's attempt expires. A network change must not cost hours of work. */
 function endsAt({ config }: CoordinatorState, { leasedAt, expiresAt }: Attempt): number {
-  const heardAt = expiresAt - config.leaseTtlMs
-  return Math.max(expiresAt, heardAt + SILENT_PART * (heardAt - leasedAt))
+  const lastFrameAt = expiresAt - config.leaseTtlMs
+  return Math.max(expiresAt, lastFrameAt + GRACE_FRACTION * (lastFrameAt - leasedAt))
 }
 
 export function onLeaseAck(turn: Turn, worker: string, id: AttemptId | undefined): void {
   const found = findAttempt(turn.state, worker, id)
   if (found?.attempt.state !== 'LEASED') return
-  become<RunningAttempt>(found.attempt, idOf(found), { state: 'RUNNING' })
+  transitionAttempt<RunningAttempt>(found.attempt, idOf(found), { state: 'RUNNING' })
   found.attempt.expiresAt = turn.now + turn.state.config.leaseTtlMs
 }
 
 /** Decline reasons unrelated to the chunk. The worker may lease it after bidding again. */
-const NOT_NOW: readonly ReasonCode[] = [
+const TRANSIENT_DECLINES: readonly ReasonCode[] = [
   'DRAINING',
   'BUSY',
   'CREDIT_LIMIT',
@@ -54,11 +54,11 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   const found = findAttempt(turn.state, worker, id)
   if (found === undefined || !attemptIsLive(found.attempt.state)) return
   const { job, chunk } = found
-  if (NOT_NOW.includes(why.code)) {
-    if (!turn.state.ownMachines.has(worker)) noteReturn(turn, job, worker)
+  if (TRANSIENT_DECLINES.includes(why.code)) {
+    if (!turn.state.ownMachines.has(worker)) recordLeaseDecline(turn, job, worker)
     job.awards.delete(worker)
     // it still counts as a potential verifier
-    if (why.code === 'CREDIT_LIMIT') explain(turn.state, job, worker, [why])
+    if (why.code === 'CREDIT_LIMIT') recordExclusionReason(turn.state, job, worker, [why])
     // bound the delay, or all other bids would expire and leave the job to colluders
     job.nextRoundAt = Math.max(job.nextRoundAt, Math.min(turn.now, job.askedAt + REOPEN_MS) + REOPEN_MS)
   } else {
@@ -79,7 +79,7 @@ export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): v
  * Reconciles live attempts after a reconnect. Those that the worker lost are requeued without waiting for expiry.
  * @returns surviving committed attempts, whose reveals must be requested again
  */
-export function onResume(turn: Turn, worker: string, resume: Resume): readonly Found<CommittedAttempt>[] {
+export function onResume(turn: Turn, worker: string, resume: Resume): readonly AttemptContext<CommittedAttempt>[] {
   const { known, unknown } = renewLeases(turn, worker, resume.live)
   const kept = new Set(known.map(found => attemptKey(idOf(found))))
   for (const key of [...(turn.state.workers.get(worker)?.inFlight ?? [])]) {
@@ -87,21 +87,22 @@ export function onResume(turn: Turn, worker: string, resume: Resume): readonly F
     const found = findAttempt(turn.state, worker, parseAttempt(key))
     if (found === undefined || !attemptIsLive(found.attempt.state)) continue
     // back off, or a worker that loses every lease would keep getting the same chunks
-    noteExpiry(turn, found.job, worker)
+    recordLeaseExpiry(turn, found.job, worker)
     endAttempt(turn, found, 'EXPIRED', reason('LEASE_LOST', 'the worker came back without this attempt'))
   }
   turn.send(worker, { resumeReply: { ...resumeStateFor(turn.state, worker), drop: unknown } })
-  return known.filter((found): found is Found<CommittedAttempt> => found.attempt.state === 'COMMITTED')
+  return known.filter((found): found is AttemptContext<CommittedAttempt> => found.attempt.state === 'COMMITTED')
 }
 
 function renewLeases(turn: Turn, worker: string, live: readonly AttemptId[]) {
-  const known: Found[] = []
+  const known: AttemptContext[] = []
   const unknown: AttemptId[] = []
   for (const id of live) {
     const found = findAttempt(turn.state, worker, id)
     if (found === undefined) unknown.push(id)
     else {
-      if (found.attempt.state === 'LEASED') become<RunningAttempt>(found.attempt, idOf(found), { state: 'RUNNING' })
+      if (found.attempt.state === 'LEASED')
+        transitionAttempt<RunningAttempt>(found.attempt, idOf(found), { state: 'RUNNING' })
       found.attempt.expiresAt = turn.now + turn.state.config.leaseTtlMs
       known.push(found)
     }
@@ -110,7 +111,7 @@ function renewLeases(turn: Turn, worker: string, live: readonly AttemptId[]) {
 }
 
 /** Extends deadlines after the coordinator was suspended or overloaded and could not receive heartbeats. */
-export function extendWaits(job: Job, ms: number): void {
+export function extendLeaseDeadlines(job: Job, ms: number): void {
   for (const { attempts } of chunksAt(job, job.active))
     for (const attempt of attempts) {
       if (!attemptIsLive(attempt.state)) continue
@@ -144,17 +145,17 @@ function recallLeases(turn: Turn, peer: string, why: Reason): void {
  * committed attempts, which take no slot and so can be hoarded: a late reveal would overturn a decided chunk, and a
  * comparator would wait for a revealed result's files.
  */
-export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
+export function recallOnTrustLoss(turn: Turn, isLost: (attempt: Attempt, job: Job) => boolean): void {
   const why = reason('NOT_TRUSTED', 'it is no longer an own or trusted worker')
   for (const job of turn.state.openJobs)
     for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
       const lost = chunk.attempts.filter(attempt => isLost(attempt, job))
-      const wasShown = lost.some(({ state }) => state === 'REVEALED')
+      const wasRevealed = lost.some(({ state }) => state === 'REVEALED')
       recallUndecided(turn, job, [chunk], attempt => lost.includes(attempt), why)
       // a trusted worker's files never time out, so it could stall the job for a day and then have wrong results
       // accepted
       const unavailableAt = lost.filter(({ state }) => state === 'VERIFIED').map(({ worker }) => worker)
-      if (wasShown && unavailableAt.length === 0) reviewChunk(turn, job, chunk)
+      if (wasRevealed && unavailableAt.length === 0) reviewChunk(turn, job, chunk)
       if (unavailableAt.length === 0) continue
       const about = { jobId: job.record.id, chunk: chunk.index, value: chunk.value ?? '' }
       onResultsStored(turn, job, { kind: 'results-stored', ...about, stored: false, unavailableAt })
@@ -165,11 +166,11 @@ export function recallTrust(turn: Turn, isLost: (attempt: Attempt, job: Job) => 
  * Recalls workers removed from the allowlist since the last start. With replicas none decides alone, but each counts
  * as a host.
  */
-export function recallFormerlyNamed(turn: Turn): void {
+export function recallDelistedWorkers(turn: Turn): void {
   const { state } = turn
-  recallTrust(turn, ({ worker, trusted, own }, { record }) => {
-    const wasNamed = trusted || own === true || record.spec.config.trust === 'private'
-    return wasNamed && worker !== state.self && !isNamed(state, worker)
+  recallOnTrustLoss(turn, ({ worker, trusted, own }, { record }) => {
+    const wasAllowlisted = trusted || own === true || record.spec.config.trust === 'private'
+    return wasAllowlisted && worker !== state.self && !isOwnOrAllowlisted(state, worker)
   })
 }
 
@@ -193,11 +194,11 @@ export function expireAttempts(turn: Turn, job: Job): void {
         noteNodeFailure(turn, job, attempt.worker)
       }
       const silent = ((turn.now - attempt.expiresAt + turn.state.config.leaseTtlMs) / 1000).toFixed(1)
-      noteExpiry(turn, job, attempt.worker)
+      recordLeaseExpiry(turn, job, attempt.worker)
       // require a new bid: a dead connection looks alive for a while, and further leases would expire too
       job.awards.delete(attempt.worker)
       endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', reason('LEASE_EXPIRED', `no heartbeat for ${silent} s`))
-      failEndlessChunk(turn, job, chunk, 'LEASE_EXPIRED')
+      failExhaustedChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }
   }
 }
@@ -209,7 +210,7 @@ function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boo
   // allow one second per megabyte for the image transfer
   const imageMs = image === undefined ? 0 : imageBytes(image) / 1000
   // messages sent during the coordinator's downtime have yet to arrive
-  const since = Math.max(attempt.leasedAt, state.heardSince)
+  const since = Math.max(attempt.leasedAt, state.responsiveSince)
   const lateMs = now - since - record.spec.config.taskTimeout * 1000 - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs

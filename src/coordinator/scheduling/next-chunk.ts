@@ -1,21 +1,16 @@
 import { awaitsIngest } from '../../model/pending-hash.ts'
-import { isNewcomer } from '../../verification/policy.ts'
+import { isOnProbation } from '../../verification/policy.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isTurnOf, mayCheck, provenAwards, wantsProven } from '../../verification/collusion/checkers.ts'
+import { winsDraw, mayCheck, provenAwards, isReservedForProven } from '../../verification/collusion/checkers.ts'
 import { chunkNumericClass } from '../../verification/comparability.ts'
-import { mayShowItsTime, needsCreditForChecks } from '../../verification/collusion/credit.ts'
+import { mayStartTimingRun, needsCreditForChecks } from '../../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
-import { hasLeftTooMany } from './leftovers.ts'
-import {
-  mayBegin,
-  mayBeginAnother,
-  strangersHaveTheirShare,
-  wouldBegin
-} from '../../verification/collusion/newcomers.ts'
+import { exceedsWastedAttempts } from './leftovers.ts'
+import { mayBegin, mayBeginAnother, isUnprovenShareUsed, wouldBegin } from '../../verification/collusion/newcomers.ts'
 import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
-import { isFull } from './work-left.ts'
+import { isAtParallelLimit } from './work-left.ts'
 
 /** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
@@ -25,31 +20,31 @@ const MAX_WAITING = 256
 /**
  * Picks a worker's next chunk, preferring started chunks over fresh ones.
  * @param proven see `provenAwards`
- * @param begins whether a chunk that this worker starts can be decided; it may always join a started one
+ * @param canStart whether a chunk that this worker starts can be decided; it may always join a started one
  */
 export function nextChunk(
   turn: Turn,
   job: Job,
   worker: WorkerView,
   proven: () => readonly WorkerView[],
-  begins: boolean
+  canStart: boolean
 ): Chunk | undefined {
   if (!hasRunsLeft(turn, job, worker)) return undefined
-  const isStranger = isNewcomer(turn, job, worker)
-  const hasPlace = !isFull(job)
-  let looked = 0
-  for (const index of isStranger ? waitingForNewcomer(turn, job, worker, proven) : job.wanting) {
+  const isUnprovenWorker = isOnProbation(turn, job, worker)
+  const hasCapacity = !isAtParallelLimit(job)
+  let examined = 0
+  for (const index of isUnprovenWorker ? waitingForUnproven(turn, job, worker, proven) : job.needsAttempt) {
     const chunk = job.chunks[index]
     if (chunk === undefined) continue
-    const isOpen = (begins || chunkNumericClass(chunk) !== undefined) && (hasPlace || job.active.has(index))
+    const isOpen = (canStart || chunkNumericClass(chunk) !== undefined) && (hasCapacity || job.active.has(index))
     if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
-      const byProven = wantsProven(turn, job, chunk, proven)
-      if (!(isStranger && byProven) && isTurnOf(turn, job, chunk, worker, proven, byProven)) return chunk
+      const byProven = isReservedForProven(turn, job, chunk, proven)
+      if (!(isUnprovenWorker && byProven) && winsDraw(turn, job, chunk, worker, proven, byProven)) return chunk
     }
-    if (++looked >= LOOK_AHEAD) break
+    if (++examined >= LOOK_AHEAD) break
   }
-  if (!begins || !hasPlace || (isStranger && strangersHaveTheirShare(turn, job, proven()))) return undefined
-  if (!hasFresh(turn, job, worker) || (isStranger && !mayBeginAnother(turn, job, worker))) return undefined
+  if (!canStart || !hasCapacity || (isUnprovenWorker && isUnprovenShareUsed(turn, job, proven()))) return undefined
+  if (!hasFresh(turn, job, worker) || (isUnprovenWorker && !mayBeginAnother(turn, job, worker))) return undefined
   return job.chunks[job.freshFrom++]
 }
 
@@ -57,38 +52,39 @@ export function nextChunk(
  * Waiting chunks within an unproven worker's limits. The checks that raise those limits may be behind thousands of
  * other chunks.
  */
-function* waitingForNewcomer(
+function* waitingForUnproven(
   turn: Turn,
   job: Job,
   worker: WorkerView,
   proven: () => readonly WorkerView[]
 ): Generator<number> {
   let refused = 0
-  for (const index of job.wanting) {
+  for (const index of job.needsAttempt) {
     if (mayBegin(turn, job, job.chunks[index] as Chunk, worker, proven)) yield index
     else if (++refused >= LOOK_AHEAD) break
   }
   if (refused < LOOK_AHEAD) return
-  const waiting = (factsOf(turn, job).begunAndWaiting ??= [...job.active].filter(index => job.wanting.has(index)))
-  for (const index of waiting) if (job.wanting.has(index) && !wouldBegin(job.chunks[index] as Chunk)) yield index
+  const waiting = (factsOf(turn, job).begunAndWaiting ??= [...job.active].filter(index => job.needsAttempt.has(index)))
+  for (const index of waiting) if (job.needsAttempt.has(index) && !wouldBegin(job.chunks[index] as Chunk)) yield index
 }
 
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
-  const { freshFrom, chunks, wanting, active } = job
-  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING || hasLeftTooMany(turn.state, job, worker)) return false
+  const { freshFrom, chunks, needsAttempt: wanting, active } = job
+  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING || exceedsWastedAttempts(turn.state, job, worker))
+    return false
   if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { mostUndecided, isFairDraw } = factsOf(turn, job)
   if (mostUndecided === Infinity) return true
-  const hasPlace = active.size < mostUndecided || mayShowItsTime(turn, job, worker, active.size - mostUndecided)
-  return hasPlace && isFairDraw(chunks[freshFrom] as Chunk)
+  const hasCapacity = active.size < mostUndecided || mayStartTimingRun(turn, job, worker, active.size - mostUndecided)
+  return hasCapacity && isFairDraw(chunks[freshFrom] as Chunk)
 }
 
 /** Whether one of these workers may start a fresh chunk. */
 export function canBeginFresh(turn: Turn, job: Job, workers: readonly WorkerView[]): boolean {
-  if (isFull(job)) return false
-  const isForStrangers = !strangersHaveTheirShare(turn, job, provenAwards(turn, job))
+  if (isAtParallelLimit(job)) return false
+  const allowsUnproven = !isUnprovenShareUsed(turn, job, provenAwards(turn, job))
   const isAllowed = (worker: WorkerView): boolean =>
-    !isNewcomer(turn, job, worker) || (isForStrangers && mayBeginAnother(turn, job, worker))
+    !isOnProbation(turn, job, worker) || (allowsUnproven && mayBeginAnother(turn, job, worker))
   return workers.some(worker => hasFresh(turn, job, worker) && isAllowed(worker) && hasRunsLeft(turn, job, worker))
 }

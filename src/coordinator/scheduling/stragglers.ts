@@ -1,4 +1,4 @@
-import { isStraggler, mostCopies } from '../../market/auction.ts'
+import { isStraggler, maxSpeculativeCopies } from '../../market/auction.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { once } from '../../util/once.ts'
 import { drawByHost, independentAmong } from '../../verification/collusion/hosts.ts'
@@ -13,17 +13,17 @@ import { onResultsStored } from '../../verification/pipeline/apply.ts'
 import { overdueFiles } from '../../verification/pipeline/awaited-files.ts'
 import { startReferenceRun } from '../../verification/pipeline/reference-runs.ts'
 import { slotsOf } from '../workers.ts'
-import { drawChecker } from '../../verification/collusion/check-draws.ts'
+import { drawVerifier } from '../../verification/collusion/check-draws.ts'
 import { chunkNumericClass, comparesBytes, isComparable, workerClass } from '../../verification/comparability.ts'
-import { hostsThere, runsOnCredit, workersThere } from '../../verification/collusion/credit.ts'
+import { presentHostCount, runsOnCredit, presentWorkers } from '../../verification/collusion/credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
-import { usualMsOf, workMs } from './estimates.ts'
+import { robustDurationMs, workMs } from './estimates.ts'
 import { lease } from './leases.ts'
 import { usualCheckMs } from '../../verification/collusion/left-out.ts'
-import { mayCheck, provenAwards, provenCheckers } from '../../verification/collusion/checkers.ts'
+import { mayCheck, provenAwards, provenVerifiers } from '../../verification/collusion/checkers.ts'
 import { mayBegin } from '../../verification/collusion/newcomers.ts'
-import { longestPatienceOf } from '../../verification/collusion/turn-facts.ts'
-import { isFull } from './work-left.ts'
+import { maxVerifierTimeout } from '../../verification/collusion/turn-facts.ts'
+import { isAtParallelLimit } from './work-left.ts'
 
 /**
  * Speculative execution: near the end of a job, or when most hosts are idle, copies stragglers to free slots. The
@@ -31,7 +31,7 @@ import { isFull } from './work-left.ts'
  * threshold is much higher.
  */
 export function copyStragglers(turn: Turn, job: Job): void {
-  const hasMore = job.wanting.size > 0 || (job.freshFrom < job.chunks.length && !isFull(job))
+  const hasMore = job.needsAttempt.size > 0 || (job.freshFrom < job.chunks.length && !isAtParallelLimit(job))
   if (job.active.size === 0 || (hasMore && !areMostIdle(turn, job))) return
   const free = [...job.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
   // the common case; scanning all chunks on every tick would dominate CPU time
@@ -39,13 +39,13 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const late = lateWorkers(turn, job)
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
-  let budget = mostCopies(slots)
-  const there = workersThere(turn.state, job)
+  let budget = maxSpeculativeCopies(slots)
+  const present = presentWorkers(turn.state, job)
   // forged results are fast and could make every honest check look late
-  const checkMs = usualCheckMs(turn.state, job, there) ?? longestPatienceOf(job)
+  const checkMs = usualCheckMs(turn.state, job, present) ?? maxVerifierTimeout(job)
   // they could also exhaust honest workers' credit with copies
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
-  const runMs = (isOnCredit ? usualMsOf(job, there) : undefined) ?? job.durations.value
+  const runMs = (isOnCredit ? robustDurationMs(job, present) : undefined) ?? job.durations.value
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
     for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
@@ -59,16 +59,16 @@ export function copyStragglers(turn: Turn, job: Job): void {
     if (ages.length === 0) continue
     const copies = Math.max(0, openAttempts(chunk).length - chunk.quorum)
     const ageMs = copies === 0 ? Math.max(...ages) : Math.min(...ages)
-    const patience = PATIENCE ** (copies + (comparesBytes(job) ? 0 : 2))
-    if (!isStraggler(ageMs / patience, checks.length > 0 ? checkMs : runMs)) {
+    const delayFactor = COPY_BACKOFF_FACTOR ** (copies + (comparesBytes(job) ? 0 : 2))
+    if (!isStraggler(ageMs / delayFactor, checks.length > 0 ? checkMs : runMs)) {
       if (copies > 0) budget--
       continue
     }
     if (budget <= 0) continue
-    const award = copyist(turn, job, chunk, idle, checks.length > 0)
+    const award = drawCopyWorker(turn, job, chunk, idle, checks.length > 0)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) {
-      if (isStraggler(ageMs / PATIENCE, workMs(job))) copyHere(turn, job, chunk, idle)
+      if (isStraggler(ageMs / COPY_BACKOFF_FACTOR, workMs(job))) copyOnCoordinator(turn, job, chunk, idle)
       continue
     }
     lease(turn, job, chunk, award, worker)
@@ -87,14 +87,14 @@ export function copyStragglers(turn: Turn, job: Job): void {
  * Runs a very late chunk on the coordinator if all idle workers share its holder's host (as relayed peers do) or have
  * another numeric class. Otherwise one worker could block the job by holding a few chunks.
  */
-function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): void {
+function copyOnCoordinator(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): void {
   const { state } = turn
   if (!canRunReference(state, job) || chunk.attempts.some(({ worker }) => worker === state.self)) return
-  const isKeptOut = (worker: WorkerView): boolean =>
+  const isIneligible = (worker: WorkerView): boolean =>
     !isComparable(chunk, workerClass(job, worker)) ||
     openAttempts(chunk).some(attempt => isOfHost(attempt, worker.network))
   const workers = idle.flatMap(({ worker }) => state.workers.get(worker) ?? [])
-  if (workers.some(isKeptOut) && !canBeTaken(state, job, chunk)) startReferenceRun(turn, job, chunk)
+  if (workers.some(isIneligible) && !canBeTaken(state, job, chunk)) startReferenceRun(turn, job, chunk)
 }
 
 /**
@@ -104,7 +104,7 @@ function copyHere(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[]): v
 function areMostIdle({ state }: Turn, job: Job): boolean {
   const workers = participants(state, job)
   const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.awards.has(peer))
-  return 2 * independentAmong(idle) > hostsThere(state, job)
+  return 2 * independentAmong(idle) > presentHostCount(state, job)
 }
 
 function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {
@@ -127,24 +127,30 @@ function waitedFor(attempt: Attempt, now: number): number | undefined {
 }
 
 /** Backoff factor for successive copies, since an accomplice may withhold a copy too. */
-const PATIENCE = 4
+const COPY_BACKOFF_FACTOR = 4
 
 /**
  * Draws a worker for a copy, preferring proven ones, whose results need no replica.
  * @param isCheck the copy replaces a check, so the draw includes busy workers
  */
-function copyist(turn: Turn, job: Job, chunk: Chunk, idle: readonly Award[], isCheck: boolean): Award | undefined {
+function drawCopyWorker(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  idle: readonly Award[],
+  isCheck: boolean
+): Award | undefined {
   const allProven = once(() => provenAwards(turn, job))
-  const able = idle.flatMap(award => {
+  const eligible = idle.flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
     // it may have got a copy just now
     if (!hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return []
     const isAllowed = mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, allProven)
     return isAllowed && canAfford(turn, job, award) ? [worker] : []
   })
-  const checkers = new Set(able.length > 1 ? provenCheckers(turn, job, chunk, allProven) : [])
-  const proven = able.filter(worker => checkers.has(worker))
-  const [all, ready] = proven.length > 0 ? [[...checkers], proven] : [participants(turn.state, job), able]
-  const drawn = isCheck ? drawChecker(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
+  const verifiers = new Set(eligible.length > 1 ? provenVerifiers(turn, job, chunk, allProven) : [])
+  const proven = eligible.filter(worker => verifiers.has(worker))
+  const [all, ready] = proven.length > 0 ? [[...verifiers], proven] : [participants(turn.state, job), eligible]
+  const drawn = isCheck ? drawVerifier(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
   return drawn === undefined ? undefined : job.awards.get(drawn.peer)
 }

@@ -5,16 +5,16 @@ import { LIMITS } from '../../model/limits.ts'
 import {
   type ContainerTask,
   type HostTask,
-  LEAST_MEMORY_MIB,
+  MIN_APP_MEMORY_MIB,
   type Limits,
-  ranOf,
+  provenanceHashesOf,
   type TaskSpec
 } from '../../model/task.ts'
 import type { Attestation } from '../../verification/rules/commitment.ts'
-import { type Found, idOf } from '../job-state.ts'
+import { type AttemptContext, idOf } from '../job-state.ts'
 
 /** A block's container or host settings; empty for other platforms. */
-export function surroundingsOf(
+export function platformSettingsOf(
   block: Block,
   images: JobSpec['images']
 ): { container?: ContainerTask; host?: HostTask } {
@@ -47,8 +47,11 @@ function hostTaskOf({ platform_config: config, device_requirements: { min_cpu: c
 }
 
 /** The job's spec as it was for the app at this index of its app history. */
-export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 'earlier'>>(spec: T, place: number): T {
-  const earlier = spec.earlier?.[place]
+export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 'earlier'>>(
+  spec: T,
+  appIndex: number
+): T {
+  const earlier = spec.earlier?.[appIndex]
   if (earlier === undefined) return spec
   return {
     ...spec,
@@ -60,7 +63,7 @@ export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 
 
 /** The task spec that all of a job's chunks share and workers fetch. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
-  const { container } = surroundingsOf(spec.app, spec.images)
+  const { container } = platformSettingsOf(spec.app, spec.images)
   // without GPUs: older workers reject unknown fields, so workers take them from the announcement
   const host = spec.app.manifest.platform === 'host' ? hostTaskOf(spec.app.manifest) : undefined
   return {
@@ -86,11 +89,11 @@ export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images
 /** The statement that the worker of this attempt signs: what it ran, and the result. */
 export function attestationOf(
   self: string,
-  found: Found,
+  found: AttemptContext,
   result: { readonly value: string; readonly exitCode: number }
 ): Attestation {
   const { job, chunk, attempt } = found
-  job.ran ??= ranOf(taskOf(job.record.spec, job.record.chunkCount))
+  job.ran ??= provenanceHashesOf(taskOf(job.record.spec, job.record.chunkCount))
   return {
     inputHash: chunk.input.sha256,
     ...idOf(found),
@@ -104,7 +107,7 @@ export function attestationOf(
 }
 
 export function appMemoryMiB({ manifest }: Block): number {
-  return Math.max(LEAST_MEMORY_MIB, Math.ceil((manifest.device_requirements.min_memory ?? 0) * 1024))
+  return Math.max(MIN_APP_MEMORY_MIB, Math.ceil((manifest.device_requirements.min_memory ?? 0) * 1024))
 }
 
 /** The limits of one run of the job's app, wherever it runs. */

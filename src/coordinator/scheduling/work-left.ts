@@ -1,4 +1,4 @@
-import { byTurn, type Claim } from '../../market/job-queue.ts'
+import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
 import { plannedReplicas } from '../../verification/policy.ts'
@@ -8,14 +8,14 @@ import { slotsOf } from '../workers.ts'
 import { paceOf, workMs } from './estimates.ts'
 
 /** Recent jobs of an app used to estimate chunk durations. */
-const MOST_EARLIER = 3
+const MAX_EARLIER_JOBS = 3
 
 /** Learns from earlier jobs of the same app: its chunks tend to be alike. */
 export function learnFromEarlierJobs(state: CoordinatorState, job: Job): void {
   const alike = [...state.jobs.values()]
     .filter(other => other !== job && other.appClass === job.appClass && other.durations.count > 0)
     .sort((a, b) => b.record.createdAt - a.record.createdAt)
-    .slice(0, MOST_EARLIER)
+    .slice(0, MAX_EARLIER_JOBS)
   job.earlier = {
     jobs: alike.length,
     durations: new Median(
@@ -54,10 +54,10 @@ export function machineMsLeft(job: Job): number {
 }
 
 /** Window of past usage that counts towards a user's fair share. */
-const LATELY_MS = 86_400_000
+const USAGE_WINDOW_MS = 86_400_000
 
 /** Jobs with pending chunks, in scheduling order. */
-export function lineOf(state: CoordinatorState, now: number): readonly Claim[] {
+export function queuedJobClaims(state: CoordinatorState, now: number): readonly Claim[] {
   const waiting = [...state.openJobs].filter(
     job => (job.record.state === 'RUNNING' || job.record.state === 'STALLED') && pendingChunks(job) > 0
   )
@@ -65,7 +65,7 @@ export function lineOf(state: CoordinatorState, now: number): readonly Claim[] {
   if (new Set(waiting.map(({ record }) => record.user)).size > 1) {
     for (const job of state.jobs.values()) {
       const { user, executions, endedAt = now } = job.record
-      if (now - endedAt > LATELY_MS) continue
+      if (now - endedAt > USAGE_WINDOW_MS) continue
       const leftMs = jobEnded(job.record.state) ? 0 : machineMsLeft(job)
       userMs.set(user, (userMs.get(user) ?? 0) + executions * usualRunMs(job) + leftMs)
     }
@@ -78,19 +78,19 @@ export function lineOf(state: CoordinatorState, now: number): readonly Claim[] {
       priority: job.record.spec.config.priority ?? 0,
       leftMs: machineMsLeft(job)
     }))
-    .sort(byTurn)
+    .sort(compareClaims)
 }
 
 export function pendingChunks(job: Job): number {
-  return job.wanting.size + job.chunks.length - job.freshFrom
+  return job.needsAttempt.size + job.chunks.length - job.freshFrom
 }
 
 /** Estimated leases needed for the pending chunks. */
 export function executionsWanted(job: Job): number {
-  return job.wanting.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
+  return job.needsAttempt.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
 }
 
 /** Whether the job has reached its parallelism limit. */
-export function isFull({ record, active }: Job): boolean {
+export function isAtParallelLimit({ record, active }: Job): boolean {
   return active.size >= (record.spec.config.parallel ?? Infinity)
 }

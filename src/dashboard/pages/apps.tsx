@@ -1,21 +1,21 @@
 import { Button, Stack, Switch, Text } from '@mantine/core'
 import { Box, Play } from 'lucide-react'
 import { Link } from 'wouter'
-import { ask, Refusal } from '../connection.ts'
-import { type CatalogItem, useAnswer, useWhose } from '../data.ts'
+import { requestApi, ApiRequestError } from '../connection.ts'
+import { type CatalogItem, useApiQuery, useOwnerLabel } from '../data.ts'
 import { act, showDone, showError } from '../parts/act.ts'
-import { chosenFolder, droppedFolder, packed } from '../parts/block-upload.ts'
+import { chosenFolder, droppedFolder, packBlockUpload } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
-import { Rows } from '../parts/rows.tsx'
+import { DataTable } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { Answer, Empty, sentence } from '../parts/states.tsx'
-import { PLATFORM_WORDS } from '../words.ts'
+import { QueryView, Empty, sentence } from '../parts/states.tsx'
+import { PLATFORM_LABELS } from '../words.ts'
 
 const KINDS = { app: 'App', partitioner: 'Partitioner', assembler: 'Assembler' } as const
 
 export function AppsPage() {
-  const apps = useAnswer<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
-  const engines = useAnswer<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
+  const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
+  const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
   const [builtin, pushed] = [true, false].map(isBuiltin =>
     (engines.data?.engines ?? []).filter(({ platform }) => (platform === 'builtin') === isBuiltin)
   )
@@ -33,7 +33,7 @@ export function AppsPage() {
       <Stack gap="lg">
         <DropBlock />
         <Panel title="Yours">
-          <Answer of={apps}>{({ apps: all }) => <Blocks blocks={[...all, ...(pushed ?? [])]} />}</Answer>
+          <QueryView of={apps}>{({ apps: all }) => <Blocks blocks={[...all, ...(pushed ?? [])]} />}</QueryView>
         </Panel>
         <div className="pair">
           <BuiltIn title="Built-in partitioners" engines={builtin} kind="partitioner" />
@@ -51,18 +51,18 @@ function DropBlock() {
   const push = async (folder: ReturnType<typeof droppedFolder>): Promise<void> => {
     try {
       const { name, files } = await folder
-      const { kind, data, leftOut } = await packed(files)
+      const { kind, data, leftOut } = await packBlockUpload(files)
       // Ask now: no approval is requested for blocks already on the coordinator.
-      const { isUnisolated } = await ask<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
+      const { isUnisolated } = await requestApi<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
       if (isUnisolated && !isTrusted(UNISOLATED)) return
       const hidden =
         leftOut === undefined ? '' : `. Hidden files such as ${leftOut} need "nightshift app push --hidden"`
       const [path, done] = [`/v1/dev/${kind}`, `Pushed and ready to use${hidden}`]
       // That approval covers all other risks.
-      await ask('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
+      await requestApi('POST', path, isUnisolated ? { data } : { data, untrustedFolder: name }).then(
         () => showDone(done),
         async (error: unknown) => {
-          if (!(error instanceof Refusal) || error.code !== 'NS_E_ISOLATION') showError(error)
+          if (!(error instanceof ApiRequestError) || error.code !== 'NS_E_ISOLATION') showError(error)
           else if (isTrusted(error.message)) await act('POST', path, done, { data })
         }
       )
@@ -91,7 +91,7 @@ function DropBlock() {
 }
 
 function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
-  const whose = useWhose()
+  const ownerLabel = useOwnerLabel()
   if (blocks.length === 0)
     return (
       <Empty icon={<Box />} title="None yet">
@@ -99,7 +99,7 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
       </Empty>
     )
   return (
-    <Rows
+    <DataTable
       label="Apps and engines"
       rows={blocks}
       idOf={({ id }) => id}
@@ -109,7 +109,7 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
           show: ({ name, owner, version, description }) => (
             <>
               <Text size="sm" fw={550}>
-                {whose(name, owner)}{' '}
+                {ownerLabel(name, owner)}{' '}
                 <Text span size="sm" c="dimmed" fw={400}>
                   {version}
                 </Text>
@@ -121,7 +121,7 @@ function Blocks({ blocks }: { blocks: readonly CatalogItem[] }) {
           )
         },
         { title: 'Kind', isExtra: true, width: 150, show: ({ type }) => KINDS[type] },
-        { title: 'Runs in', isExtra: true, width: 170, show: ({ platform }) => PLATFORM_WORDS[platform] ?? platform },
+        { title: 'Runs in', isExtra: true, width: 170, show: ({ platform }) => PLATFORM_LABELS[platform] ?? platform },
         {
           title: 'Active',
           width: 130,

@@ -3,22 +3,22 @@ import { Play, Plus } from 'lucide-react'
 import { lazy, Suspense, useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import type { MachineView } from '../../coordinator/reports/views.ts'
-import { ask } from '../connection.ts'
-import { type ListedJob, useAnswer } from '../data.ts'
-import { useSeen } from '../live.ts'
+import { requestApi } from '../connection.ts'
+import { type ListedJob, useApiQuery } from '../data.ts'
+import { useLiveState } from '../live.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
-import { conditionOf, Houses, nameOf } from '../parts/houses.tsx'
+import { machineStatusLabel, MachineGrid, nameOf } from '../parts/houses.tsx'
 import { JobProgressBar, JobStateBadge, State } from '../parts/job-state.tsx'
-import { Rows } from '../parts/rows.tsx'
+import { DataTable } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { FailureNotice, Quiet, sentence, Waiting } from '../parts/states.tsx'
+import { FailureNotice, MutedText, sentence, LoadingIndicator } from '../parts/states.tsx'
 import { byc, count, countOf, duration, isRunning, short, since, stateOf, type Tone } from '../words.ts'
-import { type JobListAnswer, useFoundJobs, useJobColumns } from './jobs/jobs.tsx'
+import { type JobListResponse, useFilteredJobs, useJobColumns } from './jobs/jobs.tsx'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
 
 /** Keeps the rest of the page visible. */
-const MOST_PROBLEMS = 5
+const MAX_PROBLEMS = 5
 
 /** Active and failed jobs are queried separately, since they may not be among the latest. */
 const OPEN = {
@@ -27,11 +27,11 @@ const OPEN = {
 }
 
 export function HomePage() {
-  const list = useAnswer<JobListAnswer>('/v1/computing/jobs?brief=true&limit=6')
-  const open = useFoundJobs(OPEN)
-  const { jobs: live, machines: seen, rates } = useSeen()
+  const list = useApiQuery<JobListResponse>('/v1/computing/jobs?brief=true&limit=6')
+  const open = useFilteredJobs(OPEN)
+  const { jobs: live, machines: seen, rates } = useLiveState()
   const columns = useJobColumns()
-  if (list.data === undefined) return list.error === null ? <Waiting /> : <FailureNotice error={list.error} />
+  if (list.data === undefined) return list.error === null ? <LoadingIndicator /> : <FailureNotice error={list.error} />
   const jobs = list.data.data.map(job => live.get(job.id) ?? job)
   const listed = new Set(jobs.map(({ id }) => id))
   const older = (open.data?.data ?? []).filter(({ id }) => !listed.has(id)).map(job => live.get(job.id) ?? job)
@@ -55,22 +55,22 @@ export function HomePage() {
         {problems.length > 0 && (
           <Panel title="Needs attention">
             <Stack gap="sm">
-              {problems.slice(0, MOST_PROBLEMS).map(({ href, tone, state, title, text }) => (
+              {problems.slice(0, MAX_PROBLEMS).map(({ href, tone, state, title, text }) => (
                 <div key={href + title} className="attention">
                   <State tone={tone}>{state}</State>
                   <div>
                     <Link href={href} className="row-name">
                       {title}
                     </Link>
-                    <Quiet lineClamp={2}>{text}</Quiet>
+                    <MutedText lineClamp={2}>{text}</MutedText>
                   </div>
                 </div>
               ))}
-              {problems.length > MOST_PROBLEMS && (
-                <Quiet>
-                  And {count(problems.length - MOST_PROBLEMS)} more: see <Link href="/jobs">all jobs</Link> and{' '}
+              {problems.length > MAX_PROBLEMS && (
+                <MutedText>
+                  And {count(problems.length - MAX_PROBLEMS)} more: see <Link href="/jobs">all jobs</Link> and{' '}
                   <Link href="/machines">all machines</Link>.
-                </Quiet>
+                </MutedText>
               )}
             </Stack>
           </Panel>
@@ -85,18 +85,24 @@ export function HomePage() {
               </Stack>
             </Panel>
             <Panel title="Chunks per second" aside={<Text className="numbers">{short(rates[1].at(-1) ?? 0)}</Text>}>
-              <Suspense fallback={<Waiting />}>
+              <Suspense fallback={<LoadingIndicator />}>
                 <RateChart label="Chunks per second" data={rates} />
               </Suspense>
             </Panel>
           </SimpleGrid>
         )}
         <Panel title="Machines" aside={<AddMachineButton />}>
-          {seen === undefined ? <Waiting /> : machines.length === 0 ? <NoMachines /> : <Houses machines={machines} />}
+          {seen === undefined ? (
+            <LoadingIndicator />
+          ) : machines.length === 0 ? (
+            <NoMachines />
+          ) : (
+            <MachineGrid machines={machines} />
+          )}
         </Panel>
         {jobs.length > 0 && (
           <Panel title="Latest jobs" aside={<Link href="/jobs">All jobs</Link>}>
-            <Rows
+            <DataTable
               label="Latest jobs"
               rows={jobs}
               columns={columns}
@@ -132,10 +138,10 @@ function RunningJob({ job }: { job: ListedJob }) {
         <JobStateBadge job={job} />
       </Group>
       <JobProgressBar job={job} />
-      <Quiet mt={6} className="numbers">
+      <MutedText mt={6} className="numbers">
         {count(run?.chunks.done ?? 0)} of {countOf(run?.chunks.total ?? 0, 'chunk')}
         {left}, {byc(run?.cost ?? 0)}
-      </Quiet>
+      </MutedText>
     </div>
   )
 }
@@ -174,7 +180,8 @@ function problemOfMachine(machine: MachineView): Problem | undefined {
       title: `${nameOf(machine)} is offline`,
       text: `Last seen ${since(machine.since)}. Turn it on, or run "nightshift doctor" there to find the cause.`
     }
-  if (machine.banned) return { href, tone: 'bad', state: 'Banned', title: nameOf(machine), text: conditionOf(machine) }
+  if (machine.banned)
+    return { href, tone: 'bad', state: 'Banned', title: nameOf(machine), text: machineStatusLabel(machine) }
   return undefined
 }
 
@@ -185,7 +192,10 @@ function Welcome() {
   const [isStarting, setIsStarting] = useState(false)
   const start = async (): Promise<void> => {
     setIsStarting(true)
-    await ask<{ job: ListedJob }>('POST', '/v1/computing/sample').then(({ job }) => go(`/jobs/${job.id}`), setError)
+    await requestApi<{ job: ListedJob }>('POST', '/v1/computing/sample').then(
+      ({ job }) => go(`/jobs/${job.id}`),
+      setError
+    )
     setIsStarting(false)
   }
   return (
@@ -210,4 +220,6 @@ function Welcome() {
   )
 }
 
-const NoMachines = () => <Quiet>No machine has joined yet. Add the first one: jobs wait until there is one.</Quiet>
+const NoMachines = () => (
+  <MutedText>No machine has joined yet. Add the first one: jobs wait until there is one.</MutedText>
+)

@@ -3,13 +3,13 @@ import { KeyRound, Lock } from 'lucide-react'
 import { useState } from 'react'
 import type { KeyView, SecretView } from '../../server/api/routes/accounts.ts'
 import { apiUrl } from '../connection.ts'
-import { useAnswer, useMe } from '../data.ts'
+import { useApiQuery, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Command, quotedForPasting } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
-import { Rows } from '../parts/rows.tsx'
+import { DataTable } from '../parts/rows.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { Answer, Empty, Notice, Quiet } from '../parts/states.tsx'
+import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
 import { moment, since } from '../words.ts'
 
 /** The user's API keys and storage secrets. */
@@ -41,7 +41,7 @@ const LIFETIMES = [
 ]
 
 export function KeyList({ userId }: { userId: string }) {
-  const keys = useAnswer<{ apiKeys: readonly KeyView[] }>('/v1/auth/api_keys?everybody=true')
+  const keys = useApiQuery<{ apiKeys: readonly KeyView[] }>('/v1/auth/api_keys?everybody=true')
   const [name, setName] = useState('')
   const [days, setDays] = useState<string | null>('90')
   const [made, setMade] = useState<string>()
@@ -57,12 +57,12 @@ export function KeyList({ userId }: { userId: string }) {
   }
   return (
     <Stack>
-      <Answer of={keys}>
+      <QueryView of={keys}>
         {({ apiKeys }) => {
           const own = apiKeys.filter(key => key.userId === userId && !key.revoked)
-          if (own.length === 0) return <Quiet>There is no key yet.</Quiet>
+          if (own.length === 0) return <MutedText>There is no key yet.</MutedText>
           return (
-            <Rows
+            <DataTable
               label="Keys"
               rows={own}
               idOf={({ id }) => id}
@@ -90,7 +90,7 @@ export function KeyList({ userId }: { userId: string }) {
             />
           )
         }}
-      </Answer>
+      </QueryView>
       <form
         onSubmit={event => {
           event.preventDefault()
@@ -113,7 +113,7 @@ export function KeyList({ userId }: { userId: string }) {
       </form>
       <Modal opened={made !== undefined} onClose={() => setMade(undefined)} title="The new key" size="lg">
         {made !== undefined && (
-          <HandOver name="the person who needs it" apiKey={made} onDone={() => setMade(undefined)} />
+          <NewKeyNotice name="the person who needs it" apiKey={made} onDone={() => setMade(undefined)} />
         )}
       </Modal>
     </Stack>
@@ -121,7 +121,7 @@ export function KeyList({ userId }: { userId: string }) {
 }
 
 /** Shows a new key once, with instructions for using it. */
-export function HandOver({ name, apiKey, onDone }: { name: string; apiKey: string; onDone: () => void }) {
+export function NewKeyNotice({ name, apiKey, onDone }: { name: string; apiKey: string; onDone: () => void }) {
   const isLocal = ['127.0.0.1', 'localhost', '[::1]'].includes(location.hostname)
   return (
     <Stack>
@@ -151,7 +151,7 @@ const TYPES = [
 ]
 
 function Secrets() {
-  const secrets = useAnswer<{ secrets: readonly SecretView[] }>('/v1/auth/secrets')
+  const secrets = useApiQuery<{ secrets: readonly SecretView[] }>('/v1/auth/secrets')
   return (
     <Panel
       title="Secrets"
@@ -161,7 +161,7 @@ function Secrets() {
         </DialogButton>
       }
     >
-      <Answer of={secrets}>
+      <QueryView of={secrets}>
         {({ secrets: all }) =>
           all.length === 0 ? (
             <Empty icon={<Lock />} title="Nothing is stored">
@@ -169,7 +169,7 @@ function Secrets() {
               again.
             </Empty>
           ) : (
-            <Rows
+            <DataTable
               label="Stored secrets"
               rows={all}
               idOf={({ id, secretType }) => `${secretType} ${id}`}
@@ -194,7 +194,7 @@ function Secrets() {
             />
           )
         }
-      </Answer>
+      </QueryView>
     </Panel>
   )
 }

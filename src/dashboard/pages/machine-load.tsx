@@ -2,29 +2,29 @@ import { Link } from 'wouter'
 import type { MachineActivity } from '../../coordinator/reports/machine-load.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { LoadSample } from '../../model/machine-load.ts'
-import { useAnswer } from '../data.ts'
-import { useSeen } from '../live.ts'
+import { useApiQuery } from '../data.ts'
+import { useLiveState } from '../live.ts'
 import { RateChart } from '../parts/rate-chart.tsx'
-import { Rows } from '../parts/rows.tsx'
+import { DataTable } from '../parts/rows.tsx'
 import { Panel, Section } from '../parts/shell.tsx'
-import { Answer, Quiet } from '../parts/states.tsx'
+import { QueryView, MutedText } from '../parts/states.tsx'
 import { count, countOf, duration, memory, shortId } from '../words.ts'
 
 const POLL_MS = 3000
 
 /** A machine's load over time, and the tasks that it is running. */
 export function LoadPanels({ machine }: { machine: MachineView }) {
-  const activity = useAnswer<MachineActivity>(`/v1/computing/machines/${machine.peer}/load`, POLL_MS)
-  const { jobs } = useSeen()
+  const activity = useApiQuery<MachineActivity>(`/v1/computing/machines/${machine.peer}/load`, POLL_MS)
+  const { jobs } = useLiveState()
   const running = activity.data?.running ?? []
   return (
     <>
       <Panel title="Load">
-        <Answer of={activity}>{({ samples }) => <Charts samples={samples} slots={machine.slots} />}</Answer>
+        <QueryView of={activity}>{({ samples }) => <Charts samples={samples} slots={machine.slots} />}</QueryView>
       </Panel>
       {running.length > 0 && (
         <Panel title="Running now">
-          <Rows
+          <DataTable
             label="Running now"
             rows={running}
             idOf={({ jobId, chunk }) => `${jobId}/${chunk}`}
@@ -48,11 +48,11 @@ export function LoadPanels({ machine }: { machine: MachineView }) {
 
 function Charts({ samples, slots }: { samples: readonly LoadSample[]; slots: number }) {
   const last = samples.at(-1)
-  if (last === undefined) return <Quiet>Waiting for its first heartbeat.</Quiet>
+  if (last === undefined) return <MutedText>Waiting for its first heartbeat.</MutedText>
   const { cpuPercent, otherCpuPercent = 0, memoryUsedMiB = 0, memoryTotalMiB = 0 } = last
   const chart = (title: string, now: string, max: number, valueOf: (sample: LoadSample) => number | undefined) => (
     <Section title={title}>
-      <Quiet className="numbers">{now}</Quiet>
+      <MutedText className="numbers">{now}</MutedText>
       <RateChart
         label={title}
         max={max}
@@ -64,7 +64,9 @@ function Charts({ samples, slots }: { samples: readonly LoadSample[]; slots: num
     <div className="measures">
       {chart('Chunks running', `${last.chunks} of ${countOf(slots, 'slot')}`, slots, ({ chunks }) => chunks)}
       {cpuPercent === undefined ? (
-        <Quiet>This worker does not report its CPU and memory use. Only the owner’s up-to-date machines do.</Quiet>
+        <MutedText>
+          This worker does not report its CPU and memory use. Only the owner’s up-to-date machines do.
+        </MutedText>
       ) : (
         <>
           {chart('CPU, %', `${cpuPercent} %, other programs ${otherCpuPercent} %`, 100, sample => sample.cpuPercent)}

@@ -3,17 +3,17 @@ import { Cpu, Ellipsis } from 'lucide-react'
 import { Link } from 'wouter'
 import type { MachineRecord, MachineView } from '../../coordinator/reports/views.ts'
 import { shortPeer } from '../../model/words.ts'
-import { isUnknown } from '../connection.ts'
-import { useAnswer, useMe } from '../data.ts'
-import { useSeen } from '../live.ts'
+import { isNotFoundError } from '../connection.ts'
+import { useApiQuery, useMe } from '../data.ts'
+import { useLiveState } from '../live.ts'
 import { act } from '../parts/act.ts'
 import { AddMachineButton } from '../parts/add-machine.tsx'
-import { conditionOf, Houses, inOrder, nameOf } from '../parts/houses.tsx'
+import { machineStatusLabel, MachineGrid, sortMachines, nameOf } from '../parts/houses.tsx'
 import { State } from '../parts/job-state.tsx'
-import { type Column, Rows } from '../parts/rows.tsx'
-import { Facts, Figure, NotThere, PageHead, Panel } from '../parts/shell.tsx'
-import { Answer, Empty, sentence, Waiting } from '../parts/states.tsx'
-import { byc, count, countOf, memory, moment, PLATFORM_WORDS, since, type Tone } from '../words.ts'
+import { type Column, DataTable } from '../parts/rows.tsx'
+import { Facts, StatTile, NotFoundPage, PageHead, Panel } from '../parts/shell.tsx'
+import { QueryView, Empty, sentence, LoadingIndicator } from '../parts/states.tsx'
+import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone } from '../words.ts'
 import { LoadPanels } from './machine-load.tsx'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
@@ -69,16 +69,18 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
 
 export function MachinesPage() {
   const { isOwner } = useMe()
-  const { machines: seen } = useSeen()
-  const machines = inOrder([...(seen?.values() ?? [])])
-  const here = machines.filter(({ connected }) => connected)
-  const cores = here.reduce((sum, machine) => sum + machine.cores, 0)
+  const { machines: seen } = useLiveState()
+  const machines = sortMachines([...(seen?.values() ?? [])])
+  const onlineMachines = machines.filter(({ connected }) => connected)
+  const cores = onlineMachines.reduce((sum, machine) => sum + machine.cores, 0)
   return (
     <>
       <PageHead
         title="Machines"
         about={
-          here.length === 0 ? undefined : `${countOf(here.length, 'machine')} online, with ${countOf(cores, 'core')}`
+          onlineMachines.length === 0
+            ? undefined
+            : `${countOf(onlineMachines.length, 'machine')} online, with ${countOf(cores, 'core')}`
         }
         commands={{
           'All machines': 'nightshift node list',
@@ -88,7 +90,7 @@ export function MachinesPage() {
         <AddMachineButton isMain />
       </PageHead>
       {seen === undefined ? (
-        <Waiting />
+        <LoadingIndicator />
       ) : machines.length === 0 ? (
         <Panel>
           <Empty icon={<Cpu />} title="No machine has joined yet">
@@ -98,10 +100,10 @@ export function MachinesPage() {
       ) : (
         <Stack gap="lg">
           <Panel title="Right now">
-            <Houses machines={machines} />
+            <MachineGrid machines={machines} />
           </Panel>
           <Panel>
-            <Rows
+            <DataTable
               label="Machines"
               rows={machines}
               columns={columnsFor(isOwner)}
@@ -170,12 +172,12 @@ function byName(passes: MachineRecord['passes']): readonly (readonly [app: strin
 }
 
 export function MachinePage({ peer }: { peer: string }) {
-  const record = useAnswer<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`, 5000)
-  const live = useSeen().machines?.get(peer)
+  const record = useApiQuery<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}`, 5000)
+  const live = useLiveState().machines?.get(peer)
   const { isAdmin } = useMe()
-  if (isUnknown(record.error)) return <NotThere what="machine" href="/machines" place="All machines" />
+  if (isNotFoundError(record.error)) return <NotFoundPage what="machine" href="/machines" place="All machines" />
   return (
-    <Answer of={record}>
+    <QueryView of={record}>
       {({ machine: known, passes, incidents }) => {
         const machine = live ?? known
         const name = nameOf(machine)
@@ -186,7 +188,9 @@ export function MachinePage({ peer }: { peer: string }) {
               about={
                 <Group gap="xs">
                   <MachineState machine={machine} />
-                  {conditionOf(machine) !== stateOf(machine)[0] && <Text size="sm">{conditionOf(machine)}</Text>}
+                  {machineStatusLabel(machine) !== stateOf(machine)[0] && (
+                    <Text size="sm">{machineStatusLabel(machine)}</Text>
+                  )}
                 </Group>
               }
               commands={{
@@ -215,13 +219,13 @@ export function MachinePage({ peer }: { peer: string }) {
               )}
               <Panel>
                 <div className="figures">
-                  <Figure name="Running" of={count(machine.slots)}>
+                  <StatTile name="Running" of={count(machine.slots)}>
                     {count(machine.running)}
-                  </Figure>
-                  <Figure name="Queued">{count(machine.queued)}</Figure>
-                  <Figure name="Accepted results">{count(machine.accepted)}</Figure>
-                  <Figure name="Wrong results">{count(machine.strikes)}</Figure>
-                  <Figure name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</Figure>
+                  </StatTile>
+                  <StatTile name="Queued">{count(machine.queued)}</StatTile>
+                  <StatTile name="Accepted results">{count(machine.accepted)}</StatTile>
+                  <StatTile name="Wrong results">{count(machine.strikes)}</StatTile>
+                  <StatTile name={machine.own ? 'Worked for you' : 'Earned'}>{byc(machine.earned)}</StatTile>
                 </div>
               </Panel>
               {machine.connected && <LoadPanels machine={machine} />}
@@ -233,7 +237,7 @@ export function MachinePage({ peer }: { peer: string }) {
                     Disk: memory(machine.diskMiB),
                     ...(machine.gpus.length === 0 ? {} : { GPUs: machine.gpus.join(', ') }),
                     Platforms:
-                      machine.platforms.map(platform => PLATFORM_WORDS[platform] ?? platform).join(', ') ||
+                      machine.platforms.map(platform => PLATFORM_LABELS[platform] ?? platform).join(', ') ||
                       'nothing yet',
                     Trust: machine.own
                       ? 'your own machine'
@@ -247,7 +251,7 @@ export function MachinePage({ peer }: { peer: string }) {
               </Panel>
               {Object.keys(passes).length > 0 && (
                 <Panel title="Results by app">
-                  <Rows
+                  <DataTable
                     label="Apps"
                     rows={byName(passes)}
                     idOf={([app]) => app}
@@ -260,7 +264,7 @@ export function MachinePage({ peer }: { peer: string }) {
               )}
               {incidents.length > 0 && (
                 <Panel title="Incidents">
-                  <Rows
+                  <DataTable
                     label="Incidents"
                     rows={incidents}
                     idOf={incident => JSON.stringify(incident)}
@@ -283,6 +287,6 @@ export function MachinePage({ peer }: { peer: string }) {
           </>
         )
       }}
-    </Answer>
+    </QueryView>
   )
 }

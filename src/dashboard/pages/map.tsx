@@ -4,10 +4,10 @@ import { useEffect, useRef, useState } from 'react'
 import type { MapLine } from '../../server/api/routes/map.ts'
 import type { MapParameters } from '../../model/map.ts'
 import { counted } from '../../model/words.ts'
-import { lines, Refusal } from '../connection.ts'
+import { lines, ApiRequestError } from '../connection.ts'
 import { quotedForPasting } from '../parts/command.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
-import { FailureNotice, Quiet } from '../parts/states.tsx'
+import { FailureNotice, MutedText } from '../parts/states.tsx'
 
 const MAX_OUTPUT_CHARS = 100_000
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)' } }
@@ -24,7 +24,8 @@ interface Run {
 const IDLE: Run = { isRunning: false, ended: 0, output: '', status: [] }
 
 function withLine(run: Run, line: MapLine): Run {
-  if ('error' in line) return { ...run, error: new Refusal(line.error.message, line.error.code, line.error.remedy) }
+  if ('error' in line)
+    return { ...run, error: new ApiRequestError(line.error.message, line.error.code, line.error.remedy) }
   if ('waiting' in line) return { ...run, status: [line.waiting ?? 'Running'] }
   if ('summary' in line) {
     const { succeeded, skipped, total, filesWritten, notices } = line.summary
@@ -109,7 +110,7 @@ export function MapPage() {
           </Panel>
           <Panel title="Output">
             <Stack gap="sm">
-              <Quiet>Leaving this page stops the run. Finished commands keep their results.</Quiet>
+              <MutedText>Leaving this page stops the run. Finished commands keep their results.</MutedText>
               {run.error === undefined ? (
                 run.status.map(text => <Text key={text}>{text}</Text>)
               ) : (

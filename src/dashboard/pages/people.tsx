@@ -2,23 +2,23 @@ import { Button, Drawer, Group, NumberInput, Select, Stack, TextInput } from '@m
 import { UserPlus } from 'lucide-react'
 import { useState } from 'react'
 import type { UserView } from '../../server/api/routes/accounts.ts'
-import { useAnswer } from '../data.ts'
+import { useApiQuery } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Bars, lastMonths } from '../parts/bars.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
 import { State } from '../parts/job-state.tsx'
-import { type Column, Rows } from '../parts/rows.tsx'
+import { type Column, DataTable } from '../parts/rows.tsx'
 import { PageHead, Panel, Section } from '../parts/shell.tsx'
-import { Answer, Quiet } from '../parts/states.tsx'
+import { QueryView, MutedText } from '../parts/states.tsx'
 import { byc, chips, since } from '../words.ts'
-import { HandOver, KeyList } from './keys.tsx'
+import { NewKeyNotice, KeyList } from './keys.tsx'
 
 const thisMonth = (): string => new Date().toISOString().slice(0, 7)
 const isAdmin = ({ role }: UserView): boolean => role === 'ROLE_ADMIN'
 const nameOf = ({ id, displayName }: UserView): string => (id === 'local' ? 'You, the owner' : displayName)
 
 export function PeoplePage() {
-  const people = useAnswer<{ users: readonly UserView[] }>('/v1/auth/users', 10_000)
+  const people = useApiQuery<{ users: readonly UserView[] }>('/v1/auth/users', 10_000)
   const [shown, setShown] = useState<string>()
   const columns: readonly Column<UserView>[] = [
     {
@@ -59,29 +59,29 @@ export function PeoplePage() {
           'Create their API key': 'nightshift key create laptop --user ada'
         }}
       >
-        <AddPerson />
+        <AddUser />
       </PageHead>
       <Panel>
-        <Answer of={people}>
+        <QueryView of={people}>
           {({ users }) => (
             <>
-              <Rows
+              <DataTable
                 label="Users"
                 rows={users}
                 columns={columns}
                 idOf={({ id }) => id}
                 onOpen={({ id }) => setShown(id)}
               />
-              <Person user={users.find(({ id }) => id === shown)} onClose={() => setShown(undefined)} />
+              <UserDrawer user={users.find(({ id }) => id === shown)} onClose={() => setShown(undefined)} />
             </>
           )}
-        </Answer>
+        </QueryView>
       </Panel>
     </>
   )
 }
 
-function Person({ user, onClose }: { user: UserView | undefined; onClose: () => void }) {
+function UserDrawer({ user, onClose }: { user: UserView | undefined; onClose: () => void }) {
   return (
     <Drawer
       opened={user !== undefined}
@@ -90,18 +90,18 @@ function Person({ user, onClose }: { user: UserView | undefined; onClose: () => 
       size="lg"
       title={user === undefined ? '' : nameOf(user)}
     >
-      {user !== undefined && <PersonPage key={user.id} user={user} />}
+      {user !== undefined && <UserDetails key={user.id} user={user} />}
     </Drawer>
   )
 }
 
-function PersonPage({ user }: { user: UserView }) {
+function UserDetails({ user }: { user: UserView }) {
   const path = `/v1/auth/users/${user.id}`
   return (
     <Stack gap="xl">
       <Section title="Spending, in BYC">
         {Object.keys(user.spent).length === 0 ? (
-          <Quiet>Nothing so far.</Quiet>
+          <MutedText>Nothing so far.</MutedText>
         ) : (
           <Bars label="Cost by month" bars={lastMonths(6, month => Number(user.spent[month] ?? 0), chips)} />
         )}
@@ -168,15 +168,15 @@ function AmountForm({ label, description, first, verb, onSend }: AmountFormProps
   )
 }
 
-function AddPerson() {
+function AddUser() {
   return (
     <DialogButton label="Add a user" leftSection={<UserPlus size={16} />}>
-      {close => <NewPerson onDone={close} />}
+      {close => <NewUser onDone={close} />}
     </DialogButton>
   )
 }
 
-function NewPerson({ onDone }: { onDone: () => void }) {
+function NewUser({ onDone }: { onDone: () => void }) {
   const [name, setName] = useState('')
   const [role, setRole] = useState<string | null>('member')
   const [limit, setLimit] = useState<number | string>(100)
@@ -197,7 +197,7 @@ function NewPerson({ onDone }: { onDone: () => void }) {
     const made = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', '', { name: 'first key', userId: id })
     setKey(made?.apiKey)
   }
-  if (key !== undefined) return <HandOver name={name} apiKey={key} onDone={onDone} />
+  if (key !== undefined) return <NewKeyNotice name={name} apiKey={key} onDone={onDone} />
   return (
     <DialogForm verb="Add and create a key" isReady={id !== ''} onSend={add}>
       <TextInput

@@ -3,17 +3,17 @@ import { useState } from 'react'
 import { role, signIn } from '../connection.ts'
 import { Command } from '../parts/command.tsx'
 import { Brand } from '../parts/shell.tsx'
-import { FailureNotice, Quiet } from '../parts/states.tsx'
+import { FailureNotice, MutedText } from '../parts/states.tsx'
 
 /** @param problem why the sign-in link failed */
 export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn: () => void }) {
   const [apiKey, setApiKey] = useState('')
   const [error, setError] = useState(problem)
-  const [isAsking, setIsAsking] = useState(false)
+  const [isSubmitting, setIsSubmitting] = useState(false)
   const submit = async (): Promise<void> => {
-    setIsAsking(true)
+    setIsSubmitting(true)
     await signIn({ apiKey }).then(onSignedIn, setError)
-    setIsAsking(false)
+    setIsSubmitting(false)
   }
   return (
     <main className="sign-in">
@@ -23,9 +23,9 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
           <Title order={1} size="h3">
             Sign in
           </Title>
-          <Quiet mt={4}>
+          <MutedText mt={4}>
             On the machine where this {role} runs, this command opens the dashboard and signs you in:
-          </Quiet>
+          </MutedText>
         </div>
         <Command text={role === 'worker' ? 'nightshift open --worker' : 'nightshift open'} />
         {role === 'coordinator' && (
@@ -43,7 +43,7 @@ export function SignIn({ problem, onSignedIn }: { problem?: unknown; onSignedIn:
                 value={apiKey}
                 onChange={event => setApiKey(event.currentTarget.value)}
               />
-              <Button type="submit" loading={isAsking} disabled={apiKey.trim() === ''}>
+              <Button type="submit" loading={isSubmitting} disabled={apiKey.trim() === ''}>
                 Sign in
               </Button>
             </Stack>

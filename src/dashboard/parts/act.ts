@@ -1,5 +1,5 @@
 import { notifications } from '@mantine/notifications'
-import { ask, Refusal } from '../connection.ts'
+import { requestApi, ApiRequestError } from '../connection.ts'
 import { refresh } from '../data.ts'
 import { sentence } from './states.tsx'
 
@@ -17,7 +17,7 @@ export async function act<T = object>(
   body?: unknown
 ): Promise<T | undefined> {
   try {
-    const answer = await ask<T>(method, path, body)
+    const answer = await requestApi<T>(method, path, body)
     showDone(done)
     return answer ?? ({} as T)
   } catch (error) {
@@ -32,7 +32,7 @@ export function showDone(message: string): void {
 }
 
 export function showError(error: unknown): void {
-  const { message, remedy } = error instanceof Refusal ? error : { message: String(error), remedy: undefined }
+  const { message, remedy } = error instanceof ApiRequestError ? error : { message: String(error), remedy: undefined }
   notifications.show({
     color: 'red',
     title: sentence(message),

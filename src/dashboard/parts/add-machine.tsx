@@ -2,14 +2,14 @@ import { Box, Group, Loader, QRCode, Stack, Text } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { Plus } from 'lucide-react'
 import { useState } from 'react'
-import { ask } from '../connection.ts'
+import { requestApi } from '../connection.ts'
 import { useMe } from '../data.ts'
-import { useSeen } from '../live.ts'
+import { useLiveState } from '../live.ts'
 import { moment } from '../words.ts'
 import { Command } from './command.tsx'
 import { DialogButton } from './dialog.tsx'
 import { nameOf } from './houses.tsx'
-import { Answer, Quiet } from './states.tsx'
+import { QueryView, MutedText } from './states.tsx'
 
 /** Shows the join command for a new machine. Administrators only. */
 export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
@@ -31,7 +31,7 @@ export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
 const FRESH_MS = 600_000
 
 function HowToJoin() {
-  const { machines } = useSeen()
+  const { machines } = useLiveState()
   // Own machines only: an untrusted worker could connect under the expected name.
   const here = [...(machines?.values() ?? [])].filter(({ connected, own }) => connected && own)
   const [before] = useState(() => new Set(here.map(({ peer }) => peer)))
@@ -40,11 +40,11 @@ function HowToJoin() {
     staleTime: FRESH_MS,
     refetchInterval: FRESH_MS,
     queryFn: async ({ signal }) =>
-      await ask<{ code: string; endsAt: number }>('POST', '/v1/computing/join-codes', {}, signal)
+      await requestApi<{ code: string; endsAt: number }>('POST', '/v1/computing/join-codes', {}, signal)
   })
   const joined = here.filter(({ peer }) => !before.has(peer))
   return (
-    <Answer of={code}>
+    <QueryView of={code}>
       {({ code: text, endsAt }) => (
         <Stack>
           <Text size="sm">Install Nightshift on the other machine, and paste this there:</Text>
@@ -53,16 +53,16 @@ function HowToJoin() {
             <Box visibleFrom="sm">
               <QRCode value={text} size={150} role="img" aria-label="Join code as a QR code" className="qr" />
             </Box>
-            <Quiet>
+            <MutedText>
               This code serves any number of machines until {moment(endsAt)}. Each of them will be trusted as yours, so
               keep the code to yourself.
-            </Quiet>
+            </MutedText>
           </Group>
           <div role="status">
             {joined.length === 0 ? (
               <Group gap="xs">
                 <Loader size="xs" />
-                <Quiet>Waiting for it to join</Quiet>
+                <MutedText>Waiting for it to join</MutedText>
               </Group>
             ) : (
               joined.map(machine => (
@@ -74,6 +74,6 @@ function HowToJoin() {
           </div>
         </Stack>
       )}
-    </Answer>
+    </QueryView>
   )
 }

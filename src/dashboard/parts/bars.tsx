@@ -9,7 +9,7 @@ interface Bar {
 
 /** A bar chart, marked up as a list for screen readers. */
 export function Bars({ label, bars }: { label: string; bars: readonly Bar[] }) {
-  const most = Math.max(...bars.map(({ value }) => value), Number.MIN_VALUE)
+  const maxValue = Math.max(...bars.map(({ value }) => value), Number.MIN_VALUE)
   return (
     <ul className="bars" aria-label={label}>
       {bars.map(({ name, value, text }) => (
@@ -17,7 +17,10 @@ export function Bars({ label, bars }: { label: string; bars: readonly Bar[] }) {
           <Text size="xs" className="numbers" c="dimmed">
             {value === 0 ? '' : text}
           </Text>
-          <i style={{ height: `${Math.max(value === 0 ? 1 : 4, (value / most) * 100)}%` }} data-none={value === 0} />
+          <i
+            style={{ height: `${Math.max(value === 0 ? 1 : 4, (value / maxValue) * 100)}%` }}
+            data-none={value === 0}
+          />
           <Text size="xs" c="dimmed" className="numbers">
             {name}
           </Text>

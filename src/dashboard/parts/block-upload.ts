@@ -2,7 +2,7 @@ import { createTar } from 'nanotar'
 import { isHiddenInApp } from '../../model/app-files.ts'
 
 /** Size limit for packing in the browser. Larger directories need the CLI. */
-const MOST = 64 * 1024 * 1024
+const MAX_BYTES = 64 * 1024 * 1024
 
 interface FolderFile {
   /** relative to the directory */
@@ -57,12 +57,12 @@ interface Packed {
  * Packs a block directory for the API and detects its kind. Hidden files are excluded, since untrusted workers may
  * receive the app. Throws a user-facing error if it is not a block.
  */
-export async function packed(all: readonly FolderFile[]): Promise<Packed> {
+export async function packBlockUpload(all: readonly FolderFile[]): Promise<Packed> {
   const files = all.filter(({ path }) => !isHiddenInApp(path))
   const leftOut = all.find(({ path }) => isHiddenInApp(path) && /^app\/(?!.*\.(DS_Store$|git\/))/.test(path))?.path
   const manifest = files.find(({ path }) => path === 'manifest.json')
   if (manifest === undefined) throw new Error('This folder has no manifest.json, so it is not an app or engine')
-  if (files.reduce((sum, { file }) => sum + file.size, 0) > MOST)
+  if (files.reduce((sum, { file }) => sum + file.size, 0) > MAX_BYTES)
     throw new Error('This folder is too large for the browser: use "nightshift app push" instead')
   const text = (await manifest.file.text()).toLowerCase()
   const kind = /"type"\s*:\s*"(partitioner|assembler)"/.test(text) ? 'engines' : 'apps'

@@ -1,12 +1,12 @@
 import { ActionIcon, Button, CopyButton, Group, Popover, Stack, Tooltip } from '@mantine/core'
 import { Check, Copy, SquareTerminal } from 'lucide-react'
-import { Quiet } from './states.tsx'
+import { MutedText } from './states.tsx'
 
 /** A command with a button that copies it. */
 export function Command({ text, label }: { text: string; label?: string }) {
   return (
     <div>
-      {label !== undefined && <Quiet mb={4}>{label}</Quiet>}
+      {label !== undefined && <MutedText mb={4}>{label}</MutedText>}
       <Group wrap="nowrap" gap={6} align="flex-start">
         <pre className="log" style={{ flex: 1, padding: '8px 12px' }} tabIndex={0}>
           {text}

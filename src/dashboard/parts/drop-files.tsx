@@ -2,7 +2,7 @@ import { CloseButton, Group, Text } from '@mantine/core'
 import { FileUp } from 'lucide-react'
 import { type ReactNode, useState } from 'react'
 import { bytes, countOf } from '../words.ts'
-import { Quiet } from './states.tsx'
+import { MutedText } from './states.tsx'
 
 interface DropAreaProps {
   readonly icon: ReactNode
@@ -34,7 +34,7 @@ export function DropArea({ icon, label, onDrop, children }: DropAreaProps) {
       <Text fw={550} mt={6}>
         {label}
       </Text>
-      <Quiet>or click to browse</Quiet>
+      <MutedText>or click to browse</MutedText>
       {children}
     </label>
   )

@@ -1,32 +1,32 @@
 import { Text } from '@mantine/core'
 import { Link } from 'wouter'
 import { shortPeer } from '../../model/words.ts'
-import { useAnswer } from '../data.ts'
-import { isSharedName, useSeen } from '../live.ts'
+import { useApiQuery } from '../data.ts'
+import { isSharedName, useLiveState } from '../live.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
 import type { Column } from './rows.tsx'
 import { sentence } from './states.tsx'
 import { countOf, since } from '../words.ts'
 
 /** Larger machines show their full slot count only as text. */
-const MOST_WINDOWS = 32
+const MAX_WINDOWS = 32
 
 /** Draws each machine as a house, with a lit window per running task. */
-export function Houses({ machines }: { machines: readonly MachineView[] }) {
+export function MachineGrid({ machines }: { machines: readonly MachineView[] }) {
   return (
     <div className="houses">
-      {inOrder(machines).map(machine => (
+      {sortMachines(machines).map(machine => (
         <Link key={machine.peer} href={`/machines/${machine.peer}`} className="house" data-away={!machine.connected}>
           <Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>
             {nameOf(machine)}
           </Text>
           <span className="windows" aria-hidden>
-            {Array.from({ length: Math.min(MOST_WINDOWS, Math.max(machine.slots, machine.running)) }, (_, i) => (
+            {Array.from({ length: Math.min(MAX_WINDOWS, Math.max(machine.slots, machine.running)) }, (_, i) => (
               <i key={i} data-lit={i < machine.running || undefined} />
             ))}
           </span>
           <Text size="xs" className="condition">
-            {conditionOf(machine)}
+            {machineStatusLabel(machine)}
           </Text>
         </Link>
       ))}
@@ -35,7 +35,7 @@ export function Houses({ machines }: { machines: readonly MachineView[] }) {
 }
 
 /** Connected machines first, then by name. */
-export const inOrder = (machines: readonly MachineView[]): readonly MachineView[] =>
+export const sortMachines = (machines: readonly MachineView[]): readonly MachineView[] =>
   [...machines].sort((a, b) => Number(b.connected) - Number(a.connected) || nameOf(a).localeCompare(nameOf(b)))
 
 /** Adds the short id where the name alone is ambiguous. */
@@ -45,7 +45,7 @@ export function nameOf({ name, peer }: MachineView): string {
 }
 
 export function MachineLink({ peer }: { peer: string }) {
-  const machine = useSeen().machines?.get(peer)
+  const machine = useLiveState().machines?.get(peer)
   if (machine === undefined) return <UnlistedMachine peer={peer} />
   return (
     <Link href={`/machines/${peer}`} className="row-name" title={nameOf(machine)}>
@@ -56,7 +56,7 @@ export function MachineLink({ peer }: { peer: string }) {
 
 /** The coordinator runs chunks too, but has no machine page. */
 function UnlistedMachine({ peer }: { peer: string }) {
-  const self = useAnswer<{ peerId: string }>('/v1/computing/status').data?.peerId
+  const self = useApiQuery<{ peerId: string }>('/v1/computing/status').data?.peerId
   return <span>{peer === self ? 'Coordinator' : `Machine ${shortPeer(peer)}`}</span>
 }
 
@@ -66,7 +66,7 @@ export const MACHINE_COLUMN: Column<{ readonly worker: string }> = {
 }
 
 /** A short status text. */
-export function conditionOf(machine: MachineView): string {
+export function machineStatusLabel(machine: MachineView): string {
   if (machine.banned) return 'Banned for wrong results'
   if (machine.dismissed && machine.running === 0) return 'Gets no more work'
   if (!machine.connected) return `Offline${machine.since === undefined ? '' : `, last seen ${since(machine.since)}`}`

@@ -1,5 +1,5 @@
 import type { ListedJob } from '../data.ts'
-import { count, jobTone, jobWord, progressOf, type Tone } from '../words.ts'
+import { count, jobTone, jobStateLabel, progressOf, type Tone } from '../words.ts'
 
 export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   <span className="state" data-tone={tone}>
@@ -8,7 +8,7 @@ export const State = ({ tone, children }: { tone: Tone; children: string }) => (
 )
 
 export const JobStateBadge = ({ job }: { job: Pick<ListedJob, 'run'> }) => (
-  <State tone={jobTone(job)}>{jobWord(job)}</State>
+  <State tone={jobTone(job)}>{jobStateLabel(job)}</State>
 )
 
 export function JobProgressBar({ job }: { job: ListedJob }) {

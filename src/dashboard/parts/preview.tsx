@@ -2,7 +2,7 @@ import { Table } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import type { Result } from '../data.ts'
-import { Answer, Quiet } from './states.tsx'
+import { QueryView, MutedText } from './states.tsx'
 
 type Kind = 'picture' | 'sound' | 'video' | 'table' | 'text'
 
@@ -23,15 +23,15 @@ const KINDS: readonly (readonly [endings: RegExp, kind: Kind, type: string])[] =
 ]
 
 /** Preview limits. Media files are fetched whole; text is truncated. */
-const MOST_MEDIA = 100_000_000
-const MOST_TEXT = 200_000
-const MOST_ROWS = 100
+const MAX_MEDIA_BYTES = 100_000_000
+const MAX_TEXT_BYTES = 200_000
+const MAX_ROWS = 100
 /** A line full of commas would otherwise freeze the page for minutes. */
-const MOST_COLUMNS = 200
+const MAX_COLUMNS = 200
 
 export function previewKindOf({ name, size }: Result): Kind | undefined {
   const kind = KINDS.find(([endings]) => endings.test(name))?.[1]
-  return kind !== 'table' && kind !== 'text' && Number(size) > MOST_MEDIA ? undefined : kind
+  return kind !== 'table' && kind !== 'text' && Number(size) > MAX_MEDIA_BYTES ? undefined : kind
 }
 
 /**
@@ -42,7 +42,11 @@ export function Preview({ result }: { result: Result }) {
   const kind = previewKindOf(result)
   if (kind === 'table' || kind === 'text') return <TextPreview result={result} isTable={kind === 'table'} />
   if (kind !== undefined) return <MediaPreview result={result} kind={kind} />
-  return <Quiet>{Number(result.size) > MOST_MEDIA ? 'Too large to preview.' : 'No preview for this file type.'}</Quiet>
+  return (
+    <MutedText>
+      {Number(result.size) > MAX_MEDIA_BYTES ? 'Too large to preview.' : 'No preview for this file type.'}
+    </MutedText>
+  )
 }
 
 /**
@@ -65,10 +69,10 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
     staleTime: Infinity,
     gcTime: 60_000,
     queryFn: async ({ signal }) => {
-      const answer = await fetch(result.link, { signal })
-      if (!answer.ok) throw new Error(`${result.name} cannot be read`)
+      const response = await fetch(result.link, { signal })
+      if (!response.ok) throw new Error(`${result.name} cannot be read`)
       const type = KINDS.find(([endings]) => endings.test(result.name))?.[2] ?? ''
-      const blob = new Blob([await answer.arrayBuffer()], { type })
+      const blob = new Blob([await response.arrayBuffer()], { type })
       return type === 'image/svg+xml' ? await dataUrlOf(blob) : blob
     }
   })
@@ -79,7 +83,7 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
     return () => URL.revokeObjectURL(made)
   }, [file.data])
   return (
-    <Answer of={file}>
+    <QueryView of={file}>
       {() =>
         kind === 'picture' ? (
           <div className="checkered">
@@ -91,35 +95,35 @@ function MediaPreview({ result, kind }: { result: Result; kind: Kind }) {
           <video src={url} controls aria-label={result.name} className="shown" />
         )
       }
-    </Answer>
+    </QueryView>
   )
 }
 
 /** Reads only the start of a file, which may be gigabytes long. */
-async function beginningOf(link: string, signal: AbortSignal): Promise<string> {
-  const answer = await fetch(link, { signal })
-  const reader = answer.body?.getReader()
+async function fetchPrefix(link: string, signal: AbortSignal): Promise<string> {
+  const response = await fetch(link, { signal })
+  const reader = response.body?.getReader()
   const decoder = new TextDecoder()
   let text = ''
   let size = 0
-  while (reader !== undefined && size < MOST_TEXT) {
+  while (reader !== undefined && size < MAX_TEXT_BYTES) {
     const { done, value } = await reader.read()
     if (done) return text
     size += value.length
     text += decoder.decode(value, { stream: true })
   }
   await reader?.cancel()
-  return text.slice(0, MOST_TEXT)
+  return text.slice(0, MAX_TEXT_BYTES)
 }
 
 function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) {
   const text = useQuery({
     queryKey: ['text', result.name, result.size, result.link.split('?')[0]],
     staleTime: Infinity,
-    queryFn: async ({ signal }) => await beginningOf(result.link, signal)
+    queryFn: async ({ signal }) => await fetchPrefix(result.link, signal)
   })
   return (
-    <Answer of={text}>
+    <QueryView of={text}>
       {data =>
         isTable ? (
           <TablePreview text={data} isTabs={/\.tsv$/i.test(result.name)} />
@@ -129,7 +133,7 @@ function TextPreview({ result, isTable }: { result: Result; isTable: boolean }) 
           </pre>
         )
       }
-    </Answer>
+    </QueryView>
   )
 }
 
@@ -137,7 +141,7 @@ function indented(text: string): string {
   try {
     const wide = JSON.stringify(JSON.parse(text), null, 2)
     // Indenting deeply nested JSON can expand it thousands of times.
-    return wide.length > 10 * MOST_TEXT ? text : wide
+    return wide.length > 10 * MAX_TEXT_BYTES ? text : wide
   } catch {
     // Truncated or invalid JSON.
     return text
@@ -145,8 +149,8 @@ function indented(text: string): string {
 }
 
 function TablePreview({ text, isTabs }: { text: string; isTabs: boolean }) {
-  const whole = cells(text, isTabs ? '\t' : ',', MOST_ROWS + 1)
-  const [head = [], ...rows] = whole.map(row => row.slice(0, MOST_COLUMNS))
+  const whole = cells(text, isTabs ? '\t' : ',', MAX_ROWS + 1)
+  const [head = [], ...rows] = whole.map(row => row.slice(0, MAX_COLUMNS))
   return (
     <>
       <div className="log" style={{ padding: 0 }} tabIndex={0} role="region" aria-label="Beginning of the table">
@@ -169,25 +173,25 @@ function TablePreview({ text, isTabs }: { text: string; isTabs: boolean }) {
           </Table.Tbody>
         </Table>
       </div>
-      {whole.some(row => row.length > MOST_COLUMNS) && (
-        <Quiet mt="xs">Only the first {MOST_COLUMNS} columns are shown.</Quiet>
+      {whole.some(row => row.length > MAX_COLUMNS) && (
+        <MutedText mt="xs">Only the first {MAX_COLUMNS} columns are shown.</MutedText>
       )}
     </>
   )
 }
 
 /** Parses the first rows of CSV. Quoted cells may contain delimiters, quotes and newlines. */
-export function cells(text: string, comma: string, most: number): readonly (readonly string[])[] {
+export function cells(text: string, delimiter: string, maxRows: number): readonly (readonly string[])[] {
   const rows: string[][] = []
-  const pattern = new RegExp(`(?:"((?:[^"]|"")*)"|([^"${comma}\r\n]*))(${comma}|\r?\n|$)`, 'gy')
+  const pattern = new RegExp(`(?:"((?:[^"]|"")*)"|([^"${delimiter}\r\n]*))(${delimiter}|\r?\n|$)`, 'gy')
   let row: string[] = []
   for (const [whole, quoted, plain = '', end] of text.matchAll(pattern)) {
     if (whole === '' && row.length === 0) break
     row.push(quoted === undefined ? plain : quoted.replaceAll('""', '"'))
-    if (end === comma) continue
+    if (end === delimiter) continue
     rows.push(row)
     row = []
-    if (rows.length >= most || end === '') break
+    if (rows.length >= maxRows || end === '') break
   }
   return rows
 }

@@ -14,7 +14,7 @@ interface RateChartProps {
 }
 
 /** Minimum span of the time axis. */
-const LEAST_SECONDS = 120
+const MIN_SPAN_SECONDS = 120
 
 /** A time series chart. */
 export function RateChart({ label, data, height = 130, max }: RateChartProps) {
@@ -38,8 +38,8 @@ export function RateChart({ label, data, height = 130, max }: RateChartProps) {
         cursor: { show: false },
         padding: [8, 0, 0, 0],
         scales: {
-          x: { range: (_, first, last) => [Math.min(first, last - LEAST_SECONDS), last] },
-          y: { range: (_, __, most) => [0, Math.max(1, most, max ?? most * 1.15)] }
+          x: { range: (_, first, last) => [Math.min(first, last - MIN_SPAN_SECONDS), last] },
+          y: { range: (_, __, dataMax) => [0, Math.max(1, dataMax, max ?? dataMax * 1.15)] }
         },
         series: [{}, { stroke: colour('--busy'), fill: colour('--busy-ground'), width: 2, points: { show: false } }],
         axes: [

@@ -20,7 +20,7 @@ export interface SortOrder {
   readonly descending: boolean
 }
 
-interface RowsProps<T> {
+interface DataTableProps<T> {
   readonly label: string
   readonly rows: readonly T[]
   readonly columns: readonly Column<T>[]
@@ -37,16 +37,27 @@ interface RowsProps<T> {
 }
 
 /** Longer tables are virtualized. */
-const FEW = 200
+const VIRTUALIZE_THRESHOLD = 200
 const ROW_PX = 45
 
 /** A table of any length. */
-export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height, order, offset, onSort }: RowsProps<T>) {
+export function DataTable<T>({
+  label,
+  rows,
+  columns,
+  idOf,
+  href,
+  onOpen,
+  height,
+  order,
+  offset,
+  onSort
+}: DataTableProps<T>) {
   const box = useRef<HTMLDivElement>(null)
   useEffect(() => {
     box.current?.scrollTo({ top: 0 })
   }, [order, offset])
-  const isLong = rows.length > FEW
+  const isLong = rows.length > VIRTUALIZE_THRESHOLD
   const virtual = useVirtualizer({
     count: rows.length,
     getScrollElement: () => box.current,
@@ -113,7 +124,7 @@ export function Rows<T>({ label, rows, columns, idOf, href, onOpen, height, orde
 interface HeaderProps<T> {
   readonly column: Column<T>
   readonly order: SortOrder | undefined
-  readonly onSort: RowsProps<T>['onSort']
+  readonly onSort: DataTableProps<T>['onSort']
 }
 
 function Header<T>({ column, order, onSort }: HeaderProps<T>) {

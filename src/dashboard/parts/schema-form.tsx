@@ -1,7 +1,7 @@
 import { Checkbox, JsonInput, NumberInput, Select, Stack, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import type { JsonSchema } from '../data.ts'
-import { Quiet } from './states.tsx'
+import { MutedText } from './states.tsx'
 
 export type Values = Readonly<Record<string, unknown>>
 
@@ -16,7 +16,7 @@ interface SchemaFormProps {
 /** A form for the parameters that a schema.json describes. Fields that are left empty keep their default. */
 export function SchemaForm({ schema, values, onChange, nothing }: SchemaFormProps) {
   const fields = Object.entries(schema?.properties ?? {})
-  if (fields.length === 0) return nothing === undefined ? null : <Quiet>{nothing}</Quiet>
+  if (fields.length === 0) return nothing === undefined ? null : <MutedText>{nothing}</MutedText>
   return (
     <Stack gap="sm">
       {fields.map(([name, field]) => (
@@ -46,10 +46,10 @@ interface FieldProps {
 
 function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
   const common = {
-    label: schema.title ?? wordsOf(name),
+    label: schema.title ?? humanize(name),
     description: schema.description,
     withAsterisk: isRequired,
-    placeholder: schema.default === undefined ? undefined : shown(schema.default)
+    placeholder: schema.default === undefined ? undefined : displayValue(schema.default)
   }
   const types = [schema.type ?? schema.anyOf?.map(({ type }) => type ?? '') ?? []].flat(2)
   const choices = schema.enum ?? choicesOf(schema)
@@ -58,9 +58,9 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
       <Select
         {...common}
         clearable
-        data={choices.map(shown)}
-        value={value === undefined ? null : shown(value)}
-        onChange={text => onChange(choices.find(choice => shown(choice) === text))}
+        data={choices.map(displayValue)}
+        value={value === undefined ? null : displayValue(value)}
+        onChange={text => onChange(choices.find(choice => displayValue(choice) === text))}
       />
     )
   if (types.includes('boolean'))
@@ -87,7 +87,7 @@ function Field({ name, schema, isRequired, value, onChange }: FieldProps) {
   return (
     <TextInput
       {...common}
-      value={value === undefined ? '' : shown(value)}
+      value={value === undefined ? '' : displayValue(value)}
       onChange={event => onChange(event.currentTarget.value === '' ? undefined : event.currentTarget.value)}
     />
   )
@@ -116,7 +116,7 @@ function JsonField({ value, onChange, ...common }: Omit<FieldProps, 'name' | 'sc
   )
 }
 
-const shown = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
+const displayValue = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
 
 /** The values of an `anyOf` of constants. */
 function choicesOf({ anyOf }: JsonSchema): readonly unknown[] | undefined {
@@ -125,7 +125,7 @@ function choicesOf({ anyOf }: JsonSchema): readonly unknown[] | undefined {
 }
 
 /** `maxRows` and `max_rows` become "Max rows". */
-function wordsOf(name: string): string {
+function humanize(name: string): string {
   const words = name
     .replace(/([a-z])([A-Z])/g, '$1 $2')
     .replaceAll(/[_-]/g, ' ')

@@ -19,7 +19,7 @@ import iconUrl from '../icon.svg'
 import { role, signOut } from '../connection.ts'
 import { refresh } from '../data.ts'
 import { AsCommands } from './command.tsx'
-import { Mishaps, Notice, Quiet } from './states.tsx'
+import { ErrorBoundary, Notice, MutedText } from './states.tsx'
 
 export interface MenuEntry {
   readonly href: string
@@ -30,7 +30,7 @@ export interface MenuEntry {
 interface ShellProps {
   readonly menu: readonly MenuEntry[]
   readonly who: string
-  readonly line: keyof typeof LINES
+  readonly line: keyof typeof CONNECTION_LABELS
   readonly children: ReactNode
 }
 
@@ -73,7 +73,7 @@ export function Shell({ menu, who, line, children }: ShellProps) {
           ))}
         </Stack>
         <Text size="xs" c="dimmed" px={10} role="status" className="line" data-line={line}>
-          {LINES[line]}
+          {CONNECTION_LABELS[line]}
         </Text>
         <Group justify="space-between" wrap="nowrap" px={10} pt={8}>
           <Text size="sm" truncate title={who}>
@@ -102,7 +102,7 @@ export function Shell({ menu, who, line, children }: ShellProps) {
               with <code>nightshift open</code>.
             </Notice>
           )}
-          <Mishaps key={location}>{children}</Mishaps>
+          <ErrorBoundary key={location}>{children}</ErrorBoundary>
         </div>
       </AppShell.Main>
     </AppShell>
@@ -136,7 +136,7 @@ function SchemeButton() {
   )
 }
 
-const LINES = { connecting: 'Connecting …', live: 'Live', away: 'Disconnected' }
+const CONNECTION_LABELS = { connecting: 'Connecting …', live: 'Live', away: 'Disconnected' }
 
 interface PageHeadProps {
   readonly title: ReactNode
@@ -172,7 +172,7 @@ export function PageHead({ title, about, commands, children }: PageHeadProps) {
 }
 
 /** A not-found page with a link back. */
-export const NotThere = ({ what, href, place }: { what: string; href: string; place: string }) => (
+export const NotFoundPage = ({ what, href, place }: { what: string; href: string; place: string }) => (
   <PageHead title={`There is no such ${what}`} about="It may have been removed, or its address is mistyped.">
     <Button component={Link} href={href}>
       {place}
@@ -204,7 +204,7 @@ export const Section = ({ title, children }: { title: string; children: ReactNod
   </section>
 )
 
-interface FigureProps {
+interface StatTileProps {
   readonly name: string
   /** the total */
   readonly of?: string
@@ -212,9 +212,9 @@ interface FigureProps {
 }
 
 /** A labelled value, such as "Chunks done: 9 of 10". */
-export const Figure = ({ name, of, children }: FigureProps) => (
+export const StatTile = ({ name, of, children }: StatTileProps) => (
   <div>
-    <Quiet>{name}</Quiet>
+    <MutedText>{name}</MutedText>
     <Text className="numbers" fw={600} fz="1.35rem" lh={1.25}>
       {children}
       {of !== undefined && (

@@ -3,9 +3,9 @@ import { Ban, CloudOff, TriangleAlert } from 'lucide-react'
 import { Component, type ReactNode } from 'react'
 import type { UseQueryResult } from '@tanstack/react-query'
 import { memory, type Tone } from '../words.ts'
-import { isAway, isForbidden, Refusal } from '../connection.ts'
+import { isNodeUnreachable, isForbidden, ApiRequestError } from '../connection.ts'
 
-export const Quiet = (props: TextProps & { readonly role?: string; readonly children: ReactNode }) => (
+export const MutedText = (props: TextProps & { readonly role?: string; readonly children: ReactNode }) => (
   <Text size="sm" c="dimmed" {...props} />
 )
 
@@ -29,19 +29,24 @@ export function Empty({ icon, title, children }: { icon?: ReactNode; title: stri
 /** An error with its remedy and code. */
 export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
   const { message, remedy, code } =
-    error instanceof Refusal ? error : { message: String(error), remedy: undefined, code: undefined }
-  const Icon = isAway(error) ? CloudOff : isForbidden(error) ? Ban : TriangleAlert
+    error instanceof ApiRequestError ? error : { message: String(error), remedy: undefined, code: undefined }
+  const Icon = isNodeUnreachable(error) ? CloudOff : isForbidden(error) ? Ban : TriangleAlert
   return (
     <Group role="alert" align="flex-start" wrap="nowrap" gap="sm" py="xs">
-      <Text c={isForbidden(error) || isAway(error) ? 'dimmed' : 'var(--bad)'} component="span" mt={2} aria-hidden>
+      <Text
+        c={isForbidden(error) || isNodeUnreachable(error) ? 'dimmed' : 'var(--bad)'}
+        component="span"
+        mt={2}
+        aria-hidden
+      >
         <Icon size={19} />
       </Text>
       <div>
         <Text fw={550}>{isForbidden(error) ? 'Access denied' : sentence(message)}</Text>
-        <Quiet>
+        <MutedText>
           {isForbidden(error) ? 'Ask an administrator of this coordinator.' : remedy && sentence(remedy)}
           {code !== undefined && ` (${code})`}
-        </Quiet>
+        </MutedText>
         {onRetry && !isForbidden(error) && (
           <Button size="xs" variant="default" mt="xs" onClick={onRetry}>
             Try again
@@ -53,7 +58,7 @@ export function FailureNotice({ error, onRetry }: { error: unknown; onRetry?: ()
 }
 
 /** Catches render errors, such as a lazy import that fails after the node was upgraded. */
-export class Mishaps extends Component<{ readonly children: ReactNode }> {
+export class ErrorBoundary extends Component<{ readonly children: ReactNode }> {
   override state: { readonly error?: unknown } = {}
 
   static getDerivedStateFromError(error: unknown): { readonly error: unknown } {
@@ -64,7 +69,7 @@ export class Mishaps extends Component<{ readonly children: ReactNode }> {
     if (!('error' in this.state)) return this.props.children
     return (
       <FailureNotice
-        error={new Refusal('this page could not be shown', 'NS_E_INTERNAL', remedyOf(String(this.state.error)))}
+        error={new ApiRequestError('this page could not be shown', 'NS_E_INTERNAL', remedyOf(String(this.state.error)))}
         onRetry={() => location.reload()}
       />
     )
@@ -84,7 +89,7 @@ export function Notice({ tone, title, children }: { tone: Tone; title?: string; 
   )
 }
 
-export function Waiting({ what = 'Loading' }: { what?: string }) {
+export function LoadingIndicator({ what = 'Loading' }: { what?: string }) {
   return (
     <Group justify="center" py={40} role="status" aria-label={what}>
       <Loader size="sm" type="dots" />
@@ -93,9 +98,9 @@ export function Waiting({ what = 'Loading' }: { what?: string }) {
 }
 
 /** Renders a query's data, or its loading or error state. */
-export function Answer<T>({ of, children }: { of: UseQueryResult<T>; children: (data: T) => ReactNode }) {
+export function QueryView<T>({ of, children }: { of: UseQueryResult<T>; children: (data: T) => ReactNode }) {
   if (of.data !== undefined) return <>{children(of.data)}</>
-  return of.error === null ? <Waiting /> : <FailureNotice error={of.error} onRetry={() => void of.refetch()} />
+  return of.error === null ? <LoadingIndicator /> : <FailureNotice error={of.error} onRetry={() => void of.refetch()} />
 }
 
 /** Turns a CLI-style message into a capitalized sentence. */

@@ -19,34 +19,38 @@ import { BUNDLE_LIMITS } from './block-folder.ts'
 const IGNORED = /(^|\/)(\._|\.DS_Store$|PaxHeader)/
 
 /** Disk usage per directory, and the nesting limit. A small archive can name millions of directories. */
-const [FOLDER_BYTES, MAX_DEPTH] = [4096, 64]
+const [DIR_BYTES, MAX_DEPTH] = [4096, 64]
 /** The worker's limit, plus app/ and its parent. */
-const MOST_FOLDERS = BUNDLE_LIMITS.files + 2
+const MAX_DIRS = BUNDLE_LIMITS.files + 2
 
 /** Concurrent decompression bombs could fill the disk. */
 const oneAtATime = pLimit(1)
 
 /**
  * Unpacks a block tarball (optionally gzipped) into a temporary directory for the duration of `use`.
- * @param gone aborts when the sender disconnects; unpacking can take minutes and blocks other uploads
+ * @param signal aborts when the sender disconnects; unpacking can take minutes and blocks other uploads
  * @throws NS_E_BLOCK_INVALID if it is not a tar, NS_E_PATH_UNSAFE, NS_E_TOO_LARGE, NS_E_DISK
  */
 export async function withBlockArchive<T>(
   archive: Uint8Array,
   use: (dir: string) => Promise<T>,
-  gone?: AbortSignal
+  signal?: AbortSignal
 ): Promise<T> {
   return await oneAtATime(async () => {
-    gone?.throwIfAborted()
-    return await withFolderOf(archive, use, gone)
+    signal?.throwIfAborted()
+    return await withUnpacked(archive, use, signal)
   })
 }
 
-async function withFolderOf<T>(archive: Uint8Array, use: (dir: string) => Promise<T>, gone?: AbortSignal): Promise<T> {
+async function withUnpacked<T>(
+  archive: Uint8Array,
+  use: (dir: string) => Promise<T>,
+  signal?: AbortSignal
+): Promise<T> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-block-'))
   try {
-    await unpack(archive, dir, gone)
-    return await use(await blockFolderIn(dir))
+    await unpack(archive, dir, signal)
+    return await use(await findBlockRoot(dir))
   } finally {
     await removeFolder(dir)
   }
@@ -67,7 +71,7 @@ function tooLarge(): NightshiftError {
   return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or folders, or too large or deep ones')
 }
 
-async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Promise<void> {
+async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): Promise<void> {
   const isGzip = archive[0] === 0x1f && archive[1] === 0x8b
   const entries = tarReader()
   const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
@@ -78,17 +82,17 @@ async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Pro
   feeding.catch(() => undefined)
   try {
     for await (const entry of entries) {
-      gone?.throwIfAborted()
+      signal?.throwIfAborted()
       const path = entry.header.name.replace(/^(\.\/)+/, '').replace(/(?<!\/)\/+$/, '')
       if (entry.header.type === 'file' && path !== '' && !IGNORED.test(path)) {
         const { size = 0 } = entry.header
         const depth = path.split('/').length
         bytes += size
         if (++files > BUNDLE_LIMITS.files || bytes > BUNDLE_LIMITS.bytes || depth > MAX_DEPTH) throw tooLarge()
-        await reserve.admit(size + depth * FOLDER_BYTES)
+        await reserve.admit(size + depth * DIR_BYTES)
         const target = join(dir, checkRelativePath(path))
         for (let at = dirname(path); at !== '.' && !folders.has(at); at = dirname(at)) folders.add(at)
-        if (folders.size > MOST_FOLDERS) throw tooLarge()
+        if (folders.size > MAX_DIRS) throw tooLarge()
         await mkdir(dirname(target), { recursive: true })
         // pipeline() would miss an already destroyed entry and leak the file descriptor
         await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })
@@ -113,7 +117,7 @@ async function unpack(archive: Uint8Array, dir: string, gone?: AbortSignal): Pro
 }
 
 /** The archive may or may not have a top-level directory. */
-async function blockFolderIn(dir: string): Promise<string> {
+async function findBlockRoot(dir: string): Promise<string> {
   const [only, ...others] = await readdir(dir, { withFileTypes: true })
   return only?.isDirectory() === true && others.length === 0 && only.name !== 'app' ? join(dir, only.name) : dir
 }

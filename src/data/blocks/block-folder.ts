@@ -9,7 +9,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
-import { checkLink, type FolderFile, folderFiles } from '../../fs/folder-files.ts'
+import { checkSymlinkConfined, type FolderFile, listDirectoryFiles } from '../../fs/folder-files.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
@@ -37,11 +37,11 @@ export interface BlockFolder {
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID, NS_E_BLOCK_INVALID, NS_E_TEMPLATE_INVALID, NS_E_TOO_LARGE,
  * NS_E_PATH_UNSAFE
  */
-export async function readBlock(named: string, kind?: BlockKind): Promise<BlockFolder> {
+export async function readBlock(givenPath: string, kind?: BlockKind): Promise<BlockFolder> {
   // An untrusted template may supply the path. With "..", the directory read could differ from the approved one.
-  const dir = named.split('/').includes('..') ? resolve(named) : named
+  const dir = givenPath.split('/').includes('..') ? resolve(givenPath) : givenPath
   const app = join(dir, 'app')
-  await checkLinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
+  await checkSymlinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
   const listing = (await isFolder(app)) ? await listBundle(app) : []
   const { manifest, credentials } = withoutCredentials(
     await readManifest(dir, { files: listing.map(({ path }) => path) })
@@ -133,9 +133,11 @@ const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'
 
 /** @throws NS_E_BLOCK_INVALID for escaping symlinks, devices and loops; NS_E_TOO_LARGE */
 async function listBundle(root: string): Promise<readonly FolderFile[]> {
-  const files = await folderFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch((error: unknown) => {
-    throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
-  })
+  const files = await listDirectoryFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch(
+    (error: unknown) => {
+      throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
+    }
+  )
   if (files.length > BUNDLE_LIMITS.files)
     throw tooLarge(root, `more than ${BUNDLE_LIMITS.files} files`, `${BUNDLE_LIMITS.files} files`)
   const bytes = files.reduce((sum, { size }) => sum + size, 0)
@@ -144,9 +146,9 @@ async function listBundle(root: string): Promise<readonly FolderFile[]> {
 }
 
 /** @throws NS_E_BLOCK_INVALID if a path is a FIFO or a symlink that escapes `dir` */
-async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
+async function checkSymlinks(dir: string, paths: readonly string[]): Promise<void> {
   for (const path of paths) {
-    await checkLink(dir, path).catch((error: unknown) => {
+    await checkSymlinkConfined(dir, path).catch((error: unknown) => {
       throw invalid(dir, errorMessage(error))
     })
     if ((await stat(join(dir, path)).catch(() => undefined))?.isFIFO() === true)
@@ -180,7 +182,7 @@ function tooLarge(root: string, found: string, allowed: string): NightshiftError
 }
 
 /** Largest example chunk. Examples should be fast. */
-const MOST_BYTES = 64 * 1024 * 1024
+const MAX_EXAMPLE_BYTES = 64 * 1024 * 1024
 
 /** A sample chunk for testing an app. It is not part of the block. */
 export interface ExampleChunk {
@@ -197,7 +199,7 @@ export interface ExampleChunk {
  */
 export async function readExampleChunk(dir: string): Promise<ExampleChunk | undefined> {
   const path = join(dir, 'example', 'data.bin')
-  await checkLinks(dir, ['example', 'example/data.bin', 'example/params.json'])
+  await checkSymlinks(dir, ['example', 'example/data.bin', 'example/params.json'])
   const found = await stat(path).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw error
@@ -207,10 +209,10 @@ export async function readExampleChunk(dir: string): Promise<ExampleChunk | unde
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${path} is not a file`, {
       remedy: 'put the bytes of one chunk there'
     })
-  if (found.size > MOST_BYTES)
+  if (found.size > MAX_EXAMPLE_BYTES)
     throw new NightshiftError(
       'NS_E_BLOCK_INVALID',
-      `${path} has ${found.size} bytes; an example may have ${MOST_BYTES}`,
+      `${path} has ${found.size} bytes; an example may have ${MAX_EXAMPLE_BYTES}`,
       { remedy: 'take a smaller chunk' }
     )
   const params = await readJsonObject(join(dir, 'example', 'params.json'), 'NS_E_BLOCK_INVALID')

@@ -4,7 +4,7 @@ import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { decodeText } from '../../util/decode-text.ts'
-import { isTooDeep, MOST_LEVELS } from '../../util/json-memory.ts'
+import { isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 
 export type JsonObject = Record<string, unknown>
@@ -34,7 +34,7 @@ export async function readJsonObject(
   try {
     const value: unknown = JSON.parse(text)
     if (!isObject(value)) throw new Error('it is not an object')
-    if (isTooDeep(value)) throw new Error(`it has more than ${MOST_LEVELS} levels`)
+    if (isTooDeep(value)) throw new Error(`it has more than ${MAX_JSON_DEPTH} levels`)
     return { value, text }
   } catch (error) {
     throw new NightshiftError(code, `${path} is not a JSON object: ${errorMessage(error)}`, {
@@ -58,15 +58,15 @@ export function isObject(value: unknown): value is JsonObject {
 }
 
 /** Key normalization makes several passes and blocks the coordinator's event loop. */
-const MOST_KEYS = 1000
+const MAX_KEYS = 1000
 
 /**
  * Renames alternative spellings of known keys to their canonical form.
  * @param known folded spelling to canonical key
  * @throws Error for duplicate or too many keys
  */
-export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>, most = MOST_KEYS): JsonObject {
-  if (Object.keys(value).length > most) throw new Error(`it has more than ${most} keys in one place`)
+export function canonicalKeys(value: JsonObject, known: ReadonlyMap<string, string>, maxKeys = MAX_KEYS): JsonObject {
+  if (Object.keys(value).length > maxKeys) throw new Error(`it has more than ${maxKeys} keys in one place`)
   const result: JsonObject = {}
   const spelledAs = new Map<string, string>()
   for (const [key, content] of Object.entries(value)) {

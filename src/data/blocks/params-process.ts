@@ -5,14 +5,14 @@ import formats from 'ajv-formats'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { errorMessage } from '../../model/errors.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { isTooDeep, MOST_LEVELS } from '../../util/json-memory.ts'
+import { isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 
 // Validates in a child process because schemas are untrusted (ReDoS). A worker thread is not enough: one large
 // allocation past its memory limit crashes the whole node.
 
 /** Parameters to check, as JSON text. */
-export interface Question {
+export interface ParamsCheckRequest {
   readonly schema: string
   readonly params: string
   /** maximum length of the returned parameters */
@@ -20,7 +20,7 @@ export interface Question {
 }
 
 /** The parameters with defaults applied, or an error message. */
-export type ParamsAnswer =
+export type ParamsCheckResponse =
   | { readonly params: string }
   | { readonly schemaProblem: string }
   | { readonly paramsProblem: string }
@@ -35,24 +35,24 @@ const OPTIONS: Options = {
 }
 
 /** Error messages quote names and values whose length the schema controls. */
-const PROBLEM_CHARS = 20_000
+const MAX_ERROR_CHARS = 20_000
 
 /** Compiled schemas, because compiling takes milliseconds. */
 const compiled = new BoundedMap<string, ValidateFunction>(64)
 
-function answer({ schema, params, mostChars }: Question): ParamsAnswer {
+function handleRequest({ schema, params, mostChars }: ParamsCheckRequest): ParamsCheckResponse {
   try {
     const validate = compiled.get(schema) ?? compile(JSON.parse(schema) as Record<string, unknown>)
     compiled.set(schema, validate)
     const effective: unknown = JSON.parse(params)
-    if (!validate(effective)) return { paramsProblem: describeErrors(validate.errors).slice(0, PROBLEM_CHARS) }
+    if (!validate(effective)) return { paramsProblem: describeErrors(validate.errors).slice(0, MAX_ERROR_CHARS) }
     // defaults can nest recursively
-    if (isTooDeep(effective)) return { schemaProblem: `its defaults make more than ${MOST_LEVELS} levels` }
+    if (isTooDeep(effective)) return { schemaProblem: `its defaults make more than ${MAX_JSON_DEPTH} levels` }
     const text = JSON.stringify(effective)
     if (text.length > mostChars) return { schemaProblem: `its defaults make ${text.length} bytes of parameters` }
     return { params: text }
   } catch (error) {
-    return { schemaProblem: errorMessage(error).slice(0, PROBLEM_CHARS) }
+    return { schemaProblem: errorMessage(error).slice(0, MAX_ERROR_CHARS) }
   }
 }
 
@@ -70,7 +70,7 @@ function isReadable($schema: unknown): boolean {
 }
 
 /** Backstop for an orphaned process; the node's own timeout is much shorter. */
-const LONGEST_MS = 30_000
+const TIMEOUT_MS = 30_000
 const call = new Script('work()')
 const context = createContext()
 
@@ -78,8 +78,8 @@ const context = createContext()
 for (const fd of existsSync('/dev/fd') ? readdirSync('/dev/fd') : [])
   if (statSync(`/dev/fd/${fd}`, { throwIfNoEntry: false })?.isFile() === true) closeSync(Number(fd))
 
-process.on('message', (question: Question) => {
-  context['work'] = () => answer(question)
-  process.send?.(call.runInContext(context, { timeout: LONGEST_MS }))
+process.on('message', (request: ParamsCheckRequest) => {
+  context['work'] = () => handleRequest(request)
+  process.send?.(call.runInContext(context, { timeout: TIMEOUT_MS }))
 })
 process.send?.('ready')

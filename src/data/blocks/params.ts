@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import pLimit, { type LimitFunction } from 'p-limit'
 import { NightshiftError } from '../../model/errors.ts'
 import { Watchdog } from '../../util/deadline.ts'
-import { startHeldProgram } from '../../util/program-files.ts'
-import type { ParamsAnswer, Question } from './params-process.ts'
+import { spawnCachedProgram } from '../../util/program-files.ts'
+import type { ParamsCheckResponse, ParamsCheckRequest } from './params-process.ts'
 
 type Schema = Readonly<Record<string, unknown>>
 
@@ -28,11 +28,11 @@ interface ParamsOwner {
 export async function validateParams(owner: ParamsOwner, params: Schema, user = ''): Promise<Record<string, unknown>> {
   const text = paramsText(owner.name, params)
   if (owner.paramsSchema === undefined) return JSON.parse(text) as Record<string, unknown>
-  const answer = await ask(owner.paramsSchema, text, `schema.json of ${owner.name}`, user)
-  if ('params' in answer) return JSON.parse(answer.params) as Record<string, unknown>
+  const response = await runValidation(owner.paramsSchema, text, `schema.json of ${owner.name}`, user)
+  if ('params' in response) return JSON.parse(response.params) as Record<string, unknown>
   throw new NightshiftError(
     'NS_E_PARAMS_INVALID',
-    `the parameters of ${owner.name} are not valid: ${answer.paramsProblem}`,
+    `the parameters of ${owner.name} are not valid: ${response.paramsProblem}`,
     {
       remedy:
         'correct them with --param or in the template; ' +
@@ -48,7 +48,7 @@ export async function validateParams(owner: ParamsOwner, params: Schema, user = 
  * @throws NS_E_BLOCK_INVALID if it is invalid, exceeds 256 KiB, or takes too much time or memory
  */
 export async function checkSchema(schema: Schema, where: string, user = ''): Promise<void> {
-  await ask(schema, '{}', where, user)
+  await runValidation(schema, '{}', where, user)
 }
 
 function paramsText(name: string, params: Schema): string {
@@ -61,55 +61,58 @@ function paramsText(name: string, params: Schema): string {
   )
 }
 
-async function ask(
+async function runValidation(
   schema: Schema,
   params: string,
   where: string,
   user: string
-): Promise<Exclude<ParamsAnswer, { readonly schemaProblem: string }>> {
+): Promise<Exclude<ParamsCheckResponse, { readonly schemaProblem: string }>> {
   const text = JSON.stringify(schema)
-  if (text.length > SCHEMA_BYTES) throw broken(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
-  const turn = turns.get(user) ?? pLimit(1)
-  turns.set(user, turn)
-  const question = { schema: text, params, mostChars: PARAMS_BYTES + SCHEMA_BYTES }
-  const answer = await turn(async () => await oneAtATime(async () => await askProcess(question, where)))
-  if ('schemaProblem' in answer) throw broken(where, answer.schemaProblem)
-  return answer
+  if (text.length > SCHEMA_BYTES) throw invalidSchema(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
+  const userQueue = userQueues.get(user) ?? pLimit(1)
+  userQueues.set(user, userQueue)
+  const request = { schema: text, params, mostChars: PARAMS_BYTES + SCHEMA_BYTES }
+  const response = await userQueue(async () => await oneAtATime(async () => await sendToValidator(request, where)))
+  if ('schemaProblem' in response) throw invalidSchema(where, response.schemaProblem)
+  return response
 }
 
-function broken(where: string, problem: string): NightshiftError {
+function invalidSchema(where: string, problem: string): NightshiftError {
   return new NightshiftError('NS_E_BLOCK_INVALID', `${where} is not a usable JSON Schema: ${problem}`, {
     remedy: 'correct the schema (draft-07 or 2020-12)'
   })
 }
 
-const START_MS = 30_000
-const ANSWER_MS = 5_000
+const START_TIMEOUT_MS = 30_000
+const RESPONSE_TIMEOUT_MS = 5_000
 const MEMORY_MIB = 128
 
 const oneAtATime = pLimit(1)
 /** One queued request per user, so that slow schemas cannot starve other users. */
-const turns = new Map<string, LimitFunction>()
+const userQueues = new Map<string, LimitFunction>()
 /** Reused until a schema exceeds the time or memory limit. */
-let checking: ChildProcess | undefined
+let validator: ChildProcess | undefined
 
-async function askProcess(question: Question, where: string): Promise<ParamsAnswer> {
-  const used = checking?.connected === true ? checking : undefined
-  const child = (checking = used ?? (await startProcess()))
+async function sendToValidator(request: ParamsCheckRequest, where: string): Promise<ParamsCheckResponse> {
+  const used = validator?.connected === true ? validator : undefined
+  const child = (validator = used ?? (await startProcess()))
   // a failed send means that the child exited, which is handled below
-  child.send(question, () => undefined)
-  const answer = await nextOf<ParamsAnswer>(child, ANSWER_MS)
-  if (typeof answer === 'object') return answer
-  checking = undefined
-  if (answer === 'late')
-    throw broken(where, `a check with it takes more than ${ANSWER_MS / 1000} s; a pattern like (a+)+ can do that`)
+  child.send(request, () => undefined)
+  const response = await nextMessage<ParamsCheckResponse>(child, RESPONSE_TIMEOUT_MS)
+  if (typeof response === 'object') return response
+  validator = undefined
+  if (response === 'late')
+    throw invalidSchema(
+      where,
+      `a check with it takes more than ${RESPONSE_TIMEOUT_MS / 1000} s; a pattern like (a+)+ can do that`
+    )
   // earlier schemas may have filled the memory
-  if (used !== undefined) return await askProcess(question, where)
-  throw broken(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
+  if (used !== undefined) return await sendToValidator(request, where)
+  throw invalidSchema(where, `a check with it takes more than ${MEMORY_MIB} MiB of memory`)
 }
 
 /** Awaits the child's next message and kills it on timeout. The child is ref'd only during the wait. */
-async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 'ended'> {
+async function nextMessage<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 'ended'> {
   const over = new AbortController()
   const { signal } = new Watchdog(ms, () => new Error('it takes too long'), over.signal)
   child.ref()
@@ -129,12 +132,15 @@ async function nextOf<T>(child: ChildProcess, ms: number): Promise<T | 'late' | 
   }
 }
 
-export const CHECKING_PROGRAM = 'blocks/params-process.js'
+export const PARAMS_VALIDATOR_PROGRAM = 'blocks/params-process.js'
 
 async function startProcess(): Promise<ChildProcess> {
-  const child = startHeldProgram(CHECKING_PROGRAM, [`--max-old-space-size=${MEMORY_MIB}`, '--max-semi-space-size=8'])
+  const child = spawnCachedProgram(PARAMS_VALIDATOR_PROGRAM, [
+    `--max-old-space-size=${MEMORY_MIB}`,
+    '--max-semi-space-size=8'
+  ])
   // the pending request, if any, reports the error
   child.on('error', () => undefined)
-  if ((await nextOf(child, START_MS)) === 'ready') return child
+  if ((await nextMessage(child, START_TIMEOUT_MS)) === 'ready') return child
   throw new NightshiftError('NS_E_INTERNAL', 'the process that checks parameters did not start')
 }

@@ -2,13 +2,13 @@ import { CHECKER_EXIT, type Verdict } from '../../model/block.ts'
 import type { InputFile, Limits, Task, TaskOutcome } from '../../model/task.ts'
 
 /** A result checker's input comes from untrusted workers. */
-const MOST_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 /** Quota for temporary files in the checker's results directory. */
 const SCRATCH_BYTES = 16 * 1024 * 1024
 
 /** A result checker's outcome. No verdict means an infrastructure failure. */
-export interface Opinion {
+export interface ResultCheckerOutcome {
   readonly verdict?: Verdict
   readonly text?: string
 }
@@ -18,12 +18,12 @@ export type RunChecker = (extraInputs: NonNullable<Task['extraInputs']>) => Prom
 
 /** Limits of a result checker: the memory of its app, but less time. */
 export function resultCheckerLimits(app: Limits): Limits {
-  return { ...app, wallMs: Math.min(app.wallMs, MOST_MS), outputBytes: SCRATCH_BYTES }
+  return { ...app, wallMs: Math.min(app.wallMs, TIMEOUT_MS), outputBytes: SCRATCH_BYTES }
 }
 
 /** Runs a checker on one result, in RESULT_DIR. */
-export async function check(run: RunChecker, result: readonly InputFile[]): Promise<Opinion> {
-  return opinionOf(await run({ RESULT_DIR: result }))
+export async function check(run: RunChecker, result: readonly InputFile[]): Promise<ResultCheckerOutcome> {
+  return toCheckerOutcome(await run({ RESULT_DIR: result }))
 }
 
 /**
@@ -34,14 +34,15 @@ export async function compare(
   run: RunChecker,
   first: readonly InputFile[],
   second: readonly InputFile[]
-): Promise<Opinion> {
-  const there = opinionOf(await run({ FIRST_RESULT_DIR: first, SECOND_RESULT_DIR: second }))
-  if (there.verdict !== 'yes' && there.verdict !== 'no') return there
+): Promise<ResultCheckerOutcome> {
+  const forward = toCheckerOutcome(await run({ FIRST_RESULT_DIR: first, SECOND_RESULT_DIR: second }))
+  if (forward.verdict !== 'yes' && forward.verdict !== 'no') return forward
   // a comparator may ignore extra files that the assembler would include
-  if (there.verdict === 'yes' && !haveSameNames(first, second))
+  if (forward.verdict === 'yes' && !haveSameNames(first, second))
     return { verdict: 'failed', text: 'it accepted two results whose files have different names' }
-  const back = opinionOf(await run({ FIRST_RESULT_DIR: second, SECOND_RESULT_DIR: first }))
-  if (back.verdict === undefined || back.verdict === 'failed' || back.verdict === there.verdict) return back
+  const reversed = toCheckerOutcome(await run({ FIRST_RESULT_DIR: second, SECOND_RESULT_DIR: first }))
+  if (reversed.verdict === undefined || reversed.verdict === 'failed' || reversed.verdict === forward.verdict)
+    return reversed
   return { verdict: 'failed', text: 'its verdict depends on the order of the two results' }
 }
 
@@ -50,7 +51,7 @@ function haveSameNames(first: readonly InputFile[], second: readonly InputFile[]
   return first.length === second.length && second.every(({ path }) => names.has(path))
 }
 
-function opinionOf(outcome: TaskOutcome): Opinion {
+function toCheckerOutcome(outcome: TaskOutcome): ResultCheckerOutcome {
   if (outcome.ok) return { verdict: 'yes' }
   if (outcome.code === 'EXIT_NONZERO' && outcome.exitCode === CHECKER_EXIT.no) return { verdict: 'no' }
   return outcome.failureClass === 'app' ? { verdict: 'failed', text: outcome.message } : { text: outcome.message }

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ownImage } from '../../runtime/images/recipes/recipe.ts'
+import { localImageName } from '../../runtime/images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addFile } from '../../fs/replace-file.ts'
@@ -100,7 +100,7 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
       platform,
       platform_config:
         requirements !== undefined
-          ? { container: ownImage(name) }
+          ? { container: localImageName(name) }
           : platform === 'docker'
             ? { container: 'python:3.13-slim', allow_wasm: true }
             : {},

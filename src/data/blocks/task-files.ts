@@ -6,14 +6,14 @@ import type { BlobStore } from '../../model/services.ts'
 import type { InputFile } from '../../model/task.ts'
 
 /** Above this count files are read lazily, so that queued tasks cannot exhaust memory. */
-const MOST_READ = 1024
+const MAX_EAGER_FILES = 1024
 
 /**
  * Stored files as inputs of a task. Small ones are in memory, unless there are very many, and large ones are paths.
  * @throws NS_E_BLOB_MISSING
  */
 export async function blobInputs(files: readonly FileRef[], blobs: BlobStore): Promise<readonly InputFile[]> {
-  if (files.length > MOST_READ)
+  if (files.length > MAX_EAGER_FILES)
     return files.map(({ path, size, sha256 }) => ({ path, size, content: async () => await blobs.content(sha256) }))
   return await Promise.all(
     files.map(async ({ path, size, sha256 }) => ({ path, size, content: await blobs.content(sha256) }))
@@ -39,15 +39,16 @@ export function chunkFiles<T extends { readonly path: string }>(outputs: readonl
       })
     }
     const number = Number(match[1])
-    const twin = chunks.get(number)
-    if (twin !== undefined) throw hole(`both "${twin.path}" and "${output.path}" are chunk ${number}`)
+    const duplicate = chunks.get(number)
+    if (duplicate !== undefined)
+      throw numberingError(`both "${duplicate.path}" and "${output.path}" are chunk ${number}`)
     chunks.set(number, output)
   }
   if (chunks.size === 0) throw noChunks('the partitioner wrote no file to CHUNKS_DIR')
   return Array.from({ length: chunks.size }, (_, number) => {
     const chunk = chunks.get(number)
     if (chunk === undefined)
-      throw hole(
+      throw numberingError(
         `data_${number}.bin is missing among ${chunks.size} chunks, ` +
           `the last of which is data_${[...chunks.keys()].reduce((a, b) => Math.max(a, b))}.bin`
       )
@@ -62,7 +63,7 @@ export function noChunks(message: string): NightshiftError {
   })
 }
 
-function hole(message: string): NightshiftError {
+function numberingError(message: string): NightshiftError {
   return new NightshiftError('NS_E_CHUNK_HOLE', message, {
     remedy: 'number the chunks 0, 1, 2 … without a gap and without a duplicate'
   })
@@ -76,7 +77,7 @@ interface PlacedFile {
 }
 
 /** Memory limit for the list of a job's result files, and for that of their directories. */
-const MOST_LIST_BYTES = 128 * 1024 * 1024
+const MAX_LIST_BYTES = 128 * 1024 * 1024
 /** Overhead per list entry. */
 export const FILE_BYTES = 64
 
@@ -87,7 +88,7 @@ export function listGuard(): (path: string) => void {
   let bytes = 0
   return path => {
     bytes += Buffer.byteLength(path) + FILE_BYTES
-    if (bytes > MOST_LIST_BYTES) throw tooManyResults()
+    if (bytes > MAX_LIST_BYTES) throw tooManyResults()
   }
 }
 

@@ -5,7 +5,7 @@ import { pack } from 'tar-stream'
 import yazl from 'yazl'
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, Partitioner, ResultSet } from '../../model/block.ts'
-import { keptName } from '../../model/paths.ts'
+import { defuseGitPath } from '../../model/paths.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { describe, OUTPUT } from './parameters.ts'
 
@@ -81,7 +81,7 @@ async function* compressed(data: AsyncIterable<Uint8Array>, signal: AbortSignal)
 
 async function* entriesOf(results: ResultSet): AsyncIterable<ArchiveEntry> {
   for await (const { file, placedPath } of layoutResults(results.chunks, results.chunkCount)) {
-    yield { path: keptName(placedPath), size: file.size, open: () => results.open(file) }
+    yield { path: defuseGitPath(placedPath), size: file.size, open: () => results.open(file) }
   }
 }
 

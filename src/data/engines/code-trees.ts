@@ -5,13 +5,13 @@ import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, OutputSink, Partitioner, SourceFile } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
-import { Breaks } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { tarArchive } from './archives.ts'
 import { describe, type Parameter } from './parameters.ts'
 
-const LEFT_OUT = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
+const DEFAULT_EXCLUDES = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
 
 export const codePartitioner: Partitioner = {
   kind: 'partitioner',
@@ -32,19 +32,19 @@ the folders, or with by=file each file.`,
         description: 'Levels of folders above the modules: 2 for packages/NAME'
       },
       include: patterns('Glob patterns to include, such as ["**/*.py"]'),
-      exclude: { ...patterns('Glob patterns to exclude'), default: LEFT_OUT }
+      exclude: { ...patterns('Glob patterns to exclude'), default: DEFAULT_EXCLUDES }
     },
     example: '--partitioner code --assembler code --input my-project --out formatted'
   }),
   async *partition(source, { by, depth, include, exclude }, { signal }) {
-    const isWanted = include === undefined ? () => true : pathPattern(include as string[], { hidden: true })
-    const isLeftOut = pathPattern(exclude as string[], { hidden: true })
+    const isIncluded = include === undefined ? () => true : pathPattern(include as string[], { hidden: true })
+    const isExcluded = pathPattern(exclude as string[], { hidden: true })
     const modules = new Map<string, SourceFile[]>()
-    const breaks = new Breaks()
+    const breaks = new TimeSlicer()
     for (const file of source) {
-      await breaks.take()
+      await breaks.yieldIfDue()
       signal.throwIfAborted()
-      if (!isWanted(file.path) || isLeftOut(file.path)) continue
+      if (!isIncluded(file.path) || isExcluded(file.path)) continue
       const module = by === 'file' ? file.path : file.path.split('/').slice(0, Number(depth)).join('/')
       const files = modules.get(module)
       if (files === undefined) modules.set(module, [file])

@@ -39,7 +39,7 @@ MARKDOWN.block.tokenize = (state, start, end) => {
 /** Sized so that a synchronous parse takes milliseconds. */
 const WINDOW_BYTES = 64 * 1024
 /** Limit for a table, list or code block. The parse window grows to twice this. */
-const MOST_BLOCK_BYTES = 1024 * 1024
+const MAX_BLOCK_BYTES = 1024 * 1024
 
 /** Yields Markdown blocks, each with its trailing blank lines. */
 export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: string): AsyncIterable<DocumentPart> {
@@ -59,7 +59,7 @@ export async function* markdownParts(data: AsyncIterable<Uint8Array>, file: stri
     rest = rest.subarray(parts.reduce((sum, { text }) => sum + text.length, 0))
     // doubling keeps the time linear for a very long one
     wanted = Math.max(WINDOW_BYTES, 2 * (last?.text.length ?? rest.length))
-    if (wanted > 2 * MOST_BLOCK_BYTES) throw tooLong(file)
+    if (wanted > 2 * MAX_BLOCK_BYTES) throw tooLong(file)
   }
   yield* partsOf(rest, isStart)
 }
@@ -109,13 +109,13 @@ function tooSparse(): NightshiftError {
 function tooLong(file: string): NightshiftError {
   return new NightshiftError(
     'NS_E_INPUT_UNREADABLE',
-    `${file} has a table, list or piece of code of more than ${MOST_BLOCK_BYTES} bytes`,
+    `${file} has a table, list or piece of code of more than ${MAX_BLOCK_BYTES} bytes`,
     { remedy: AS_TEXT }
   )
 }
 
 /** Longest paragraph that stays whole. */
-const MOST_PARAGRAPH_BYTES = 1024 * 1024
+const MAX_PARAGRAPH_BYTES = 1024 * 1024
 
 /** Yields plain-text paragraphs, each with its trailing blank lines. */
 export async function* textParts(data: AsyncIterable<Uint8Array>): AsyncIterable<DocumentPart> {
@@ -133,8 +133,8 @@ export async function* textParts(data: AsyncIterable<Uint8Array>): AsyncIterable
     // the last paragraph may be incomplete
     rest = paragraphs.pop() ?? Buffer.alloc(0)
     for (const text of paragraphs) yield { text, level: Infinity }
-    while (rest.length > MOST_PARAGRAPH_BYTES) {
-      const end = endOfPiece(rest, MOST_PARAGRAPH_BYTES)
+    while (rest.length > MAX_PARAGRAPH_BYTES) {
+      const end = endOfPiece(rest, MAX_PARAGRAPH_BYTES)
       yield { text: rest.subarray(0, end), level: Infinity }
       rest = rest.subarray(end)
     }
@@ -155,37 +155,37 @@ function paragraphsOf(bytes: Buffer): Buffer[] {
 const SEGMENTS = new Intl.Segmenter(undefined, { granularity: 'sentence' })
 const WORDS = new Intl.Segmenter(undefined, { granularity: 'word' })
 /** How far back to search for a sentence or word boundary. */
-const LOOKED_AT = 2048
+const LOOKBACK_BYTES = 2048
 
-/** Finds a line, sentence or word boundary within the first `most` bytes. */
-export function endOfPiece(text: Buffer, most: number): number {
-  const line = text.lastIndexOf('\n', most - 1) + 1
-  if (line > most / 2) return line
-  const from = startOfCharacter(text, Math.max(0, most - LOOKED_AT))
+/** Finds a line, sentence or word boundary within the first `maxBytes` bytes. */
+export function endOfPiece(text: Buffer, maxBytes: number): number {
+  const line = text.lastIndexOf('\n', maxBytes - 1) + 1
+  if (line > maxBytes / 2) return line
+  const from = startOfCharacter(text, Math.max(0, maxBytes - LOOKBACK_BYTES))
   // look past the limit to see whether a word ends there
-  const around = text.toString('utf8', from, startOfCharacter(text, Math.min(text.length, most + 256)))
+  const around = text.toString('utf8', from, startOfCharacter(text, Math.min(text.length, maxBytes + 256)))
   for (const segmenter of [SEGMENTS, WORDS]) {
     let best = 0
     let at = from
     for (const { segment } of segmenter.segment(around)) {
       at += Buffer.byteLength(segment)
-      if (at > most) break
+      if (at > maxBytes) break
       best = at
     }
-    if (best > (segmenter === SEGMENTS ? most / 2 : 0)) return best
+    if (best > (segmenter === SEGMENTS ? maxBytes / 2 : 0)) return best
   }
-  return line > 0 ? line : wordLongerThan(text, most)
+  return line > 0 ? line : wordLongerThan(text, maxBytes)
 }
 
 /** A word is never cut, however long it is: the piece is then as long as the word. */
-function wordLongerThan(text: Buffer, most: number): number {
-  for (let at = most; at < text.length; at++) if ((text[at] as number) <= 0x20) return at + 1
+function wordLongerThan(text: Buffer, maxBytes: number): number {
+  for (let at = maxBytes; at < text.length; at++) if ((text[at] as number) <= 0x20) return at + 1
   return text.length
 }
 
 /** Backs up at most three bytes, as UTF-8 allows. More could give the segmenters minutes of work. */
 function startOfCharacter(text: Buffer, at: number): number {
-  const least = Math.max(0, at - 3)
-  while (at > least && at < text.length && ((text[at] as number) & 0xc0) === 0x80) at--
+  const min = Math.max(0, at - 3)
+  while (at > min && at < text.length && ((text[at] as number) & 0xc0) === 0x80) at--
   return at
 }

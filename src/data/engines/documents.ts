@@ -52,8 +52,8 @@ async function* cutDocument(
 ): AsyncIterable<ChunkData> {
   const isMarkdown = format === 'markdown' || (format === 'auto' && MARKDOWN.test(uncompressedName(file.path)))
   const isDefault = level === undefined && size === undefined
-  const mostBytes = size !== undefined ? parseSize(size) : isDefault && !isMarkdown ? DEFAULT_BYTES : Infinity
-  const mostLevel = level !== undefined ? Number(level) : isDefault ? DEFAULT_LEVEL : 0
+  const maxBytes = size !== undefined ? parseSize(size) : isDefault && !isMarkdown ? DEFAULT_BYTES : Infinity
+  const maxLevel = level !== undefined ? Number(level) : isDefault ? DEFAULT_LEVEL : 0
   // imported lazily because it loads the Markdown parser
   const { endOfPiece, markdownParts, textParts } = await import('./document-parts.ts')
   const data = readText(file.open(), file.path, { ...inputOptions(params), keepsBom: true })
@@ -61,7 +61,7 @@ async function* cutDocument(
   const pieces = (async function* (): AsyncGenerator<DocumentPart, void> {
     for await (const part of parts) {
       signal.throwIfAborted()
-      yield* fitting(part, mostBytes, endOfPiece)
+      yield* splitToFit(part, maxBytes, endOfPiece)
     }
   })()
   let next = await pieces.next()
@@ -69,7 +69,7 @@ async function* cutDocument(
   async function* chunk(): ChunkData {
     for (let bytes = 0; next.done !== true; next = await pieces.next()) {
       const { text, level: heading } = next.value
-      if (bytes > 0 && (heading <= mostLevel || bytes + text.length > mostBytes)) return
+      if (bytes > 0 && (heading <= maxLevel || bytes + text.length > maxBytes)) return
       yield text
       bytes += text.length
     }
@@ -86,14 +86,14 @@ async function* cutDocument(
 }
 
 /** Splits an oversized part, such as a long table, at line or word boundaries. */
-function* fitting(
+function* splitToFit(
   part: DocumentPart,
-  mostBytes: number,
-  endOfPiece: (text: Buffer, most: number) => number
+  maxBytes: number,
+  endOfPiece: (text: Buffer, max: number) => number
 ): Iterable<DocumentPart> {
   let { text, level } = part
-  while (text.length > mostBytes) {
-    const end = endOfPiece(text, mostBytes)
+  while (text.length > maxBytes) {
+    const end = endOfPiece(text, maxBytes)
     yield { text: text.subarray(0, end), level }
     text = text.subarray(end)
     level = Infinity

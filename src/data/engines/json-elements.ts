@@ -1,7 +1,7 @@
 import { Tokenizer, TokenType } from '@streamparser/json'
 import type { Partitioner } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { MOST_NAME_LENGTH } from '../../util/json-memory.ts'
+import { MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
 import { dataFiles, extensionOf } from './input/file-names.ts'
 import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
 import { MAX_RECORD_BYTES, type RecordBlock } from './input/records.ts'
@@ -51,7 +51,7 @@ In JSON Lines each record is an element, unless "path" leads into the records.`,
 /**
  * Limit on objects and arrays per element: parsing is synchronous, and each takes a hundred times its text in memory.
  */
-const MOST_INNER = 1_000_000
+const MAX_NESTED_CONTAINERS = 1_000_000
 
 /** Yields the elements as JSON Lines. */
 async function* elements(
@@ -63,10 +63,10 @@ async function* elements(
   let rest: Buffer = Buffer.alloc(0)
   for await (const piece of withFinalNewline(data)) {
     const spans = finder.write(piece, file).concat(piece === FINAL_NEWLINE ? finder.end(file) : [])
-    if (finder.longestName > MOST_NAME_LENGTH)
+    if (finder.longestName > MAX_JSON_KEY_LENGTH)
       throw new NightshiftError(
         'NS_E_INPUT_UNREADABLE',
-        `${file} has a name of more than ${MOST_NAME_LENGTH} characters`,
+        `${file} has a name of more than ${MAX_JSON_KEY_LENGTH} characters`,
         { remedy: 'cut the file by "lines" or "bytes"' }
       )
     const all = Buffer.concat([rest, piece])
@@ -74,7 +74,7 @@ async function* elements(
     const ends: number[] = []
     let size = 0
     for (const span of spans) {
-      if (span.inner > MOST_INNER) throw tooLarge(file, `${MOST_INNER} objects and lists`)
+      if (span.inner > MAX_NESTED_CONTAINERS) throw tooLarge(file, `${MAX_NESTED_CONTAINERS} objects and lists`)
       const line = lineOf(all.subarray(span.start - start, span.end - start), span.isMember, file)
       if (line === undefined) continue
       lines.push(line)
@@ -88,8 +88,8 @@ async function* elements(
   }
 }
 
-function tooLarge(file: string, most: string): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} has a value of more than ${most}`, {
+function tooLarge(file: string, limit: string): NightshiftError {
+  return new NightshiftError('NS_E_INPUT_UNREADABLE', `${file} has a value of more than ${limit}`, {
     remedy: 'name the list within it with "path", or cut the file by "bytes"'
   })
 }
@@ -142,10 +142,10 @@ interface Level {
 /** Tokenizes JSON and finds the byte spans of the target's elements. */
 class ElementFinder {
   readonly #pointer: string
-  readonly #wanted: readonly string[]
+  readonly #targetPath: readonly string[]
   readonly #tokens = new Tokenizer()
   /** open containers from the root down to the target */
-  readonly #way: Level[] = []
+  readonly #stack: Level[] = []
   /** nesting depth off that path, or within an element */
   #depth = 0
   #found = false
@@ -166,7 +166,7 @@ class ElementFinder {
   constructor(pointer: string, takesRecords: boolean) {
     this.#takesRecords = takesRecords
     this.#pointer = pointer
-    this.#wanted = pointer
+    this.#targetPath = pointer
       .split('/')
       .slice(1)
       .map(part => part.replaceAll('~1', '/').replaceAll('~0', '~'))
@@ -205,7 +205,7 @@ class ElementFinder {
   /** @returns the last record, if records are taken */
   end(file: string): readonly Span[] {
     if (this.#isEmpty) return []
-    if (this.#way.length > 0 || this.#depth > 0) throw notJson(file, 'it ends in the middle of a value')
+    if (this.#stack.length > 0 || this.#depth > 0) throw notJson(file, 'it ends in the middle of a value')
     this.#spans = []
     if (this.#takesRecords) this.#takeRecord(this.#written)
     if (this.#found || this.#takesRecords) return this.#spans
@@ -218,7 +218,7 @@ class ElementFinder {
   }
 
   #isInside(): boolean {
-    return this.#way.length === this.#wanted.length + 1
+    return this.#stack.length === this.#targetPath.length + 1
   }
 
   /** A record ends where the next begins. */
@@ -237,10 +237,10 @@ class ElementFinder {
   }
 
   #next(token: TokenType, value: unknown, offset: number): void {
-    const level = this.#way.at(-1)
+    const level = this.#stack.at(-1)
     if (token === TokenType.LEFT_BRACE || token === TokenType.LEFT_BRACKET) {
       this.#inner++
-      if (this.#depth > 0 || this.#isInside() || !this.#isOnWay(level)) this.#depth++
+      if (this.#depth > 0 || this.#isInside() || !this.#isOnPath(level)) this.#depth++
       else this.#enter(token === TokenType.LEFT_BRACKET, offset)
     } else if (token === TokenType.RIGHT_BRACE || token === TokenType.RIGHT_BRACKET) {
       if (this.#depth > 0) this.#depth--
@@ -252,14 +252,14 @@ class ElementFinder {
   }
 
   /** Whether the next value is the target or its ancestor. */
-  #isOnWay(level: Level | undefined): boolean {
+  #isOnPath(level: Level | undefined): boolean {
     if (level === undefined) return true
-    const wanted = this.#wanted[this.#way.length - 1]
+    const wanted = this.#targetPath[this.#stack.length - 1]
     return wanted === (level.isList ? String(level.index) : level.key.slice(1))
   }
 
   #enter(isList: boolean, offset: number): void {
-    this.#way.push({ isList, key: '', index: 0 })
+    this.#stack.push({ isList, key: '', index: 0 })
     if (!this.#isInside()) return
     this.#found = true
     this.#elementStart = offset + 1
@@ -268,7 +268,7 @@ class ElementFinder {
 
   #leave(offset: number): void {
     if (this.#isInside()) this.#take(offset)
-    this.#way.pop()
+    this.#stack.pop()
   }
 
   #separate(level: Level, offset: number): void {
@@ -278,7 +278,7 @@ class ElementFinder {
   }
 
   #take(end: number): void {
-    const isMember = this.#way.at(-1)?.isList === false
+    const isMember = this.#stack.at(-1)?.isList === false
     this.#spans.push({ start: this.#elementStart, end, isMember, inner: this.#inner })
     this.#elementStart = end + 1
     this.#inner = 0
@@ -287,7 +287,7 @@ class ElementFinder {
   /** Keys are stored with a prefix, since they may be empty. */
   #name(level: Level, name: string): void {
     level.key = `:${name}`
-    if (!this.#isInside() && this.#way.length === this.#wanted.length && this.#seen.size < 10)
+    if (!this.#isInside() && this.#stack.length === this.#targetPath.length && this.#seen.size < 10)
       this.#seen.add(name.slice(0, 40))
   }
 }

@@ -6,7 +6,7 @@ import { DURATION } from './quantities.ts'
 
 const FFMPEG = { name: 'media', programs: ['ffmpeg', 'ffprobe'] } as const
 
-const AS_IT_IS = 'Codec and bit depth are preserved; for a video, its audio is used. Needs ffmpeg.'
+const AUDIO_NOTE = 'Codec and bit depth are preserved; for a video, its audio is used. Needs ffmpeg.'
 
 export const mediaEngines: readonly ProgramEngine[] = [
   {
@@ -17,7 +17,7 @@ export const mediaEngines: readonly ProgramEngine[] = [
       summary: 'Pieces of a recording, each so many seconds long',
       about: `Cuts recordings into pieces of the same length. With an overlap, pieces are WAV and the
 assembler "audio" trims the overlap.
-${AS_IT_IS}`,
+${AUDIO_NOTE}`,
       params: {
         every: { ...DURATION, default: '1m', description: 'Length of a piece, such as 30s or 10m' },
         overlap: { ...DURATION, description: 'Overlap with each neighbour, such as 2s' }
@@ -34,7 +34,7 @@ ${AS_IT_IS}`,
       summary: 'Pieces of a recording, cut at pauses',
       about: `Cuts recordings in the middle of a silence, the first one after each piece has become long
 enough. So no word is cut.
-${AS_IT_IS}`,
+${AUDIO_NOTE}`,
       params: {
         every: { ...DURATION, default: '1m', description: 'Shortest length of a piece, such as 30s or 5m' },
         silence: {
@@ -59,7 +59,7 @@ ${AS_IT_IS}`,
       about: `Detects the spoken language, and cuts at a silence where it changes. An audio track whose
 file names its language is one piece. The language, such as "en", is the tag "comment" of a piece:
 ffprobe -v error -show_entries format_tags=comment -of csv=p=0 data.bin
-${AS_IT_IS}`,
+${AUDIO_NOTE}`,
       params: {
         every: { ...DURATION, default: '30s', description: 'Minimum segment length; shorter takes more CPU time' }
       },

@@ -37,8 +37,8 @@ function listOf(params: Parameters): string {
   const names = Object.keys(params)
   if (names.length === 0) return 'Parameters: none'
   const width = Math.max(...names.map(name => name.length)) + 2
-  const lines = Object.entries(params).map(([name, { description, default: usual }]) => {
-    const text = usual === undefined ? description : `${description} (default ${textOf(usual)})`
+  const lines = Object.entries(params).map(([name, { description, default: defaultValue }]) => {
+    const text = defaultValue === undefined ? description : `${description} (default ${textOf(defaultValue)})`
     const wrapped = text.match(/.{1,84}(?: |$)/g) ?? []
     return `  ${name.padEnd(width)}${wrapped.map(line => line.trim()).join(`\n${' '.repeat(width + 2)}`)}`
   })
@@ -87,18 +87,18 @@ export async function* selectFiles(
   params: Readonly<Record<string, unknown>>
 ): AsyncIterable<SelectedFile> {
   const { file: path, extension } = params as { file?: string; extension?: string }
-  const ending = extension === undefined ? '' : `.${extension.replace(/^\./, '')}`
+  const suffix = extension === undefined ? '' : `.${extension.replace(/^\./, '')}`
   for await (const { chunk, files } of results.chunks()) {
     const taken = files
       .filter(file => path === undefined || file.path === path)
-      .filter(file => file.path.toLowerCase().endsWith(ending.toLowerCase()))
+      .filter(file => file.path.toLowerCase().endsWith(suffix.toLowerCase()))
       .sort((a, b) => comparePaths(a.path, b.path))
-    if (taken.length === 0 && (path ?? extension) !== undefined) throw lacking(chunk, files, path ?? `*${ending}`)
+    if (taken.length === 0 && (path ?? extension) !== undefined) throw missingResult(chunk, files, path ?? `*${suffix}`)
     for (const file of taken) yield { chunk, file }
   }
 }
 
-function lacking(chunk: number, files: readonly FileRef[], wanted: string): NightshiftError {
+function missingResult(chunk: number, files: readonly FileRef[], wanted: string): NightshiftError {
   const names = files.slice(0, 5).map(({ path }) => path)
   return new NightshiftError(
     'NS_E_ENGINE_FAILED',

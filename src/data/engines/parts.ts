@@ -10,7 +10,7 @@ import type { InputFile } from '../../model/task.ts'
 import { ModelHub } from '../../runtime/images/recipes/model-hub.ts'
 import { WITHOUT_COMPILE_CACHE } from '../../runtime/images/recipes/programs.ts'
 import { enginePartsFolder } from '../../util/paths.ts'
-import { heldProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { cachedProgramSource, PACKAGE_ROOT } from '../../util/program-files.ts'
 
 interface PartContent {
   readonly name: string
@@ -36,7 +36,7 @@ export const ENGINE_PARTS: Readonly<Record<EnginePart, PartContent>> = {
   }
 }
 
-const INSTALL_MS = 15 * 60_000
+const INSTALL_TIMEOUT_MS = 15 * 60_000
 
 /**
  * Installs a part for this user, replacing an existing copy only after the download completes.
@@ -44,7 +44,7 @@ const INSTALL_MS = 15 * 60_000
  */
 export async function installPart(part: EnginePart, signal: AbortSignal): Promise<string> {
   const { name, version, files, model } = ENGINE_PARTS[part]
-  const target = partFolder(part)
+  const target = partDir(part)
   await mkdir(dirname(target), { recursive: true, mode: 0o700 })
   const fresh = await mkdtemp(`${target}.new-`)
   try {
@@ -52,7 +52,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
     await promisify(execFile)('npm', ['install', '--prefix', fresh, ...options, `${name}@${version}`], {
       signal,
       env: { ...process.env, ...WITHOUT_COMPILE_CACHE },
-      timeout: INSTALL_MS
+      timeout: INSTALL_TIMEOUT_MS
     })
     if (files !== undefined) await keepOnly(files, name, fresh)
     if (model !== undefined)
@@ -85,18 +85,18 @@ async function keepOnly(files: readonly string[], name: string, dir: string): Pr
   await rename(kept, all)
 }
 
-function partFolder(part: EnginePart): string {
+function partDir(part: EnginePart): string {
   return join(enginePartsFolder(), part)
 }
 
-export async function isPartHere(part: EnginePart): Promise<boolean> {
+export async function isPartInstalled(part: EnginePart): Promise<boolean> {
   return (await packagesOf(part)) !== undefined
 }
 
 /** Finds a part's node_modules, in the user's directory or a development checkout. */
 async function packagesOf(part: EnginePart): Promise<string | undefined> {
   const { name } = ENGINE_PARTS[part]
-  for (const folder of [partFolder(part), PROGRAM_FOLDER]) {
+  for (const folder of [partDir(part), PACKAGE_ROOT]) {
     const packages = join(folder, 'node_modules')
     if ((await stat(join(packages, name, 'package.json')).catch(() => undefined)) !== undefined) return packages
   }
@@ -125,7 +125,7 @@ export function programOfEngine(engine: ProgramEngine): string {
 export async function programBundle(engine: ProgramEngine): Promise<{ files: readonly InputFile[]; key: string }> {
   await checkPart(engine)
   const { part } = engine.program
-  const bytes = heldProgram(programOfEngine(engine))
+  const bytes = cachedProgramSource(programOfEngine(engine))
   const files: InputFile[] = [
     { path: PROGRAM_ENTRY, size: bytes.length, content: bytes },
     // Unsandboxed, a package.json that another user planted in /tmp could hijack module resolution.
@@ -174,12 +174,12 @@ async function neededPackages(packages: string, first: string): Promise<readonly
 }
 
 /** Files not needed at run time. */
-const UNREAD = /\.(d\.ts|d\.cts|d\.mts|map|md)$/
+const NON_RUNTIME_FILES = /\.(d\.ts|d\.cts|d\.mts|map|md)$/
 
 async function filesBelow(dir: string, target: string): Promise<readonly InputFile[]> {
   const entries = await readdir(dir, { recursive: true, withFileTypes: true })
   const paths = entries
-    .filter(entry => entry.isFile() && !UNREAD.test(entry.name))
+    .filter(entry => entry.isFile() && !NON_RUNTIME_FILES.test(entry.name))
     .map(entry => join(entry.parentPath, entry.name))
   return await Promise.all(paths.map(async path => await inputFile(path, `${target}/${path.slice(dir.length + 1)}`)))
 }

@@ -2,7 +2,7 @@ import { posix } from 'node:path'
 import { layoutResults } from '../blocks/task-files.ts'
 import type { Assembler, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { keptName } from '../../model/paths.ts'
+import { defuseGitPath } from '../../model/paths.ts'
 import { type ZipEntry, zipArchive } from './archives.ts'
 import { describe, FORMAT_SELECTION, OUTPUT } from './parameters.ts'
 
@@ -23,22 +23,22 @@ with their names. Other files are left out.`,
   async assemble(results, out, { output, title }, { signal }) {
     const layout = layoutResults(results.chunks, results.chunkCount)
     const others: string[] = []
-    let hasPictures = false
+    let hasImages = false
     let page = 'index.html'
     for await (const { placedPath } of layout) {
       signal.throwIfAborted()
-      if (isPicture(placedPath)) {
-        hasPictures = true
+      if (isImage(placedPath)) {
+        hasImages = true
         if (placedPath.startsWith('index.html/')) page = 'pictures.html'
       } else if (others.length < 5) others.push(placedPath)
     }
-    if (!hasPictures) throw noPictures(others)
+    if (!hasImages) throw noImages(others)
     const pictures = async function* (): AsyncIterable<ZipEntry> {
       for await (const { file, placedPath } of layout)
-        if (isPicture(placedPath)) yield { path: keptName(placedPath), open: () => results.open(file) }
+        if (isImage(placedPath)) yield { path: defuseGitPath(placedPath), open: () => results.open(file) }
     }
     const entries = async function* (): AsyncIterable<ZipEntry> {
-      yield { path: page, open: () => pageOf(pictures(), String(title)) }
+      yield { path: page, open: () => galleryHtml(pictures(), String(title)) }
       yield* pictures()
     }
     if (output !== undefined) {
@@ -103,13 +103,25 @@ made each 2, 3, 4 … times as large: then the image is too. ${WITH_SHARP}`,
   program: { ...SHARP, readsSource: true }
 }
 
-const PICTURES = new Set(['.png', '.jpg', '.jpeg', '.webp', '.avif', '.gif', '.svg', '.bmp', '.ico', '.tif', '.tiff'])
+const IMAGE_EXTENSIONS = new Set([
+  '.png',
+  '.jpg',
+  '.jpeg',
+  '.webp',
+  '.avif',
+  '.gif',
+  '.svg',
+  '.bmp',
+  '.ico',
+  '.tif',
+  '.tiff'
+])
 
-function isPicture(path: string): boolean {
-  return PICTURES.has(posix.extname(path).toLowerCase())
+function isImage(path: string): boolean {
+  return IMAGE_EXTENSIONS.has(posix.extname(path).toLowerCase())
 }
 
-function noPictures(others: readonly string[]): NightshiftError {
+function noImages(others: readonly string[]): NightshiftError {
   return new NightshiftError(
     'NS_E_ENGINE_FAILED',
     `the results hold no picture${others.length === 0 ? '' : `, but ${others.join(', ')}`}`,
@@ -121,11 +133,11 @@ function noPictures(others: readonly string[]): NightshiftError {
  * Renders the gallery. App-supplied names are escaped against XSS and path traversal, which can make them twenty times
  * longer, so the page is streamed.
  */
-async function* pageOf(pictures: AsyncIterable<ZipEntry>, title: string): AsyncIterable<Uint8Array> {
+async function* galleryHtml(pictures: AsyncIterable<ZipEntry>, title: string): AsyncIterable<Uint8Array> {
   yield Buffer.from(headOf(title))
   for await (const { path } of pictures) {
-    const address = escaped(path.split('/').map(encodeURIComponent).join('/'))
-    const text = escaped(path)
+    const address = escapeHtml(path.split('/').map(encodeURIComponent).join('/'))
+    const text = escapeHtml(path)
     yield Buffer.from(
       `<figure><a href="${address}"><img src="${address}" alt="${text}" ` +
         `loading="lazy"></a><figcaption>${text}</figcaption></figure>\n`
@@ -141,14 +153,14 @@ function headOf(title: string): string {
 <meta name="viewport" content="width=device-width">
 <meta http-equiv="Content-Security-Policy"
   content="default-src 'none'; img-src 'self' file:; style-src 'unsafe-inline'">
-<title>${escaped(title)}</title>
+<title>${escapeHtml(title)}</title>
 <style>
 body { font: 16px system-ui, sans-serif; margin: 2rem; color-scheme: light dark }
 main { display: grid; grid-template-columns: repeat(auto-fill, minmax(14rem, 1fr)); gap: 1rem }
 figure { margin: 0 } img { width: 100%; height: 11rem; object-fit: contain; background: #8882 }
 figcaption { overflow-wrap: anywhere; font-size: 0.85rem }
 </style>
-<h1>${escaped(title)}</h1>
+<h1>${escapeHtml(title)}</h1>
 <main>
 `
 }
@@ -161,6 +173,6 @@ const ENTITIES: Readonly<Record<string, string>> = {
   "'": '&#39;'
 }
 
-function escaped(text: string): string {
+function escapeHtml(text: string): string {
   return text.replace(/[&<>"']/g, character => ENTITIES[character] ?? '')
 }

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import type { Assembler } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { MOST_NAME_LENGTH } from '../../util/json-memory.ts'
+import { MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
 import { inputOptions, TEXT_INPUT } from './input/parameters.ts'
 import { decodeUtf8, readText } from './input/text.ts'
 import { describe, OUTPUT, SELECTION } from './parameters.ts'
@@ -55,11 +55,13 @@ async function read(data: AsyncIterable<Uint8Array>, from: string): Promise<stri
   let bytes = 0
   for await (const part of data) {
     bytes += part.length
-    if (bytes > MAX_BYTES) throw unfit(`${from} has more than ${MAX_BYTES} bytes`)
+    if (bytes > MAX_BYTES) throw invalidResult(`${from} has more than ${MAX_BYTES} bytes`)
     size.add(part)
-    if (size.values > MAX_VALUES) throw unfit(`${from} has more than ${MAX_VALUES} names and values`)
-    if (size.deepest > MAX_DEPTH) throw unfit(`${from} has more than ${MAX_DEPTH} objects or lists within each other`)
-    if (size.longestName > MOST_NAME_LENGTH) throw unfit(`${from} has a name of more than ${MOST_NAME_LENGTH} bytes`)
+    if (size.values > MAX_VALUES) throw invalidResult(`${from} has more than ${MAX_VALUES} names and values`)
+    if (size.deepest > MAX_DEPTH)
+      throw invalidResult(`${from} has more than ${MAX_DEPTH} objects or lists within each other`)
+    if (size.longestName > MAX_JSON_KEY_LENGTH)
+      throw invalidResult(`${from} has a name of more than ${MAX_JSON_KEY_LENGTH} bytes`)
     parts.push(part)
   }
   return decodeUtf8(Buffer.concat(parts), from)
@@ -104,7 +106,7 @@ function parse(text: string, from: string): unknown {
   try {
     return parseExactJson(text)
   } catch (error) {
-    throw unfit(`${from} is not JSON: ${errorMessage(error)}`)
+    throw invalidResult(`${from} is not JSON: ${errorMessage(error)}`)
   }
 }
 
@@ -134,18 +136,18 @@ class Total {
 
   #sum(sum: unknown, value: unknown, name: string, from: string): unknown {
     if (isObject(value) && (sum === undefined || sum instanceof Fields)) return this.#addFields(sum, value, name, from)
-    if (sum === undefined) return this.#kept(value)
+    if (sum === undefined) return this.#retain(value)
     if (typeof sum === 'number' && typeof value === 'number' && Number.isSafeInteger(sum + value)) return sum + value
     const [a, b] = [sum, value].map(term => (isNumber(term) ? parseDecimal(String(term)) : undefined))
     if (a !== undefined && b !== undefined) return new JsonNumber(formatDecimal(add(a, b)))
     if (Array.isArray(sum) && Array.isArray(value)) {
-      for (const entry of value as unknown[]) sum.push(this.#kept(entry))
+      for (const entry of value as unknown[]) sum.push(this.#retain(entry))
       return sum
     }
     if (sum === value && typeof sum === 'string' && isDecimal(sum))
       this.#warn?.(`"${name}" is the string ${textOf(sum)} in the results, and was not added up`)
     if (sum === value) return sum
-    throw unfit(`"${name}" in ${from} is ${textOf(value)}, which cannot be added to ${textOf(sum)}`)
+    throw invalidResult(`"${name}" in ${from} is ${textOf(value)}, which cannot be added to ${textOf(sum)}`)
   }
 
   #addFields(sum: Fields | undefined, value: JsonObject, name: string, from: string): Fields {
@@ -159,20 +161,21 @@ class Total {
   }
 
   /** Recursively accounts for the memory of a retained value. */
-  #kept(value: unknown): unknown {
+  #retain(value: unknown): unknown {
     this.#count(value)
-    if (Array.isArray(value)) for (const entry of value as unknown[]) this.#kept(entry)
+    if (Array.isArray(value)) for (const entry of value as unknown[]) this.#retain(entry)
     else if (isObject(value))
       for (const [key, entry] of Object.entries(value)) {
         this.#count(key)
-        this.#kept(entry)
+        this.#retain(entry)
       }
     return value
   }
 
   #count(value: unknown): void {
     this.#bytes += VALUE_BYTES + (typeof value === 'string' || value instanceof JsonNumber ? String(value).length : 0)
-    if (this.#bytes > MAX_TOTAL_BYTES) throw unfit(`the total takes more than ${MAX_TOTAL_BYTES} bytes of memory`)
+    if (this.#bytes > MAX_TOTAL_BYTES)
+      throw invalidResult(`the total takes more than ${MAX_TOTAL_BYTES} bytes of memory`)
   }
 }
 
@@ -234,7 +237,7 @@ function textOf(value: unknown): string {
   return (isNumber(value) ? String(value) : JSON.stringify(value)).slice(0, 60)
 }
 
-function unfit(problem: string): NightshiftError {
+function invalidResult(problem: string): NightshiftError {
   return new NightshiftError('NS_E_ENGINE_FAILED', problem, {
     remedy: 'let the app write JSON with numbers, or join its results with an assembler of your own'
   })

@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
-import type { Login } from './locations.ts'
+import type { StorageCredentials } from './locations.ts'
 
 export interface AzureLogin {
   readonly account: string
@@ -11,7 +11,7 @@ export interface AzureLogin {
 }
 
 /** Reads the forms that the Azure portal offers: an account key, a SAS token, a SAS URL or a connection string. */
-export function azureLogin({ accessKey, secretKey, params }: Login): AzureLogin {
+export function azureLogin({ accessKey, secretKey, params }: StorageCredentials): AzureLogin {
   const secret = secretKey.trim()
   const field = (name: string): string | undefined => new RegExp(`(?:^|;)${name}=([^;]+)`, 'i').exec(secret)?.[1]
   const address = field('BlobEndpoint') ?? /^https?:\/\/[^/?]+/.exec(secret)?.[0]

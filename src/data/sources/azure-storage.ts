@@ -1,32 +1,32 @@
 import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
 import { NightshiftError } from '../../model/errors.ts'
-import { turnToParse } from '../../util/breaks.ts'
+import { acquireParsePermit } from '../../util/breaks.ts'
 import { azureLogin } from './azure-login.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
-import type { Place } from './locations.ts'
-import { type Connections, ownEndpoint } from './network-guard.ts'
+import type { ResolvedLocation } from './locations.ts'
+import { type Connections, checkCustomEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 
-type AzurePlace = Extract<Place, { readonly kind: 'azure' }>
+type AzureLocation = Extract<ResolvedLocation, { readonly kind: 'azure' }>
 
 /** Minimum upload part size. Azure allows 50,000 parts, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 50_000
-const PARTS_AT_ONCE = 4
+const PART_CONCURRENCY = 4
 /** With the default of 5000, parsing a page of long names blocks the event loop for seconds. */
 const PAGE = { maxPageSize: 500 }
 
 /** Throttles response parsing. A policy added through the SDK's options would run after its parser. */
-class TurnTakingClient extends BlobServiceClient {
+class ThrottledClient extends BlobServiceClient {
   constructor(url: string, credential: StorageSharedKeyCredential | undefined, options: object) {
     super(url, credential, options)
     this.storageClientContext.pipeline.addPolicy(
       {
         name: 'turnToParse',
         sendRequest: async (request, next) => {
-          const answer = await next(request)
-          await turnToParse(answer.bodyAsText?.length ?? 0, request.abortSignal as AbortSignal | undefined)
-          return answer
+          const response = await next(request)
+          await acquireParsePermit(response.bodyAsText?.length ?? 0, request.abortSignal as AbortSignal | undefined)
+          return response
         }
       },
       { phase: 'Retry' }
@@ -35,27 +35,27 @@ class TurnTakingClient extends BlobServiceClient {
 }
 
 /** Azure Blob Storage. The access key of the secret is the name of the storage account. */
-export function openAzureStorage(place: AzurePlace, connections: Connections): RemoteStore {
-  const { login } = place
+export function openAzureStorage(location: AzureLocation, connections: Connections): RemoteStore {
+  const { login } = location
   if (login === undefined)
     throw new NightshiftError('NS_E_CONFIG', 'an az:// address needs a secret with the name and key of the account', {
       remedy: 'store one with "nightshift secret set ID --type azure", and name it'
     })
   const { account, endpoint, sas, key: accountKey } = azureLogin(login)
-  if (!/^[\w$][\w-]*$/.test(place.container))
-    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.container)} is not a valid container name`, {
+  if (!/^[\w$][\w-]*$/.test(location.container))
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(location.container)} is not a valid container name`, {
       remedy: 'give the container alone as bucketName, and the folder in it as name'
     })
-  const url = ownEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
+  const url = checkCustomEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
   // the SDK forwards `agent`, although its types omit it
   const options: object = { agent: /^http:/i.test(url) ? connections.httpAgent : connections.httpsAgent }
-  const container = new TurnTakingClient(
+  const container = new ThrottledClient(
     sas === undefined ? url : `${url}?${sas}`,
     sas === undefined ? new StorageSharedKeyCredential(account, accountKey) : undefined,
     options
-  ).getContainerClient(place.container)
+  ).getContainerClient(location.container)
 
-  return bucketStore(place, {
+  return bucketStore(location, {
     async find(key, abortSignal) {
       try {
         const { contentLength = 0, etag, metadata } = await container.getBlobClient(key).getProperties({ abortSignal })
@@ -75,14 +75,14 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
     },
     async read({ key, version }, start, abortSignal) {
       const conditions = version === undefined ? {} : { ifMatch: version }
-      const answer = await container.getBlobClient(key).download(start, undefined, { abortSignal, conditions })
-      return answer.readableStreamBody as AsyncIterable<Buffer>
+      const response = await container.getBlobClient(key).download(start, undefined, { abortSignal, conditions })
+      return response.readableStreamBody as AsyncIterable<Buffer>
     },
     async write(key, data, size, signal) {
       const partSize = Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS))
       // `AbortSignal.any` would leak: Node retains such signals while they have a listener, and the SDK leaves one
-      const over = new AbortController()
-      const [abortSignal, stop] = [over.signal, (): void => over.abort()]
+      const controller = new AbortController()
+      const [abortSignal, stop] = [controller.signal, (): void => controller.abort()]
       signal.addEventListener('abort', stop)
       // The SDK never aborts part requests, so they would stay in memory after a cancellation or an early error
       // response.
@@ -90,7 +90,7 @@ export function openAzureStorage(place: AzurePlace, connections: Connections): R
       const stage = blob.stageBlock.bind(blob)
       blob.stageBlock = async (id, body, length, given) => await stage(id, body, length, { ...given, abortSignal })
       try {
-        await blob.uploadStream(data, partSize, PARTS_AT_ONCE, { abortSignal })
+        await blob.uploadStream(data, partSize, PART_CONCURRENCY, { abortSignal })
       } finally {
         signal.removeEventListener('abort', stop)
         stop()
@@ -105,10 +105,11 @@ function isDirectory(metadata: Readonly<Record<string, string>> = {}): boolean {
   return Object.entries(metadata).some(([name, value]) => `${name}=${value}`.toLowerCase() === 'hdi_isfolder=true')
 }
 
-const RIGHTS = 'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
+const PERMISSIONS_REMEDY =
+  'check the names and the key of the storage account, or the expiry and the permissions of the SAS'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
-  401: ['access is denied', RIGHTS],
-  403: ['access is denied', RIGHTS],
-  404: ['there is no such container or file', RIGHTS],
+  401: ['access is denied', PERMISSIONS_REMEDY],
+  403: ['access is denied', PERMISSIONS_REMEDY],
+  404: ['there is no such container or file', PERMISSIONS_REMEDY],
   412: ['the file was changed while it was read', 'run the job again when nothing writes there']
 }

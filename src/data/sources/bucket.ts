@@ -2,9 +2,9 @@ import { Readable } from 'node:stream'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
-import { Breaks } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
-import { nameOfPlace, type Place } from './locations.ts'
+import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import type { RemoteFile, RemoteStore } from './store-types.ts'
 
 export interface StoredObject {
@@ -34,14 +34,17 @@ export type BucketRefusal = readonly [why: string, remedy: string]
 const MAX_FILES = LIMITS.inputFiles
 const MAX_CHARS = 32 * 1024 * 1024
 /** A listing counts as large above this fraction of either limit. */
-const LONG_SHARE = 0.05
+const LARGE_LISTING_RATIO = 0.05
 /** Limit on pages without a match, since a server could paginate forever. Full pages have at least 500 entries. */
-const MAX_VAIN_PAGES = 1000
+const MAX_UNMATCHED_PAGES = 1000
 
 /** A store for a file, directory or glob pattern in a bucket. */
-export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bucket: Bucket): RemoteStore {
-  const name = nameOfPlace(place)
-  const told = (code: ErrorCode, error: unknown): unknown => {
+export function bucketStore(
+  location: Exclude<ResolvedLocation, { readonly kind: 'http' }>,
+  bucket: Bucket
+): RemoteStore {
+  const name = remoteLocationName(location)
+  const translateError = (code: ErrorCode, error: unknown): unknown => {
     const [why, remedy] = bucket.refusalOf(error) ?? []
     return why === undefined ? error : new NightshiftError(code, `${name}: ${why}`, { remedy, cause: error })
   }
@@ -55,22 +58,22 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
       try {
         yield* await bucket.read(object, start, signal)
       } catch (error) {
-        throw told('NS_E_INPUT_UNREADABLE', error)
+        throw translateError('NS_E_INPUT_UNREADABLE', error)
       }
     }
   })
 
-  async function listFiles(signal: AbortSignal, whileLong?: () => Promise<void>): Promise<readonly RemoteFile[]> {
-    const { folder, prefix, matches, maybeFile } = folderPattern(place.path)
-    const file = maybeFile ? await bucket.find(place.path, signal) : undefined
+  async function listFiles(signal: AbortSignal, onLargeListing?: () => Promise<void>): Promise<readonly RemoteFile[]> {
+    const { folder, prefix, matches, maybeFile } = parseKeyPattern(location.path)
+    const file = maybeFile ? await bucket.find(location.path, signal) : undefined
     if (file !== undefined) return [remoteFile(file, file.key.slice(file.key.lastIndexOf('/') + 1))]
     const files: RemoteFile[] = []
-    const breaks = new Breaks()
-    let [vainPages, chars] = [0, 0]
+    const breaks = new TimeSlicer()
+    let [unmatchedPages, chars] = [0, 0]
     for await (const page of bucket.list(prefix, signal)) {
       const before = files.length
       for (const object of page) {
-        await breaks.take()
+        await breaks.yieldIfDue()
         signal.throwIfAborted()
         const path = object.key.slice(folder.length)
         // a key with a trailing slash is a directory marker
@@ -82,29 +85,31 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
         throw new NightshiftError('NS_E_TOO_LARGE', `${name} has more than ${MAX_FILES} files, or too long names`, {
           remedy: 'name fewer of them, or run several jobs'
         })
-      if (Math.max(files.length / MAX_FILES, chars / MAX_CHARS) > LONG_SHARE) await whileLong?.()
-      if (files.length === before && ++vainPages > MAX_VAIN_PAGES)
-        throw new NightshiftError('NS_E_TOO_LARGE', `${name}: ${MAX_VAIN_PAGES} pages of its list have no such file`, {
-          remedy: 'name a folder that has little else, or check the endpoint'
-        })
+      if (Math.max(files.length / MAX_FILES, chars / MAX_CHARS) > LARGE_LISTING_RATIO) await onLargeListing?.()
+      if (files.length === before && ++unmatchedPages > MAX_UNMATCHED_PAGES)
+        throw new NightshiftError(
+          'NS_E_TOO_LARGE',
+          `${name}: ${MAX_UNMATCHED_PAGES} pages of its list have no such file`,
+          { remedy: 'name a folder that has little else, or check the endpoint' }
+        )
     }
     // listing order varies by service
     return files.sort((a, b) => comparePaths(a.path, b.path))
   }
 
   return {
-    list: async (signal, whileLong) =>
-      await listFiles(signal, whileLong).catch((error: unknown) => {
-        throw told('NS_E_INPUT_UNREADABLE', error)
+    list: async (signal, onLargeListing) =>
+      await listFiles(signal, onLargeListing).catch((error: unknown) => {
+        throw translateError('NS_E_INPUT_UNREADABLE', error)
       }),
     write: async (path, data, size, signal) => {
       // a stream created after the abort would emit an unhandled error and crash the process
       signal.throwIfAborted()
       const body = Readable.from(data, { objectMode: false, signal })
       try {
-        await bucket.write(folderName(place.path) + checkRelativePath(path), body, size, signal)
+        await bucket.write(dirPrefix(location.path) + checkRelativePath(path), body, size, signal)
       } catch (error) {
-        throw told('NS_E_OUTPUT_UNWRITABLE', error)
+        throw translateError('NS_E_OUTPUT_UNWRITABLE', error)
       } finally {
         body.destroy()
       }
@@ -113,7 +118,7 @@ export function bucketStore(place: Exclude<Place, { readonly kind: 'http' }>, bu
 }
 
 /** Buckets list by prefix only; the rest of the pattern is matched locally. */
-interface FolderPattern {
+interface KeyPattern {
   /** base of the relative paths; empty or with a trailing `/` */
   readonly folder: string
   /** common prefix of all matching keys */
@@ -125,10 +130,10 @@ interface FolderPattern {
 }
 
 /** Parses a bucket path: a file, a directory, or a pattern such as `logs/2026-*.gz`. */
-function folderPattern(path: string): FolderPattern {
+function parseKeyPattern(path: string): KeyPattern {
   const special = path.search(/[*?[{]/)
   if (special === -1) {
-    const folder = folderName(path)
+    const folder = dirPrefix(path)
     return { folder, prefix: folder, matches: () => true, maybeFile: folder !== path }
   }
   const folder = path.slice(0, path.lastIndexOf('/', special) + 1)
@@ -137,4 +142,4 @@ function folderPattern(path: string): FolderPattern {
 }
 
 /** The key prefix of a directory. */
-const folderName = (path: string): string => (path === '' || path.endsWith('/') ? path : `${path}/`)
+const dirPrefix = (path: string): string => (path === '' || path.endsWith('/') ? path : `${path}/`)

@@ -15,26 +15,26 @@ import { fetch } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
-import type { Place } from './locations.ts'
-import { type Connections, ownEndpoint } from './network-guard.ts'
+import type { ResolvedLocation } from './locations.ts'
+import { type Connections, checkCustomEndpoint } from './network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 
-type GooglePlace = Extract<Place, { readonly kind: 'gcs' }>
+type GoogleLocation = Extract<ResolvedLocation, { readonly kind: 'gcs' }>
 
 /** Files up to this size are sent in one request, larger ones in parts of this size. */
 const PART_BYTES = 8 * 1024 * 1024
 /** Excludes custom metadata, which could grow a page to 50 MB. */
-const LISTED = 'items(name,size,generation,contentEncoding),nextPageToken'
+const LIST_FIELDS = 'items(name,size,generation,contentEncoding),nextPageToken'
 
 /** Google Cloud Storage with a service account, whose JSON file is the secret key. */
-export function openGoogleStorage(place: GooglePlace, connections: Connections): RemoteStore {
-  const { login } = place
+export function openGoogleStorage(location: GoogleLocation, connections: Connections): RemoteStore {
+  const { login } = location
   if (login === undefined)
     throw new NightshiftError('NS_E_CONFIG', 'a gs:// address needs a secret with the key of a service account', {
       remedy: 'store one with "nightshift secret set ID --type gcs", and name it; public files can be read by https://'
     })
-  const apiEndpoint = ownEndpoint(login.params['endpoint'], connections)
+  const apiEndpoint = checkCustomEndpoint(login.params['endpoint'], connections)
   const storage = new Storage({
     credentials: accountOf(login.secretKey, apiEndpoint === undefined),
     // A placeholder, as objects need no project. Without one the SDK would consult this machine's credentials; a
@@ -48,10 +48,10 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     },
     ...(apiEndpoint === undefined ? {} : { apiEndpoint })
   })
-  const bucket = storage.bucket(place.bucket)
+  const bucket = storage.bucket(location.bucket)
   // The SDK does not escape the name in URLs, and could be made to buffer an object of any size as a listing.
   if (!/^\w[\w.-]*$/.test(bucket.name))
-    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(place.bucket)} is not a valid bucket name`, {
+    throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(location.bucket)} is not a valid bucket name`, {
       remedy: 'give the bucket alone as bucketName, and the folder in it as name'
     })
   const objectOf = ({ name = '', size, generation, contentEncoding }: FileMetadata): StoredObject => ({
@@ -60,7 +60,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
     version: String(generation)
   })
 
-  return bucketStore(place, {
+  return bucketStore(location, {
     async find(key) {
       // invalid names, whose URLs would resolve to the bucket or its full listing
       if (key === '.' || key === '..') return undefined
@@ -73,7 +73,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
       }
     },
     async *list(prefix) {
-      let next: object | null = { prefix, fields: LISTED }
+      let next: object | null = { prefix, fields: LIST_FIELDS }
       while (next !== null) {
         const page: GetFilesResponse = await bucket.getFiles({ ...next, autoPaginate: false })
         yield ((page[2] as { readonly items?: readonly FileMetadata[] }).items ?? []).map(objectOf)
@@ -87,7 +87,7 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
       // a gzip-encoded object has no ranges; the dispatcher decompresses it
       const part: Record<string, string> =
         size === undefined ? { 'accept-encoding': 'gzip' } : { range: `bytes=${start}-` }
-      const headers = { ...(await loginHeaders(storage, uri)), ...part }
+      const headers = { ...(await authHeaders(storage, uri)), ...part }
       const response = await fetch(uri, { headers, signal, dispatcher: connections.dispatcher }).catch(
         (error: unknown) => {
           throw (error as Error).cause ?? error
@@ -112,20 +112,20 @@ export function openGoogleStorage(place: GooglePlace, connections: Connections):
  * memory, outside the user's concurrency limit.
  */
 async function sendInParts(file: File, data: Readable, signal: AbortSignal): Promise<void> {
-  const over = new AbortController()
+  const controller = new AbortController()
   // the SDK would overwrite a signal passed as a request option
   const adapter = async (request: object, send: (request: object) => Promise<unknown>): Promise<unknown> =>
-    await send({ ...request, signal: over.signal })
+    await send({ ...request, signal: controller.signal })
   file.interceptors.push({ request: options => ({ uri: '', ...options, adapter }) })
   try {
     await pipeline(data, file.createWriteStream({ resumable: true, chunkSize: PART_BYTES }), { signal })
   } finally {
-    over.abort()
+    controller.abort()
   }
 }
 
 /** The authorization headers that the SDK would send. */
-async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Record<string, string>>> {
+async function authHeaders(storage: Storage, uri: string): Promise<Readonly<Record<string, string>>> {
   return await new Promise((resolve, reject) => {
     storage.makeAuthenticatedRequest(
       { uri },
@@ -137,20 +137,20 @@ async function loginHeaders(storage: Storage, uri: string): Promise<Readonly<Rec
 /** DER prefix of an RSA key in hex: PKCS#1 or PKCS#8. */
 const RSA_HEAD = /^3082.{4}020100(02|300d06092a864886f70d010101)/
 /** Size limit of each key component, sufficient for 4096 bits. */
-const MOST_KEY_BYTES = { n: 512, e: 4, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }
+const MAX_KEY_BYTES = { n: 512, e: 4, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }
 
 /**
  * Re-encodes an RSA key with only its standard, size-checked components. Signing is synchronous, and a crafted key of
  * normal length can take seconds per signature.
  */
-function usualKey(pem: string): string | undefined {
+function sanitizeRsaKey(pem: string): string | undefined {
   const der = Buffer.from(pem.split('-----')[2] ?? '', 'base64')
   // other key types can be as slow just to parse
   const form = RSA_HEAD.exec(der.toString('hex', 0, 20))?.[1]
   if (form === undefined) return undefined
   const given = createPrivateKey({ key: der, format: 'der', type: form === '02' ? 'pkcs1' : 'pkcs8' })
   const key = given.export({ format: 'jwk' })
-  if (Object.entries(MOST_KEY_BYTES).some(([name, most]) => Buffer.byteLength(key[name] as string, 'base64url') > most))
+  if (Object.entries(MAX_KEY_BYTES).some(([name, max]) => Buffer.byteLength(key[name] as string, 'base64url') > max))
     return undefined
   return createPrivateKey({ key, format: 'jwk' }).export({ type: 'pkcs8', format: 'pem' }).toString()
 }
@@ -159,7 +159,7 @@ function usualKey(pem: string): string | undefined {
 function accountOf(json: string, signs: boolean) {
   try {
     const { client_email, private_key: given } = JSON.parse(json) as Record<string, unknown>
-    const private_key = typeof given === 'string' && signs ? usualKey(given) : given
+    const private_key = typeof given === 'string' && signs ? sanitizeRsaKey(given) : given
     if (typeof client_email === 'string' && typeof private_key === 'string') return { client_email, private_key }
   } catch {
     // reported below
@@ -169,9 +169,9 @@ function accountOf(json: string, signs: boolean) {
   })
 }
 
-const RIGHTS = 'check the names and the permissions of the service account'
+const PERMISSIONS_REMEDY = 'check the names and the permissions of the service account'
 const REASONS: Readonly<Record<number, BucketRefusal>> = {
-  401: ['its service does not know this account', RIGHTS],
-  403: ['access is denied', RIGHTS],
-  404: ['there is no such bucket, or the file was changed while it was read', RIGHTS]
+  401: ['its service does not know this account', PERMISSIONS_REMEDY],
+  403: ['access is denied', PERMISSIONS_REMEDY],
+  404: ['there is no such bucket, or the file was changed while it was read', PERMISSIONS_REMEDY]
 }

@@ -1,19 +1,19 @@
 import { fetch, type Response } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import { nameOfPlace, type Place } from './locations.ts'
+import { remoteLocationName, type ResolvedLocation } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 
-type HttpPlace = Extract<Place, { readonly kind: 'http' }>
+type HttpLocation = Extract<ResolvedLocation, { readonly kind: 'http' }>
 
 /** A read-only store for a single HTTP URL. */
-export function openHttp(place: HttpPlace, { dispatcherUntil }: Connections): RemoteStore {
-  const { url, login } = place
+export function openHttp(location: HttpLocation, { dispatcherUntil }: Connections): RemoteStore {
+  const { url, login } = location
   const basic = Buffer.from(`${login?.accessKey ?? ''}:${login?.secretKey ?? ''}`).toString('base64')
   const refused = (why: string): NightshiftError =>
-    new NightshiftError('NS_E_INPUT_UNREADABLE', `${nameOfPlace(place)}: ${why}`, {
+    new NightshiftError('NS_E_INPUT_UNREADABLE', `${remoteLocationName(location)}: ${why}`, {
       remedy: 'check the address and the secret, then run the job again'
     })
 
@@ -96,9 +96,9 @@ function versionOf(response: Response): string | undefined {
 
 /** The name from Content-Disposition, else the last segment of the final URL. */
 function fileName(response: Response): string {
-  const said = response.headers.get('content-disposition') ?? ''
-  const encoded = /filename\*=UTF-8''([^;]+)/i.exec(said)?.[1]
-  const plain = /filename="?([^";]+)"?/i.exec(said)?.[1]
+  const disposition = response.headers.get('content-disposition') ?? ''
+  const encoded = /filename\*=UTF-8''([^;]+)/i.exec(disposition)?.[1]
+  const plain = /filename="?([^";]+)"?/i.exec(disposition)?.[1]
   for (const name of [encoded, plain, new URL(response.url).pathname.split('/').at(-1)]) {
     try {
       if (name !== undefined && name !== '') return checkRelativePath(decodeURIComponent(name).replaceAll('/', '_'))

@@ -8,7 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
-import { type FolderFile, folderFiles } from '../../fs/folder-files.ts'
+import { type FolderFile, listDirectoryFiles } from '../../fs/folder-files.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 
@@ -53,7 +53,7 @@ export async function openSource(address: string, options: SourceOptions = {}): 
 
 /** Standard input as one file, copied to disk first so that it can be read more than once. */
 async function openStandardInput({ stdin = process.stdin, signal }: SourceOptions): Promise<OpenSource> {
-  const copy = await openNamelessFile()
+  const copy = await openUnlinkedFile()
   try {
     await writeFile(copy, signal === undefined ? stdin : addAbortSignal(signal, stdin))
     const { size } = await copy.stat()
@@ -68,7 +68,7 @@ async function openStandardInput({ stdin = process.stdin, signal }: SourceOption
 }
 
 /** Unlinks the file immediately, so nothing remains even if the process is killed. */
-async function openNamelessFile(): Promise<FileHandle> {
+async function openUnlinkedFile(): Promise<FileHandle> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-stdin-'))
   const file = join(dir, 'stdin')
   try {
@@ -99,7 +99,7 @@ async function* readCopy(
 }
 
 /** File manager metadata, on which an app would fail. */
-const LEFT_BY_SYSTEMS: ReadonlySet<string> = new Set(['.DS_Store', 'Thumbs.db', 'desktop.ini'])
+const OS_METADATA_FILES: ReadonlySet<string> = new Set(['.DS_Store', 'Thumbs.db', 'desktop.ini'])
 
 async function listFiles(path: string): Promise<SourceFile[]> {
   const info = await stat(path)
@@ -108,7 +108,7 @@ async function listFiles(path: string): Promise<SourceFile[]> {
     await access(path, constants.R_OK)
     return [sourceFile({ path: checkRelativePath(basename(await realpath(path))), hostPath: path, size: info.size })]
   }
-  const files = await folderFiles(path, { ignored: LEFT_BY_SYSTEMS, most: LIMITS.inputFiles })
+  const files = await listDirectoryFiles(path, { ignored: OS_METADATA_FILES, most: LIMITS.inputFiles })
   if (files.length === 0) throw new Error('the folder holds no file')
   if (files.length > LIMITS.inputFiles) throw new Error(`it holds more than ${LIMITS.inputFiles} files`)
   return files.map(sourceFile)

@@ -3,7 +3,7 @@ import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 
 /** A user's stored credentials for remote storage. */
-export interface Login {
+export interface StorageCredentials {
   readonly accessKey: string
   readonly secretKey: string
   /** `sessionToken`, and the default `endpoint` and `region` of an S3-compatible service */
@@ -11,7 +11,7 @@ export interface Login {
 }
 
 /** A location that an adapter can open. */
-export type Place =
+export type ResolvedLocation =
   | {
       readonly kind: 's3'
       readonly bucket: string
@@ -19,11 +19,11 @@ export type Place =
       readonly path: string
       readonly region: string
       readonly endpoint?: string
-      readonly login?: Login
+      readonly login?: StorageCredentials
     }
-  | { readonly kind: 'gcs'; readonly bucket: string; readonly path: string; readonly login?: Login }
-  | { readonly kind: 'azure'; readonly container: string; readonly path: string; readonly login?: Login }
-  | { readonly kind: 'http'; readonly url: string; readonly login?: Login }
+  | { readonly kind: 'gcs'; readonly bucket: string; readonly path: string; readonly login?: StorageCredentials }
+  | { readonly kind: 'azure'; readonly container: string; readonly path: string; readonly login?: StorageCredentials }
+  | { readonly kind: 'http'; readonly url: string; readonly login?: StorageCredentials }
 
 /** Defaults of S3-compatible services. */
 const S3_SERVICES: Readonly<Record<string, { readonly endpoint?: string; readonly region: string }>> = {
@@ -37,7 +37,7 @@ const S3_SERVICES: Readonly<Record<string, { readonly endpoint?: string; readonl
  * Validates and resolves a remote location.
  * @throws NS_E_CONFIG naming the missing parameter
  */
-export function placeOf(location: DataLocation, login: Login | undefined): Place {
+export function resolveRemoteLocation(location: DataLocation, login: StorageCredentials | undefined): ResolvedLocation {
   const kind = kindOf(location)
   const params = location.params ?? {}
   const text = (name: string): string => (typeof params[name] === 'string' ? params[name].trim() : '')
@@ -85,7 +85,7 @@ export function placeOf(location: DataLocation, login: Login | undefined): Place
 }
 
 /** The display URL of a location, without credentials. */
-export function nameOfPlace(place: Place): string {
+export function remoteLocationName(place: ResolvedLocation): string {
   if (place.kind === 's3') return `s3://${place.bucket}/${place.path}`
   if (place.kind === 'gcs') return `gs://${place.bucket}/${place.path}`
   if (place.kind === 'azure') return `az://${place.container}/${place.path}`

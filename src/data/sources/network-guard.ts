@@ -7,7 +7,7 @@ import type { Dispatcher } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { resetAtClose } from '../../util/http/close-by-reset.ts'
 import { boundedDispatcher, refusePadding } from '../../util/http/http-client.ts'
-import { addressesOfName } from '../../util/http/name-lookup.ts'
+import { resolveUntrustedName } from '../../util/http/name-lookup.ts'
 import { requireSpareFiles } from '../../util/open-files.ts'
 import {
   forwardPlainHttp,
@@ -16,9 +16,9 @@ import {
   tunnelByEnvironment,
   withoutBrackets
 } from '../../util/http/proxy.ts'
-import { connectInTurns, connectorInTurns } from '../../util/http/tls-turns.ts'
+import { connectThrottledTls, throttledConnector } from '../../util/http/tls-turns.ts'
 
-const INNER = new BlockList()
+const PRIVATE_RANGES = new BlockList()
 for (const [address, bits] of [
   ['0.0.0.0', 8],
   ['10.0.0.0', 8],
@@ -33,7 +33,7 @@ for (const [address, bits] of [
   ['198.18.0.0', 15],
   ['224.0.0.0', 3]
 ] as const)
-  INNER.addSubnet(address, bits)
+  PRIVATE_RANGES.addSubnet(address, bits)
 for (const [address, bits] of [
   ['::', 96],
   ['::ffff:0:0:0', 96],
@@ -46,15 +46,15 @@ for (const [address, bits] of [
   ['fec0::', 10],
   ['ff00::', 8]
 ] as const)
-  INNER.addSubnet(address, bits, 'ipv6')
+  PRIVATE_RANGES.addSubnet(address, bits, 'ipv6')
 
 /**
  * True for loopback, private and link-local addresses in any notation. Also true for public addresses on this
  * machine's subnets, since connections from here bypass their firewall.
  */
-export function isInnerAddress(ip: string): boolean {
+export function isInternalNetworkAddress(ip: string): boolean {
   const family = isIPv6(ip) ? 'ipv6' : 'ipv4'
-  return INNER.check(ip, family) || ownNetworks().check(ip, family)
+  return PRIVATE_RANGES.check(ip, family) || ownNetworks().check(ip, family)
 }
 
 /** True for public IPv4 addresses on this machine's subnets. At a hosting provider anyone can rent one. */
@@ -71,7 +71,7 @@ function ownNetworks(only?: 'ipv4'): BlockList {
 }
 
 /** No real IPv4 subnet is wider. A shorter prefix is a tunnel's route to the internet. */
-const FEWEST_BITS = 8
+const MIN_PREFIX_BITS = 8
 
 /** This machine's subnets with public addresses, as at a university. */
 export function publicNetworks(): readonly { address: string; bits: number; family: 'ipv4' | 'ipv6' }[] {
@@ -80,20 +80,20 @@ export function publicNetworks(): readonly { address: string; bits: number; fami
     .map(({ address, family, cidr, internal }) =>
       family === 'IPv6'
         ? { address, bits: internal ? 128 : 64, family: 'ipv6' as const }
-        : { address, bits: Math.max(FEWEST_BITS, Number(cidr?.split('/')[1] ?? 32)), family: 'ipv4' as const }
+        : { address, bits: Math.max(MIN_PREFIX_BITS, Number(cidr?.split('/')[1] ?? 32)), family: 'ipv4' as const }
     )
-    .filter(({ address, family }) => !INNER.check(address, family))
+    .filter(({ address, family }) => !PRIVATE_RANGES.check(address, family))
 }
 
 /** Throws if users may not connect to the address. */
 type CheckAddress = (host: string, ip: string) => void
 
-const refusingInner =
+const rejectPrivate =
   (routers: () => readonly string[]): CheckAddress =>
   (host, ip) => {
-    const ofRouters = new BlockList()
-    for (const address of routers()) ofRouters.addAddress(address)
-    if (!isInnerAddress(ip) && !ofRouters.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
+    const routerList = new BlockList()
+    for (const address of routers()) routerList.addAddress(address)
+    if (!isInternalNetworkAddress(ip) && !routerList.check(ip, isIPv6(ip) ? 'ipv6' : 'ipv4')) return
     // omits the IP, so that users cannot enumerate internal DNS
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${host} is an address inside the coordinator's own network`, {
       remedy: 'only its operator may open that: "coordinator --allow-inner-sources"'
@@ -104,7 +104,7 @@ const refusingInner =
 const guardedLookup =
   (check: CheckAddress): LookupFunction =>
   (host, options, done) => {
-    addressesOfName(host, options)
+    resolveUntrustedName(host, options)
       .catch((error: Error) => {
         throw Object.assign(error, { message: `the name ${host} could not be looked up` })
       })
@@ -119,7 +119,7 @@ const guardedLookup =
   }
 
 /** IP literals bypass the lookup, so they are checked before connecting. */
-function checkNumbers(host: string, check: CheckAddress): void {
+function checkIpLiteral(host: string, check: CheckAddress): void {
   const ip = withoutBrackets(host)
   if (isIP(ip) !== 0) check(ip, ip)
 }
@@ -129,7 +129,7 @@ function checkNumbers(host: string, check: CheckAddress): void {
  * catches that; without TLS the proxy is given the checked IP instead.
  */
 async function checkedHost({ protocol, hostname }: Target, check: CheckAddress): Promise<string> {
-  const found = await addressesOfName(withoutBrackets(hostname)).catch(() => {
+  const found = await resolveUntrustedName(withoutBrackets(hostname)).catch(() => {
     throw new Error(
       `the name ${hostname} could not be looked up; ` +
         'if only the proxy resolves names, start the coordinator with --allow-inner-sources'
@@ -143,7 +143,10 @@ async function checkedHost({ protocol, hostname }: Target, check: CheckAddress):
  * Checks a secret's custom endpoint for an SDK whose connections bypass the guard.
  * @throws NS_E_CONFIG if custom endpoints are not allowed
  */
-export function ownEndpoint(endpoint: string | undefined, { allowsEndpoints }: Connections): string | undefined {
+export function checkCustomEndpoint(
+  endpoint: string | undefined,
+  { allowsEndpoints }: Connections
+): string | undefined {
   if (endpoint === undefined || allowsEndpoints) return endpoint
   throw new NightshiftError('NS_E_CONFIG', 'the secret names an endpoint of its own, which this service may not have', {
     remedy: 'take "endpoint" out of the secret, or use it as the owner of a coordinator with --allow-inner-sources'
@@ -163,7 +166,7 @@ export interface Connections {
 }
 
 /** Inactivity timeout within a response. */
-export const SILENCE_MS = 60_000
+export const SOURCE_READ_TIMEOUT_MS = 60_000
 /** Keep-alive timeout. Without it a server could hold thousands of connections open. */
 export const IDLE_MS = 4_000
 
@@ -173,7 +176,7 @@ export const IDLE_MS = 4_000
  * @param routers public IPv4 addresses of local routers, which serve their admin pages there to the LAN
  */
 export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
-  const refuse = allowInner ? () => undefined : refusingInner(routers)
+  const refuse = allowInner ? () => undefined : rejectPrivate(routers)
   const check: CheckAddress = (host, ip) => {
     refuse(host, ip)
     requireSpareFiles()
@@ -189,10 +192,10 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
   const httpsAgent = new HttpsAgent(options)
   const dial = httpAgent.createConnection.bind(httpAgent)
   httpAgent.createConnection = (given: DialOptions, done) => given.proxied ?? resetAtClose(dial(given, done) as Socket)
-  shakeHandsInTurns(httpsAgent, lookup)
+  throttleHandshakes(httpsAgent, lookup)
   for (const agent of [httpAgent, httpsAgent]) {
-    checkAnswers(agent)
-    requireIdleSilence(agent)
+    guardResponses(agent)
+    closeOnIdleData(agent)
     checkConnections(agent, check, tunnel)
   }
   return {
@@ -210,17 +213,17 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
 }
 
 function guardedDispatcher(check: CheckAddress, tunnel: Tunnel, signal?: AbortSignal): Dispatcher {
-  const dial = connectorInTurns({ lookup: guardedLookup(check), tunnel }, signal)
+  const dial = throttledConnector({ lookup: guardedLookup(check), tunnel }, signal)
   // with `Connection: close` a server may omit the length, making truncation undetectable
   const idleMs = signal === undefined ? IDLE_MS : 1
   return boundedDispatcher({
-    bodyTimeout: SILENCE_MS,
-    headersTimeout: SILENCE_MS,
+    bodyTimeout: SOURCE_READ_TIMEOUT_MS,
+    headersTimeout: SOURCE_READ_TIMEOUT_MS,
     keepAliveTimeout: idleMs,
     keepAliveMaxTimeout: idleMs,
     connect: (target, done) => {
       try {
-        checkNumbers(target.hostname, check)
+        checkIpLiteral(target.hostname, check)
         dial(target, done)
       } catch (refused) {
         done(refused as Error, null)
@@ -231,10 +234,10 @@ function guardedDispatcher(check: CheckAddress, tunnel: Tunnel, signal?: AbortSi
 
 type DialOptions = ClientRequestArgs & { readonly proxied?: Socket }
 
-function shakeHandsInTurns(agent: HttpsAgent, lookup: LookupFunction): void {
+function throttleHandshakes(agent: HttpsAgent, lookup: LookupFunction): void {
   const dial = agent.createConnection.bind(agent) as (options: object) => TLSSocket
   agent.createConnection = ({ proxied, ...options }: DialOptions) =>
-    connectInTurns(
+    connectThrottledTls(
       { host: options.host ?? '', port: Number(options.port), lookup },
       socket => dial({ ...options, socket }),
       proxied
@@ -253,7 +256,7 @@ function checkConnections(agent: HttpAgent, check: CheckAddress, tunnel: Tunnel)
       done?.(error as Error, new Socket())
     }
     try {
-      checkNumbers(options.host ?? '', check)
+      checkIpLiteral(options.host ?? '', check)
       const opening = tunnel({ protocol, hostname: options.host ?? '', port: String(options.port) })
       if (opening === undefined) return dial(options, done)
       opening.then(proxied => done?.(null, dial({ ...options, proxied }))).catch(fail)
@@ -264,7 +267,7 @@ function checkConnections(agent: HttpAgent, check: CheckAddress, tunnel: Tunnel)
   }
 }
 
-function checkAnswers(agent: HttpAgent): void {
+function guardResponses(agent: HttpAgent): void {
   const inner = agent as HttpAgent & { addRequest: (request: ClientRequest, ...rest: unknown[]) => void }
   const add = inner.addRequest.bind(agent)
   inner.addRequest = (request, ...rest) => {
@@ -279,7 +282,7 @@ function checkAnswers(agent: HttpAgent): void {
 }
 
 /** Closes idle sockets that receive data. Each byte would otherwise reset the idle timeout (slowloris). */
-function requireIdleSilence(agent: HttpAgent): void {
+function closeOnIdleData(agent: HttpAgent): void {
   const keep = agent.keepSocketAlive.bind(agent)
   const reuse = agent.reuseSocket.bind(agent)
   function end(this: Socket): void {

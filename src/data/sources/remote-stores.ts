@@ -3,27 +3,27 @@ import { type ErrorCode, errorMessage, NightshiftError } from '../../model/error
 import { type Backoff, backoff } from '../../util/backoff.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { openHttp } from './http.ts'
-import type { Place } from './locations.ts'
+import type { ResolvedLocation } from './locations.ts'
 import type { Connections } from './network-guard.ts'
 import type { RemoteFile, RemoteStore } from './store-types.ts'
 
 /** Opens a remote store, loading its SDK lazily. Add new services here. */
-export async function openRemoteStore(place: Place, connections: Connections): Promise<RemoteStore> {
-  switch (place.kind) {
+export async function openRemoteStore(location: ResolvedLocation, connections: Connections): Promise<RemoteStore> {
+  switch (location.kind) {
     case 's3':
-      return (await import('./s3.ts')).openS3(place, connections)
+      return (await import('./s3.ts')).openS3(location, connections)
     case 'http':
-      return openHttp(place, connections)
+      return openHttp(location, connections)
     case 'gcs':
-      return (await import('./google-storage.ts')).openGoogleStorage(place, connections)
+      return (await import('./google-storage.ts')).openGoogleStorage(location, connections)
     case 'azure':
-      return (await import('./azure-storage.ts')).openAzureStorage(place, connections)
+      return (await import('./azure-storage.ts')).openAzureStorage(location, connections)
   }
 }
 
 /** Consecutive failures before giving up. */
 const MAX_TRIES = 6
-const WAIT: Backoff = { firstMs: 250, mostMs: 10_000 }
+const RETRY_BACKOFF: Backoff = { firstMs: 250, mostMs: 10_000 }
 const MAX_RETRY_AFTER_MS = 15 * 60_000
 
 /** Errors carry the response that caused them: as `$response` in the AWS library, else as `response`. */
@@ -50,7 +50,7 @@ export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): As
       throw new Error(`it broke off after ${at} of ${file.size} bytes`)
     } catch (error) {
       failures++
-      await beforeNextTry(
+      await backOffOrThrow(
         { code: 'NS_E_INPUT_UNREADABLE', what: `${file.path} could not be read`, signal },
         failures,
         error
@@ -59,7 +59,7 @@ export async function* readRemoteFile(file: RemoteFile, signal: AbortSignal): As
   }
 }
 
-interface Patience {
+interface RetryContext {
   /** error code once retries are exhausted */
   readonly code: ErrorCode
   /** prefix of the error message */
@@ -68,18 +68,18 @@ interface Patience {
 }
 
 /** Runs a remote operation, retrying transient failures. */
-export async function untilDone<T>(work: () => Promise<T>, patience: Patience): Promise<T> {
+export async function withRemoteRetries<T>(work: () => Promise<T>, context: RetryContext): Promise<T> {
   for (let failures = 1; ; failures++) {
     try {
       return await work()
     } catch (error) {
-      await beforeNextTry(patience, failures, error)
+      await backOffOrThrow(context, failures, error)
     }
   }
 }
 
 /** Backs off, or throws if the error is permanent or retries are exhausted. */
-async function beforeNextTry({ code, what, signal }: Patience, failures: number, error: unknown): Promise<void> {
+async function backOffOrThrow({ code, what, signal }: RetryContext, failures: number, error: unknown): Promise<void> {
   if (signal.aborted || error instanceof NightshiftError) throw error
   if (failures >= MAX_TRIES)
     throw new NightshiftError(code, `${what}: ${errorMessage(error)}`, {
@@ -93,5 +93,5 @@ async function beforeNextTry({ code, what, signal }: Patience, failures: number,
       remedy: 'run "nightshift job retry" after that time',
       cause: error
     })
-  await sleep(Math.max(askedMs, backoff(WAIT, failures, Math.random())), undefined, { signal })
+  await sleep(Math.max(askedMs, backoff(RETRY_BACKOFF, failures, Math.random())), undefined, { signal })
 }

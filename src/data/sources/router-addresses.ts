@@ -6,21 +6,21 @@ import { deadline } from '../../util/deadline.ts'
 const HOPS = 2
 /** The traceroute port, on which nothing listens. */
 const CLOSED_PORT = 33434
-const ANSWER_MS = 200
+const PROBE_TIMEOUT_MS = 200
 /** An unassigned control address. If it is refused too, a firewall is responding for all addresses. */
-const NO_MACHINE = '203.0.113.1'
+const CONTROL_ADDRESS = '203.0.113.1'
 /** Routers rate-limit ICMP errors to a burst of about six. */
-const TRIED_AT_ONCE = 4
-const AGAIN_MS = 30_000
+const PROBE_BATCH_SIZE = 4
+const REPROBE_INTERVAL_MS = 30_000
 /** Above this count, addresses that no peer reports any more are evicted. */
-const MOST_KEPT = 16
+const MAX_ADDRESSES = 16
 
 /**
  * Finds the public addresses of local routers, which serve their admin pages there to the LAN. Peers report the
  * candidates and may lie to get an honest server blocked, so an address counts only if it refuses a TTL-limited probe.
  */
 export class RouterAddresses {
-  readonly #seenAt: () => readonly string[]
+  readonly #observedAddresses: () => readonly string[]
   /** never probed again, since an app could suppress the router's response */
   readonly #found = new Set<string>()
   /** last probe times in FIFO order, so that malicious peers can outvote an address but not starve it */
@@ -28,7 +28,7 @@ export class RouterAddresses {
 
   /** @param seenAt this machine's addresses as observed by peers, most likely first */
   constructor(seenAt: () => readonly string[]) {
-    this.#seenAt = seenAt
+    this.#observedAddresses = seenAt
   }
 
   get found(): readonly string[] {
@@ -37,26 +37,26 @@ export class RouterAddresses {
 
   /** Probes the reported addresses. Waits only for those that do not respond. */
   async look(): Promise<void> {
-    const named = this.#seenAt()
-    const open = this.#takeTurns(named.filter(address => !this.#found.has(address)))
+    const reported = this.#observedAddresses()
+    const open = this.#nextBatch(reported.filter(address => !this.#found.has(address)))
     if (open.length === 0) return
-    const [areAllRefused, ...areNear] = await Promise.all([NO_MACHINE, ...open].map(isRefusedNearby))
+    const [areAllRefused, ...areNear] = await Promise.all([CONTROL_ADDRESS, ...open].map(isRefusedNearby))
     if (areAllRefused === true) return
     for (const address of open.filter((_, i) => areNear[i])) this.#found.add(address)
     for (const address of this.#found)
-      if (this.#found.size > MOST_KEPT && !named.includes(address)) this.#found.delete(address)
+      if (this.#found.size > MAX_ADDRESSES && !reported.includes(address)) this.#found.delete(address)
   }
 
   /** Returns the addresses due for a probe and moves them to the back of the queue. */
-  #takeTurns(addresses: readonly string[]): readonly string[] {
-    const [line, nowMs] = [this.#triedAtMs, performance.now()]
-    for (const address of line.keys()) if (!addresses.includes(address)) line.delete(address)
-    for (const address of addresses) if (!line.has(address)) line.set(address, -Infinity)
-    const due = [...line].flatMap(([address, atMs]) => (nowMs - atMs >= AGAIN_MS ? [address] : []))
-    const next = due.slice(0, TRIED_AT_ONCE)
+  #nextBatch(addresses: readonly string[]): readonly string[] {
+    const [queue, nowMs] = [this.#triedAtMs, performance.now()]
+    for (const address of queue.keys()) if (!addresses.includes(address)) queue.delete(address)
+    for (const address of addresses) if (!queue.has(address)) queue.set(address, -Infinity)
+    const due = [...queue].flatMap(([address, atMs]) => (nowMs - atMs >= REPROBE_INTERVAL_MS ? [address] : []))
+    const next = due.slice(0, PROBE_BATCH_SIZE)
     for (const address of next) {
-      line.delete(address)
-      line.set(address, nowMs)
+      queue.delete(address)
+      queue.set(address, nowMs)
     }
     return next
   }
@@ -69,7 +69,7 @@ async function isRefusedNearby(address: string): Promise<boolean> {
     await once(socket, 'connect')
     socket.setTTL(HOPS)
     socket.send('')
-    await once(socket, 'message', { signal: deadline(ANSWER_MS) })
+    await once(socket, 'message', { signal: deadline(PROBE_TIMEOUT_MS) })
     return false
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'ECONNREFUSED'

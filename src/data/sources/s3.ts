@@ -13,48 +13,48 @@ import {
 } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../../model/errors.ts'
-import { turnToParse } from '../../util/breaks.ts'
-import { gather } from '../../util/byte-queue.ts'
+import { acquireParsePermit } from '../../util/breaks.ts'
+import { collectBytes } from '../../util/byte-queue.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
-import type { Place } from './locations.ts'
-import { type Connections, SILENCE_MS } from './network-guard.ts'
+import type { ResolvedLocation } from './locations.ts'
+import { type Connections, SOURCE_READ_TIMEOUT_MS } from './network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 
-type S3Place = Extract<Place, { readonly kind: 's3' }>
+type S3Location = Extract<ResolvedLocation, { readonly kind: 's3' }>
 type Command = Parameters<S3Client['send']>[0]
 
 /** Minimum upload part size. S3 allows 10,000 parts, so large files need larger ones. */
 const PART_BYTES = 8 * 1024 * 1024
 const MAX_PARTS = 10_000
-const PARTS_AT_ONCE = 4
+const PART_CONCURRENCY = 4
 /** Size of each socket write. */
 const PIECE_BYTES = 128 * 1024
 const CONNECT_MS = 10_000
 /** Grace period for an aborted upload to receive its id, and again to delete its parts. */
-const TIDY_MS = 3000
+const CLEANUP_TIMEOUT_MS = 3000
 /** The SDK buffers whole responses. A listing of 1000 long keys is 2 MB. */
-const ANSWER_BYTES = 4 * 1024 * 1024
+const MAX_LIST_RESPONSE_BYTES = 4 * 1024 * 1024
 /** Limit for other responses, of which one user may have hundreds in flight. */
-const SHORT_ANSWER_BYTES = 256 * 1024
+const MAX_RESPONSE_BYTES = 256 * 1024
 /**
  * Limit on tags, attributes, entities and line endings. The SDK parses a million per second, synchronously; a full
  * listing has 30,000.
  */
-const ANSWER_PARTS = 200_000
+const MAX_XML_TOKENS = 200_000
 /** A text node of many megabytes takes seconds to parse. An escaped key has up to 6000 characters. */
-const ANSWER_TEXT = 64 * 1024
+const MAX_XML_TEXT_CHARS = 64 * 1024
 /** Limit for a key or token in a request. A key has up to 1024 characters, and a token may embed one. */
-const ASKED_CHARS = 8192
+const MAX_PARAM_CHARS = 8192
 
 /** S3 and compatible services. Uses only the job's credentials, never this machine's. */
-export function openS3(place: S3Place, connections: Connections): RemoteStore {
-  return bucketStore(place, s3Bucket(place.bucket, clientFor(place, connections)))
+export function openS3(location: S3Location, connections: Connections): RemoteStore {
+  return bucketStore(location, s3Bucket(location.bucket, clientFor(location, connections)))
 }
 
 /** The client is never destroyed, since its agents are shared. */
-function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent }: Connections): S3Client {
+function clientFor({ region, endpoint, login }: S3Location, { httpAgent, httpsAgent }: Connections): S3Client {
   // silences the SDK's Node deprecation warning
   process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] = 'true'
   const client = new S3Client({
@@ -74,25 +74,25 @@ function clientFor({ region, endpoint, login }: S3Place, { httpAgent, httpsAgent
         }),
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
-    requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SILENCE_MS }
+    requestHandler: { httpAgent, httpsAgent, connectionTimeout: CONNECT_MS, socketTimeout: SOURCE_READ_TIMEOUT_MS }
   })
   // the default provider caches every region forever, retaining its parent string
   client.config.region = async () => region.replace(/^fips-|-fips$/, '')
   const send = client.send.bind(client)
   return Object.assign(client, {
     send: async (command: Command, options: { readonly abortSignal: AbortSignal }) => {
-      requireShortTexts(command)
+      checkParamLengths(command)
       sendInPieces(command)
-      boundAnswer(command, options.abortSignal)
+      limitResponse(command, options.abortSignal)
       return await send(command, options)
     }
   })
 }
 
 /** The server chooses tokens and ids. Signing a multi-megabyte one would block the event loop for seconds. */
-function requireShortTexts({ input }: Command): void {
-  if (Object.values(input).some(value => typeof value === 'string' && value.length > ASKED_CHARS))
-    throw strange('a very long name or token')
+function checkParamLengths({ input }: Command): void {
+  if (Object.values(input).some(value => typeof value === 'string' && value.length > MAX_PARAM_CHARS))
+    throw badResponse('a very long name or token')
 }
 
 /** Node counts one long write as inactivity, so parts would always time out on a slow connection. */
@@ -112,7 +112,7 @@ function sendInPieces(command: Command): void {
   )
 }
 
-function boundAnswer(command: Command, signal: AbortSignal): void {
+function limitResponse(command: Command, signal: AbortSignal): void {
   let latest: Readable | undefined
   // The SDK leaks the connection if it cannot parse the response headers, once per try and file.
   command.middlewareStack.add(
@@ -129,74 +129,74 @@ function boundAnswer(command: Command, signal: AbortSignal): void {
         const result = await next(args)
         const response = result.response as { statusCode: number; body: Readable }
         latest = response.body
-        const isRefusal = response.statusCode >= 300
-        const most = commandName.startsWith('List') && !isRefusal ? ANSWER_BYTES : SHORT_ANSWER_BYTES
-        if (commandName !== 'GetObjectCommand' || isRefusal)
-          response.body = Readable.from(shortAnswer(response.body, most, isRefusal, signal), { objectMode: false })
+        const isError = response.statusCode >= 300
+        const maxBytes = commandName.startsWith('List') && !isError ? MAX_LIST_RESPONSE_BYTES : MAX_RESPONSE_BYTES
+        if (commandName !== 'GetObjectCommand' || isError)
+          response.body = Readable.from(validatedBody(response.body, maxBytes, isError, signal), { objectMode: false })
         return result
       },
     { step: 'deserialize', priority: 'low' }
   )
 }
 
-async function* shortAnswer(
+async function* validatedBody(
   body: Readable,
-  most: number,
-  isRefusal: boolean,
+  maxBytes: number,
+  isError: boolean,
   signal: AbortSignal
 ): AsyncGenerator<Uint8Array> {
-  const answer = await gather(body, most, () => strange('an oversized response'))
-  await turnToParse(answer.length, signal)
-  const asWritten = answer.toString('latin1')
+  const xml = await collectBytes(body, maxBytes, () => badResponse('an oversized response'))
+  await acquireParsePermit(xml.length, signal)
+  const asWritten = xml.toString('latin1')
   const text = asWritten.toLowerCase()
   // the SDK copies the whole response for each DOCTYPE, which could take hours
-  if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw strange('a response of several documents')
-  if (text.split(/[<=&\r]/, ANSWER_PARTS + 1).length > ANSWER_PARTS) throw strange('too many XML tokens')
-  if (text.split('<').some(({ length }) => length > ANSWER_TEXT)) throw strange('a very long name')
+  if (text.indexOf('<!doctype') !== text.lastIndexOf('<!doctype')) throw badResponse('a response of several documents')
+  if (text.split(/[<=&\r]/, MAX_XML_TOKENS + 1).length > MAX_XML_TOKENS) throw badResponse('too many XML tokens')
+  if (text.split('<').some(({ length }) => length > MAX_XML_TEXT_CHARS)) throw badResponse('a very long name')
   // S3 also reports errors with status 200
-  if (isRefusal || text.endsWith('</error>')) yield plainRefusal(answer.toString('utf8'))
-  else if (ODD_TAG.test(asWritten)) throw strange('malformed XML')
-  else yield answer
+  if (isError || text.endsWith('</error>')) yield sanitizeError(xml.toString('utf8'))
+  else if (MALFORMED_TAG.test(asWritten)) throw badResponse('malformed XML')
+  else yield xml
 }
 
 const [NAME, BLANK] = ['[A-Za-z_][\\w:.-]*', '[ \\t\\r\\n]']
 const ATTRIBUTE = `${BLANK}+${NAME}${BLANK}*=${BLANK}*(?:"[^"<]*"|'[^'<]*')`
 /** The SDK accepts numeric names, for which V8 allocates dense arrays: up to 2 GiB for one listing. */
-const ODD_TAG = new RegExp(`<(?![/?]|!--|!\\[CDATA\\[|!DOCTYPE|${NAME}(?:${ATTRIBUTE})*${BLANK}*/?>)`)
+const MALFORMED_TAG = new RegExp(`<(?![/?]|!--|!\\[CDATA\\[|!DOCTYPE|${NAME}(?:${ATTRIBUTE})*${BLANK}*/?>)`)
 
 /**
  * Reduces an error response to a well-formed code and message. The SDK caches any code containing "#" forever,
  * retaining the response, and copies other tags onto its errors.
  */
-function plainRefusal(text: string): Buffer {
+function sanitizeError(text: string): Buffer {
   const tags = [/<Code>[A-Z][\w.]{0,99}<\/Code>/, /<Message>[^<]{1,2000}<\/Message>/].map(tag => tag.exec(text)?.[0])
   // the SDK treats a body under 16 bytes as success
   return Buffer.from(`<?xml version="1.0"?><Error>${tags.join('')}</Error>`)
 }
 
-const strange = (what: string): NightshiftError =>
+const badResponse = (what: string): NightshiftError =>
   new NightshiftError('NS_E_INPUT_UNREADABLE', `its service sends ${what}`, { remedy: 'check the endpoint' })
 
 /**
  * A client whose requests abort with the upload. The SDK never aborts them, so after a cancellation or an early
  * response the server could pin their parts in memory.
  */
-function endingWith(signal: AbortSignal, client: S3Client): S3Client {
+function abortableClient(signal: AbortSignal, client: S3Client): S3Client {
   const send = async (command: Command): Promise<unknown> => {
-    const over = new AbortController()
-    const isForTidying =
+    const controller = new AbortController()
+    const isNeededForCleanup =
       command instanceof CreateMultipartUploadCommand || command instanceof AbortMultipartUploadCommand
     const stop = (): void => {
-      if (isForTidying) setTimeout(() => over.abort(), TIDY_MS).unref()
-      else over.abort()
+      if (isNeededForCleanup) setTimeout(() => controller.abort(), CLEANUP_TIMEOUT_MS).unref()
+      else controller.abort()
     }
     if (signal.aborted) stop()
     else signal.addEventListener('abort', stop)
     try {
-      return await client.send(command, { abortSignal: over.signal })
+      return await client.send(command, { abortSignal: controller.signal })
     } finally {
       signal.removeEventListener('abort', stop)
-      over.abort()
+      controller.abort()
     }
   }
   expectManyListeners(signal)
@@ -224,7 +224,7 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       size: Number(Size),
       version: typeof ETag === 'string' ? ETag : undefined
     }))
-    if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw strange('an invalid object size')
+    if (objects.some(({ size }) => !Number.isSafeInteger(size) || size < 0)) throw badResponse('an invalid object size')
     return structuredClone({ objects, next })
   }
   return {
@@ -257,13 +257,18 @@ function s3Bucket(Bucket: string, client: S3Client): Bucket {
       if (size > partSize) await abortEarlierUploads(Key, signal).catch(() => undefined)
       signal.throwIfAborted()
       const params = { Bucket, Key, Body }
-      await new Upload({ client: endingWith(signal, client), params, partSize, queueSize: PARTS_AT_ONCE }).done()
+      await new Upload({
+        client: abortableClient(signal, client),
+        params,
+        partSize,
+        queueSize: PART_CONCURRENCY
+      }).done()
     },
     refusalOf
   }
 }
 
-const RIGHTS = 'check the keys in the secret, and whether they may list, read or write there'
+const PERMISSIONS_REMEDY = 'check the keys in the secret, and whether they may list, read or write there'
 const OTHER_REGION: BucketRefusal = [
   'its service refuses the region',
   'set cloudRegion, or the region in the secret, to that of the bucket'
@@ -280,7 +285,7 @@ const EXPIRED: BucketRefusal = [
 const REASONS: Readonly<Record<string, BucketRefusal>> = {
   NoSuchBucket: ['there is no such bucket', 'check the name of the bucket and its region'],
   NoSuchKey: ['there is no such file any more', 'run the job again when nothing writes there'],
-  AccessDenied: ['access is denied', RIGHTS],
+  AccessDenied: ['access is denied', PERMISSIONS_REMEDY],
   InvalidAccessKeyId: [
     'its service does not know this access key',
     'store the secret again with the right key; a temporary one needs its session token'

@@ -11,9 +11,9 @@ export interface RemoteFile {
 export interface RemoteStore {
   /**
    * Lists the file, directory or pattern. Empty if nothing matches.
-   * @param whileLong awaited before a large listing continues, for backpressure
+   * @param onLargeListing awaited before a large listing continues, for backpressure
    */
-  readonly list: (signal: AbortSignal, whileLong?: () => Promise<void>) => Promise<readonly RemoteFile[]>
+  readonly list: (signal: AbortSignal, onLargeListing?: () => Promise<void>) => Promise<readonly RemoteFile[]>
   /** Atomically writes a file below the location. */
   readonly write: (path: string, data: AsyncIterable<Uint8Array>, size: number, signal: AbortSignal) => Promise<void>
 }

@@ -8,7 +8,7 @@ import { validateMessage } from '../../protocol/validate.ts'
 import { PeerFault } from '../peer-faults.ts'
 
 /** Maximum size of one message in a frame. */
-const MESSAGE_BYTES = LIMITS.frameBytes - 128
+const MAX_MESSAGE_BYTES = LIMITS.frameBytes - 128
 
 /**
  * Validates a message as its receiver will, then encodes it.
@@ -17,10 +17,10 @@ const MESSAGE_BYTES = LIMITS.frameBytes - 128
 export function encodeMessage(message: Message): Uint8Array<ArrayBuffer> {
   validateMessage(message)
   const bytes = encodeBody(message)
-  if (bytes.length > MESSAGE_BYTES) {
+  if (bytes.length > MAX_MESSAGE_BYTES) {
     throw new NightshiftError(
       'NS_E_TOO_LARGE',
-      `a message of ${bytes.length} bytes is over the limit of ${MESSAGE_BYTES}`,
+      `a message of ${bytes.length} bytes is over the limit of ${MAX_MESSAGE_BYTES}`,
       { remedy: 'send large content as a blob' }
     )
   }
@@ -32,13 +32,14 @@ export function encodeMessage(message: Message): Uint8Array<ArrayBuffer> {
  * verify, such as a receipt, carries its own signature.
  * @throws PeerFault, in which case the whole frame must be discarded
  */
-export function openFrame(bytes: Uint8Array, from: string): ReceivedFrame {
+export function decodeControlFrame(bytes: Uint8Array, from: string): ReceivedFrame {
   const frame = decoded(() => Frame.decode(bytes, { limits: { messages: LIMITS.frameMessages } }))
   const decode = frameDecoder(bytes.length)
   // Copy, so that a retained message does not pin the whole frame.
   const messages = frame.messages.map(message => decoded(() => decode(new Uint8Array(message))))
   for (const message of messages) check(message)
-  if (weightOf(messages) > MOST_WEIGHT) throw new PeerFault('MISBEHAVED', 'too many expensive messages in one frame')
+  if (weightOf(messages) > MAX_FRAME_WEIGHT)
+    throw new PeerFault('MISBEHAVED', 'too many expensive messages in one frame')
   return { peer: from, messages }
 }
 
@@ -60,15 +61,15 @@ const WEIGHTS = {
 } as const
 /** Cost per requested reveal, which must be signed. */
 const REVEAL_WEIGHT = 4
-const MOST_WEIGHT = 40_000
+const MAX_FRAME_WEIGHT = 40_000
 
 export function weightOf(messages: readonly Message[]): number {
   let weight = messages.length
   for (const message of messages) {
     weight += REVEAL_WEIGHT * (message.revealRequest?.attempts.length ?? 0)
     // Each attempt is looked up, and echoed in the response if unknown.
-    for (const named of [message.heartbeat?.live, message.resume?.live, message.heartbeatAck?.unknown])
-      weight += named?.length ?? 0
+    for (const listed of [message.heartbeat?.live, message.resume?.live, message.heartbeatAck?.unknown])
+      weight += listed?.length ?? 0
     for (const kind of Object.keys(message)) weight += (WEIGHTS as Readonly<Record<string, number>>)[kind] ?? 0
   }
   return weight

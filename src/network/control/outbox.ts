@@ -2,7 +2,7 @@ import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { Frame } from '../../protocol/control.ts'
 import { Watchdog } from '../../util/deadline.ts'
-import { WaitingLine } from '../../util/waiting-line.ts'
+import { WaitQueue } from '../../util/waiting-line.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drained, framed, toError } from '../stream-io.ts'
 
@@ -28,7 +28,7 @@ interface OutboxInit {
 /** The bounded send queue of a control stream. Messages from one event loop turn are batched into frames. */
 export class Outbox {
   readonly #init: OutboxInit
-  readonly #behind = new WaitingLine()
+  readonly #lowPriority = new WaitQueue()
   #waiting: Uint8Array<ArrayBuffer>[] = []
   #bytes = 0
   /** includes the batch in flight, which is retained until fully sent */
@@ -38,7 +38,7 @@ export class Outbox {
 
   constructor(init: OutboxInit) {
     this.#init = init
-    init.signal.addEventListener('abort', () => this.#behind.next(), { once: true })
+    init.signal.addEventListener('abort', () => this.#lowPriority.notifyAll(), { once: true })
   }
 
   /** Queues a message; false if the queue is full or the stream has closed. */
@@ -53,12 +53,12 @@ export class Outbox {
   }
 
   /** Queues a low-priority message once it would not delay others; also false if `signal` aborts first. */
-  async pushBehind(message: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<boolean> {
+  async pushLowPriority(message: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<boolean> {
     const push = (): boolean | undefined =>
       message.length <= SHORT_MESSAGE_BYTES || this.#bytes < BUSY_BYTES || this.#init.signal.aborted
         ? this.push(message)
         : undefined
-    return push() ?? (await this.#behind.wait(push, signal)) ?? false
+    return push() ?? (await this.#lowPriority.wait(push, signal)) ?? false
   }
 
   #countMemory(bytes: number): void {
@@ -91,9 +91,9 @@ export class Outbox {
         const end = frameEnd(batch, next)
         const messages = batch.slice(next, end)
         countFrame()
-        if (!stream.send(framed(Frame.encode({ messages })))) await drainedInTime(stream, signal)
+        if (!stream.send(framed(Frame.encode({ messages })))) await drainWithTimeout(stream, signal)
         for (const { length } of messages) this.#bytes -= length + MESSAGE_OVERHEAD_BYTES
-        this.#behind.next()
+        this.#lowPriority.notifyAll()
         next = end
       }
       this.#countMemory(this.#memoryBytes - batchBytes)
@@ -106,7 +106,7 @@ export class Outbox {
   }
 }
 
-async function drainedInTime(stream: Stream, signal: AbortSignal): Promise<void> {
+async function drainWithTimeout(stream: Stream, signal: AbortSignal): Promise<void> {
   const stall = new Watchdog(
     STALL_MS,
     () => new PeerFault('DEADLINE_PASSED', `the peer has read nothing for ${STALL_MS / 1000} s`),

@@ -7,27 +7,27 @@ import type { Hello, Message } from '../../protocol/control.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { deadline, Watchdog } from '../../util/deadline.ts'
-import { encodeMessage, openFrame, weightOf } from './frames.ts'
+import { encodeMessage, decodeControlFrame, weightOf } from './frames.ts'
 import { Outbox } from './outbox.ts'
-import { siteAt } from '../limits/connection-places.ts'
+import { connectionSubnet } from '../limits/connection-places.ts'
 import { type HostRates, type Share, Throttle } from '../limits/host-rates.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { framed, StreamReader, toError, untilClosed } from '../stream-io.ts'
 import { firstReleaseMismatch, firstReleaseRefusal, isFirstReleaseHello, versionMismatch } from './versions.ts'
 
-const HELLO_DEADLINE_MS = 10_000
+const HELLO_TIMEOUT_MS = 10_000
 /** How long the listener waits for the dialler's Hello before sending its own. */
 const DIALLER_FIRST_MS = 2000
-const PART_DEADLINE_MS = 2_000
+const CLOSE_TIMEOUT_MS = 2_000
 const READ_AHEAD_BYTES = 512 * 1024
 /** Size limit of the Hello frame, which is decoded before the peer can be throttled. */
 const HELLO_BYTES = 2 * 1024
-/** Batch size for untrusted peers; see `#handOn`. */
-const MESSAGES_AT_ONCE = 32
-/** Larger frames from untrusted peers need a permit; see `#turnFor`. */
+/** Batch size for untrusted peers; see `#deliver`. */
+const DELIVERY_BATCH_SIZE = 32
+/** Larger frames from untrusted peers need a permit; see `#acquireDecodePermit`. */
 const SHORT_FRAME_BYTES = 16 * 1024
 /** How long an untrusted peer's messages are still delivered after its stream closes. */
-const LAST_WORDS_MS = 2_000
+const CLOSE_GRACE_MS = 2_000
 
 export interface SessionContext {
   readonly self: string
@@ -35,13 +35,13 @@ export interface SessionContext {
   readonly hello: () => Hello
   readonly clock: Clock
   /** the fraction of a peer's traffic charged to its host's untrusted rate limit, which all its keys share */
-  readonly strangeness: (peer: string) => number
-  /** the per-host rate limits that apply to a peer; see `STRANGERS_RATE` */
+  readonly untrustedWeight: (peer: string) => number
+  /** the per-host rate limits that apply to a peer; see `UNTRUSTED_MESSAGE_RATE` */
   readonly ratesOf: (peer: string) => HostRates
   /** send queue memory of all untrusted peers */
   readonly backlogs: Backlogs
   /** the per-subnet permits for decoding a peer's large frames */
-  readonly turnsOf: (peer: string) => Limiter
+  readonly decodePermitsOf: (peer: string) => Limiter
   /** called for every frame, in and out */
   readonly countFrame: () => void
 }
@@ -60,7 +60,7 @@ export class ControlSession {
   readonly peer: string
   readonly connection: Connection
   /** when the last frame arrived, in epoch milliseconds */
-  heardAt: number
+  lastFrameAt: number
   /** the nodes do not need each other, so the stream is not reopened */
   useless = false
   readonly #stream: Stream
@@ -69,7 +69,7 @@ export class ControlSession {
   readonly #stop = new AbortController()
   readonly #outbox: Outbox
   /** this session's share of its host's untrusted rate limit */
-  readonly #asStranger: Share
+  readonly #untrustedShare: Share
   #hello: Hello | undefined
   #closedAt: number | undefined
 
@@ -79,16 +79,16 @@ export class ControlSession {
     this.connection = connection
     this.#stream = stream
     this.#context = context
-    this.heardAt = context.clock.now()
+    this.lastFrameAt = context.clock.now()
     this.#reader = new StreamReader(stream, READ_AHEAD_BYTES)
     const noteClose = (): void => void (this.#closedAt = context.clock.now())
     if (stream.status === 'open') stream.addEventListener('close', noteClose, { once: true })
     else noteClose()
-    this.#asStranger = context.ratesOf(this.peer).shareAt(connection.remoteAddr)
-    const isStranger = context.strangeness(this.peer) > 0
+    this.#untrustedShare = context.ratesOf(this.peer).shareAt(connection.remoteAddr)
+    const isUntrusted = context.untrustedWeight(this.peer) > 0
     this.#outbox = new Outbox({
       stream,
-      onMemory: isStranger ? bytes => context.backlogs.set(this, bytes) : () => undefined,
+      onMemory: isUntrusted ? bytes => context.backlogs.set(this, bytes) : () => undefined,
       countFrame: context.countFrame,
       signal: this.#stop.signal,
       onError: error => this.end(error)
@@ -116,7 +116,7 @@ export class ControlSession {
 
   /** Low-priority `send`: waits until the message would not delay others. */
   async sendBehind(message: Message, signal: AbortSignal): Promise<boolean> {
-    return await this.#outbox.pushBehind(encodeMessage(message), signal)
+    return await this.#outbox.pushLowPriority(encodeMessage(message), signal)
   }
 
   /** Stops `run` with the given reason. */
@@ -128,7 +128,7 @@ export class ControlSession {
   /** Serves the stream and returns why it closed: a PeerFault if the peer is at fault. Never rejects. */
   async run(events: SessionEvents): Promise<Error> {
     try {
-      await this.#converse(events)
+      await this.#readLoop(events)
       return new Error('the peer closed its control stream')
     } catch (error) {
       return this.#stop.signal.aborted ? toError(this.#stop.signal.reason) : toError(error)
@@ -136,11 +136,11 @@ export class ControlSession {
       const why = new Error('the control stream ended')
       this.end(why)
       this.#stream.abort(why)
-      this.#asStranger.end()
+      this.#untrustedShare.end()
     }
   }
 
-  async #converse(events: SessionEvents): Promise<void> {
+  async #readLoop(events: SessionEvents): Promise<void> {
     const { signal } = this.#stop
     if (!isPeerId(this.peer))
       throw new PeerFault(
@@ -155,7 +155,7 @@ export class ControlSession {
     // Throttle first, or a peer could trigger unlimited session setups by reopening the stream.
     await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
     if (!events.onUp(this)) return
-    if (first.messages.length > 1) await this.#handOn(first, events)
+    if (first.messages.length > 1) await this.#deliver(first, events)
     for (;;) {
       signal.throwIfAborted()
       const weight = await this.#nextFrame(events, closed)
@@ -171,18 +171,18 @@ export class ControlSession {
   async #nextFrame(events: SessionEvents, closed: AbortSignal): Promise<number | undefined> {
     const length = await this.#reader.nextLength(LIMITS.frameBytes, this.#stop.signal)
     if (length === undefined) return undefined
-    this.heardAt = this.#context.clock.now()
-    const endTurn = await this.#turnFor(length, closed)
-    if (endTurn === undefined) return undefined
+    this.lastFrameAt = this.#context.clock.now()
+    const releasePermit = await this.#acquireDecodePermit(length, closed)
+    if (releasePermit === undefined) return undefined
     try {
-      const frame = this.#open(await this.#reader.readExactly(length))
+      const frame = this.#decode(await this.#reader.readExactly(length))
       this.#context.countFrame()
       if (frame.messages.some(message => message.hello !== undefined))
         throw new PeerFault('HELLO_REPEATED', 'the peer sent a second Hello')
-      await this.#handOn(Object.assign(frame, { bytes: length }), events)
+      await this.#deliver(Object.assign(frame, { bytes: length }), events)
       return weightOf(frame.messages) + FRAME_WEIGHT + length / BYTES_PER_MESSAGE
     } finally {
-      endTurn()
+      releasePermit()
     }
   }
 
@@ -191,56 +191,57 @@ export class ControlSession {
    * stay in read buffers, where memory is accounted for.
    * @returns the release function, or undefined if the peer has disconnected
    */
-  async #turnFor(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
-    const { strangeness, turnsOf } = this.#context
+  async #acquireDecodePermit(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
+    const { untrustedWeight: strangeness, decodePermitsOf } = this.#context
     if (length <= SHORT_FRAME_BYTES || strangeness(this.peer) === 0) return () => undefined
-    const patience = closed.aborted ? deadline(LAST_WORDS_MS, this.#stop.signal) : closed
-    return await turnsOf(this.peer).acquire({ scope: siteAt(this.connection), signal: patience })
+    const waitSignal = closed.aborted ? deadline(CLOSE_GRACE_MS, this.#stop.signal) : closed
+    return await decodePermitsOf(this.peer).acquire({ scope: connectionSubnet(this.connection), signal: waitSignal })
   }
 
   /**
    * Delivers an untrusted peer's frame in batches, with backpressure after each. With whole frames, a few hosts could
    * queue 100,000 messages and delay others until bids and leases expire.
    */
-  async #handOn({ peer, messages, bytes = 0 }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
-    if (this.#context.strangeness(peer) === 0) return await onFrame({ peer, messages })
+  async #deliver({ peer, messages, bytes = 0 }: ReceivedFrame, { onFrame }: SessionEvents): Promise<void> {
+    if (this.#context.untrustedWeight(peer) === 0) return await onFrame({ peer, messages })
     for (let at = 0; at < messages.length;) {
       // A closed session holds no connection slot, so a host could pile up any number of them with their frames.
-      if (this.#closedAt !== undefined && this.#context.clock.now() - this.#closedAt > LAST_WORDS_MS)
+      if (this.#closedAt !== undefined && this.#context.clock.now() - this.#closedAt > CLOSE_GRACE_MS)
         this.end(new Error('the peer closed its control stream'))
       // The remainder must not be attributed to the peer's next stream.
       if (this.#stop.signal.aborted) return
       // Scale the batch by the sessions waiting for the permit, or a few large frames would delay them for a minute.
-      const behind = bytes > SHORT_FRAME_BYTES ? this.#context.turnsOf(peer).waiting(siteAt(this.connection)) : 0
-      const part = messages.slice(at, at + MESSAGES_AT_ONCE * (1 + behind))
+      const waiters =
+        bytes > SHORT_FRAME_BYTES ? this.#context.decodePermitsOf(peer).waiting(connectionSubnet(this.connection)) : 0
+      const part = messages.slice(at, at + DELIVERY_BATCH_SIZE * (1 + waiters))
       at += part.length
       await onFrame({ peer, messages: part, bytes: at < messages.length ? 0 : bytes })
     }
   }
 
   /** Decodes a frame and charges for excess CPU time, the only sign of a field repeated 100,000 times. */
-  #open(bytes: Uint8Array): ReceivedFrame {
+  #decode(bytes: Uint8Array): ReceivedFrame {
     const start = performance.now()
     let weight = 0
     try {
-      const frame = openFrame(bytes, this.peer)
+      const frame = decodeControlFrame(bytes, this.peer)
       weight = weightOf(frame.messages)
       return frame
     } finally {
       // Charge rejected frames too: the sender can return with another key.
       const now = performance.now()
-      const took = Math.min((now - start) * MESSAGES_PER_MS, bytes.length / LEAST_BYTES_PER_MESSAGE)
-      const excess = took - LEEWAY * (weight + FRAME_WEIGHT)
-      if (excess > 0 && this.#context.strangeness(this.peer) > 0) this.#asStranger.take(excess, now)
+      const took = Math.min((now - start) * MESSAGES_PER_MS, bytes.length / MIN_BYTES_PER_MESSAGE)
+      const excess = took - DECODE_TIME_TOLERANCE * (weight + FRAME_WEIGHT)
+      if (excess > 0 && this.#context.untrustedWeight(this.peer) > 0) this.#untrustedShare.take(excess, now)
     }
   }
 
   #throttle(): Throttle {
     const rate = new TokenBucket(RATE.perSecond, RATE.atOnce, performance.now())
     return new Throttle((weight, now) => {
-      const strangeness = this.#context.strangeness(this.peer)
+      const strangeness = this.#context.untrustedWeight(this.peer)
       // Allowlisted peers do not wait for the debt of untrusted peers on the same host.
-      const waitMs = strangeness === 0 ? 0 : this.#asStranger.take(weight * strangeness, now)
+      const waitMs = strangeness === 0 ? 0 : this.#untrustedShare.take(weight * strangeness, now)
       return Math.max(rate.take(weight, now), waitMs)
     })
   }
@@ -248,25 +249,25 @@ export class ControlSession {
   /** Returns the peer's first frame. The dialler speaks first so that the response can use a format it understands. */
   async #exchangeHellos(): Promise<ReceivedFrame | undefined> {
     const own = this.#context.hello()
-    let hasGreeted = false
-    const greet = (): void => {
-      if (hasGreeted) return
-      hasGreeted = true
+    let hasSentHello = false
+    const sendHello = (): void => {
+      if (hasSentHello) return
+      hasSentHello = true
       this.send({ hello: this.#context.hello() })
       // The peer's Hello may close the stream in this turn, and it needs ours to see why.
       this.#outbox.flushNow()
     }
-    if (this.connection.direction === 'outbound') greet()
-    const timer = setTimeout(greet, DIALLER_FIRST_MS)
+    if (this.connection.direction === 'outbound') sendHello()
+    const timer = setTimeout(sendHello, DIALLER_FIRST_MS)
     const bytes = await this.#firstFrame().finally(() => clearTimeout(timer))
     if (bytes === undefined) return undefined
     if (isFirstReleaseHello(bytes)) {
-      if (!hasGreeted) this.#stream.send(framed(firstReleaseRefusal(this.peer, this.#context)))
+      if (!hasSentHello) this.#stream.send(framed(firstReleaseRefusal(this.peer, this.#context)))
       await this.#closeAfterReading()
       throw firstReleaseMismatch()
     }
-    greet()
-    const first = openFrame(bytes, this.peer)
+    sendHello()
+    const first = decodeControlFrame(bytes, this.peer)
     this.#hello = helloOf(first)
     if (own.version === this.#hello.version) return first
     await this.#closeAfterReading()
@@ -275,7 +276,7 @@ export class ControlSession {
 
   /** Closes gracefully, so that the peer can read our Hello and detect the version mismatch too. */
   async #closeAfterReading(): Promise<void> {
-    const signal = deadline(PART_DEADLINE_MS, this.#stop.signal)
+    const signal = deadline(CLOSE_TIMEOUT_MS, this.#stop.signal)
     try {
       await this.#stream.close({ signal })
       while ((await this.#reader.readSome(READ_AHEAD_BYTES, signal)) !== undefined) signal.throwIfAborted()
@@ -285,15 +286,15 @@ export class ControlSession {
   }
 
   async #firstFrame(): Promise<Uint8Array | undefined> {
-    const late = new Watchdog(
-      HELLO_DEADLINE_MS,
-      () => new PeerFault('DEADLINE_PASSED', `the peer sent no Hello within ${HELLO_DEADLINE_MS / 1000} s`),
+    const timeout = new Watchdog(
+      HELLO_TIMEOUT_MS,
+      () => new PeerFault('DEADLINE_PASSED', `the peer sent no Hello within ${HELLO_TIMEOUT_MS / 1000} s`),
       this.#stop.signal
     )
     try {
-      return await this.#reader.readMessage(HELLO_BYTES, late.signal)
+      return await this.#reader.readMessage(HELLO_BYTES, timeout.signal)
     } finally {
-      late.close()
+      timeout.close()
     }
   }
 }
@@ -321,11 +322,11 @@ export class Backlogs {
 /** Messages per session. A frame adds 20, plus a charge for its size. */
 const RATE = { perSecond: 100_000, atOnce: 200_000 } as const
 /** Messages from all untrusted peers of one host. Each can cost tens of microseconds. */
-export const STRANGERS_RATE = LIMITS.untrustedMessageRate
+export const UNTRUSTED_MESSAGE_RATE = LIMITS.untrustedMessageRate
 const FRAME_WEIGHT = 20
 const BYTES_PER_MESSAGE = 700
 /** Converts decode time to message weight, capped by frame size because this machine may simply be busy. */
 const MESSAGES_PER_MS = 100
-const LEAST_BYTES_PER_MESSAGE = 8
+const MIN_BYTES_PER_MESSAGE = 8
 /** Decoding may take this multiple of a frame's weight for free, as honest frames do on a slow machine. */
-const LEEWAY = 4
+const DECODE_TIME_TOLERANCE = 4

@@ -14,7 +14,7 @@ import { toError } from '../stream-io.ts'
 
 export const CONTROL_PROTOCOL = '/nightshift/control/1.0.0'
 const REOPEN: Backoff = { firstMs: 100, mostMs: 5_000 }
-const OPEN_DEADLINE_MS = 10_000
+const OPEN_TIMEOUT_MS = 10_000
 
 interface ControlEvents {
   /** The control stream to a peer is ready; called again after every reconnect. */
@@ -78,7 +78,7 @@ export class ControlStreams {
     try {
       return this.#sessions.get(peer)?.send(message) ?? false
     } catch (error) {
-      return this.#noteRefused(peer, message, error)
+      return this.#logInvalidMessage(peer, message, error)
     }
   }
 
@@ -86,11 +86,11 @@ export class ControlStreams {
     try {
       return (await this.#sessions.get(peer)?.sendBehind(message, signal)) ?? false
     } catch (error) {
-      return this.#noteRefused(peer, message, error)
+      return this.#logInvalidMessage(peer, message, error)
     }
   }
 
-  #noteRefused(peer: string, message: Message, error: unknown): false {
+  #logInvalidMessage(peer: string, message: Message, error: unknown): false {
     const { code, message: why } = asNightshiftError(error)
     this.#init.log.error(
       { peer, code, why, kind: Object.keys(message)[0] },
@@ -101,15 +101,15 @@ export class ControlStreams {
 
   /**
    * Disconnects a peer for a protocol violation; repeated offences ban it temporarily.
-   * @param aside the faulty connection, if not the active one. A man in the middle may be stalling it.
+   * @param inactiveConnection the faulty connection, if not the active one. A man in the middle may be stalling it.
    */
-  punish(peer: string, fault: PeerFault, aside?: Connection): void {
+  punish(peer: string, fault: PeerFault, inactiveConnection?: Connection): void {
     const { bans, log, onFault } = this.#init
     onFault(peer, fault)
     const banned = fault.offence && bans.countOffence(peer)
     log.warn({ peer, code: fault.code, reason: fault.reason, banned }, `peer disconnected: ${fault.message}`)
-    if (aside === undefined || fault.offence) this.close(peer, fault.message)
-    else aside.abort(fault)
+    if (inactiveConnection === undefined || fault.offence) this.close(peer, fault.message)
+    else inactiveConnection.abort(fault)
   }
 
   /**
@@ -147,7 +147,7 @@ export class ControlStreams {
     setTimeout(() => {
       if (![...this.#running].some(session => session.connection === connection))
         connection.abort(new Error('the peer has not opened its control stream again'))
-    }, OPEN_DEADLINE_MS).unref()
+    }, OPEN_TIMEOUT_MS).unref()
   }
 
   async #keepOpen(connection: Connection): Promise<void> {
@@ -156,7 +156,7 @@ export class ControlStreams {
       const openedAt = performance.now()
       try {
         const stream = await connection.newStream(CONTROL_PROTOCOL, {
-          signal: deadline(OPEN_DEADLINE_MS),
+          signal: deadline(OPEN_TIMEOUT_MS),
           runOnLimitedConnection: true
         })
         const session = new ControlSession(stream, connection, this.#init.context)
@@ -185,7 +185,7 @@ export class ControlStreams {
           onHello: greeted => this.#init.onHello?.(greeted),
           onUp: up => this.#up(up),
           onFrame: async frame => {
-            await this.#tell(async () => await this.#init.events.onFrame(frame))
+            await this.#emit(async () => await this.#init.events.onFrame(frame))
           }
         })
     this.#running.delete(session)
@@ -201,7 +201,7 @@ export class ControlStreams {
       return false
     }
     // While stalled, each reconnect of an untrusted peer would leave events and frames in memory. It retries later.
-    if (this.#init.isHeldUp() && this.#init.context.strangeness(session.peer) > 0) return false
+    if (this.#init.isHeldUp() && this.#init.context.untrustedWeight(session.peer) > 0) return false
     const current = this.#sessions.get(session.peer)
     if (current !== undefined && !this.#prefers(session, current)) {
       session.connection.abort(new Error('another connection to the peer is kept'))
@@ -213,7 +213,7 @@ export class ControlStreams {
       if (current.connection !== session.connection) current.connection.abort(why)
     }
     this.#sessions.set(session.peer, session)
-    void this.#tell(() => this.#init.events.onUp(session))
+    void this.#emit(() => this.#init.events.onUp(session))
     return this.#sessions.get(session.peer) === session
   }
 
@@ -226,9 +226,9 @@ export class ControlStreams {
     if (relayed(newer) !== relayed(current)) return relayed(current)
     const { self, hello } = this.#init.context
     const { role } = hello()
-    const leads = role === newer.hello.role ? self < newer.peer : role === 'worker'
+    const isPreferredDialer = role === newer.hello.role ? self < newer.peer : role === 'worker'
     const { direction } = newer.connection
-    return direction === current.connection.direction || direction === (leads ? 'outbound' : 'inbound')
+    return direction === current.connection.direction || direction === (isPreferredDialer ? 'outbound' : 'inbound')
   }
 
   #drop(peer: string, why: Error): void {
@@ -236,10 +236,10 @@ export class ControlStreams {
     if (session === undefined) return
     this.#sessions.delete(peer)
     session.end(why)
-    void this.#tell(() => this.#init.events.onDown(session, why.message))
+    void this.#emit(() => this.#init.events.onDown(session, why.message))
   }
 
-  async #tell(event: () => void | Promise<void>): Promise<void> {
+  async #emit(event: () => void | Promise<void>): Promise<void> {
     if (this.#stop.signal.aborted) return
     try {
       await event()

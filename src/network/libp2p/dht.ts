@@ -9,16 +9,16 @@ import {
 import { type KadDHT, kadDHT, type KadDHTComponents, removePrivateAddressesMapper } from '@libp2p/kad-dht'
 import type { Datastore, Pair, Query } from 'interface-datastore'
 import { LIMITS } from '../../model/limits.ts'
-import { DHT_PROTOCOL, isListed } from './identify.ts'
+import { DHT_PROTOCOL, isDhtParticipant } from './identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
-import { isOfKey } from './library-bounds.ts'
+import { isCanonicalPeerId } from './library-bounds.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { BoundedDatastore } from './peer-records.ts'
 
-const KEPT_RECORDS = 4096
+const MAX_RECORDS = 4096
 
 /** Nightshift's own DHT, separate from libp2p's public one. A node is a client until it is known to be reachable. */
-export function directoryService(local: boolean): (components: KadDHTComponents) => KadDHT {
+export function dhtService(local: boolean): (components: KadDHTComponents) => KadDHT {
   const create = kadDHT({
     protocol: DHT_PROTOCOL,
     clientMode: true,
@@ -28,7 +28,7 @@ export function directoryService(local: boolean): (components: KadDHTComponents)
     routingTableUpdateMaxQueueSize: 128,
     peerInfoMapper: peer => withShortAddresses(local ? peer : removePrivateAddressesMapper(peer))
   })
-  const datastore = new BoundedDatastore(KEPT_RECORDS)
+  const datastore = new BoundedDatastore(MAX_RECORDS)
   // libp2p resolves components lazily by name, so the object cannot be copied.
   return components =>
     withBounds(
@@ -43,62 +43,62 @@ export function directoryService(local: boolean): (components: KadDHTComponents)
 }
 
 /** Size limits for inbound requests and for responses, which may list many peers. */
-const QUESTION_BYTES = 32 * 1024
-const ANSWER_BYTES = 256 * 1024
+const MAX_REQUEST_BYTES = 32 * 1024
+const MAX_RESPONSE_BYTES = 256 * 1024
 /** Peers of each kind per response. Each is stored and may be dialled. */
-const ANSWERED = { closer: 64, providers: 64 } as const
+const DECODE_LIMITS = { closer: 64, providers: 64 } as const
 /** How much of a response is used. libp2p checks each address for dialability, which takes seconds for thousands. */
-const FOLLOWED = { peers: 16, addresses: 8, ofProvider: 32 } as const
+const USE_LIMITS = { peers: 16, addresses: 8, ofProvider: 32 } as const
 /**
  * Peers accepted from one host's responses; the rest are dropped. Each takes milliseconds to store and dial, and an
  * attacker can trigger a search every second. An honest response has at most 41.
  */
-const NAMED = LIMITS.dhtPeerRate
+const PEER_RATE = LIMITS.dhtPeerRate
 /**
  * Every `bytes` count as one more peer, since dropped addresses are parsed too. A debt of `overMs` aborts the stream.
  */
-const LONG_ANSWER = { bytes: 4096, overMs: 1000 } as const
+const LARGE_RESPONSE = { bytes: 4096, overMs: 1000 } as const
 /** Legitimate keys are hashes. */
 const KEY_BYTES = 64
 /** Providers per response. */
-const MOST_PROVIDERS = 32
+const MAX_PROVIDERS = 32
 /** Requests per host. A node sends a few dozen on start and few afterwards. */
-const QUESTIONS = LIMITS.dhtQueryRate
+const REQUEST_RATE = LIMITS.dhtQueryRate
 /**
  * Every `ms` spent on a response counts as another request, since attackers can inflate it with thousands of
  * addresses. Capped because this machine may simply be busy.
  */
-const SLOW_ANSWER = { ms: 10, most: 20 } as const
+const SLOW_RESPONSE = { ms: 10, most: 20 } as const
 
-interface Question {
+interface DhtRequest {
   readonly type?: string
   readonly key?: Uint8Array
   readonly record?: Uint8Array
   readonly providers?: readonly unknown[]
 }
-interface Named {
+interface WithAddresses {
   readonly multiaddrs: readonly unknown[]
 }
 
-interface Answered {
-  readonly closer: readonly Named[]
-  readonly providers: readonly Named[]
+interface DhtResponse {
+  readonly closer: readonly WithAddresses[]
+  readonly providers: readonly WithAddresses[]
 }
 
-type Answer = (peer: PeerId, question: Question) => Promise<unknown>
+type RequestHandler = (peer: PeerId, request: DhtRequest) => Promise<unknown>
 
 /** libp2p internals missing from its public types. */
 interface Internals {
-  readonly rpc: { onIncomingStream: StreamHandler; handleMessage: Answer }
+  readonly rpc: { onIncomingStream: StreamHandler; handleMessage: RequestHandler }
   readonly network: {
-    _writeReadMessage: (stream: Stream, question: unknown, options: object) => Promise<Answered>
+    _writeReadMessage: (stream: Stream, request: unknown, options: object) => Promise<DhtResponse>
     readonly safeDispatchEvent: (name: 'peer', event: { readonly detail: PeerInfo }) => boolean
   }
-  readonly peerRouting: { getClosestPeersOffline: (...about: unknown[]) => Promise<PeerInfo[]> }
+  readonly peerRouting: { getClosestPeersOffline: (...args: unknown[]) => Promise<PeerInfo[]> }
   readonly providers: {
     readonly datastore: Datastore
-    loadProviders: (...about: unknown[]) => Promise<unknown>
-    getProviders: (...about: unknown[]) => Promise<PeerId[]>
+    loadProviders: (...args: unknown[]) => Promise<unknown>
+    getProviders: (...args: unknown[]) => Promise<PeerId[]>
   }
 }
 
@@ -107,62 +107,64 @@ interface Internals {
  * addresses or thousands of requests.
  */
 function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTComponents, local: boolean): KadDHT {
-  const [questions, named] = [new HostRates(QUESTIONS, { local }), new HostRates(NAMED, { local })]
+  const [requestRates, peerRates] = [new HostRates(REQUEST_RATE, { local }), new HostRates(PEER_RATE, { local })]
   const { rpc, network, peerRouting, providers } = dht as KadDHT & Internals
   const serve = rpc.onIncomingStream
   rpc.onIncomingStream = async (stream, connection) => {
     const now = performance.now()
-    const rate = questions.of(hostAt(connection.remoteAddr), now)
+    const rate = requestRates.of(hostAt(connection.remoteAddr), now)
     if (!rate.tryTake(now)) return stream.abort(new Error('per-host DHT request rate exceeded'))
-    endAfter(stream, QUESTION_BYTES)
+    abortAfterBytes(stream, MAX_REQUEST_BYTES)
     let isAsked = false
-    const handleMessage: Answer = async (peer, question) => {
+    const handleMessage: RequestHandler = async (peer, request) => {
       if (isAsked) throw new PeerFault('MISBEHAVED', 'more than one DHT request on a stream')
-      if ((question.key?.length ?? 0) > KEY_BYTES)
+      if ((request.key?.length ?? 0) > KEY_BYTES)
         throw new PeerFault('FRAME_TOO_LARGE', `a key for the DHT is over the limit of ${KEY_BYTES} bytes`)
-      if ((question.providers?.length ?? 0) > 1)
+      if ((request.providers?.length ?? 0) > 1)
         throw new PeerFault('MISBEHAVED', 'more than one provider in a DHT request')
       // libp2p's response to a value request leaks peers' private addresses.
-      if (question.type === 'GET_VALUE' || question.record !== undefined)
+      if (request.type === 'GET_VALUE' || request.record !== undefined)
         throw new PeerFault('MISBEHAVED', 'this DHT keeps no values')
       isAsked = true
       const start = performance.now()
       try {
-        return await rpc.handleMessage(peer, question)
+        return await rpc.handleMessage(peer, request)
       } finally {
         const end = performance.now()
-        rate.take(Math.min(SLOW_ANSWER.most, Math.floor((end - start) / SLOW_ANSWER.ms)), end)
+        rate.take(Math.min(SLOW_RESPONSE.most, Math.floor((end - start) / SLOW_RESPONSE.ms)), end)
       }
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
   }
   const ask = network._writeReadMessage
-  network._writeReadMessage = async (stream, question, options) => {
-    endAfter(stream, ANSWER_BYTES)
+  network._writeReadMessage = async (stream, request, options) => {
+    abortAfterBytes(stream, MAX_RESPONSE_BYTES)
     const connection = connectionManager.getConnections().find(({ streams }) => streams.includes(stream))
     if (connection === undefined) throw new Error('the peer is gone')
-    const rate = named.of(hostAt(connection.remoteAddr), performance.now())
+    const rate = peerRates.of(hostAt(connection.remoteAddr), performance.now())
     stream.addEventListener('message', event => {
-      if (rate.take(event.data.byteLength / LONG_ANSWER.bytes, performance.now()) < LONG_ANSWER.overMs) return
+      if (rate.take(event.data.byteLength / LARGE_RESPONSE.bytes, performance.now()) < LARGE_RESPONSE.overMs) return
       event.stopImmediatePropagation()
       stream.abort(new Error('per-host DHT response rate exceeded'))
     })
-    let [taken, isCut] = [0, false]
+    let [taken, isTruncated] = [0, false]
     // libp2p dispatches this event for each peer in a response before using it, closer peers first.
-    const tell: typeof network.safeDispatchEvent = (name, { detail }) => {
-      if (!isOfKey(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'invalid peer id in a DHT response')
-      isCut ||= !rate.tryTake(performance.now())
-      if (isCut) return false
+    const dispatchPeer: typeof network.safeDispatchEvent = (name, { detail }) => {
+      if (!isCanonicalPeerId(detail.id)) throw new PeerFault('MESSAGE_INVALID', 'invalid peer id in a DHT response')
+      isTruncated ||= !rate.tryTake(performance.now())
+      if (isTruncated) return false
       taken++
-      return network.safeDispatchEvent(name, { detail: withFirst(detail, FOLLOWED.addresses) })
+      return network.safeDispatchEvent(name, { detail: truncateAddresses(detail, USE_LIMITS.addresses) })
     }
-    const asker: unknown = Object.create(network, { safeDispatchEvent: { value: tell } })
-    const answer = await ask.call(asker, stream, question, { ...options, limits: ANSWERED })
-    const closer = answer.closer.slice(0, taken)
+    const asker: unknown = Object.create(network, { safeDispatchEvent: { value: dispatchPeer } })
+    const response = await ask.call(asker, stream, request, { ...options, limits: DECODE_LIMITS })
+    const closer = response.closer.slice(0, taken)
     return {
-      ...answer,
-      closer: closer.slice(0, FOLLOWED.peers).map(peer => withFirst(peer, FOLLOWED.addresses)),
-      providers: answer.providers.slice(0, taken - closer.length).map(peer => withFirst(peer, FOLLOWED.ofProvider))
+      ...response,
+      closer: closer.slice(0, USE_LIMITS.peers).map(peer => truncateAddresses(peer, USE_LIMITS.addresses)),
+      providers: response.providers
+        .slice(0, taken - closer.length)
+        .map(peer => truncateAddresses(peer, USE_LIMITS.ofProvider))
     }
   }
   // A network lookup for each fabricated peer would ask the attacker for more of them, indefinitely.
@@ -171,26 +173,26 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
   // libp2p would reveal the address of any known peer, even one that opted out of the DHT.
   const get = async (id: PeerId): Promise<Peer & PeerInfo> => {
     const peer = await peerStore.get(id)
-    if (!isListed(peer)) throw new NotFoundError()
+    if (!isDhtParticipant(peer)) throw new NotFoundError()
     return { ...peer, multiaddrs: peer.addresses.map(({ multiaddr }) => multiaddr) }
   }
   const ofListed: unknown = Object.create(peerRouting, { components: { value: { peerStore: { get, getInfo: get } } } })
   peerRouting.getClosestPeersOffline = peerRouting.getClosestPeersOffline.bind(ofListed)
   const { datastore } = providers
   // Sample the records: loading all of them takes 100 ms once attackers have filled the store.
-  const query = async function* (about: Query): AsyncGenerator<Pair> {
+  const query = async function* (args: Query): AsyncGenerator<Pair> {
     const all: Pair[] = []
-    for await (const record of datastore.query(about)) all.push(record)
-    for (let i = 0; i < MOST_PROVIDERS && all.length > 0; i++)
+    for await (const record of datastore.query(args)) all.push(record)
+    for (let i = 0; i < MAX_PROVIDERS && all.length > 0; i++)
       // The newest are likeliest to be online, but a Sybil host could always be newest, so draw half at random.
       yield* all.splice(i % 2 === 0 ? -1 : Math.floor(Math.random() * all.length), 1)
   }
   providers.loadProviders = providers.loadProviders.bind(Object.create(providers, { datastore: { value: { query } } }))
   const list = providers.getProviders.bind(providers)
-  providers.getProviders = async (...about) => {
+  providers.getProviders = async (...args) => {
     const known: PeerId[] = []
     // A provider missing from the peer store would fail the whole response.
-    for (const peer of await list(...about)) if (await peerStore.has(peer)) known.push(peer)
+    for (const peer of await list(...args)) if (await peerStore.has(peer)) known.push(peer)
     return known
   }
   return dht
@@ -202,15 +204,15 @@ const ADDRESS_BYTES = 128
 /** Without this, 20 Sybil peers could push all our responses over the receivers' size limit. */
 function withShortAddresses(peer: PeerInfo): PeerInfo {
   const multiaddrs = peer.multiaddrs.filter(({ bytes }) => bytes.length <= ADDRESS_BYTES)
-  return withFirst({ ...peer, multiaddrs }, FOLLOWED.ofProvider)
+  return truncateAddresses({ ...peer, multiaddrs }, USE_LIMITS.ofProvider)
 }
 
-function withFirst<T extends Named>(peer: T, addresses: number): T {
+function truncateAddresses<T extends WithAddresses>(peer: T, addresses: number): T {
   return { ...peer, multiaddrs: peer.multiaddrs.slice(0, addresses) }
 }
 
 /** Aborts a stream that receives more than `bytes`. */
-function endAfter(stream: Stream, bytes: number): void {
+function abortAfterBytes(stream: Stream, bytes: number): void {
   let left = bytes
   stream.addEventListener('message', event => {
     left -= event.data.byteLength

@@ -6,14 +6,14 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { peerOf } from '../addresses.ts'
 
 /** Marks dials to configured addresses. libp2p propagates it to the dial of an intermediate relay. */
-export const TOLD = 100
+export const CONFIGURED_DIAL_PRIORITY = 100
 
-export function isToldDial(options: object = {}): boolean {
-  return 'priority' in options && options.priority === TOLD
+export function isConfiguredDial(options: object = {}): boolean {
+  return 'priority' in options && options.priority === CONFIGURED_DIAL_PRIORITY
 }
 
 /** libp2p internals missing from its public types. */
-interface Dialing {
+interface ConnectionManagerInternals {
   readonly getConnections: (peer: PeerId) => readonly Connection[]
   readonly dialQueue: { dial: (target: DialTarget, options?: OpenConnectionOptions) => Promise<Connection> }
 }
@@ -22,23 +22,23 @@ interface Dialing {
  * Gives configured addresses their own dial queue. libp2p merges all dials to a peer, so an attacker could stall them
  * by advertising unresponsive addresses for it, in the DHT or as their relay. Other addresses are not dialled while a
  * better route exists, since their connection would replace the good one.
- * @param hasNamedWay whether the peer has a configured address whose last dial did not fail
+ * @param hasConfiguredRoute whether the peer has a configured address whose last dial did not fail
  */
-export function dialToldApart(
+export function isolateConfiguredDials(
   { connectionManager }: { readonly connectionManager: object },
-  hasNamedWay: (peer: string) => boolean = () => false
+  hasConfiguredRoute: (peer: string) => boolean = () => false
 ): void {
-  const manager = connectionManager as Dialing
+  const manager = connectionManager as ConnectionManagerInternals
   const { dialQueue } = manager
   const { dial } = dialQueue
-  const apart: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
+  const configuredQueue: unknown = Object.create(dialQueue, { queue: { value: new PriorityQueue() } })
   dialQueue.dial = async (target, options) => {
-    if (isToldDial(options)) return await dial.call(apart, target, options)
+    if (isConfiguredDial(options)) return await dial.call(configuredQueue, target, options)
     const peers = isPeerId(target) ? [target] : [target].flat().flatMap(address => idAt(address) ?? [])
     // libp2p would redial if the existing connection is relayed.
     const open = peers.flatMap(peer => manager.getConnections(peer)).find(({ status }) => status === 'open')
     if (open !== undefined && options?.force !== true) return open
-    if (peers.some(peer => hasNamedWay(peer.toString()))) throw new Error('the peer has a configured address')
+    if (peers.some(peer => hasConfiguredRoute(peer.toString()))) throw new Error('the peer has a configured address')
     return await dial.call(dialQueue, target, options)
   }
 }

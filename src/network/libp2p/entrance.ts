@@ -6,24 +6,24 @@ import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { ed25519, x25519 } from '@noble/curves/ed25519.js'
 import { TokenBucket } from '../../limits/rate.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { mostOwnFiles } from '../../util/open-files.ts'
+import { ownOpenFileLimit } from '../../util/open-files.ts'
 import { hostNetwork, plainIp } from '../addresses.ts'
-import { brokeOff } from '../dial-trouble.ts'
+import { isHandshakeFailure } from '../dial-trouble.ts'
 import { toError } from '../stream-io.ts'
 
 // Connections are rate-limited per host before the expensive handshake identifies the peer, so an attacker behind the
 // same NAT or proxy can lock out the owner's machines. A rejected node redials with an admission ticket, which takes
 // microseconds to verify.
 
-const MARK = Buffer.from('nsticket')
+const MAGIC = Buffer.from('nsticket')
 /** Ticket layout: magic, the dialler's public key, its timestamp, and an HMAC under the shared secret. */
-const AT = { key: MARK.length, time: MARK.length + 32, code: MARK.length + 38, end: MARK.length + 70 } as const
-const TICKETS = { perSecond: 1, atOnce: 4 } as const
+const OFFSET = { key: MAGIC.length, time: MAGIC.length + 32, code: MAGIC.length + 38, end: MAGIC.length + 70 } as const
+const TICKET_RATE = { perSecond: 1, atOnce: 4 } as const
 const REMEMBERED_PEERS = 1024
 /** Limits for connections awaiting a ticket. Tickets arrive immediately, so the oldest can be evicted. */
-const WAITING = { most: Math.min(128, mostOwnFiles() / 16), ms: 1000 } as const
+const WAITING = { most: Math.min(128, ownOpenFileLimit() / 16), ms: 1000 } as const
 
-interface Pair {
+interface PeerState {
   readonly secret: Uint8Array
   readonly rate: TokenBucket
   /** timestamp of the last accepted ticket, by the peer's clock */
@@ -31,45 +31,49 @@ interface Pair {
 }
 
 /** Creates this node's admission tickets and verifies those of allowlisted peers. */
-export class Tickets {
+export class AdmissionTickets {
   readonly #key: PrivateKey
-  readonly #isNamed: (peer: string) => boolean
-  readonly #pairs = new BoundedMap<string, Pair>(REMEMBERED_PEERS)
+  readonly #isAllowlisted: (peer: string) => boolean
+  readonly #peers = new BoundedMap<string, PeerState>(REMEMBERED_PEERS)
 
-  constructor(key: PrivateKey, isNamed: (peer: string) => boolean = () => false) {
+  constructor(key: PrivateKey, isAllowlisted: (peer: string) => boolean = () => false) {
     this.#key = key
-    this.#isNamed = isNamed
+    this.#isAllowlisted = isAllowlisted
   }
 
   /** Undefined if the peer id has no valid Ed25519 key. */
   make(peer: string, nowMs = Date.now()): Uint8Array | undefined {
-    const pair = this.#pairWith(peer)
-    if (pair === undefined) return undefined
-    const text = Buffer.concat([MARK, this.#key.publicKey.raw], AT.code)
-    text.writeUIntBE(nowMs, AT.time, AT.code - AT.time)
-    return Buffer.concat([text, codeOf(pair, text)])
+    const state = this.#stateOf(peer)
+    if (state === undefined) return undefined
+    const text = Buffer.concat([MAGIC, this.#key.publicKey.raw], OFFSET.code)
+    text.writeUIntBE(nowMs, OFFSET.time, OFFSET.code - OFFSET.time)
+    return Buffer.concat([text, macOf(state, text)])
   }
 
   /** Accepts each ticket once, to prevent replay. */
   take(ticket: Buffer): boolean {
-    if (ticket.length !== AT.end || !MARK.equals(ticket.subarray(0, AT.key))) return false
-    const peer = peerIdFromPublicKey(publicKeyFromRaw(ticket.subarray(AT.key, AT.time))).toString()
-    const pair = this.#isNamed(peer) ? this.#pairWith(peer) : undefined
-    const atMs = ticket.readUIntBE(AT.time, AT.code - AT.time)
-    if (pair === undefined || atMs <= pair.lastMs) return false
-    if (!timingSafeEqual(codeOf(pair, ticket.subarray(0, AT.code)), ticket.subarray(AT.code))) return false
-    pair.lastMs = atMs
-    return pair.rate.tryTake(performance.now())
+    if (ticket.length !== OFFSET.end || !MAGIC.equals(ticket.subarray(0, OFFSET.key))) return false
+    const peer = peerIdFromPublicKey(publicKeyFromRaw(ticket.subarray(OFFSET.key, OFFSET.time))).toString()
+    const state = this.#isAllowlisted(peer) ? this.#stateOf(peer) : undefined
+    const atMs = ticket.readUIntBE(OFFSET.time, OFFSET.code - OFFSET.time)
+    if (state === undefined || atMs <= state.lastMs) return false
+    if (!timingSafeEqual(macOf(state, ticket.subarray(0, OFFSET.code)), ticket.subarray(OFFSET.code))) return false
+    state.lastMs = atMs
+    return state.rate.tryTake(performance.now())
   }
 
-  #pairWith(peer: string): Pair | undefined {
-    const known = this.#pairs.get(peer)
+  #stateOf(peer: string): PeerState | undefined {
+    const known = this.#peers.get(peer)
     if (known !== undefined) return known
     const secret = sharedSecret(this.#key, peer)
     if (secret === undefined) return undefined
-    const pair = { secret, rate: new TokenBucket(TICKETS.perSecond, TICKETS.atOnce, performance.now()), lastMs: 0 }
-    this.#pairs.set(peer, pair)
-    return pair
+    const state = {
+      secret,
+      rate: new TokenBucket(TICKET_RATE.perSecond, TICKET_RATE.atOnce, performance.now()),
+      lastMs: 0
+    }
+    this.#peers.set(peer, state)
+    return state
   }
 }
 
@@ -83,7 +87,7 @@ function sharedSecret(own: PrivateKey, peer: string): Uint8Array | undefined {
   }
 }
 
-function codeOf({ secret }: Pair, text: Uint8Array): Buffer {
+function macOf({ secret }: PeerState, text: Uint8Array): Buffer {
   return createHmac('sha256', secret).update(text).digest()
 }
 
@@ -96,7 +100,7 @@ export async function dialWithTicket<Options extends Pick<DialTransportOptions, 
   try {
     return await dial(options)
   } catch (error) {
-    const ticket = brokeOff(error) && !options.signal.aborted ? makeTicket() : undefined
+    const ticket = isHandshakeFailure(error) && !options.signal.aborted ? makeTicket() : undefined
     if (ticket === undefined) throw error
     const upgradeOutbound: Upgrader['upgradeOutbound'] = async (connection, how) => {
       connection.send(ticket)
@@ -108,7 +112,7 @@ export async function dialWithTicket<Options extends Pick<DialTransportOptions, 
 }
 
 /** Rejects sockets before libp2p sees them: it needs almost 1 ms each, and a host can open thousands per second. */
-export function guardEntrance(server: Server, mayCome: (host: string) => boolean, tickets: Tickets): void {
+export function guardListener(server: Server, admits: (host: string) => boolean, tickets: AdmissionTickets): void {
   const [accept] = server.listeners('connection') as [(socket: Socket) => void]
   const waiting = new Map<Socket, NodeJS.Timeout>()
   const endWait = (socket: Socket): void => {
@@ -125,15 +129,15 @@ export function guardEntrance(server: Server, mayCome: (host: string) => boolean
     // Undefined if already disconnected.
     const ip = socket.remoteAddress
     if (ip === undefined) return void socket.destroy()
-    if (mayCome(hostNetwork(plainIp(ip)))) return accept(socket)
+    if (admits(hostNetwork(plainIp(ip)))) return accept(socket)
     if (waiting.size >= WAITING.most) refuse(waiting.keys().next().value as Socket)
     waiting.set(socket, setTimeout(refuse, WAITING.ms, socket))
     socket.on('error', () => endWait(socket))
     socket.once('data', (first: Buffer) => {
-      if (!server.listening || !tickets.take(first.subarray(0, AT.end))) return refuse(socket)
+      if (!server.listening || !tickets.take(first.subarray(0, OFFSET.end))) return refuse(socket)
       endWait(socket)
       accept(socket)
-      socket.unshift(first.subarray(AT.end))
+      socket.unshift(first.subarray(OFFSET.end))
     })
   })
 }

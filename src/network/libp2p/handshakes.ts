@@ -1,7 +1,7 @@
 import type { Upgrader } from '@libp2p/interface'
 import { Limiter } from '../../limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { siteOf } from '../addresses.ts'
+import { widenIpv6Prefix } from '../addresses.ts'
 import { hostAt } from '../limits/host-rates.ts'
 
 /**
@@ -13,7 +13,7 @@ export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (ho
   const handshakes = new Limiter()
   const upgrade = upgrader.upgradeInbound.bind(upgrader)
   upgrader.upgradeInbound = async (connection, options) => {
-    const release = handshakes.tryReserve(siteOf(hostAt(connection.remoteAddr)))
+    const release = handshakes.tryReserve(widenIpv6Prefix(hostAt(connection.remoteAddr)))
     try {
       await upgrade(connection, options)
     } finally {
@@ -21,5 +21,6 @@ export function shareHandshakes(upgrader: Pick<Upgrader, 'upgradeInbound'>): (ho
     }
   }
   return host =>
-    handshakes.total < LIMITS.unrestrictedHandshakes || handshakes.used(siteOf(host)) < LIMITS.handshakesPerSubnet
+    handshakes.total < LIMITS.unrestrictedHandshakes ||
+    handshakes.used(widenIpv6Prefix(host)) < LIMITS.handshakesPerSubnet
 }

@@ -29,43 +29,43 @@ export function identifyService(components: IdentifyComponents): Identify {
 export const DHT_PROTOCOL = '/nightshift/kad/1.0.0'
 
 /** Protocols that only DHT participants support. A record recreated after eviction has just the second. */
-const OF_LISTED = ['/ipfs/id/push/1.0.0', DHT_PROTOCOL]
+const DHT_PARTICIPANT_PROTOCOLS = ['/ipfs/id/push/1.0.0', DHT_PROTOCOL]
 
 /** False for a node that opted out of discovery with `--no-dht`. */
-export function isListed({ protocols }: Peer): boolean {
-  return OF_LISTED.some(name => protocols.includes(name))
+export function isDhtParticipant({ protocols }: Peer): boolean {
+  return DHT_PARTICIPANT_PROTOCOLS.some(name => protocols.includes(name))
 }
 
 /** Inbound pushes per host. Each costs 10 ms or more; a node sends a few on start. */
-const CHANGES = { perSecond: 2, atOnce: 64 } as const
+const INBOUND_PUSH_RATE = { perSecond: 2, atOnce: 64 } as const
 /** Outbound pushes. Each costs milliseconds per peer, and an untrusted relay or DHT peer can trigger them. */
-const OWN_CHANGES = { perSecond: 1 / 60, atOnce: 8, gatherMs: 1000 } as const
+const OUTBOUND_PUSH_RATE = { perSecond: 1 / 60, atOnce: 8, gatherMs: 1000 } as const
 
 /** libp2p internals missing from its public types. */
-interface Pushing {
+interface PushInternals {
   handleProtocol: StreamHandler
   readonly sendPushMessage: () => Promise<void>
 }
 
 /** Rate-limited identify push, which announces changes of address or DHT mode. */
 export function identifyPushService(local: boolean): (components: IdentifyPushComponents) => IdentifyPush {
-  const changes = new HostRates(CHANGES, { local })
+  const changes = new HostRates(INBOUND_PUSH_RATE, { local })
   return components => {
-    const service = identifyPush()(components) as IdentifyPush & Pushing
-    const own = new TokenBucket(OWN_CHANGES.perSecond, OWN_CHANGES.atOnce, performance.now())
+    const service = identifyPush()(components) as IdentifyPush & PushInternals
+    const own = new TokenBucket(OUTBOUND_PUSH_RATE.perSecond, OUTBOUND_PUSH_RATE.atOnce, performance.now())
     let due: NodeJS.Timeout | undefined
-    const tell = (): void => {
+    const sendPush = (): void => {
       due = undefined
       void service.sendPushMessage()
     }
     service.push = async () => {
-      due ??= setTimeout(tell, Math.max(OWN_CHANGES.gatherMs, own.take(1, performance.now()))).unref()
+      due ??= setTimeout(sendPush, Math.max(OUTBOUND_PUSH_RATE.gatherMs, own.take(1, performance.now()))).unref()
       await Promise.resolve()
     }
-    const hear = service.handleProtocol
+    const handlePush = service.handleProtocol
     service.handleProtocol = async (stream, connection) => {
       const now = performance.now()
-      if (changes.of(hostAt(connection.remoteAddr), now).tryTake(now)) await hear(stream, connection)
+      if (changes.of(hostAt(connection.remoteAddr), now).tryTake(now)) await handlePush(stream, connection)
       else stream.abort(new Error('per-host identify push rate exceeded'))
     }
     return service

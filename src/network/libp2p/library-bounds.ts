@@ -14,15 +14,15 @@ import { PeerFault } from '../peer-faults.ts'
 // for 4 s. Importing this module installs process-wide limits.
 
 /** A key's peer id has at most 39 bytes. */
-const ID_BYTES = 64
+const MAX_ID_BYTES = 64
 /** Limit for other address components, such as a host name. */
-const PART_BYTES = 255
+const MAX_COMPONENT_BYTES = 255
 
 /**
  * Whether this is the canonical id of an Ed25519 key. Check before looking up or dialling an untrusted id: with a
  * hashed or re-encoded alias, an attacker could replace a good connection with one that they proxy.
  */
-export function isOfKey(peer: PeerId): boolean {
+export function isCanonicalPeerId(peer: PeerId): boolean {
   return peer.type === 'Ed25519' && peer.equals(peerIdFromPublicKey(peer.publicKey))
 }
 
@@ -33,22 +33,22 @@ for (const codec of protocolsByCode.values()) {
   const { code, size = 0 } = codec
   if (size === 0) continue
   // On a truncated port, libp2p reads adjacent memory or throws.
-  const [least, most] = size === V ? [0, code === CODE_P2P ? ID_BYTES : PART_BYTES] : [size / 8, size / 8]
+  const [min, max] = size === V ? [0, code === CODE_P2P ? MAX_ID_BYTES : MAX_COMPONENT_BYTES] : [size / 8, size / 8]
   const bytesToValue = codec.bytesToValue?.bind(codec) ?? ((bytes: Uint8Array) => Buffer.from(bytes).toString())
   codec.bytesToValue = bytes => {
-    if (bytes.length < least || bytes.length > most)
+    if (bytes.length < min || bytes.length > max)
       throw new PeerFault('MESSAGE_INVALID', `a part of an address has ${bytes.length} bytes`)
     return bytesToValue(bytes)
   }
 }
 
 /** Runs a hook on each decoded message before libp2p sees it. */
-function whenDecoded<T>(kind: { readonly decode: (...about: never[]) => T }, look: (message: T) => void): void {
+function afterDecode<T>(kind: { readonly decode: (...about: never[]) => T }, hook: (message: T) => void): void {
   const { decode } = kind
   Object.assign(kind, {
     decode: (...about: never[]) => {
       const message = decode(...about)
-      look(message)
+      hook(message)
       return message
     }
   })
@@ -56,7 +56,7 @@ function whenDecoded<T>(kind: { readonly decode: (...about: never[]) => T }, loo
 
 // Covers all untrusted keys: in handshakes, ids and records. Nodes use only Ed25519, and a crafted 30-byte RSA key
 // makes libp2p's parser overrun, allocate gigabytes and stall the node.
-whenDecoded(PublicKey, ({ Type }) => {
+afterDecode(PublicKey, ({ Type }) => {
   if (Type !== KeyType.Ed25519) throw new PeerFault('IDENTITY_UNSUPPORTED', 'the peer key is not an Ed25519 key')
 })
 
@@ -68,21 +68,21 @@ const SIGNED_RECORD_BYTES = 4096
 /** Only the `/ip4/…/tcp/…` prefix of an observed address is used. */
 const IP4_TCP_BYTES = 8
 
-whenDecoded(Identify, said => {
-  said.listenAddrs = []
-  const seen = said.observedAddr
-  if (seen?.[0] === CODE_IP4 && seen[5] === CODE_TCP && seen.length >= IP4_TCP_BYTES)
-    said.observedAddr = seen.slice(0, IP4_TCP_BYTES)
-  else delete said.observedAddr
-  if ((said.signedPeerRecord?.length ?? 0) > SIGNED_RECORD_BYTES) delete said.signedPeerRecord
+afterDecode(Identify, identified => {
+  identified.listenAddrs = []
+  const observed = identified.observedAddr
+  if (observed?.[0] === CODE_IP4 && observed[5] === CODE_TCP && observed.length >= IP4_TCP_BYTES)
+    identified.observedAddr = observed.slice(0, IP4_TCP_BYTES)
+  else delete identified.observedAddr
+  if ((identified.signedPeerRecord?.length ?? 0) > SIGNED_RECORD_BYTES) delete identified.signedPeerRecord
 })
-whenDecoded(HopMessage, ({ peer }) => peer?.addrs.splice(0))
-whenDecoded(StopMessage, ({ peer }) => peer?.addrs.splice(0))
+afterDecode(HopMessage, ({ peer }) => peer?.addrs.splice(0))
+afterDecode(StopMessage, ({ peer }) => peer?.addrs.splice(0))
 
 /** Longer than any address that a node stores or forwards. Parsing 100,000 components takes almost a second. */
 const ADDRESS_BYTES = 512
 
-whenDecoded(DhtMessage, ({ closer, providers }) => {
+afterDecode(DhtMessage, ({ closer, providers }) => {
   if ([...closer, ...providers].some(({ multiaddrs }) => multiaddrs.some(({ length }) => length > ADDRESS_BYTES)))
     throw new PeerFault('MESSAGE_INVALID', `an address is over the limit of ${ADDRESS_BYTES} bytes`)
 })
@@ -119,17 +119,17 @@ globalThis.URL = new Proxy(URL, {
 const FREE_PIECES = 128
 /** Heap overhead per buffer. */
 const PIECE_BYTES = 256
-const JOINING = new WeakSet<Uint8ArrayList>()
+const PATCHED = new WeakSet<Uint8ArrayList>()
 
 /**
  * Patches a Uint8ArrayList class to coalesce many small buffers. libp2p accumulates input in these lists, so one frame
  * sent byte by byte would take a gigabyte.
  * @param list an instance, the only way to reach each package's own copy of the class
  */
-export function keepFewPieces(list: Uint8ArrayList): void {
+export function coalesceSmallBuffers(list: Uint8ArrayList): void {
   const all = Object.getPrototypeOf(list) as Uint8ArrayList
-  if (JOINING.has(all)) return
-  JOINING.add(all)
+  if (PATCHED.has(all)) return
+  PATCHED.add(all)
   const { appendAll } = all as { readonly appendAll: (this: Uint8ArrayList, ...about: unknown[]) => void }
   all.appendAll = function (this: Uint8ArrayList, added) {
     appendAll.call(this, added)

@@ -11,14 +11,14 @@ import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
 
 /** Packets per host. Every node responds to every query, so dropping some is harmless. */
-const PACKETS = { perSecond: 10, atOnce: 32 } as const
+const HOST_RATE = { perSecond: 10, atOnce: 32 } as const
 /** Global limit, since source addresses can be spoofed. A packet costs about 1 ms, plus 1 ms per `bytes`. */
-const OF_ALL = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
+const GLOBAL_RATE = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
 /**
  * Duplicate responses are dropped within this window. 100 nodes send 1000 per second, and the fastest would always
  * exhaust the rate limit.
  */
-const SAME_ANSWER = { ms: 8000, remembered: 2048 } as const
+const DEDUPLICATION = { ms: 8000, remembered: 2048 } as const
 
 /** The link-local mDNS multicast group. */
 const GROUP = '224.0.0.251'
@@ -55,25 +55,25 @@ function guard(socket: Socket, group = GROUP): void {
   // Bind to the group, since sources can be spoofed. Only Linux can send from such a socket.
   if (process.platform === 'linux')
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
-  const packets = new HostRates(PACKETS)
-  const all = new TokenBucket(OF_ALL.perSecond, OF_ALL.atOnce, performance.now())
-  const answeredAt = new BoundedMap<string, number>(SAME_ANSWER.remembered)
-  const isTaken = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean => {
-    if (!isOfNode(packet)) return false
+  const packets = new HostRates(HOST_RATE)
+  const all = new TokenBucket(GLOBAL_RATE.perSecond, GLOBAL_RATE.atOnce, performance.now())
+  const answeredAt = new BoundedMap<string, number>(DEDUPLICATION.remembered)
+  const accepts = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean => {
+    if (!isNodeMdnsPacket(packet)) return false
     const key = createHash('sha256').update(address).update(packet).digest('base64')
-    if (now - (answeredAt.get(key) ?? -Infinity) < SAME_ANSWER.ms) return false
-    if (!packets.of(address, now).tryTake(now) || !all.tryTake(now, 1 + packet.length / OF_ALL.bytes)) return false
+    if (now - (answeredAt.get(key) ?? -Infinity) < DEDUPLICATION.ms) return false
+    if (!packets.of(address, now).tryTake(now) || !all.tryTake(now, 1 + packet.length / GLOBAL_RATE.bytes)) return false
     const isAnswer = packet.readUInt16BE(4) === 0
     if (isAnswer) answeredAt.set(key, now)
-    return isNearby(address)
+    return isOnLocalNetwork(address)
   }
-  const emit = socket.emit.bind(socket) as (name: string | symbol, ...about: unknown[]) => boolean
-  socket.emit = (name: string | symbol, ...about: unknown[]) =>
-    (name !== 'message' || isTaken(...(about as [Buffer, RemoteInfo]))) && emit(name, ...about)
+  const emit = socket.emit.bind(socket) as (name: string | symbol, ...args: unknown[]) => boolean
+  socket.emit = (name: string | symbol, ...args: unknown[]) =>
+    (name !== 'message' || accepts(...(args as [Buffer, RemoteInfo]))) && emit(name, ...args)
 }
 
 /** Whether an IPv4 address is private or in one of this machine's subnets. */
-export function isNearby(ip: string, interfaces = networkInterfaces): boolean {
+export function isOnLocalNetwork(ip: string, interfaces = networkInterfaces): boolean {
   if (scopeOf(ip) !== 'public') return true
   const networks = new BlockList()
   for (const { family, address, cidr } of Object.values(interfaces()).flatMap(own => own ?? []))
@@ -93,7 +93,7 @@ const RECORD_BYTES = 10
  * Accepts only what nodes send: one question, or PTR and TXT records that fill the packet exactly. The library loops
  * on a truncated TXT record, so one kilobyte could exhaust memory.
  */
-export function isOfNode(packet: Buffer): boolean {
+export function isNodeMdnsPacket(packet: Buffer): boolean {
   if (packet.length < HEADER_BYTES || packet.length > PACKET_BYTES || packet.readUInt32BE(8) !== 0) return false
   const [questions, answers] = [packet.readUInt16BE(4), packet.readUInt16BE(6)]
   if (questions > 0) return questions === 1 && answers === 0

@@ -5,28 +5,28 @@ import type { SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { HostRates, type Share } from '../limits/host-rates.ts'
-import { keepFewPieces } from './library-bounds.ts'
+import { coalesceSmallBuffers } from './library-bounds.ts'
 import { checkMessages, securedPeer } from './openings.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { pace, toError } from '../stream-io.ts'
+import { applyFlowControl, toError } from '../stream-io.ts'
 
 /** Maximum stream window, and therefore frame size. */
 const WINDOW_BYTES = 4 * 1024 * 1024
 const HEADER_BYTES = 12
 const DATA_FRAME = 0
-const FAREWELL_FRAME = 3
+const GO_AWAY_FRAME = 3
 /**
  * Write buffer limit for a peer that does not read. Streams stop earlier on backpressure, but connection-level
  * responses such as pongs do not.
  */
-const UNREAD_BYTES = 1024 * 1024
+const MAX_WRITE_BUFFER_BYTES = 1024 * 1024
 /** Larger frames are not copied, since the packet they pin is barely larger. */
 const COPIED_BYTES = 56 * 1024
 
 /** Set in a frame that opens a stream, and in a ping. */
 const SYN = 1
 /** CPU budget per host in microseconds: a quarter of a core, sustained. */
-const WORK = { perSecond: 250_000, atOnce: 500_000 } as const
+const CPU_BUDGET = { perSecond: 250_000, atOnce: 500_000 } as const
 /**
  * Approximate CPU microseconds per encrypted packet, frame, inbound stream, abnormal window update, and byte that
  * libp2p parses itself. Every 1000 bytes refund one, so that bulk transfers are not throttled.
@@ -35,19 +35,19 @@ const COST = { packet: 20, frame: 5, stream: 2000, oddGrant: 2000, readByte: 1 /
 /** A smaller packet fragment costs two frames, since a peer can send one byte at a time. */
 const SHORT_PIECE_BYTES = 1024
 /** CPU microseconds a paused peer may still cost, for data that was already read. */
-const MOST_LATE = 100_000
+const MAX_OVERRUN = 100_000
 /** The same for a connection paused from the start, as a host can open ten per second. Honest nodes need less. */
-const MOST_LATE_AT_START = 20_000
+const MAX_INITIAL_OVERRUN = 20_000
 /** The same for one of our relays, which untrusted peers can make open 256 streams at once. */
-const MOST_LATE_OF_RELAY = 600_000
+const MAX_RELAY_OVERRUN = 600_000
 
 /** Buffers a partial packet or frame. */
-interface Gathering {
+interface WithDecoder {
   readonly decoder: { readonly buffer: Uint8ArrayList; decode: (data: { readonly byteLength: number }) => unknown }
 }
 
 /** Internals of the encrypted connection below a muxer. */
-interface Encrypted extends Gathering {
+interface Encrypted extends WithDecoder {
   readonly stream: MessageStream & Pick<Stream, 'readStatus'> & { readonly remoteAddr?: Multiaddr }
   onData: (data: { readonly byteLength: number }) => void
 }
@@ -63,7 +63,7 @@ export function boundedMuxer(
   options: { readonly local?: boolean; readonly isNamed?: (peer: string) => boolean } = {}
 ): ReturnType<typeof yamux> {
   // Separate budgets: behind a shared relay or proxy, untrusted peers' debt could exceed the Hello timeout.
-  const [ofNamed, ofStrangers] = [new HostRates(WORK, options), new HostRates(WORK, options)]
+  const [allowlistedRates, untrustedRates] = [new HostRates(CPU_BUDGET, options), new HostRates(CPU_BUDGET, options)]
   // Do not change initialStreamWindowSize: it is not negotiated.
   const streamOptions = { maxStreamWindowSize: WINDOW_BYTES, maxReadBufferLength: 2 * WINDOW_BYTES }
   const make = yamux({ ...init, streamOptions })
@@ -71,7 +71,7 @@ export function boundedMuxer(
     const factory = make()
     const create = factory.createStreamMuxer.bind(factory)
     factory.createStreamMuxer = connection => {
-      connection.maxWriteBufferLength = UNREAD_BYTES
+      connection.maxWriteBufferLength = MAX_WRITE_BUFFER_BYTES
       const muxer = create(connection)
       const send = muxer.send.bind(muxer)
       muxer.send = data => {
@@ -84,8 +84,10 @@ export function boundedMuxer(
         }
       }
       const encrypted = connection as unknown as Encrypted
-      const work = options.isNamed?.(securedPeer(encrypted.stream) ?? '') === true ? ofNamed : ofStrangers
-      const spend = spender(encrypted, work.shareAt(encrypted.stream.remoteAddr), () => muxer.streams.some(isOfRelay))
+      const work = options.isNamed?.(securedPeer(encrypted.stream) ?? '') === true ? allowlistedRates : untrustedRates
+      const spend = cpuMeter(encrypted, work.shareAt(encrypted.stream.remoteAddr), () =>
+        muxer.streams.some(isRelayStream)
+      )
       const onBytes = (count: number): void => spend(COST.readByte * count)
       const accept = muxer.onRemoteStream.bind(muxer)
       muxer.onRemoteStream = stream => {
@@ -96,12 +98,12 @@ export function boundedMuxer(
       muxer.createStream = async options => {
         const stream = await open(options)
         // A relay opens this stream on behalf of an untrusted peer.
-        if (options?.protocol === RELAY_V2_STOP_CODEC) keepSmall(stream as unknown as MuxedStream)
+        if (options?.protocol === RELAY_V2_STOP_CODEC) freezeWindow(stream as unknown as MuxedStream)
         checkMessages(stream, onBytes, options?.protocol)
         return stream
       }
       const internals = muxer as unknown as Internals
-      for (const { decoder } of [encrypted, internals]) keepFewPieces(decoder.buffer)
+      for (const { decoder } of [encrypted, internals]) coalesceSmallBuffers(decoder.buffer)
       // Free the buffer on close: timers can retain a connection long after it stops being accounted for.
       let hasEnded = false
       connection.addEventListener('close', () => {
@@ -109,7 +111,8 @@ export function boundedMuxer(
         internals.decoder.buffer.consume(internals.decoder.buffer.length)
       })
       const make = internals._newStream.bind(muxer)
-      internals._newStream = (...about) => grantSeldom(countOddGrants(waitForRoom(make(...about), connection), spend))
+      internals._newStream = (...args) =>
+        batchWindowUpdates(chargeAbnormalUpdates(applyBackpressure(make(...args), connection), spend))
       // Round robin: streams resume in this order, and the first could starve the rest.
       connection.addEventListener('drain', () => muxer.streams.push(...muxer.streams.splice(0, 1)))
       const decode = encrypted.decoder.decode.bind(encrypted.decoder)
@@ -122,16 +125,16 @@ export function boundedMuxer(
         spend(COST.packet + COST.byte * data.byteLength)
         decrypted(data)
       }
-      const frames = new FrameCutter(spend)
-      const crumbs = new Crumbs()
+      const frames = new FrameSplitter(spend)
+      const tinyFrames = new TinyFrameCounter()
       const take = muxer.onData.bind(muxer)
       muxer.onData = data => {
         for (const packet of data instanceof Uint8Array ? [data] : data)
           for (const part of frames.cut(packet)) {
             if (hasEnded) return
             take(part)
-            if (part.length < CRUMB_BYTES)
-              crumbs.count(muxer.streams.find(({ streamId }) => streamId === frames.stream))
+            if (part.length < TINY_FRAME_BYTES)
+              tinyFrames.count(muxer.streams.find(({ streamId }) => streamId === frames.stream))
           }
       }
       return muxer
@@ -141,13 +144,13 @@ export function boundedMuxer(
 }
 
 /** Buffered bytes of an incomplete frame. */
-export function halfFrameBytes(connection: Connection): number {
+export function partialFrameBytes(connection: Connection): number {
   // A libp2p internal missing from its public types.
-  return (connection as Connection & { readonly muxer: Gathering }).muxer.decoder.buffer.length
+  return (connection as Connection & { readonly muxer: WithDecoder }).muxer.decoder.buffer.length
 }
 
 /** Only relays that this node chose can keep such a stream open. */
-function isOfRelay({ direction, protocol }: Stream): boolean {
+function isRelayStream({ direction, protocol }: Stream): boolean {
   return direction === 'inbound' && protocol === RELAY_V2_STOP_CODEC
 }
 
@@ -155,21 +158,21 @@ function isOfRelay({ direction, protocol }: Stream): boolean {
  * Pauses a peer that exceeds its CPU share.
  * @returns a function that charges a cost, and throws PeerFault on too large an overrun
  */
-function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (cost: number) => void {
-  let waits = false
-  let late = 0
+function cpuMeter({ stream }: Encrypted, share: Share, isRelay: () => boolean): (cost: number) => void {
+  let isPaused = false
+  let overrun = 0
   let timer: NodeJS.Timeout | undefined
-  let mostLate = share.take(0, performance.now()) > 0 ? MOST_LATE_AT_START : MOST_LATE
+  let maxOverrun = share.take(0, performance.now()) > 0 ? MAX_INITIAL_OVERRUN : MAX_OVERRUN
   const wait = (ms: number): void => {
-    late = 0
-    waits = ms > 0 && stream.status === 'open'
-    pace(
+    overrun = 0
+    isPaused = ms > 0 && stream.status === 'open'
+    applyFlowControl(
       stream,
-      () => waits,
+      () => isPaused,
       error => stream.abort(error)
     )
-    if (waits) timer = setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
-    else mostLate = MOST_LATE
+    if (isPaused) timer = setTimeout(() => wait(share.take(0, performance.now())), ms).unref()
+    else maxOverrun = MAX_OVERRUN
   }
   const end = (): void => {
     // A host's debt can last minutes, and the timer would retain the connection that long.
@@ -180,15 +183,15 @@ function spender({ stream }: Encrypted, share: Share, isRelay: () => boolean): (
   else end()
   return cost => {
     const ms = share.take(cost, performance.now())
-    if (ms > 0 && !waits) wait(ms)
-    else if (waits && (late += cost) > mostLate && (late > MOST_LATE_OF_RELAY || !isRelay()))
+    if (ms > 0 && !isPaused) wait(ms)
+    else if (isPaused && (overrun += cost) > maxOverrun && (overrun > MAX_RELAY_OVERRUN || !isRelay()))
       throw new PeerFault('TOO_BUSY', 'the peer keeps this node too busy')
   }
 }
 
 /** libp2p internals missing from its public types. */
-interface Internals extends Gathering {
-  _newStream: (...about: unknown[]) => MuxedStream
+interface Internals extends WithDecoder {
+  _newStream: (...args: unknown[]) => MuxedStream
 }
 
 interface MuxedStream {
@@ -207,21 +210,21 @@ interface MuxedStream {
   sendData: (data: Uint8ArrayList) => SendResult
 }
 
-/** Small messages such as heartbeats bypass backpressure. One per stream totals half of `UNREAD_BYTES`. */
+/** Small messages such as heartbeats bypass backpressure. One per stream totals half of `MAX_WRITE_BUFFER_BYTES`. */
 const SHORT_BYTES = 2048
 
 /**
  * Applies connection backpressure to a stream. Yamux honours only the stream window, so with a few relayed streams an
- * attacker could overflow `UNREAD_BYTES` and kill the shared connection.
+ * attacker could overflow `MAX_WRITE_BUFFER_BYTES` and kill the shared connection.
  */
-function waitForRoom(stream: MuxedStream, connection: MessageStream): MuxedStream {
+function applyBackpressure(stream: MuxedStream, connection: MessageStream): MuxedStream {
   const send = stream.sendData.bind(stream)
   stream.sendData = data =>
     connection.writableNeedsDrain && data.length > SHORT_BYTES ? { sentBytes: 0, canSendMore: false } : send(data)
   return stream
 }
 
-/** Honest window updates are eight times larger; see `grantSeldom`. */
+/** Honest window updates are eight times larger; see `batchWindowUpdates`. */
 const SMALL_GRANT_BYTES = 16 * 1024
 
 /**
@@ -229,12 +232,12 @@ const SMALL_GRANT_BYTES = 16 * 1024
  * relays. Also for updates beyond the maximum window: each triggers a send attempt, and a peer can repeat them without
  * reading.
  */
-function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
+function chargeAbnormalUpdates(stream: MuxedStream, spend: (cost: number) => void): MuxedStream {
   const take = stream.handleWindowUpdate.bind(stream)
   stream.handleWindowUpdate = frame => {
     const { length } = frame.header
-    const isOdd = length < SMALL_GRANT_BYTES || stream.sendWindowCapacity + length > WINDOW_BYTES
-    if (stream.writeBufferLength > 0 && isOdd) spend(COST.oddGrant)
+    const isAbnormal = length < SMALL_GRANT_BYTES || stream.sendWindowCapacity + length > WINDOW_BYTES
+    if (stream.writeBufferLength > 0 && isAbnormal) spend(COST.oddGrant)
     take(frame)
     // Yamux would split a 13-byte window into 13 packets. It respects the window regardless.
     stream.maxMessageSize = Math.max(stream.maxMessageSize, SMALL_GRANT_BYTES)
@@ -243,24 +246,24 @@ function countOddGrants(stream: MuxedStream, spend: (cost: number) => void): Mux
 }
 
 /** States in which we have sent SYN or ACK. A peer can send data without ever acknowledging. */
-const [ASKED, ESTABLISHED] = [1, 3]
+const [SYN_SENT, ESTABLISHED] = [1, 3]
 
 /**
  * Sends a window update only once half the window is used. Yamux sends one per frame, which costs a sixth of the CPU
  * time with many small messages.
  */
-function grantSeldom(stream: MuxedStream): MuxedStream {
+function batchWindowUpdates(stream: MuxedStream): MuxedStream {
   // Only streams that we open carry bulk data, so inbound windows stay small to bound memory.
-  if (stream.direction === 'inbound') keepSmall(stream)
+  if (stream.direction === 'inbound') freezeWindow(stream)
   const grant = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
-    const isOpened = stream.state === ASKED || stream.state === ESTABLISHED
+    const isOpened = stream.state === SYN_SENT || stream.state === ESTABLISHED
     if (!isOpened || 2 * stream.recvWindowCapacity < stream.recvWindow) grant()
   }
   return stream
 }
 
-function keepSmall(stream: MuxedStream): void {
+function freezeWindow(stream: MuxedStream): void {
   stream.maxStreamWindowSize = stream.recvWindow
 }
 
@@ -277,11 +280,11 @@ export function grantedBytes(stream: Stream): number {
 }
 
 /** Smaller frames take many times their size in memory while unread. */
-const CRUMB_BYTES = 32
-const MOST_CRUMBS = 16_384
+const TINY_FRAME_BYTES = 32
+const MAX_TINY_FRAMES = 16_384
 
 /** Counts tiny frames that accumulate on an unread stream. */
-class Crumbs {
+class TinyFrameCounter {
   readonly #unread = new WeakMap<object, number>()
 
   /** Aborts a stream over the limit. The connection stays, since it may belong to an innocent relay. */
@@ -289,12 +292,13 @@ class Crumbs {
     if (stream === undefined) return
     const unread = stream.readBufferLength === 0 ? 0 : (this.#unread.get(stream) ?? 0) + 1
     this.#unread.set(stream, unread)
-    if (unread > MOST_CRUMBS) stream.abort(new PeerFault('MISBEHAVED', 'the peer cuts a stream into too small frames'))
+    if (unread > MAX_TINY_FRAMES)
+      stream.abort(new PeerFault('MISBEHAVED', 'the peer cuts a stream into too small frames'))
   }
 }
 
 /** Splits packets at frame boundaries. */
-class FrameCutter {
+class FrameSplitter {
   readonly #spend: (cost: number) => void
   readonly #header = Buffer.alloc(HEADER_BYTES)
   #headerBytes = 0
@@ -318,7 +322,7 @@ class FrameCutter {
       if (this.#headerBytes < HEADER_BYTES) return at
       this.#headerBytes = 0
       // Honest nodes send GoAway once, and Yamux constructs an Error for each.
-      const isCostly = (this.#header.readUInt16BE(2) & SYN) !== 0 || this.#header[1] === FAREWELL_FRAME
+      const isCostly = (this.#header.readUInt16BE(2) & SYN) !== 0 || this.#header[1] === GO_AWAY_FRAME
       this.#spend(isCostly ? COST.stream : COST.frame)
       this.#left = this.#header[1] === DATA_FRAME ? this.#header.readUInt32BE(8) : 0
       if (this.#left > WINDOW_BYTES)

@@ -14,29 +14,29 @@ import type { Logger } from '../../util/logger.ts'
 import { hasSpareFiles } from '../../util/open-files.ts'
 import { shareHandshakes } from './handshakes.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
-import { dialToldApart, isToldDial } from './dial-queue.ts'
-import { dialWithTicket, guardEntrance, Tickets } from './entrance.ts'
+import { isolateConfiguredDials, isConfiguredDial } from './dial-queue.ts'
+import { dialWithTicket, guardListener, AdmissionTickets } from './entrance.ts'
 import { isRelayed, peerOf } from '../addresses.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 import { identifyPushService, identifyService } from './identify.ts'
-import { isOfKey } from './library-bounds.ts'
+import { isCanonicalPeerId } from './library-bounds.ts'
 import { boundedMuxer } from './muxer.ts'
 import type { Protector } from './protector.ts'
 import { encryption } from './openings.ts'
-import { BoundedDatastore, keepFewAddresses, noteStreamsSeldom, renewAddresses } from './peer-records.ts'
+import { BoundedDatastore, limitPeerAddresses, throttleProtocolUpdates, renewAddresses } from './peer-records.ts'
 import type { Bans } from '../peer-faults.ts'
 import { Pings } from '../pings.ts'
-import { directoryService } from './dht.ts'
+import { dhtService } from './dht.ts'
 import { localDiscovery } from './local-discovery.ts'
 import { OwnAddresses } from './own-addresses.ts'
 import { RelayTransport } from './relay-transport.ts'
 import { relayServer } from './relay-server.ts'
 import type { Traffic } from './traffic.ts'
 
-const KEPT_PEERS = 4096
-const REFUSAL_MS = 100
+const MAX_PEER_RECORDS = 4096
+const REJECT_DELAY_MS = 100
 /** Inbound connections per host. Each costs milliseconds before the peer is identified. */
-const DIALS = LIMITS.inboundConnectionRate
+const INBOUND_RATE = LIMITS.inboundConnectionRate
 
 /** `local`: many nodes on one machine; `open`: untrusted peers, with per-address limits. */
 export type Profile = 'local' | 'open'
@@ -68,8 +68,8 @@ interface NodeInit {
   readonly policy?: DialPolicy
   /** whether a peer is allowlisted; default none */
   readonly isNamed?: (peer: string) => boolean
-  /** see `dialToldApart`; default: for none */
-  readonly hasNamedWay?: (peer: string) => boolean
+  /** see `isolateConfiguredDials`; default: for none */
+  readonly hasConfiguredRoute?: (peer: string) => boolean
   /** encryption layer of a private network; default none */
   readonly protector?: Protector
   /** take part in the DHT; default false */
@@ -87,16 +87,16 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const { bans } = init
   const local = init.profile === 'local'
   const relays = new RelayTransport(async (address, options) => await countDial(init.policy, address, options))
-  const dials = new HostRates(DIALS, { local })
+  const dials = new HostRates(INBOUND_RATE, { local })
   const warnings = new TokenBucket(1 / 60, 1, performance.now())
-  const hasFiles = (now: number): boolean => {
+  const hasDescriptors = (now: number): boolean => {
     if (hasSpareFiles()) return true
     if (warnings.tryTake(now))
       init.log?.warn({ remedy: 'raise the limit (ulimit -n)' }, 'low on file descriptors; rejecting untrusted peers')
     return false
   }
-  const mayCome = (host: string, now = performance.now()): boolean =>
-    hasFiles(now) && (local || hasPlaceFor(host)) && dials.of(host, now).tryTake(now)
+  const admits = (host: string, now = performance.now()): boolean =>
+    hasDescriptors(now) && (local || hasHandshakeSlot(host)) && dials.of(host, now).tryTake(now)
   // The relay's claim of the peer id is unverified, but a false one gains only a second rate bucket.
   const relayedHost = (address: Multiaddr): string =>
     `${init.isNamed?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
@@ -104,14 +104,20 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     start: false,
     privateKey: init.privateKey,
     // Backs the peer store, which also retains disconnected untrusted peers.
-    datastore: new BoundedDatastore(KEPT_PEERS, `/peers/${peerIdFromPrivateKey(init.privateKey).toCID().toString()}`),
+    datastore: new BoundedDatastore(
+      MAX_PEER_RECORDS,
+      `/peers/${peerIdFromPrivateKey(init.privateKey).toCID().toString()}`
+    ),
     metrics: () => init.traffic.metrics(),
     addresses: {
       listen: [...init.listen],
       appendAnnounce: [...init.announce],
       announceFilter: addresses => node.services.own.announced(addresses)
     },
-    transports: [boundedTcp(local, init.policy, mayCome, new Tickets(init.privateKey, init.isNamed)), relays.create],
+    transports: [
+      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isNamed)),
+      relays.create
+    ],
     ...encryption(init.protector),
     streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isNamed: init.isNamed })],
     connectionManager: {
@@ -127,9 +133,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     connectionMonitor: { enabled: false },
     connectionGater: {
       denyDialMultiaddr: address => init.policy !== undefined && !init.policy.mayDial(address),
-      denyDialPeer: peer => !isOfKey(peer) || bans.isBanned(peer.toString()),
-      denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !mayCome(relayedHost(remoteAddr)),
-      denyInboundRelayedConnection: (_relay, peer) => !isOfKey(peer),
+      denyDialPeer: peer => !isCanonicalPeerId(peer) || bans.isBanned(peer.toString()),
+      denyInboundConnection: ({ remoteAddr }) => isRelayed(remoteAddr) && !admits(relayedHost(remoteAddr)),
+      denyInboundRelayedConnection: (_relay, peer) => !isCanonicalPeerId(peer),
       denyOutboundRelayedConnection: (from, to) => init.mayRelay?.(from.toString(), to.toString()) === false,
       denyInboundEncryptedConnection: peer => bans.isBanned(peer.toString()),
       denyOutboundEncryptedConnection: peer => bans.isBanned(peer.toString())
@@ -138,37 +144,39 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     services: {
       identify: identifyService,
       ping: components => new Pings(components),
-      ...(init.dht === true ? { dht: directoryService(local), identifyPush: identifyPushService(local) } : {}),
+      ...(init.dht === true ? { dht: dhtService(local), identifyPush: identifyPushService(local) } : {}),
       own: components => new OwnAddresses(components),
       relays: () => relays,
       ...(init.serveRelay === true ? { relay: relayServer } : {})
     }
   })
-  keepFewAddresses(node.peerStore)
-  noteStreamsSeldom(node.peerStore, node.peerId)
+  limitPeerAddresses(node.peerStore)
+  throttleProtocolUpdates(node.peerStore, node.peerId)
   renewAddresses(node)
   const { components } = node as NetworkNode & WithComponents
-  dialToldApart(components, init.hasNamedWay)
-  const hasPlaceFor = shareHandshakes(components.upgrader)
+  isolateConfiguredDials(components, init.hasConfiguredRoute)
+  const hasHandshakeSlot = shareHandshakes(components.upgrader)
   return node
 }
 
 /** Dials are counted by the transports: the gater is also asked about addresses that are never dialled. */
 async function countDial(policy: DialPolicy | undefined, address: Multiaddr, options: object): Promise<void> {
   // Configured dials are exempt, so that untrusted peers cannot exhaust them.
-  if (isToldDial(options)) return
-  const hasFiles = hasSpareFiles()
-  if (hasFiles && policy?.takeDial(address, performance.now()) !== false) return
+  if (isConfiguredDial(options)) return
+  const hasDescriptors = hasSpareFiles()
+  if (hasDescriptors && policy?.takeDial(address, performance.now()) !== false) return
   // libp2p records each failure and tries the next address, which would starve the event loop without a delay.
-  await delay(REFUSAL_MS)
-  throw new Error(hasFiles ? 'its host was dialled too often, or is only a name' : 'this node has too many files open')
+  await delay(REJECT_DELAY_MS)
+  throw new Error(
+    hasDescriptors ? 'its host was dialled too often, or is only a name' : 'this node has too many files open'
+  )
 }
 
 function boundedTcp(
   local: boolean,
   policy: DialPolicy | undefined,
-  mayCome: (host: string) => boolean,
-  tickets: Tickets
+  admits: (host: string) => boolean,
+  tickets: AdmissionTickets
 ): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
@@ -176,7 +184,7 @@ function boundedTcp(
     transport.dial = async (address, options) => {
       await countDial(policy, address, options)
       const peer = peerOf(address)
-      if (peer === undefined || !isToldDial(options)) return await dial(address, options)
+      if (peer === undefined || !isConfiguredDial(options)) return await dial(address, options)
       const makeTicket = (): Uint8Array | undefined => tickets.make(peer)
       return await dialWithTicket(async how => await dial(address, how), options, makeTicket)
     }
@@ -184,7 +192,7 @@ function boundedTcp(
     transport.createListener = options => {
       // A libp2p internal missing from its public types.
       const listener = createListener(options) as Listener & { readonly server: Server }
-      guardEntrance(listener.server, mayCome, tickets)
+      guardListener(listener.server, admits, tickets)
       return listener
     }
     return transport

@@ -6,13 +6,13 @@ import type { Uint8ArrayList } from 'uint8arraylist'
 import { DHT_PROTOCOL } from './identify.ts'
 import type { Protector } from './protector.ts'
 import { PeerFault } from '../peer-faults.ts'
-import { drainTruly, writeWholePackets } from './send-queue.ts'
+import { deferDrainUntilEmpty, writeWholePackets } from './send-queue.ts'
 
 // libp2p reads length prefixes byte by byte, at 10 µs each, and accepts unlimited protocol proposals. Without these
 // checks, one attacker on a slow link could stall a node.
 
 /** The fixed first bytes from each side, since Noise is the only encryption. */
-const OPENING = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
+const PREAMBLE = Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n')
 /** Limit until the handshake completes, since data sent with its end is decrypted unmetered. Nodes send a tenth. */
 const HANDSHAKE_BYTES = 8 * 1024
 /** The same for fragments, which cost microseconds each regardless of size. */
@@ -31,22 +31,22 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
       protect: async (connection, options) => {
         // libp2p internals: `stream` for a relayed connection, otherwise `socket`.
         const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
-        if (stream !== undefined) carriesConnection(stream)
+        if (stream !== undefined) markRelayCircuit(stream)
         if (socket !== undefined) {
-          dropUnsent(connection, socket)
-          drainTruly(connection)
+          resetOnHalfClose(connection, socket)
+          deferDrainUntilEmpty(connection)
           writeWholePackets(connection)
         }
         // In a private network, only holders of the key can produce the preamble.
-        return opened(connection, await protector?.(connection, options?.signal))
+        return checkPreamble(connection, await protector?.(connection, options?.signal))
       }
     }),
     connectionEncrypters: [
       components => {
         const encrypter = noise()(components)
-        for (const way of ['secureInbound', 'secureOutbound'] as const) {
-          const secure = encrypter[way].bind(encrypter)
-          encrypter[way] = async (connection, options) => {
+        for (const method of ['secureInbound', 'secureOutbound'] as const) {
+          const secure = encrypter[method].bind(encrypter)
+          encrypter[method] = async (connection, options) => {
             const secured = await secure(connection, options)
             // Require early muxer negotiation; the multistream-select fallback is expensive.
             if (secured.streamMuxer === undefined) throw new PeerFault('MISBEHAVED', 'the peer offered no multiplexer')
@@ -65,7 +65,7 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
  * lingers indefinitely and counts against the connection limit. The kernel can also hold megabytes of send buffer for
  * minutes.
  */
-function dropUnsent(connection: MessageStream, socket: Socket): void {
+function resetOnHalfClose(connection: MessageStream, socket: Socket): void {
   // A libp2p internal that handles sockets which cannot be reset.
   socket.once('end', () => (connection as MessageStream & { readonly sendReset: () => void }).sendReset())
 }
@@ -75,19 +75,19 @@ interface Receiver {
   onData: (data: Uint8Array | Uint8ArrayList) => void
 }
 
-function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8Array): MessageStream {
+function checkPreamble(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8Array): MessageStream {
   // `readBuffer` is a libp2p internal.
   const receiver = connection as MessageStream & Receiver & { readonly readBuffer: Uint8ArrayList }
   const take = receiver.onData.bind(receiver)
   let [seen, pieces] = [0, 0]
-  const isRight = (data: Uint8Array): boolean => {
-    const expected = OPENING.subarray(seen, seen + data.length)
+  const isValid = (data: Uint8Array): boolean => {
+    const expected = PREAMBLE.subarray(seen, seen + data.length)
     seen += data.length
     return seen <= HANDSHAKE_BYTES && ++pieces <= HANDSHAKE_PIECES && expected.equals(data.subarray(0, expected.length))
   }
-  receiver.onData = came => {
-    const data = decrypt?.(came.subarray()) ?? came
-    if (SECURED.has(connection) || isRight(data.subarray())) take(data)
+  receiver.onData = received => {
+    const data = decrypt?.(received.subarray()) ?? received
+    if (SECURED.has(connection) || isValid(data.subarray())) take(data)
     else connection.abort(new PeerFault('MISBEHAVED', 'invalid connection preamble'))
   }
   // Replay data that arrived together with the relay message or the private network nonce.
@@ -98,10 +98,10 @@ function opened(connection: MessageStream, decrypt?: (data: Uint8Array) => Uint8
 }
 
 /** Protocol proposals per stream. */
-const MOST_NAMES = 8
+const MAX_PROPOSALS = 8
 const LENGTH_BYTES = 4
 /** libp2p would accept megabytes from a relay and parse every address. The DHT has its own limits. */
-const MOST_BYTES = 16 * 1024
+const MAX_MESSAGE_BYTES = 16 * 1024
 /** How many length-prefixed messages libp2p reads in each built-in protocol. Ours do their own framing. */
 const MESSAGES: Readonly<Record<string, number>> = {
   '/ipfs/id/1.0.0': Infinity,
@@ -112,24 +112,24 @@ const MESSAGES: Readonly<Record<string, number>> = {
 }
 
 /** Total bytes per built-in protocol stream. A DHT response can list many peers. */
-const STREAM_BYTES = { dht: 512 * 1024, other: 2 * MOST_BYTES } as const
+const STREAM_BYTES = { dht: 512 * 1024, other: 2 * MAX_MESSAGE_BYTES } as const
 /** libp2p's longest response timeout. */
 const STREAM_MS = 60_000
-const CARRIERS = new WeakSet<Stream>()
+const CIRCUITS = new WeakSet<Stream>()
 
 /** Grace period for in-flight data after one side closes a relayed connection. */
-const LAST_MS = 2000
+const CLOSE_GRACE_MS = 2000
 
 /**
  * Marks a relay stream as carrying a connection, exempt from stream limits. Aborts it shortly after either side
  * closes, since libp2p would keep it, unaccounted, until the rest is read.
  * @param onward on the relay, the stream to the other side
  */
-export function carriesConnection(stream: Stream, onward: Stream = stream): void {
-  CARRIERS.add(stream)
-  drainTruly(stream)
+export function markRelayCircuit(stream: Stream, onward: Stream = stream): void {
+  CIRCUITS.add(stream)
+  deferDrainUntilEmpty(stream)
   const end = (): void => {
-    setTimeout(() => onward.abort(new Error('one end has closed the connection')), LAST_MS).unref()
+    setTimeout(() => onward.abort(new Error('one end has closed the connection')), CLOSE_GRACE_MS).unref()
   }
   for (const event of ['remoteCloseWrite', 'close'] as const) stream.addEventListener(event, end, { once: true })
 }
@@ -138,17 +138,17 @@ export function carriesConnection(stream: Stream, onward: Stream = stream): void
  * Limits the size and lifetime of built-in protocol streams. libp2p leaves them open after use and buffers megabytes
  * of further input indefinitely.
  */
-function endInTime(stream: Stream & Receiver): void {
+function limitBuiltinStream(stream: Stream & Receiver): void {
   // Also covers protocol negotiation, which a peer can prolong by not reading.
   const isBounded = (): boolean =>
-    stream.protocol === '' || (Object.hasOwn(MESSAGES, stream.protocol) && !CARRIERS.has(stream))
+    stream.protocol === '' || (Object.hasOwn(MESSAGES, stream.protocol) && !CIRCUITS.has(stream))
   const take = stream.onData.bind(stream)
   let bytes = 0
   stream.onData = data => {
     bytes += data.byteLength
-    const most = stream.protocol === DHT_PROTOCOL ? STREAM_BYTES.dht : STREAM_BYTES.other
-    if (bytes <= most || !isBounded()) take(data)
-    else stream.abort(new PeerFault('FRAME_TOO_LARGE', `a stream is over the limit of ${most} bytes`))
+    const maxBytes = stream.protocol === DHT_PROTOCOL ? STREAM_BYTES.dht : STREAM_BYTES.other
+    if (bytes <= maxBytes || !isBounded()) take(data)
+    else stream.abort(new PeerFault('FRAME_TOO_LARGE', `a stream is over the limit of ${maxBytes} bytes`))
   }
   const timer = setTimeout(() => {
     if (isBounded()) stream.abort(new PeerFault('DEADLINE_PASSED', 'the peer does not close a stream'))
@@ -157,7 +157,7 @@ function endInTime(stream: Stream & Receiver): void {
 }
 
 /** A multistream-select response has two lines; protocol data follows. */
-const ANSWER_LINES = 2
+const RESPONSE_LINES = 2
 
 /**
  * Aborts a stream that would exhaust CPU or memory with length prefixes or protocol proposals.
@@ -166,10 +166,10 @@ const ANSWER_LINES = 2
  */
 export function checkMessages(stream: Stream, onBytes: (count: number) => void, asked = ''): void {
   const receiver = stream as Stream & Receiver
-  endInTime(receiver)
+  limitBuiltinStream(receiver)
   const take = receiver.onData.bind(receiver)
-  const lengths = new Lengths()
-  let [names, messages, protocol] = [0, 0, '']
+  const lengths = new LengthPrefixTracker()
+  let [proposals, messages, protocol] = [0, 0, '']
   // Use a flag: restoring `take` would also remove a wrapper added by the relay.
   let isOver = false
   receiver.onData = data => {
@@ -177,26 +177,28 @@ export function checkMessages(stream: Stream, onBytes: (count: number) => void, 
     for (const piece of data instanceof Uint8Array ? [data] : data) {
       for (let at = 0; at < piece.length;) {
         if (lengths.isStart) {
-          protocol = stream.protocol === '' && names >= ANSWER_LINES ? asked : stream.protocol
-          if (protocol === '') names++
+          protocol = stream.protocol === '' && proposals >= RESPONSE_LINES ? asked : stream.protocol
+          if (protocol === '') proposals++
           else if (++messages > (MESSAGES[protocol] ?? 0)) {
             isOver = true
             return take(data)
           }
         }
         at = lengths.read(piece, at)
-        if (lengths.left > MOST_BYTES && protocol !== DHT_PROTOCOL)
-          return stream.abort(new PeerFault('FRAME_TOO_LARGE', `a message is over the limit of ${MOST_BYTES} bytes`))
+        if (lengths.left > MAX_MESSAGE_BYTES && protocol !== DHT_PROTOCOL)
+          return stream.abort(
+            new PeerFault('FRAME_TOO_LARGE', `a message is over the limit of ${MAX_MESSAGE_BYTES} bytes`)
+          )
       }
     }
     onBytes(data.byteLength)
-    if (names <= MOST_NAMES && lengths.areValid) take(data)
+    if (proposals <= MAX_PROPOSALS && lengths.areValid) take(data)
     else stream.abort(new PeerFault('MISBEHAVED', 'invalid length prefix or too many protocol proposals'))
   }
 }
 
 /** Tracks the boundaries of varint-length-prefixed messages. */
-class Lengths {
+class LengthPrefixTracker {
   #bytes = 0
   #length = 0
   /** remaining bytes of the current message */

@@ -10,7 +10,7 @@ interface Components {
 }
 
 /** libp2p internals missing from its public types. */
-interface Announcing {
+interface AddressManagerInternals {
   readonly transportAddresses: { get: (address: Multiaddr, ttl: number) => NodeAddress }
   readonly _updatePeerStoreAddresses: () => void
 }
@@ -21,13 +21,13 @@ interface Announcing {
  */
 export class OwnAddresses {
   readonly #components: Components
-  #disproven: ReadonlySet<string> = new Set()
+  #unreachable: ReadonlySet<string> = new Set()
   /** Addresses observed by peers. Kept here because libp2p would retain every one ever reported. */
-  #seen: readonly Multiaddr[] = []
+  #observed: readonly Multiaddr[] = []
 
   constructor(components: Components) {
     this.#components = components
-    const { transportAddresses } = components.addressManager as AddressManager & Announcing
+    const { transportAddresses } = components.addressManager as AddressManager & AddressManagerInternals
     const get = transportAddresses.get.bind(transportAddresses)
     // A circuit address is valid while we listen on it. libp2p tracks this permanently by host and port, so a relay
     // could claim another relay's endpoint, or ours, and invalidate it by leaving.
@@ -42,7 +42,7 @@ export class OwnAddresses {
    * @param options.isSure omit observed addresses, which peers can forge
    */
   all({ isSure = false } = {}): string[] {
-    const all = [...this.#known(), ...(isSure ? [] : this.#seen)]
+    const all = [...this.#known(), ...(isSure ? [] : this.#observed)]
     return [...new Set(all.map(address => this.#withId(address).toString()))]
   }
 
@@ -62,29 +62,29 @@ export class OwnAddresses {
 
   /** Announces addresses that a peer dialled successfully, replacing the previous list. */
   confirm(addresses: readonly string[]): void {
-    const addressManager = this.#components.addressManager as AddressManager & Announcing
+    const addressManager = this.#components.addressManager as AddressManager & AddressManagerInternals
     const own = new Set(this.listening().map(dialTargetOf))
-    const seen: Multiaddr[] = []
+    const observed: Multiaddr[] = []
     for (const address of addresses.map(text => multiaddr(text))) {
       if (own.has(dialTargetOf(address))) addressManager.confirmObservedAddr(address)
-      else if (scopeOf(endpointOf(address)?.ip ?? '') === 'public') seen.push(address)
+      else if (scopeOf(endpointOf(address)?.ip ?? '') === 'public') observed.push(address)
     }
-    if (seen.join() === this.#seen.join()) return
-    this.#seen = seen
+    if (observed.join() === this.#observed.join()) return
+    this.#observed = observed
     addressManager._updatePeerStoreAddresses()
   }
 
   /** Stops announcing unreachable addresses, replacing the previous list. */
   withdraw(addresses: readonly string[]): void {
-    this.#disproven = new Set(addresses.map(address => dialTargetOf(multiaddr(address))))
+    this.#unreachable = new Set(addresses.map(address => dialTargetOf(multiaddr(address))))
     for (const address of addresses) this.#components.addressManager.removeObservedAddr(multiaddr(address))
   }
 
   /** libp2p's `announceFilter`. */
   announced(addresses: Multiaddr[]): Multiaddr[] {
     return [
-      ...addresses.filter(address => isRelayed(address) || !this.#disproven.has(dialTargetOf(address))),
-      ...this.#seen.map(address => this.#withId(address))
+      ...addresses.filter(address => isRelayed(address) || !this.#unreachable.has(dialTargetOf(address))),
+      ...this.#observed.map(address => this.#withId(address))
     ]
   }
 

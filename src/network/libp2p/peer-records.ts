@@ -6,16 +6,16 @@ import type { Key, Pair, Query } from 'interface-datastore'
 // Limits for libp2p's peer store, which untrusted peers can fill with claims about themselves and others.
 
 /** Addresses and protocols accepted per update. */
-const MOST_ADDRESSES = 32
-const MOST_PROTOCOLS = 64
+const MAX_ADDRESSES = 32
+const MAX_PROTOCOLS = 64
 /** Addresses stored per peer. Each DHT request reparses those of dozens of peers. */
-const KEPT_ADDRESSES = 2 * MOST_ADDRESSES
+const MAX_STORED_ADDRESSES = 2 * MAX_ADDRESSES
 
 /** Caps a peer's addresses, which libp2p deduplicates in quadratic time. */
-export function keepFewAddresses(store: PeerStore): void {
+export function limitPeerAddresses(store: PeerStore): void {
   for (const name of ['save', 'patch', 'merge'] as const) {
     const change = store[name].bind(store)
-    store[name] = async (peer, data, options) => await change(peer, withFewAddresses(data), options)
+    store[name] = async (peer, data, options) => await change(peer, truncatePeerData(data), options)
   }
   const merge = store.merge.bind(store)
   store.merge = async (peer, data, options) => {
@@ -23,7 +23,8 @@ export function keepFewAddresses(store: PeerStore): void {
     const merged = await merge(peer, data, options).catch((error: unknown) => {
       if (!(error instanceof RecordTooLong)) throw error
     })
-    if (merged !== undefined && (multiaddrs === undefined || merged.addresses.length <= KEPT_ADDRESSES)) return merged
+    if (merged !== undefined && (multiaddrs === undefined || merged.addresses.length <= MAX_STORED_ADDRESSES))
+      return merged
     // Anyone can add addresses for a peer, so on overflow the newest replace the rest.
     const patched = await store.patch(peer, { multiaddrs: multiaddrs ?? [] }, options)
     // Retry now that there is space: libp2p aborts a stream whose protocol it cannot record.
@@ -31,14 +32,14 @@ export function keepFewAddresses(store: PeerStore): void {
   }
 }
 
-const NOTE_EVERY_MS = 60_000
+const PROTOCOL_UPDATE_INTERVAL_MS = 60_000
 
 /**
  * libp2p rewrites the whole peer record to note each new stream's protocol, which an attacker can make far more
  * expensive than the stream is charged. Identify reports protocols anyway, so an occasional write suffices to keep the
  * record.
  */
-export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
+export function throttleProtocolUpdates(store: PeerStore, self: PeerId): void {
   // Each connection has its own PeerId object.
   const notedAt = new WeakMap<PeerId, number>()
   const merge = store.merge.bind(store)
@@ -46,7 +47,7 @@ export function noteStreamsSeldom(store: PeerStore, self: PeerId): void {
     if (Object.keys(data).join() === 'protocols' && !peer.equals(self)) {
       const now = performance.now()
       // libp2p ignores the return value.
-      if (now - (notedAt.get(peer) ?? -Infinity) < NOTE_EVERY_MS) return { id: peer } as Peer
+      if (now - (notedAt.get(peer) ?? -Infinity) < PROTOCOL_UPDATE_INTERVAL_MS) return { id: peer } as Peer
       notedAt.set(peer, now)
     }
     return await merge(peer, data, options)
@@ -78,14 +79,14 @@ export function renewAddresses(node: Libp2p): void {
   })
 }
 
-function withFewAddresses({ multiaddrs, addresses, protocols, ...rest }: PeerData): PeerData {
+function truncatePeerData({ multiaddrs, addresses, protocols, ...rest }: PeerData): PeerData {
   return {
     ...rest,
-    ...(protocols === undefined ? {} : { protocols: protocols.slice(0, MOST_PROTOCOLS).filter(isPlainName) }),
-    ...(multiaddrs === undefined ? {} : { multiaddrs: multiaddrs.slice(0, MOST_ADDRESSES).filter(isKept) }),
+    ...(protocols === undefined ? {} : { protocols: protocols.slice(0, MAX_PROTOCOLS).filter(isPlainName) }),
+    ...(multiaddrs === undefined ? {} : { multiaddrs: multiaddrs.slice(0, MAX_ADDRESSES).filter(isStorable) }),
     ...(addresses === undefined
       ? {}
-      : { addresses: addresses.slice(0, MOST_ADDRESSES).filter(it => isKept(it.multiaddr)) })
+      : { addresses: addresses.slice(0, MAX_ADDRESSES).filter(it => isStorable(it.multiaddr)) })
   }
 }
 
@@ -98,7 +99,7 @@ function isPlainName(protocol: string): boolean {
 const DIALABLE = /^\/(ip[46]|dns\w*)\/[\w.:-]{1,253}(\/tcp\/\d+)?(\/p2p\/\w{1,64})?(\/p2p-circuit(\/p2p\/\w{1,64})?)?$/
 
 /** Other addresses are unusable and may have 100 components, reparsed on each request. */
-function isKept(address: Multiaddr): boolean {
+function isStorable(address: Multiaddr): boolean {
   // libp2p reparses the text form, and throws if a value contains slashes.
   return DIALABLE.test(address.toString()) && !address.getComponents().some(({ value = '' }) => value.includes('/'))
 }
@@ -127,9 +128,9 @@ export class BoundedDatastore extends MemoryDatastore {
       throw new RecordTooLong(`a record of ${value.length} bytes is over the limit`)
     this.#order.delete(key.toString())
     this.#order.set(key.toString(), key)
-    const most = this.#max + (this.#order.has(this.#own ?? '') ? 1 : 0)
+    const capacity = this.#max + (this.#order.has(this.#own ?? '') ? 1 : 0)
     for (const [text, oldest] of this.#order) {
-      if (this.#order.size <= most) break
+      if (this.#order.size <= capacity) break
       if (text !== this.#own) void this.delete(oldest)
     }
     return super.put(...args)

@@ -9,13 +9,13 @@ import { deadline } from '../../util/deadline.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import { finish, framed, StreamReader, toError, write } from '../stream-io.ts'
 
-const ANSWER = { ms: 5000, bytes: 16 * 1024 } as const
+const RESPONSE = { ms: 5000, bytes: 16 * 1024 } as const
 /** Renewal attempts per reservation lifetime, to tolerate a busy relay. */
 const RENEWALS = 6
 /** Addresses announced per relay. Peers try eight, which must span several relays. */
-const MOST_ADDRESSES = 2
+const MAX_ADDRESSES = 2
 /** Addresses parsed per response. A full response would take 200 ms. */
-const LOOKED_AT = 32
+const MAX_PARSED_ADDRESSES = 32
 
 export type OnNotRenewed = (relay: string, why: Error) => void
 
@@ -23,7 +23,7 @@ export type OnNotRenewed = (relay: string, why: Error) => void
  * A relay reservation tied to its connection. In libp2p's own store a reservation can outlive it by weeks, and one
  * relay's response drops the requests queued for others.
  */
-export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Listener {
+export class RelayReservationListener extends TypedEventEmitter<ListenerEvents> implements Listener {
   /** set while the reservation is active; `expires` is in epoch milliseconds */
   held: { readonly connection: Connection; readonly expires: number } | undefined
   readonly #connections: Pick<ConnectionManager, 'openConnection'>
@@ -50,7 +50,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
 
   async listen(address: Multiaddr): Promise<void> {
     try {
-      const signal = deadline(ANSWER.ms, this.#stop.signal)
+      const signal = deadline(RESPONSE.ms, this.#stop.signal)
       const connection = await this.#connections.openConnection(address.decapsulate('/p2p-circuit'), { signal })
       if (isRelayed(connection.remoteAddr)) throw new Error('the relay is behind another')
       await this.#reserve(connection)
@@ -81,7 +81,7 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
   }
 
   async #reserve(connection: Connection): Promise<void> {
-    const addresses = addressesAt(connection, await askForPlace(connection, this.#stop.signal))
+    const addresses = addressesAt(connection, await requestReservation(connection, this.#stop.signal))
     this.#stop.signal.throwIfAborted()
     if (connection.status !== 'open') throw new Error('the relay is gone')
     if (addresses.length === 0) throw new Error('the relay names no address')
@@ -93,16 +93,16 @@ export class RelayPlace extends TypedEventEmitter<ListenerEvents> implements Lis
 }
 
 /** Requests a reservation and returns the relay's advertised addresses. */
-async function askForPlace(connection: Connection, stop: AbortSignal): Promise<readonly Uint8Array[]> {
-  const signal = deadline(ANSWER.ms, stop)
+async function requestReservation(connection: Connection, stop: AbortSignal): Promise<readonly Uint8Array[]> {
+  const signal = deadline(RESPONSE.ms, stop)
   const stream = await connection.newStream(RELAY_V2_HOP_CODEC, { signal })
   try {
-    const reader = new StreamReader(stream, ANSWER.bytes)
+    const reader = new StreamReader(stream, RESPONSE.bytes)
     await write(stream, framed(HopMessage.encode({ type: HopMessage.Type.RESERVE })), signal)
-    const answer = HopMessage.decode((await reader.readMessage(ANSWER.bytes, signal)) ?? new Uint8Array())
-    if (answer.status !== Status.OK) throw new Error(`the relay refuses: ${answer.status ?? 'no status given'}`)
+    const response = HopMessage.decode((await reader.readMessage(RESPONSE.bytes, signal)) ?? new Uint8Array())
+    if (response.status !== Status.OK) throw new Error(`the relay refuses: ${response.status ?? 'no status given'}`)
     await finish(stream, signal)
-    return answer.reservation?.addrs.slice(0, LOOKED_AT) ?? []
+    return response.reservation?.addrs.slice(0, MAX_PARSED_ADDRESSES) ?? []
   } catch (error) {
     stream.abort(toError(error))
     throw toError(error)
@@ -110,9 +110,11 @@ async function askForPlace(connection: Connection, stop: AbortSignal): Promise<r
 }
 
 /** The address we reached the relay at, then its advertised addresses of the same scope. */
-function addressesAt({ remoteAddr, remotePeer }: Connection, named: readonly Uint8Array[]): Multiaddr[] {
-  const places = new Set([remoteAddr.bytes, ...named].flatMap(bytes => placeOf(bytes, remotePeer.toString()) ?? []))
-  const all = [...places].map(place => `${place}/p2p/${remotePeer.toString()}/p2p-circuit`)
+function addressesAt({ remoteAddr, remotePeer }: Connection, advertised: readonly Uint8Array[]): Multiaddr[] {
+  const endpoints = new Set(
+    [remoteAddr.bytes, ...advertised].flatMap(bytes => relayEndpointOf(bytes, remotePeer.toString()) ?? [])
+  )
+  const all = [...endpoints].map(hostPort => `${hostPort}/p2p/${remotePeer.toString()}/p2p-circuit`)
   const reachOf = (address = ''): string | undefined => {
     const endpoint = endpointOf(multiaddr(address))
     return endpoint === undefined ? undefined : scopeOf(endpoint.ip)
@@ -120,18 +122,18 @@ function addressesAt({ remoteAddr, remotePeer }: Connection, named: readonly Uin
   const reached = reachOf(all[0])
   return all
     .filter(address => reachOf(address) === reached)
-    .slice(0, MOST_ADDRESSES)
+    .slice(0, MAX_ADDRESSES)
     .map(address => multiaddr(address))
 }
 
 /** The relay's host and port, or undefined for other addresses, many of which cause uncaught errors in libp2p. */
-function placeOf(bytes: Uint8Array, relay: string): string | undefined {
+function relayEndpointOf(bytes: Uint8Array, relay: string): string | undefined {
   try {
-    const [, place, id = relay] = PLACE.exec(multiaddr(bytes).toString()) ?? []
-    return place === undefined || id !== relay ? undefined : multiaddr(place).toString()
+    const [, hostPort, id = relay] = RELAY_ENDPOINT.exec(multiaddr(bytes).toString()) ?? []
+    return hostPort === undefined || id !== relay ? undefined : multiaddr(hostPort).toString()
   } catch {
     return undefined
   }
 }
 
-const PLACE = /^(\/(?:ip[46]|dns[46]?)\/[\w.:-]+\/tcp\/\d+)(?:\/p2p\/(\w+))?$/
+const RELAY_ENDPOINT = /^(\/(?:ip[46]|dns[46]?)\/[\w.:-]+\/tcp\/\d+)(?:\/p2p\/(\w+))?$/

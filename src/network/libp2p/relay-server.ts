@@ -12,9 +12,9 @@ import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
 import { HostRates, type Share } from '../limits/host-rates.ts'
-import { isOfKey } from './library-bounds.ts'
-import { carriesConnection } from './openings.ts'
-import { pace, toError } from '../stream-io.ts'
+import { isCanonicalPeerId } from './library-bounds.ts'
+import { markRelayCircuit } from './openings.ts'
+import { applyFlowControl, toError } from '../stream-io.ts'
 
 const makeRelayServer = circuitRelayServer({
   maxInboundHopStreams: LIMITS.relayConnectionsFrom,
@@ -53,30 +53,30 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     if (host !== undefined && others.filter(other => other.host === host).length >= LIMITS.relayReservationsPerSubnet)
       return { status: 'RESERVATION_REFUSED' }
     // Evict when full, or eight hosts could monopolize the relay.
-    const last = others.length >= LIMITS.relayReservations ? givingWayTo(host, others) : undefined
+    const last = others.length >= LIMITS.relayReservations ? pickEviction(host, others) : undefined
     if (last !== undefined) {
       server.reservationStore.removeReservation(last)
       // Disconnecting is how the peer learns of the eviction.
       for (const connection of components.connectionManager.getConnections(last))
         connection.abort(new Error('the relay is full and this host holds the most reservations'))
     }
-    const answer = reserve(peer, address)
+    const response = reserve(peer, address)
     // libp2p would keep the first connection's address.
     Object.assign(server.reservations.get(peer) ?? {}, { addr: address })
-    return answer
+    return response
   }
   const get = server.reservationStore.get.bind(server.reservationStore)
-  server.reservationStore.get = peer => (isOfKey(peer) ? get(peer) : undefined)
-  const [asked, pieces] = [new HostRates(LIMITS.relayRequestRate), new HostRates(LIMITS.relayPieceRate)]
+  server.reservationStore.get = peer => (isCanonicalPeerId(peer) ? get(peer) : undefined)
+  const [requestRates, pieces] = [new HostRates(LIMITS.relayRequestRate), new HostRates(LIMITS.relayPieceRate)]
   const memory = new Limiter<Stream>()
-  const setBuffered = (site: string, reader: Stream, bytes: number): void => {
-    memory.hold(reader, site, bytes)
+  const setBuffered = (subnet: string, reader: Stream, bytes: number): void => {
+    memory.hold(reader, subnet, bytes)
     if (bytes === 0) return
     for (const slowest of memory.evict(LIMITS.relayMemoryBytes, 'oldest'))
       slowest.abort(new Error('the peer reads too slowly, and others need the memory of this relay'))
   }
   /** the subnet that requested each stop stream */
-  const askedBy = new WeakMap<Stream, string>()
+  const requestedBy = new WeakMap<Stream, string>()
   // libp2p picks the oldest connection to a peer, which may be dead or proxied by an attacker.
   const reservedOn = (oldest: Connection): Connection =>
     components.connectionManager
@@ -85,48 +85,48 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
   server.onHop = async (stream, connection) => {
     const host = publicNetwork(connection.remoteAddr)
     const now = performance.now()
-    if (host !== undefined && !asked.of(host, now).tryTake(now))
+    if (host !== undefined && !requestRates.of(host, now).tryTake(now))
       return stream.abort(new Error('per-host relay request rate exceeded'))
     // libp2p can miss a stream's close and then retains both connections for hours, unless this aborts.
-    const over = new AbortController()
+    const circuitClosed = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (to, options) => {
       if (host !== undefined && hopsOf(components, host) > LIMITS.relayConnectionsPerSubnet) return undefined
       const onward = reservedOn(to.connection)
-      const site = host ?? connection.remotePeer.toString()
-      const taken = onward.streams.flatMap(one => (askedBy.has(one) ? { host: askedBy.get(one), one } : []))
+      const subnet = host ?? connection.remotePeer.toString()
+      const taken = onward.streams.flatMap(one => (requestedBy.has(one) ? { host: requestedBy.get(one), one } : []))
       // Evict when full, or one host could lock even the owner's machines out of a node.
       if (taken.length >= LIMITS.relayConnectionsTo)
-        givingWayTo(site, taken)?.abort(new Error('other hosts have fewer connections to this node'))
+        pickEviction(subnet, taken)?.abort(new Error('other hosts have fewer connections to this node'))
       const other = await server.stopHop({ ...to, connection: onward }, options)
       if (other === undefined) return undefined
-      askedBy.set(other, site)
-      readOnce(stream)
-      joinPieces(stream, pieces.shareAt(connection.remoteAddr))
-      joinPieces(other, pieces.shareAt(onward.remoteAddr))
-      holdBack(stream, other, bytes => setBuffered(site, other, bytes))
-      holdBack(other, stream, bytes => setBuffered(site, stream, bytes))
+      requestedBy.set(other, subnet)
+      deduplicateReaders(stream)
+      coalesceFragments(stream, pieces.shareAt(connection.remoteAddr))
+      coalesceFragments(other, pieces.shareAt(onward.remoteAddr))
+      applyBackpressure(stream, other, bytes => setBuffered(subnet, other, bytes))
+      applyBackpressure(other, stream, bytes => setBuffered(subnet, stream, bytes))
       for (const end of [stream, other])
         end.addEventListener('close', () => {
-          if (stream.status !== 'open' && other.status !== 'open') over.abort()
+          if (stream.status !== 'open' && other.status !== 'open') circuitClosed.abort()
         })
       return other
     }
-    const own = { stopHop: { value: stopHop }, shutdownController: { value: over } }
+    const own = { stopHop: { value: stopHop }, shutdownController: { value: circuitClosed } }
     await onHop.call(Object.create(server, own), stream, connection)
   }
   return server
 }
 
 /** Picks the newest slot of the host that holds the most; undefined if evicting it would be no fairer. */
-function givingWayTo<T>(
-  newcomer: string | undefined,
-  places: readonly { readonly host: string | undefined; readonly one: T }[]
+function pickEviction<T>(
+  requester: string | undefined,
+  slots: readonly { readonly host: string | undefined; readonly one: T }[]
 ): T | undefined {
   const taken = new Limiter<T>()
-  for (const { host, one } of places) taken.hold(one, host)
+  for (const { host, one } of slots) taken.hold(one, host)
   const candidates = taken.evictionCandidates()
   const largest = candidates.filter(({ scope }) => scope === candidates[0]?.scope)
-  return largest.length > taken.used(newcomer) + 1 ? largest.at(-1)?.holder : undefined
+  return largest.length > taken.used(requester) + 1 ? largest.at(-1)?.holder : undefined
 }
 
 /**
@@ -137,7 +137,7 @@ function timeReservations({ reservations, reservationStore: store }: CircuitRela
   const [reserve, remove] = [store.reserve.bind(store), store.removeReservation.bind(store)]
   store.reserve = (peer, address) => {
     const isNew = !reservations.has(peer)
-    const answer = reserve(peer, address)
+    const response = reserve(peer, address)
     const reservation = reservations.get(peer)
     if (isNew && reservation !== undefined) {
       reservation.signal.clear()
@@ -149,7 +149,7 @@ function timeReservations({ reservations, reservationStore: store }: CircuitRela
       expectManyListeners(signal)
       reservation.signal = Object.assign(signal, { reset: progress, clear: close })
     }
-    return answer
+    return response
   }
   store.removeReservation = peer => {
     reservations.get(peer)?.signal.clear()
@@ -169,7 +169,7 @@ function hopsOf({ connectionManager }: CircuitRelayServerComponents, host: strin
  * libp2p attaches the same reader twice to the source stream and consumes only the first. The second would buffer all
  * relayed data until the connection closes.
  */
-function readOnce(stream: Stream): void {
+function deduplicateReaders(stream: Stream): void {
   const listen = stream.addEventListener.bind(stream)
   const readers = new Set<string>()
   stream.addEventListener = (...args: Parameters<typeof listen>) => {
@@ -194,7 +194,7 @@ function memoryOf(data: StreamMessageEvent['data']): number {
  * Pauses one side of a circuit while the other does not read; libp2p would buffer without limit.
  * @param onMemory reports the buffered bytes
  */
-function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): void {
+function applyBackpressure(from: Stream, to: Stream, onMemory: (bytes: number) => void): void {
   let waiting = 0
   const report = (): void => {
     if (to.status !== 'open') onMemory(0)
@@ -206,7 +206,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (error !== undefined) from.abort(error)
   })
   const adjust = (): void => {
-    pace(
+    applyFlowControl(
       from,
       () => waiting > LIMITS.relayUnreadBytes,
       error => from.abort(error)
@@ -224,7 +224,7 @@ function holdBack(from: Stream, to: Stream, onMemory: (bytes: number) => void): 
     if (args[0] !== 'message') return
     from.addEventListener = listen
     listen('message', count)
-    carriesConnection(from, to)
+    markRelayCircuit(from, to)
   }
   const send = to.send.bind(to)
   to.send = data => {
@@ -249,7 +249,7 @@ const LONG_PIECE_BYTES = 16 * 1024
  * Coalesces data that arrives together or while the sender is rate-limited. Forwarding a fragment costs far more than
  * the sender is charged, and the receiver charges it to this relay, and thus to all its users.
  */
-function joinPieces(stream: Stream, share: Share): void {
+function coalesceFragments(stream: Stream, share: Share): void {
   const receiver = stream as Stream & Receiver
   const [take, end] = [receiver.onData.bind(receiver), receiver.onRemoteCloseWrite.bind(receiver)]
   const pieces = new ByteQueue()

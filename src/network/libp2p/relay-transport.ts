@@ -3,8 +3,8 @@ import type { Connection, PeerId, StreamHandler, Transport } from '@libp2p/inter
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { LIMITS } from '../../model/limits.ts'
 import { isRelayed } from '../addresses.ts'
-import { isToldDial } from './dial-queue.ts'
-import { type OnNotRenewed, RelayPlace } from './relay-place.ts'
+import { isConfiguredDial } from './dial-queue.ts'
+import { type OnNotRenewed, RelayReservationListener } from './relay-place.ts'
 
 export function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`
@@ -19,14 +19,14 @@ interface WithReservations {
 /** How long a relay may still count a closed connection. */
 const CLOSING_MS = 3000
 
-const nothing = (): void => undefined
+const noop = (): void => undefined
 
 /** Dials through relays and tracks this node's reservations. */
 export class RelayTransport {
-  onNotRenewed: OnNotRenewed = nothing
-  readonly #places = new Set<RelayPlace>()
+  onNotRenewed: OnNotRenewed = noop
+  readonly #listeners = new Set<RelayReservationListener>()
   /** open or pending relayed connections to untrusted peers */
-  readonly #ofStrangers = new Set<{ readonly relay: string }>()
+  readonly #untrustedCircuits = new Set<{ readonly relay: string }>()
   readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
 
   /** @param countDial rejects when the dial rate for the relay's host is exceeded */
@@ -38,13 +38,13 @@ export class RelayTransport {
     // `RelayKeeper` chooses relays. libp2p's discovery would remember every self-declared relay forever.
     const transport = circuitRelayTransport({
       maxInboundStopStreams: LIMITS.relayConnectionsTo,
-      discoveryFilter: { has: () => true, add: nothing, remove: nothing }
+      discoveryFilter: { has: () => true, add: noop, remove: noop }
     })(components) as Transport & WithReservations
-    transport.reservationStore.hasReservation = peer => this.reservationEnd(peer.toString()) !== undefined
+    transport.reservationStore.hasReservation = peer => this.reservationExpiry(peer.toString()) !== undefined
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
       // libp2p would accept any peer as a relay, and a nested one could exhaust the outer relay's limits.
-      if (this.held().some(place => place.connection === connection)) await serve(stream, connection)
+      if (this.held().some(listener => listener.connection === connection)) await serve(stream, connection)
       else stream.abort(new Error('no relay reservation on this connection'))
     }
     const dial = transport.dial.bind(transport)
@@ -61,25 +61,27 @@ export class RelayTransport {
       // libp2p uses the oldest connection to the relay. If that is relayed, an attacker could nest without limit.
       const [oldest] = components.connectionManager.getConnections(remotePeer)
       if (oldest === undefined || isRelayed(oldest.remoteAddr)) throw new Error('the relay is behind another')
-      if (isToldDial(options)) return await dial(through, options)
-      return await this.#asStranger(remotePeer.toString(), async () => await dial(through, options))
+      if (isConfiguredDial(options)) return await dial(through, options)
+      return await this.#dialUntrusted(remotePeer.toString(), async () => await dial(through, options))
     }
     transport.createListener = () => {
-      const place = new RelayPlace(components.connectionManager, (relay, why) => this.onNotRenewed(relay, why))
-      this.#places.add(place)
-      place.addEventListener('close', () => this.#places.delete(place))
-      return place
+      const listener = new RelayReservationListener(components.connectionManager, (relay, why) =>
+        this.onNotRenewed(relay, why)
+      )
+      this.#listeners.add(listener)
+      listener.addEventListener('close', () => this.#listeners.delete(listener))
+      return listener
     }
     return transport
   }
 
   /** Limits untrusted peers to half our quota at a relay, saving the rest for the reservation and coordinator. */
-  async #asStranger(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
-    if ([...this.#ofStrangers].filter(other => other.relay === relay).length >= LIMITS.relayConnectionsFrom / 2)
+  async #dialUntrusted(relay: string, dial: () => Promise<Connection>): Promise<Connection> {
+    if ([...this.#untrustedCircuits].filter(other => other.relay === relay).length >= LIMITS.relayConnectionsFrom / 2)
       throw new Error('too many untrusted connections through this relay')
-    const one = { relay }
-    const end = (): void => void this.#ofStrangers.delete(one)
-    this.#ofStrangers.add(one)
+    const circuit = { relay }
+    const end = (): void => void this.#untrustedCircuits.delete(circuit)
+    this.#untrustedCircuits.add(circuit)
     try {
       const connection = await dial()
       const onClose = (): void => void setTimeout(end, CLOSING_MS).unref()
@@ -93,17 +95,17 @@ export class RelayTransport {
   }
 
   /** Active reservations. */
-  held(): readonly NonNullable<RelayPlace['held']>[] {
-    return [...this.#places].flatMap(({ held }) => held ?? [])
+  held(): readonly NonNullable<RelayReservationListener['held']>[] {
+    return [...this.#listeners].flatMap(({ held }) => held ?? [])
   }
 
   /** Stops listening on relays, dropping the reservations. */
   async closeListeners(): Promise<void> {
-    await Promise.all([...this.#places].map(async place => await place.close()))
+    await Promise.all([...this.#listeners].map(async listener => await listener.close()))
   }
 
   /** Expiry of the reservation at a relay in epoch milliseconds, if there is one. */
-  reservationEnd(relay: string): number | undefined {
+  reservationExpiry(relay: string): number | undefined {
     return this.held().find(({ connection }) => connection.remotePeer.toString() === relay)?.expires
   }
 }

@@ -21,7 +21,7 @@ export function writeWholePackets(connection: MessageStream): void {
  * Defers `drain` until the write buffer is empty, for streams and sockets that libp2p writes to itself. Otherwise
  * every few bytes that the peer reads would let another large write queue up.
  */
-export function drainTruly(stream: MessageStream): void {
+export function deferDrainUntilEmpty(stream: MessageStream): void {
   // A libp2p internal missing from its public types.
   const sender = stream as MessageStream & { readonly processSendQueue: () => boolean }
   const dispatch = stream.dispatchEvent.bind(stream)

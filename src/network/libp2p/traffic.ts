@@ -12,20 +12,13 @@ export class Traffic {
    * Counts raw socket bytes, as an ISP does. libp2p's only hook for that is `Metrics`; other metrics are discarded.
    */
   metrics(): Metrics {
-    const nothing = (): undefined => undefined
-    const dropped = {
-      update: nothing,
-      increment: nothing,
-      decrement: nothing,
-      reset: nothing,
-      observe: nothing,
-      timer: () => nothing
-    }
+    const noop = (): undefined => undefined
+    const dropped = { update: noop, increment: noop, decrement: noop, reset: noop, observe: noop, timer: () => noop }
     const kinds = ['Metric', 'Counter', 'Histogram', 'Summary'].flatMap(kind => [kind, `${kind}Group`])
     return {
       trackMultiaddrConnection: (connection: MultiaddrConnection) => this.#track(connection),
-      trackProtocolStream: nothing,
-      createTrace: nothing,
+      trackProtocolStream: noop,
+      createTrace: noop,
       traceFunction: (_name: string, fn: never) => fn,
       ...Object.fromEntries(kinds.map(kind => [`register${kind}`, () => dropped]))
     } as unknown as Metrics

@@ -3,25 +3,25 @@ import { Limiter } from '../../limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock } from '../../model/services.ts'
 import type { Logger } from '../../util/logger.ts'
-import { isRelayed, publicNetwork, relayOf, siteOf } from '../addresses.ts'
-import { hostAt, HOSTS_PER_SITE, PER_KEY, STRANGERS_PER_HOST } from './host-rates.ts'
+import { isRelayed, publicNetwork, relayOf, widenIpv6Prefix } from '../addresses.ts'
+import { hostAt, HOSTS_PER_SUBNET, CONNECTIONS_PER_PEER, UNTRUSTED_PER_HOST } from './host-rates.ts'
 
 /** Total inbound connections from untrusted peers. */
-const STRANGERS = LIMITS.untrustedConnections
+const MAX_UNTRUSTED = LIMITS.untrustedConnections
 /**
  * Known peers are capped per subnet and in total, since one host can become known under any number of keys. The excess
  * counts as untrusted.
  */
-const KNOWN_PER_SITE = LIMITS.knownConnectionsPerSubnet
+const KNOWN_PER_SUBNET = LIMITS.knownConnectionsPerSubnet
 /** Untrusted peers per relay, whose real hosts are unknown. A relay allows 64 circuits to a node. */
-const STRANGERS_BY_RELAY = LIMITS.connectionsPerRelay
+const UNTRUSTED_PER_RELAY = LIMITS.connectionsPerRelay
 /** Outbound connections to untrusted peers. The DHT dials every peer it learns of, and libp2p never closes them. */
-const DIALLED_STRANGERS = LIMITS.discoveryConnections
+const MAX_OUTBOUND_UNTRUSTED = LIMITS.discoveryConnections
 /** Hello timeout. Nodes send one on every connection they open, including DHT and relay connections. */
 const HELLO_MS = LIMITS.helloTimeoutMs
 const WARN_EVERY_MS = 60_000
 
-interface PlacesInit {
+interface SlotsInit {
   readonly node: Libp2p
   /** whether a peer is allowlisted, and so always gets a slot */
   readonly isNamed: (peer: string) => boolean
@@ -30,14 +30,14 @@ interface PlacesInit {
   /** whether this node maintains a connection to a peer; these have their own limit */
   readonly isWanted: (peer: string) => boolean
   /** whether the peer's address is configured; default never */
-  readonly isTold?: (peer: string) => boolean
+  readonly isConfigured?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
 
 /** Allocates connection slots so that no untrusted host can lock others out. */
-export class ConnectionPlaces {
-  readonly #init: PlacesInit
+export class ConnectionSlots {
+  readonly #init: SlotsInit
   readonly #greeted = new WeakSet<Connection>()
   #warnedAt = 0
   readonly #onOpen = ({ detail }: CustomEvent<Connection>): void => {
@@ -45,7 +45,7 @@ export class ConnectionPlaces {
     else this.#closeOldDials()
   }
 
-  constructor(init: PlacesInit) {
+  constructor(init: SlotsInit) {
     this.#init = init
   }
 
@@ -66,24 +66,25 @@ export class ConnectionPlaces {
     const all = this.#init.node.getConnections().filter(isOpen)
     const own = all.filter(isInbound).filter(it => it !== connection && it.remotePeer.equals(connection.remotePeer))
     // Close the oldest: a peer redials after losing its link, so those are probably dead.
-    for (const old of own.slice(0, Math.max(0, own.length + 1 - PER_KEY)))
+    for (const old of own.slice(0, Math.max(0, own.length + 1 - CONNECTIONS_PER_PEER)))
       this.#close(old, 'the peer has newer connections')
-    const strangers = this.#strangers(all.filter(isOpen)).filter(isInbound)
-    if (strangers.includes(connection)) {
+    const untrusted = this.#untrusted(all.filter(isOpen)).filter(isInbound)
+    if (untrusted.includes(connection)) {
       const host = hostAt(connection.remoteAddr)
-      const most = mostFrom(connection)
-      const hosts = strangers.map(({ remoteAddr }) => hostAt(remoteAddr))
-      if (hosts.filter(other => other === host).length > most)
-        return this.#close(connection, `${most} untrusted peers from ${host} are connected`)
-      const site = siteOf(host)
-      if (hosts.filter(other => siteOf(other) === site).length > HOSTS_PER_SITE * STRANGERS_PER_HOST)
+      const max = hostLimit(connection)
+      const hosts = untrusted.map(({ remoteAddr }) => hostAt(remoteAddr))
+      if (hosts.filter(other => other === host).length > max)
+        return this.#close(connection, `${max} untrusted peers from ${host} are connected`)
+      const subnet = widenIpv6Prefix(host)
+      if (hosts.filter(other => widenIpv6Prefix(other) === subnet).length > HOSTS_PER_SUBNET * UNTRUSTED_PER_HOST)
         return this.#close(
           connection,
-          `${HOSTS_PER_SITE * STRANGERS_PER_HOST} untrusted peers from ${site} are connected`
+          `${HOSTS_PER_SUBNET * UNTRUSTED_PER_HOST} untrusted peers from ${subnet} are connected`
         )
     }
     // The excess can be more than one, since a known peer becomes untrusted again when it returns its lease.
-    for (const one of tooMany(strangers, connection)) this.#close(one, `${STRANGERS} untrusted peers are connected`)
+    for (const one of excessConnections(untrusted, connection))
+      this.#close(one, `${MAX_UNTRUSTED} untrusted peers are connected`)
     setTimeout(() => {
       if (connection.status === 'open' && !this.#greeted.has(connection))
         this.#close(connection, `no Hello within ${HELLO_MS / 1000} s`)
@@ -91,31 +92,31 @@ export class ConnectionPlaces {
   }
 
   #closeOldDials(): void {
-    const { node, isWanted, isTold } = this.#init
+    const { node, isWanted, isConfigured } = this.#init
     const open = node.getConnections().filter(isOpen)
     const relays = new Set(open.map(({ remoteAddr }) => relayOf(remoteAddr)))
     const spare: Connection[] = []
     const wanted = new Map<string, number>()
-    for (const connection of this.#strangers(open)) {
+    for (const connection of this.#untrusted(open)) {
       const peer = connection.remotePeer.toString()
-      if (connection.direction !== 'outbound' || relays.has(peer) || isTold?.(peer) === true) continue
+      if (connection.direction !== 'outbound' || relays.has(peer) || isConfigured?.(peer) === true) continue
       if (!isWanted(peer)) {
         spare.push(connection)
         continue
       }
       // One host can advertise any number of coordinators, each costing megabytes.
-      const site = siteAt(connection)
-      const count = (wanted.get(site) ?? 0) + 1
-      wanted.set(site, count)
-      if (count > mostAtSite(connection))
-        this.#close(connection, `${count - 1} untrusted peers at ${site} are connected`)
+      const subnet = connectionSubnet(connection)
+      const count = (wanted.get(subnet) ?? 0) + 1
+      wanted.set(subnet, count)
+      if (count > subnetLimit(connection))
+        this.#close(connection, `${count - 1} untrusted peers at ${subnet} are connected`)
     }
     // No warning: this is routine in a large network.
-    for (const old of spare.slice(0, -DIALLED_STRANGERS))
+    for (const old of spare.slice(0, -MAX_OUTBOUND_UNTRUSTED))
       old.abort(new Error('too many outbound discovery connections'))
   }
 
-  #strangers(connections: readonly Connection[]): readonly Connection[] {
+  #untrusted(connections: readonly Connection[]): readonly Connection[] {
     const { isNamed, isKnown } = this.#init
     const known = new Map<string | undefined, number>()
     let all = 0
@@ -124,10 +125,10 @@ export class ConnectionPlaces {
       if (isNamed(peer)) return false
       if (!isKnown(peer)) return true
       // Undefined for shared addresses.
-      const site = publicNetwork(remoteAddr)
-      const ofSite = site === undefined ? 0 : (known.get(site) ?? 0)
-      if (ofSite >= KNOWN_PER_SITE || all >= LIMITS.knownConnections) return true
-      known.set(site, ofSite + 1)
+      const subnet = publicNetwork(remoteAddr)
+      const subnetCount = subnet === undefined ? 0 : (known.get(subnet) ?? 0)
+      if (subnetCount >= KNOWN_PER_SUBNET || all >= LIMITS.knownConnections) return true
+      known.set(subnet, subnetCount + 1)
       all++
       return false
     })
@@ -136,9 +137,9 @@ export class ConnectionPlaces {
   #close(connection: Connection, why: string): void {
     const { clock, log } = this.#init
     const about = { peer: connection.remotePeer.toString(), why }
-    const isNews = clock.now() - this.#warnedAt >= WARN_EVERY_MS
-    if (isNews) this.#warnedAt = clock.now()
-    log[isNews ? 'warn' : 'debug'](about, 'connection closed to keep slots free')
+    const shouldWarn = clock.now() - this.#warnedAt >= WARN_EVERY_MS
+    if (shouldWarn) this.#warnedAt = clock.now()
+    log[shouldWarn ? 'warn' : 'debug'](about, 'connection closed to keep slots free')
     connection.abort(new Error(why))
   }
 }
@@ -151,29 +152,30 @@ function isInbound({ direction }: Connection): boolean {
   return direction === 'inbound'
 }
 
-function mostFrom({ remoteAddr }: Connection): number {
-  return isRelayed(remoteAddr) ? STRANGERS_BY_RELAY : STRANGERS_PER_HOST
+function hostLimit({ remoteAddr }: Connection): number {
+  return isRelayed(remoteAddr) ? UNTRUSTED_PER_RELAY : UNTRUSTED_PER_HOST
 }
 
-export function siteAt({ remoteAddr }: Connection): string {
-  return siteOf(hostAt(remoteAddr))
+export function connectionSubnet({ remoteAddr }: Connection): string {
+  return widenIpv6Prefix(hostAt(remoteAddr))
 }
 
-function mostAtSite(connection: Connection): number {
-  return mostFrom(connection) * (siteAt(connection).endsWith('/48') ? HOSTS_PER_SITE : 1)
+function subnetLimit(connection: Connection): number {
+  return hostLimit(connection) * (connectionSubnet(connection).endsWith('/48') ? HOSTS_PER_SUBNET : 1)
 }
 
 /**
  * Yields the connections to evict, each from the subnet using the largest fraction of its quota; the new connection
  * loses ties. Without eviction, 20 hosts could lock out all others.
  */
-function* tooMany(strangers: readonly Connection[], newest: Connection): Generator<Connection> {
-  if (strangers.length <= STRANGERS) return
+function* excessConnections(untrusted: readonly Connection[], newest: Connection): Generator<Connection> {
+  if (untrusted.length <= MAX_UNTRUSTED) return
   // A multiple of every subnet's quota, so that each connection's share is an integer.
-  const scale = STRANGERS_PER_HOST * STRANGERS_BY_RELAY * HOSTS_PER_SITE
+  const scale = UNTRUSTED_PER_HOST * UNTRUSTED_PER_RELAY * HOSTS_PER_SUBNET
   const shares = new Limiter<Connection>()
-  for (const connection of strangers) shares.hold(connection, siteAt(connection), scale / mostAtSite(connection))
-  for (let excess = strangers.length - STRANGERS; excess > 0; excess--) {
+  for (const connection of untrusted)
+    shares.hold(connection, connectionSubnet(connection), scale / subnetLimit(connection))
+  for (let excess = untrusted.length - MAX_UNTRUSTED; excess > 0; excess--) {
     const { holder } = shares.evictionCandidates().reduce((chosen, next) => (next.holder === newest ? next : chosen))
     shares.release(holder)
     yield holder

@@ -8,13 +8,13 @@ import { endpointOf, hostNetwork, isRelayed, dialTargetOf, scopeOf } from '../ad
 import { hostAt, HostRates } from './host-rates.ts'
 
 /** LAN addresses remembered. */
-const REMEMBERED = 1024
+const MAX_ANNOUNCED = 1024
 /** Addresses checked per peer. Each check lists the network interfaces. */
-const LOOKED_AT = 32
+const MAX_CHECKED_ADDRESSES = 32
 /** Dials per host. One DHT response can list thousands of its ports. */
-const DIALS = LIMITS.dialRate
+const DIAL_RATE = LIMITS.dialRate
 /** Half of a relay's request rate. The rest is for our reservation and configured peers. */
-const RELAYED_DIALS = LIMITS.relayedDialRate
+const RELAYED_DIAL_RATE = LIMITS.relayedDialRate
 
 /**
  * Prevents SSRF through addresses from the DHT and peer exchange. Local and private addresses are dialled only if
@@ -22,17 +22,17 @@ const RELAYED_DIALS = LIMITS.relayedDialRate
  */
 export class DialPolicy {
   /** whether an address is currently worth dialling; configured dials bypass this */
-  isOfUse: (address: Multiaddr) => boolean = () => true
+  isWorthDialing: (address: Multiaddr) => boolean = () => true
   readonly #local: boolean
   readonly #interfaces: typeof networkInterfaces
-  readonly #owners = new Set<string>()
+  readonly #configured = new Set<string>()
   /** configured dnsaddr domains, whose records may point to the domain or its subdomains */
   readonly #domains: string[] = []
   /** resolvable dnsaddr addresses: configured ones and those in their records */
-  readonly #lists = new Set<string>()
-  readonly #announced = new BoundedMap<string, true>(REMEMBERED)
-  readonly #dials = new HostRates(DIALS)
-  readonly #relayedDials = new HostRates(RELAYED_DIALS)
+  readonly #dnsaddrs = new Set<string>()
+  readonly #announced = new BoundedMap<string, true>(MAX_ANNOUNCED)
+  readonly #dials = new HostRates(DIAL_RATE)
+  readonly #relayedDials = new HostRates(RELAYED_DIAL_RATE)
 
   /** @param local a single-machine cluster, where any address may be dialled */
   constructor(local: boolean, interfaces = networkInterfaces) {
@@ -44,16 +44,16 @@ export class DialPolicy {
   allow(address: Multiaddr): void {
     const [first] = address.getComponents()
     if (first?.name === 'dnsaddr') this.#domains.push((first.value ?? '').toLowerCase())
-    else this.#owners.add(keyOf(address) ?? '')
-    this.#lists.add(String(address))
+    else this.#configured.add(keyOf(address) ?? '')
+    this.#dnsaddrs.add(String(address))
   }
 
   /** Resolves only allowed dnsaddr names. libp2p resolves before consulting the gater, using a socket per name. */
   readonly resolver: MultiaddrResolver = {
-    canResolve: address => dnsaddrResolver.canResolve(address) && this.#lists.has(String(address)),
+    canResolve: address => dnsaddrResolver.canResolve(address) && this.#dnsaddrs.has(String(address)),
     resolve: async (address, options) => {
       const listed = await dnsaddrResolver.resolve(address, options)
-      for (const next of listed) this.#lists.add(String(next))
+      for (const next of listed) this.#dnsaddrs.add(String(next))
       return listed
     }
   }
@@ -69,10 +69,10 @@ export class DialPolicy {
   mayDial(address: Multiaddr): boolean {
     if (this.#local) return true
     const endpoint = endpointOf(address)
-    if (endpoint !== undefined && scopeOf(endpoint.ip) === 'public' && !this.#isNear(endpoint.ip)) return true
+    if (endpoint !== undefined && scopeOf(endpoint.ip) === 'public' && !this.#isOwnNetwork(endpoint.ip)) return true
     const key = keyOf(address)
     if (key === undefined) return false
-    return this.#owners.has(key) || this.#announced.has(key) || (endpoint === undefined && this.#isListed(address))
+    return this.#configured.has(key) || this.#announced.has(key) || (endpoint === undefined && this.#isListed(address))
   }
 
   /**
@@ -81,21 +81,21 @@ export class DialPolicy {
    */
   takeDial(address: Multiaddr, now: number): boolean {
     if (this.#local) return true
-    if (!this.isOfUse(address)) return false
+    if (!this.isWorthDialing(address)) return false
     if (isRelayed(address)) return this.#relayedDials.of(hostAt(address), now).tryTake(now)
     return endpointOf(address) !== undefined && this.#dials.of(hostAt(address), now).tryTake(now)
   }
 
   /** Picks up to eight dialable IP addresses, direct or relayed, from an untrusted list. */
-  worthTrying(addresses: readonly Multiaddr[]): Multiaddr[] {
+  selectDialable(addresses: readonly Multiaddr[]): Multiaddr[] {
     return addresses
-      .slice(0, LOOKED_AT)
+      .slice(0, MAX_CHECKED_ADDRESSES)
       .filter(address => endpointOf(address) !== undefined && isPlain(address) && this.mayDial(address))
       .slice(0, 8)
   }
 
   /** Whether a public address is this machine's or in its IPv6 /64. Dialling it could bypass a firewall. */
-  #isNear(ip: string): boolean {
+  #isOwnNetwork(ip: string): boolean {
     const host = hostNetwork(ip)
     return Object.values(this.#interfaces()).some(own => own?.some(({ address }) => hostNetwork(address) === host))
   }
@@ -124,9 +124,9 @@ function isPlain(address: Multiaddr): boolean {
 function keyOf(address: Multiaddr): string | undefined {
   if (endpointOf(address) !== undefined) return dialTargetOf(address)
   const [first, second] = address.getComponents()
-  return first !== undefined && NAMES.includes(first.name) && second?.name === 'tcp'
+  return first !== undefined && DNS_PROTOCOLS.includes(first.name) && second?.name === 'tcp'
     ? `${(first.value ?? '').toLowerCase()} ${second.value ?? ''}`
     : undefined
 }
 
-const NAMES = ['dns', 'dns4', 'dns6']
+const DNS_PROTOCOLS = ['dns', 'dns4', 'dns6']

@@ -3,18 +3,18 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { type RateLimit, TokenBucket } from '../../limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { Breaks } from '../../util/breaks.ts'
-import { endpointOf, hostNetwork, isRelayed, remembering, siteOf } from '../addresses.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
+import { endpointOf, hostNetwork, isRelayed, memoizeByAddress, widenIpv6Prefix } from '../addresses.ts'
 
 /** Inbound connections per peer id, and per untrusted host. */
-export const PER_KEY = LIMITS.connectionsPerPeer
-export const STRANGERS_PER_HOST = LIMITS.connectionsPerHost
+export const CONNECTIONS_PER_PEER = LIMITS.connectionsPerPeer
+export const UNTRUSTED_PER_HOST = LIMITS.connectionsPerHost
 /** An IPv6 /48 gets the limits of this many hosts. */
-export const HOSTS_PER_SITE = LIMITS.hostsPerSubnet
+export const HOSTS_PER_SUBNET = LIMITS.hostsPerSubnet
 
 const REMEMBERED_HOSTS = 4096
 /** A host's rate is divided into this many per-connection shares. With more connections, each share shrinks. */
-const PARTS = PER_KEY * STRANGERS_PER_HOST
+const SHARES_PER_HOST = CONNECTIONS_PER_PEER * UNTRUSTED_PER_HOST
 
 interface Host {
   readonly all: TokenBucket
@@ -60,13 +60,14 @@ export class HostRates {
     const now = performance.now()
     const host = this.#host(address === undefined ? undefined : hostAt(address), now)
     const { all, parts, site } = host
-    const part = parts.shift() ?? this.#fresh(now, 1 / PARTS)
+    const part = parts.shift() ?? this.#newBucket(now, 1 / SHARES_PER_HOST)
     const count = (change: number): void => {
       host.open += change
       if (site !== undefined) site.open += change
     }
     // Including known and outbound peers, a host can have 200 connections.
-    const crowding = (): number => Math.max(PARTS, host.open, (site?.open ?? 0) / HOSTS_PER_SITE) / PARTS
+    const crowding = (): number =>
+      Math.max(SHARES_PER_HOST, host.open, (site?.open ?? 0) / HOSTS_PER_SUBNET) / SHARES_PER_HOST
     count(1)
     return {
       take: (amount, at) => Math.min(all.take(amount, at), part.take(amount * crowding(), at)),
@@ -78,12 +79,12 @@ export class HostRates {
   }
 
   #host(name: string | undefined, now: number): Host {
-    if (name === undefined || this.#isLocal) return { all: this.#fresh(now), parts: [], open: 0 }
-    const siteName = siteOf(name)
-    const site = siteName === name ? undefined : this.#host(siteName, now)
-    const share = name.endsWith('/48') ? HOSTS_PER_SITE : 1
+    if (name === undefined || this.#isLocal) return { all: this.#newBucket(now), parts: [], open: 0 }
+    const subnetName = widenIpv6Prefix(name)
+    const site = subnetName === name ? undefined : this.#host(subnetName, now)
+    const share = name.endsWith('/48') ? HOSTS_PER_SUBNET : 1
     const host = this.#hosts.get(name) ?? {
-      all: this.#fresh(now, share, site?.all),
+      all: this.#newBucket(now, share, site?.all),
       parts: site?.parts ?? [],
       site,
       open: 0
@@ -93,31 +94,31 @@ export class HostRates {
   }
 
   /** @param share multiplier of the per-host rate */
-  #fresh(now: number, share = 1, around?: TokenBucket): TokenBucket {
-    return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now, around)
+  #newBucket(now: number, share = 1, parent?: TokenBucket): TokenBucket {
+    return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now, parent)
   }
 }
 
 /** Rate-limits a peer by delaying reads, and yields to the event loop in between. */
 export class Throttle {
   readonly #take: Share['take']
-  readonly #breaks: Breaks
+  readonly #timeSlicer: TimeSlicer
 
-  constructor(take: Share['take'], breaks = new Breaks()) {
+  constructor(take: Share['take'], timeSlicer = new TimeSlicer()) {
     this.#take = take
-    this.#breaks = breaks
+    this.#timeSlicer = timeSlicer
   }
 
   /** Charges an amount and resolves when reading may continue. */
   async after(amount: number, signal: AbortSignal): Promise<void> {
     const wait = this.#take(amount, performance.now())
     if (wait >= 1) await delay(wait, undefined, { signal })
-    else await this.#breaks.take()
+    else await this.#timeSlicer.yieldIfDue()
   }
 }
 
 /** The rate limit key of an address. All peers behind one relay count as one host. */
-export const hostAt = remembering((address): string => {
+export const hostAt = memoizeByAddress((address): string => {
   const endpoint = endpointOf(address)
   const host =
     endpoint === undefined ? (address.getComponents()[0]?.value ?? '').toLowerCase() : hostNetwork(endpoint.ip)

@@ -1,7 +1,7 @@
 import type { Connection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { Logger } from '../../util/logger.ts'
-import { isRelayed, publicNetwork, reachedAt, RELAYED_HOST, workerHost } from '../addresses.ts'
+import { isRelayed, publicNetwork, resolvedRemoteAddress, RELAYED_HOST, workerHost } from '../addresses.ts'
 import type { DialPolicy } from './dial-policy.ts'
 import type { NetworkNode } from '../libp2p/node.ts'
 
@@ -12,7 +12,7 @@ interface OpenPortInit {
   readonly log: Logger
 }
 
-interface DirectStrangers {
+interface DirectConnectionGuard {
   /** the host identity of a worker on this connection */
   readonly hostOf: (connection: Connection) => string | undefined
   readonly stop: () => void
@@ -23,7 +23,7 @@ interface DirectStrangers {
  * (Sybil attack), and any peer can force relay use by reporting a failed dial-back. So the only accepted proof of
  * reachability is an inbound connection from the internet, which no peer can fake or retract.
  */
-export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit): DirectStrangers {
+export function requireDirectConnections({ node, policy, isNamed, log }: OpenPortInit): DirectConnectionGuard {
   /** our listen addresses at the last inbound connection from the internet */
   let openAt: readonly string[] | undefined
   let hasWarned = false
@@ -37,9 +37,9 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
     return openAt?.every(address => now.includes(address)) === true || node.getConnections().some(isFromOutside)
   }
   // A host that dials in over IPv4 could get a second key dialled over IPv6, with nothing linking the two.
-  const isSecondWay = (address: Multiaddr): boolean =>
+  const isOtherIpFamily = (address: Multiaddr): boolean =>
     !own().some(mine => mine.startsWith(`/${address.getComponents()[0]?.name ?? ''}/`)) && isOpen()
-  policy.isOfUse = address => !isSecondWay(address)
+  policy.isWorthDialing = address => !isOtherIpFamily(address)
   const onOpen = ({ detail }: CustomEvent<Connection>): void => {
     if (isFromOutside(detail)) openAt = own()
     else if (!isRelayed(detail.remoteAddr) || !isOpen()) return
@@ -55,10 +55,10 @@ export function keepStrangersDirect({ node, policy, isNamed, log }: OpenPortInit
   }
   const hostOf = (connection: Connection): string | undefined => {
     const { direction, remotePeer } = connection
-    const address = reachedAt(connection)
+    const address = resolvedRemoteAddress(connection)
     const isDialled = direction === 'outbound' && publicNetwork(address) !== undefined
     if (!isDialled || isNamed(remotePeer.toString())) return workerHost(address)
-    if (isSecondWay(address)) connection.abort(new Error('untrusted peers must dial this coordinator directly'))
+    if (isOtherIpFamily(address)) connection.abort(new Error('untrusted peers must dial this coordinator directly'))
     else if (isOpen()) return workerHost(address)
     // Anyone can get dialled through the DHT, and could then verify the results of their own relayed keys.
     asRelayed.add(connection)

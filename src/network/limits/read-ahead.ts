@@ -10,7 +10,7 @@ export const READ_AHEAD = { least: 256 * 1024, most: (LIMITS.blobPiecesInFlight 
 /** Unread data is at most three shares: the reader's buffer and two windows. */
 const UNREAD_SHARES = 3
 /** Large enough that a single peer is never throttled. */
-const OF_ALL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
+const TOTAL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
 
 /** A blob download stream and its remote subnet. */
 export interface Incoming {
@@ -25,11 +25,11 @@ export interface Incoming {
  */
 export function incoming(stream: Stream, site: string): Incoming {
   const reader = new StreamReader(stream, READ_AHEAD.least)
-  const dropMuch = (): void => {
+  const discardIfOverLimit = (): void => {
     if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.least) reader.discard()
   }
   // Deferred: the closing frame can carry megabytes, which arrive after the event.
-  stream.addEventListener('close', () => queueMicrotask(dropMuch))
+  stream.addEventListener('close', () => queueMicrotask(discardIfOverLimit))
   return { stream, reader, site }
 }
 
@@ -43,7 +43,7 @@ export class ReadAheadShares {
 
   begin({ stream, site }: Incoming): void {
     this.#transfers.hold(stream, site)
-    SHARES.set(stream, () => OF_ALL_BYTES / this.#transfers.activeScopes / this.#transfers.used(site))
+    SHARES.set(stream, () => TOTAL_BYTES / this.#transfers.activeScopes / this.#transfers.used(site))
   }
 
   end({ stream }: Incoming): void {
@@ -60,7 +60,7 @@ function shareOf(stream: Stream): number | undefined {
 }
 
 /** Applies a transfer's current share to its buffer and window. */
-export function keepToShare({ stream, reader }: Incoming): void {
+export function applyReadAheadShare({ stream, reader }: Incoming): void {
   reader.highWaterMark = shareOf(stream) ?? READ_AHEAD.least
   limitWindow(stream, reader.highWaterMark)
 }
@@ -77,6 +77,6 @@ export function bytesWithinShare(stream: Stream): number {
  * Whether a stream has more window credit than its share allows. Credit cannot be revoked, so honest senders would use
  * it and be evicted when the disk is briefly busy.
  */
-export function hasSavedUp({ stream }: Incoming): boolean {
+export function hasExcessWindow({ stream }: Incoming): boolean {
   return grantedBytes(stream) > bytesWithinShare(stream)
 }

@@ -2,8 +2,8 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import { Limiter } from '../../limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Logger } from '../../util/logger.ts'
-import { siteAt } from './connection-places.ts'
-import { halfFrameBytes } from '../libp2p/muxer.ts'
+import { connectionSubnet } from './connection-places.ts'
+import { partialFrameBytes } from '../libp2p/muxer.ts'
 import { bytesWithinShare } from './read-ahead.ts'
 import { unreadBytes } from '../stream-io.ts'
 
@@ -28,7 +28,8 @@ export function boundUnread(init: UnreadInit): () => void {
 function closeLargest({ node, isNamed, log }: UnreadInit): void {
   const unread = new Limiter<Connection>()
   for (const connection of node.getConnections())
-    if (!isNamed(connection.remotePeer.toString())) unread.hold(connection, siteAt(connection), heldBy(connection))
+    if (!isNamed(connection.remotePeer.toString()))
+      unread.hold(connection, connectionSubnet(connection), heldBy(connection))
   if (unread.total <= LIMITS.unreadBytes) return
   log.debug({ bytes: unread.total }, 'closing connections: too much unread data from untrusted peers')
   for (const connection of unread.evict(LIMITS.unreadBytes, 'largest'))
@@ -38,5 +39,5 @@ function closeLargest({ node, isNamed, log }: UnreadInit): void {
 function heldBy(connection: Connection): number {
   // Exclude read-ahead shares, or attackers could fill the remaining budget and get an honest transfer evicted.
   const counted = connection.streams.map(stream => Math.max(0, unreadBytes(stream) - bytesWithinShare(stream)))
-  return counted.reduce((sum, bytes) => sum + bytes, halfFrameBytes(connection))
+  return counted.reduce((sum, bytes) => sum + bytes, partialFrameBytes(connection))
 }

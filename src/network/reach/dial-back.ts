@@ -21,13 +21,13 @@ import { HostRates } from '../limits/host-rates.ts'
 import { boundedMuxer } from '../libp2p/muxer.ts'
 import type { Protector } from '../libp2p/protector.ts'
 import { encryption } from '../libp2p/openings.ts'
-import { answerQuestions } from '../questions.ts'
+import { serveJsonRequests } from '../questions.ts'
 
 /** addresses in one request */
 export const MAX_CLAIMS = 16
 /** ports that are dialled for one request */
 export const MAX_PORTS = 4
-const MAX_AT_ONCE = 4
+const MAX_CONCURRENT = 4
 
 /** Dial-back outcomes, described for the requesting node. */
 export const OUTCOMES = {
@@ -92,7 +92,7 @@ export class DialBackServer {
 
   async start(): Promise<void> {
     const { node, log } = this.#init
-    await answerQuestions(node, DIAL_BACK, log, async ({ addresses }, connection) => ({
+    await serveJsonRequests(node, DIAL_BACK, log, async ({ addresses }, connection) => ({
       results: await this.#dial(addresses, connection)
     }))
   }
@@ -106,7 +106,7 @@ export class DialBackServer {
     const from = isRelayed(remoteAddr) ? undefined : endpointOf(remoteAddr)
     if (from === undefined) throw new Error('a relayed request has no address to dial')
     const { ip } = from
-    if (this.#busy >= MAX_AT_ONCE || !this.#rate.admits(local ? undefined : ip, clock.now()))
+    if (this.#busy >= MAX_CONCURRENT || !this.#rate.admits(local ? undefined : ip, clock.now()))
       throw new Error('dial-back rate limit exceeded')
     // A loopback request may come through a proxy or tunnel, and must not be able to scan local ports.
     const { dials, refused } = planDials(claims, ip, local || scopeOf(ip) !== 'loopback' ? MAX_PORTS : 0)
@@ -124,18 +124,18 @@ export class DialBackServer {
 }
 
 /**
- * Plans dials to at most `most` claimed ports on the caller's observed IP address. The claimed IP is ignored, since a
+ * Plans dials to at most `maxPorts` claimed ports on the caller's observed IP address. The claimed IP is ignored, since a
  * peer behind NAT does not know its public one. Other addresses are refused.
  */
 export function planDials(
   claims: readonly string[],
   ip: string,
-  most: number = MAX_PORTS
+  maxPorts: number = MAX_PORTS
 ): { readonly dials: readonly string[]; readonly refused: readonly DialBackResult[] } {
   const endpoints = claims.map(claim => ({ claim, endpoint: claimedEndpoint(claim) }))
   const ports = [
     ...new Set(endpoints.flatMap(({ endpoint }) => (endpoint === undefined ? [] : [endpoint.port])))
-  ].slice(0, most)
+  ].slice(0, maxPorts)
   const dials = ports.map(port => multiaddrText({ ip, port }))
   return {
     dials,
@@ -169,12 +169,12 @@ export class DialBackRate {
     const own = ip === undefined ? undefined : this.#perHost.of(hostNetwork(ip), now)
     if (own?.tryTake(now) === false) return false
     if (this.#all.tryTake(now)) return true
-    own?.giveBack()
+    own?.refund()
     return false
   }
 }
 
-const PROBE_DEADLINE_MS = 5_000
+const PROBE_TIMEOUT_MS = 5_000
 
 /**
  * Checks that the peer responds at an address. Uses a throwaway node and key, so that no existing connection is reused
@@ -186,29 +186,29 @@ async function probe(
   protector: Protector | undefined,
   signal: AbortSignal
 ): Promise<Outcome> {
-  const stranger = await createLibp2p({
+  const prober = await createLibp2p({
     transports: [tcp()],
     ...encryption(protector),
     streamMuxers: [boundedMuxer()],
     connectionMonitor: { enabled: false }
   })
-  const late = deadline(PROBE_DEADLINE_MS, signal)
+  const timeout = deadline(PROBE_TIMEOUT_MS, signal)
   try {
     // Dial without a peer id, because libp2p has no distinct error for a mismatch.
-    const { remotePeer } = await stranger.dial(multiaddr(address), { signal: late })
+    const { remotePeer } = await prober.dial(multiaddr(address), { signal: timeout })
     return remotePeer.toString() === peer ? 'DIALED' : 'WRONG_PEER'
   } catch (error) {
-    return outcomeOf(error, late.aborted)
+    return outcomeOf(error, timeout.aborted)
   } finally {
-    await stranger.stop()
+    await prober.stop()
   }
 }
 
-function outcomeOf(error: unknown, late: boolean): Outcome {
+function outcomeOf(error: unknown, timeout: boolean): Outcome {
   const { code, name, errors, cause } = error as { code?: string; name?: string; errors?: unknown[]; cause?: unknown }
   if (code === 'ECONNREFUSED') return 'CONNECTION_REFUSED'
   if (code === 'EHOSTUNREACH' || code === 'ENETUNREACH') return 'NO_ROUTE'
   const inner = errors?.[0] ?? cause
-  if (inner !== undefined && inner !== null) return outcomeOf(inner, late)
-  return late || code === 'ETIMEDOUT' || name === 'TimeoutError' || name === 'AbortError' ? 'TIMED_OUT' : 'FAILED'
+  if (inner !== undefined && inner !== null) return outcomeOf(inner, timeout)
+  return timeout || code === 'ETIMEDOUT' || name === 'TimeoutError' || name === 'AbortError' ? 'TIMED_OUT' : 'FAILED'
 }

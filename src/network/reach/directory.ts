@@ -17,7 +17,7 @@ const SEEK_MS = { first: 2_000, most: 5 * 60_000, satisfied: 10 * 60_000 } as co
 /** Republish interval; DHT records expire after two days. */
 const PROVIDE_MS = { alone: 10_000, known: 10 * 60_000 } as const
 
-interface DirectoryInit {
+interface DhtDiscoveryInit {
   readonly node: Libp2p
   readonly dht: KadDHT
   readonly random: Pick<Random, 'fraction'>
@@ -28,8 +28,8 @@ interface DirectoryInit {
 }
 
 /** Publishes and finds coordinators through DHT provider records. Does not dial them. */
-export class Directory {
-  readonly #init: DirectoryInit
+export class DhtDiscovery {
+  readonly #init: DhtDiscoveryInit
   readonly #stop = new AbortController()
   readonly #running = new Set<Promise<void>>()
   readonly #provideTimer: { timer?: NodeJS.Timeout } = {}
@@ -39,7 +39,7 @@ export class Directory {
   /** `performance.now()` of the next search; Infinity if none is scheduled */
   #seekAtMs = Infinity
 
-  constructor(init: DirectoryInit) {
+  constructor(init: DhtDiscoveryInit) {
     this.#init = init
   }
 
@@ -74,7 +74,7 @@ export class Directory {
   }
 
   #provideIn(ms: number): void {
-    this.#later(this.#provideTimer, ms, async () => await this.#provide())
+    this.#schedule(this.#provideTimer, ms, async () => await this.#provide())
   }
 
   async #provide(): Promise<void> {
@@ -94,7 +94,7 @@ export class Directory {
   #seekIn(ms: number): void {
     if (this.#init.seeks === undefined) return
     this.#seekAtMs = performance.now() + ms
-    this.#later(this.#seekTimer, ms, async () => await this.#seek())
+    this.#schedule(this.#seekTimer, ms, async () => await this.#seek())
   }
 
   async #seek(): Promise<void> {
@@ -126,7 +126,7 @@ export class Directory {
     return 1 - this.#init.random.fraction() / 2
   }
 
-  #later(slot: { timer?: NodeJS.Timeout }, ms: number, task: () => Promise<void>): void {
+  #schedule(slot: { timer?: NodeJS.Timeout }, ms: number, task: () => Promise<void>): void {
     clearTimeout(slot.timer)
     if (this.#stop.signal.aborted) return
     slot.timer = setTimeout(() => this.#run(task), ms).unref()

@@ -9,10 +9,10 @@ import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
-import { isListed } from '../libp2p/identify.ts'
+import { isDhtParticipant } from '../libp2p/identify.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
-import { answerQuestions, askPeer } from '../questions.ts'
+import { serveJsonRequests, sendJsonRequest } from '../questions.ts'
 
 /** peers in one list */
 const MAX_PEERS = 16
@@ -21,7 +21,7 @@ const RECORD_BYTES = 2048
 const RECORD_CHARS = Math.ceil(RECORD_BYTES / 3) * 4
 
 /** The response lists a peer's connected coordinators as self-signed libp2p peer record envelopes in base64. */
-export const PEERS = {
+export const PEER_EXCHANGE = {
   name: '/nightshift/peers/1.0.0',
   question: Type.Object({}),
   answer: Type.Object({ records: Type.Array(Type.String({ maxLength: RECORD_CHARS }), { maxItems: MAX_PEERS }) }),
@@ -32,12 +32,12 @@ export const PEERS = {
 }
 
 /** Minimum intervals between responses to a peer, and between requests to it. */
-const TELL_EVERY_MS = 10_000
+const SERVE_INTERVAL_MS = 10_000
 const ASK_EVERY_MS = 10 * 60_000
 const ASK_AGAIN_MS = 15_000
 const REMEMBERED = 1024
 /** Lists fetched per host. Each can cost 300 ms and point to another of the host's keys. */
-const LISTS = LIMITS.peerListRate
+const LIST_RATE = LIMITS.peerListRate
 
 interface PeerExchangeInit {
   readonly node: Libp2p
@@ -57,9 +57,9 @@ export class PeerExchange {
   readonly #init: PeerExchangeInit
   readonly #stop = new AbortController()
   /** when each peer was last served, and last queried */
-  readonly #told = new BoundedMap<string, number>(REMEMBERED)
-  readonly #asked = new BoundedMap<string, number>(REMEMBERED)
-  readonly #lists = new HostRates(LISTS)
+  readonly #servedAt = new BoundedMap<string, number>(REMEMBERED)
+  readonly #requestedAt = new BoundedMap<string, number>(REMEMBERED)
+  readonly #lists = new HostRates(LIST_RATE)
   /** Cached: reading a record takes milliseconds, and a host can query with ten new keys per second. */
   readonly #signed = new WeakMap<Connection, Promise<string | undefined>>()
   readonly #onIdentify = ({ detail }: CustomEvent<IdentifyResult>): void => {
@@ -73,9 +73,10 @@ export class PeerExchange {
   async start(): Promise<void> {
     const { node, clock, log } = this.#init
     node.addEventListener('peer:identify', this.#onIdentify)
-    await answerQuestions(node, PEERS, log, async (_, { remotePeer }) => {
+    await serveJsonRequests(node, PEER_EXCHANGE, log, async (_, { remotePeer }) => {
       const peer = remotePeer.toString()
-      if (!mayNow(this.#told, peer, clock.now(), TELL_EVERY_MS)) throw new Error('peer list requested too often')
+      if (!tryStartInterval(this.#servedAt, peer, clock.now(), SERVE_INTERVAL_MS))
+        throw new Error('peer list requested too often')
       return { records: await this.#records(peer) }
     })
   }
@@ -92,17 +93,20 @@ export class PeerExchange {
   async ask(connection: Connection, { missed = false } = {}): Promise<void> {
     const { clock, log, onFound, policy } = this.#init
     const peer = connection.remotePeer.toString()
-    if (this.#stop.signal.aborted || !mayNow(this.#asked, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS))
+    if (
+      this.#stop.signal.aborted ||
+      !tryStartInterval(this.#requestedAt, peer, clock.now(), missed ? ASK_AGAIN_MS : ASK_EVERY_MS)
+    )
       return
     const now = performance.now()
-    if (!this.#lists.of(hostAt(connection.remoteAddr), now).tryTake(now)) return void this.#asked.delete(peer)
+    if (!this.#lists.of(hostAt(connection.remoteAddr), now).tryTake(now)) return void this.#requestedAt.delete(peer)
     try {
-      const { records } = await askPeer(connection, PEERS, {}, this.#stop.signal)
+      const { records } = await sendJsonRequest(connection, PEER_EXCHANGE, {}, this.#stop.signal)
       for (const { id, multiaddrs } of await readPeers(records)) {
         if (id.equals(this.#init.node.peerId)) continue
-        for (const address of multiaddrs) if (onTheNetworkOf(connection, address)) policy.allowAnnounced(address)
-        const worth = policy.worthTrying(multiaddrs)
-        if (worth.length > 0) onFound({ id, multiaddrs: worth })
+        for (const address of multiaddrs) if (isOnSameLan(connection, address)) policy.allowAnnounced(address)
+        const dialable = policy.selectDialable(multiaddrs)
+        if (dialable.length > 0) onFound({ id, multiaddrs: dialable })
       }
     } catch (error) {
       log.debug({ peer, why: errorMessage(error) }, 'peer exchange failed')
@@ -110,9 +114,9 @@ export class PeerExchange {
   }
 
   /** The signed peer records of connected coordinators, as received through identify. */
-  async #records(notOf: string): Promise<string[]> {
+  async #records(exceptPeer: string): Promise<string[]> {
     const { node, coordinators } = this.#init
-    const wanted = coordinators().filter(id => id !== notOf)
+    const wanted = coordinators().filter(id => id !== exceptPeer)
     const connected = new Map(node.getConnections().map(connection => [connection.remotePeer.toString(), connection]))
     const records: string[] = []
     for (const connection of wanted.flatMap(text => connected.get(text) ?? [])) {
@@ -129,7 +133,7 @@ export class PeerExchange {
 async function signedRecordOf({ peerStore }: Libp2p, peer: PeerId): Promise<string | undefined> {
   // The record may have been evicted.
   const known = await peerStore.get(peer).catch(() => undefined)
-  const record = known !== undefined && isListed(known) ? known.peerRecordEnvelope : undefined
+  const record = known !== undefined && isDhtParticipant(known) ? known.peerRecordEnvelope : undefined
   return record === undefined || record.length > RECORD_BYTES ? undefined : Buffer.from(record).toString('base64')
 }
 
@@ -147,17 +151,17 @@ export async function readPeers(records: readonly string[]): Promise<PeerInfo[]>
 }
 
 /** Whether an address is in the same private /24 as the peer that reported it. */
-function onTheNetworkOf({ remoteAddr: teller, direction }: Connection, address: Multiaddr): boolean {
+function isOnSameLan({ remoteAddr: reporter, direction }: Connection, address: Multiaddr): boolean {
   // A relayed or inbound (possibly proxied) peer could be anywhere.
-  if (isRelayed(teller) || direction === 'inbound') return false
-  const [from, to] = [endpointOf(teller), endpointOf(address)]
+  if (isRelayed(reporter) || direction === 'inbound') return false
+  const [from, to] = [endpointOf(reporter), endpointOf(address)]
   if (from === undefined || to === undefined || scopeOf(from.ip) !== 'private' || scopeOf(to.ip) !== 'private')
     return false
   const network = (ip: string): string | undefined => /^(\d+\.\d+\.\d+)\.\d+$/.exec(ip)?.[1]
   return network(from.ip) !== undefined && network(from.ip) === network(to.ip)
 }
 
-function mayNow(times: Map<string, number>, peer: string, now: number, everyMs: number): boolean {
+function tryStartInterval(times: Map<string, number>, peer: string, now: number, everyMs: number): boolean {
   const last = times.get(peer)
   if (last !== undefined && now - last < everyMs) return false
   times.set(peer, now)

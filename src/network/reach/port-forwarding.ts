@@ -12,20 +12,20 @@ import { endpointOf, scopeOf } from '../addresses.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
 /** The SSDP multicast endpoint, and how long to wait for responses. */
-const EVERY_ROUTER = { address: '239.255.255.250', port: 1900, waitMs: 3_000 } as const
+const SSDP = { address: '239.255.255.250', port: 1900, waitMs: 3_000 } as const
 /** Any LAN host can claim to be a router. */
-const MOST_ROUTERS = 4
+const MAX_ROUTERS = 4
 /** Mappings remembered for removal. A fake router can use a new address and a long control URL each time. */
-const MOST_FORWARDED = 32
-const ANSWER_MS = 5_000
-const GOODBYE_MS = 1_000
-const MOST_CHARS = 256 * 1024
+const MAX_MAPPINGS = 32
+const REQUEST_TIMEOUT_MS = 5_000
+const CLEANUP_TIMEOUT_MS = 1_000
+const MAX_RESPONSE_CHARS = 256 * 1024
 /** Real routers have a handful; parsing thousands of URLs would take a second. */
-const MOST_SERVICES = 64
+const MAX_SERVICES = 64
 const LEASE_SECONDS = 3600
-const AGAIN_MS = 10 * 60_000
+const RENEW_INTERVAL_MS = 10 * 60_000
 /** UPnP error OnlyPermanentLeasesSupported. */
-const ONLY_WITHOUT_END = 'code 725'
+const PERMANENT_LEASES_ONLY = 'code 725'
 
 interface PortForwardingInit {
   readonly own: Pick<OwnAddresses, 'listening'>
@@ -44,11 +44,11 @@ interface Service {
 export class PortForwarding {
   readonly #init: PortForwardingInit
   readonly #stop = new AbortController()
-  readonly #forwarded = new BoundedMap<string, { readonly service: Service; readonly port: number }>(MOST_FORWARDED)
+  readonly #forwarded = new BoundedMap<string, { readonly service: Service; readonly port: number }>(MAX_MAPPINGS)
   #timer: NodeJS.Timeout | undefined
   #running: Promise<void> | undefined
   /** why the last attempt failed */
-  #trouble: string | undefined
+  #lastError: string | undefined
 
   constructor(init: PortForwardingInit) {
     this.#init = init
@@ -58,7 +58,7 @@ export class PortForwarding {
     const run = (): void => {
       this.#running = this.#forwardAll()
     }
-    this.#timer = setInterval(run, AGAIN_MS).unref()
+    this.#timer = setInterval(run, RENEW_INTERVAL_MS).unref()
     run()
   }
 
@@ -67,16 +67,16 @@ export class PortForwarding {
     clearInterval(this.#timer)
     this.#stop.abort(new Error('the node is closing'))
     await this.#running
-    const inTime = deadline(GOODBYE_MS)
+    const timeout = deadline(CLEANUP_TIMEOUT_MS)
     await Promise.allSettled(
       [...this.#forwarded.values()].map(
-        async ({ service, port }) => await call(service, 'DeletePortMapping', placeOf(port), inTime)
+        async ({ service, port }) => await soapCall(service, 'DeletePortMapping', mappingKey(port), timeout)
       )
     )
   }
 
   async #forwardAll(): Promise<void> {
-    const { own, log, routers = EVERY_ROUTER } = this.#init
+    const { own, log, routers = SSDP } = this.#init
     const { signal } = this.#stop
     try {
       const found = await findRouters(routers, signal)
@@ -86,12 +86,12 @@ export class PortForwarding {
           for (const port of portsOf(own)) await this.#forward(service, port)
         })
       )
-      if (asked.some(({ status }) => status === 'fulfilled')) this.#trouble = undefined
+      if (asked.some(({ status }) => status === 'fulfilled')) this.#lastError = undefined
       else throw asked[0]?.status === 'rejected' ? asked[0].reason : new Error('no router answers')
     } catch (error) {
       const why = errorMessage(error)
-      if (signal.aborted || why === this.#trouble) return
-      this.#trouble = why
+      if (signal.aborted || why === this.#lastError) return
+      this.#lastError = why
       log.warn({ why, remedy: 'forward it in the settings of the router' }, 'no router forwards the port of this node')
     }
   }
@@ -100,11 +100,11 @@ export class PortForwarding {
     const { signal } = this.#stop
     const client = await addressTowards(service.url.hostname)
     const ask = async (seconds: number): Promise<void> =>
-      await call(
+      await soapCall(
         service,
         'AddPortMapping',
         {
-          ...placeOf(port),
+          ...mappingKey(port),
           NewInternalPort: port,
           NewInternalClient: client,
           NewEnabled: 1,
@@ -114,7 +114,7 @@ export class PortForwarding {
         signal
       )
     await ask(LEASE_SECONDS).catch(async (error: unknown) => {
-      if (!errorMessage(error).includes(ONLY_WITHOUT_END)) throw error
+      if (!errorMessage(error).includes(PERMANENT_LEASES_ONLY)) throw error
       await ask(0)
     })
     const key = `${service.url.hostname} ${port}`
@@ -130,7 +130,7 @@ function portsOf(own: PortForwardingInit['own']): ReadonlySet<number> {
   return new Set(endpoints.filter(({ ip }) => isIPv4(ip) && scopeOf(ip) === 'private').map(({ port }) => port))
 }
 
-function placeOf(port: number): Readonly<Record<string, string | number>> {
+function mappingKey(port: number): Readonly<Record<string, string | number>> {
   return { NewRemoteHost: '', NewExternalPort: port, NewProtocol: 'TCP' }
 }
 
@@ -144,9 +144,9 @@ async function findRouters(
   const failed = once(socket, 'error').then(([error]) => Promise.reject(error as Error))
   socket.on('message', (bytes, from) => {
     const url = locationIn(bytes.toString('latin1'), from.address)
-    if (url !== undefined && found.size < MOST_ROUTERS) found.set(from.address, url)
+    if (url !== undefined && found.size < MAX_ROUTERS) found.set(from.address, url)
   })
-  const question = [
+  const search = [
     'M-SEARCH * HTTP/1.1',
     `HOST: ${address}:${port}`,
     'MAN: "ssdp:discover"',
@@ -156,7 +156,7 @@ async function findRouters(
   ].join('\r\n')
   try {
     // Send twice in case of packet loss.
-    for (let time = 0; time < 2; time++) socket.send(question, port, address)
+    for (let time = 0; time < 2; time++) socket.send(search, port, address)
     await Promise.race([delay(waitMs, undefined, { signal }), failed])
   } finally {
     socket.close()
@@ -177,7 +177,7 @@ async function serviceAt(description: URL, signal: AbortSignal): Promise<Service
 }
 
 export function serviceIn(text: string, description: URL): Service | undefined {
-  for (const part of text.split('<service>', 1 + MOST_SERVICES)) {
+  for (const part of text.split('<service>', 1 + MAX_SERVICES)) {
     const type = /<serviceType>\s*(urn:schemas-upnp-org:service:WAN(?:IP|PPP)Connection:\d)\s*</.exec(part)?.[1]
     const path = /<controlURL>\s*([^<\s]+)/.exec(part)?.[1]?.replaceAll('&amp;', '&')
     if (type === undefined || path === undefined || !URL.canParse(path, description)) continue
@@ -187,7 +187,7 @@ export function serviceIn(text: string, description: URL): Service | undefined {
   return undefined
 }
 
-async function call(
+async function soapCall(
   { type, url }: Service,
   action: string,
   values: Readonly<Record<string, string | number>>,
@@ -218,7 +218,7 @@ function bounded(signal: AbortSignal): RequestInit {
   // With "error", `fetch` loses its abort signal at the next garbage collection.
   const redirect = 'manual'
   // The DOM types have no `dispatcher`.
-  return { signal: deadline(ANSWER_MS, signal), redirect, ...({ dispatcher } as object) }
+  return { signal: deadline(REQUEST_TIMEOUT_MS, signal), redirect, ...({ dispatcher } as object) }
 }
 
 async function textOf({ body }: Response): Promise<string> {
@@ -226,7 +226,7 @@ async function textOf({ body }: Response): Promise<string> {
   let text = ''
   for await (const part of (body ?? []) as AsyncIterable<Uint8Array>) {
     text += decoder.decode(part, { stream: true })
-    if (text.length > MOST_CHARS) throw new Error('the answer of a router is too long')
+    if (text.length > MAX_RESPONSE_CHARS) throw new Error('the answer of a router is too long')
   }
   return text
 }

@@ -8,14 +8,14 @@ import type { DialPolicy } from '../limits/dial-policy.ts'
 import type { Protector } from '../libp2p/protector.ts'
 import type { NetworkNode } from '../libp2p/node.ts'
 import { DialBackServer } from './dial-back.ts'
-import { Directory } from './directory.ts'
+import { DhtDiscovery } from './directory.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { ReachabilityCheck } from './reachability.ts'
 import { RelayKeeper } from './relay.ts'
 
 /** How long a worker searches for a lost coordinator, which may have moved. */
-const MISSED_MS = 10 * 60_000
-const MOST_MISSED = 64
+const LOST_SEARCH_MS = 10 * 60_000
+const MAX_LOST = 64
 
 interface ReachInit {
   readonly node: NetworkNode
@@ -26,7 +26,7 @@ interface ReachInit {
   readonly protector: Protector | undefined
   readonly policy: DialPolicy
   /** whether a peer has a configured address */
-  readonly isTold: (peer: string) => boolean
+  readonly isConfigured: (peer: string) => boolean
   readonly sessions: () => readonly ControlSession[]
   readonly onFound: (peer: PeerInfo) => void
   readonly clock: Clock
@@ -44,9 +44,9 @@ export class Reach {
   readonly #check: ReachabilityCheck
   readonly #relay: RelayKeeper
   readonly #exchange: PeerExchange
-  readonly #directory: Directory | undefined
+  readonly #dhtDiscovery: DhtDiscovery | undefined
   /** when each lost coordinator was lost */
-  readonly #missed = new BoundedMap<string, number>(MOST_MISSED)
+  readonly #lostAt = new BoundedMap<string, number>(MAX_LOST)
   readonly #onOwnAddresses = (): void => this.#publish(this.#check.view().dialable)
 
   constructor(init: ReachInit) {
@@ -54,7 +54,7 @@ export class Reach {
     const { node, role, local, protector, policy, clock, random, log } = init
     const { own, relays, dht } = node.services
     const onFound = ({ id, multiaddrs }: PeerInfo): void =>
-      init.onFound({ id, multiaddrs: policy.worthTrying(multiaddrs) })
+      init.onFound({ id, multiaddrs: policy.selectDialable(multiaddrs) })
     this.#dialBack = new DialBackServer({ node, clock, log, local, protector })
     this.#check = new ReachabilityCheck({
       clock,
@@ -62,11 +62,11 @@ export class Reach {
       log,
       local,
       connections: () => node.getConnections(),
-      isTold: init.isTold,
+      isConfigured: init.isConfigured,
       own,
       onChange: dialable => this.#publish(dialable)
     })
-    this.#relay = new RelayKeeper({ node, own, relays, isTold: init.isTold, clock, log })
+    this.#relay = new RelayKeeper({ node, own, relays, isConfigured: init.isConfigured, clock, log })
     this.#exchange = new PeerExchange({
       node,
       clock,
@@ -77,10 +77,10 @@ export class Reach {
     })
     if (dht === undefined) return
     const seeks = {
-      satisfied: () => init.sessions().length > 0 && !this.#missesOne(),
+      satisfied: () => init.sessions().length > 0 && !this.#hasLostCoordinator(),
       ask: () => this.#askCoordinators()
     }
-    this.#directory = new Directory({ node, dht, random, log, onFound, ...(role === 'worker' ? { seeks } : {}) })
+    this.#dhtDiscovery = new DhtDiscovery({ node, dht, random, log, onFound, ...(role === 'worker' ? { seeks } : {}) })
   }
 
   view(): Reachability {
@@ -89,16 +89,16 @@ export class Reach {
   }
 
   peerUp({ peer, connection }: ControlSession): void {
-    this.#missed.delete(peer)
-    this.#check.look()
-    if (this.#directory !== undefined && this.#init.role === 'worker' && connection.direction === 'outbound')
+    this.#lostAt.delete(peer)
+    this.#check.poll()
+    if (this.#dhtDiscovery !== undefined && this.#init.role === 'worker' && connection.direction === 'outbound')
       void this.#exchange.ask(connection)
   }
 
   peerDown({ peer, hello }: ControlSession): void {
     if (hello.role !== 'coordinator' || this.#init.role !== 'worker') return
-    this.#missed.set(peer, this.#init.clock.now())
-    this.#directory?.seekNow()
+    this.#lostAt.set(peer, this.#init.clock.now())
+    this.#dhtDiscovery?.seekNow()
   }
 
   /** Registers protocol handlers; call before the node starts. */
@@ -112,13 +112,13 @@ export class Reach {
     this.#check.start()
     this.#relay.start()
     this.#init.node.addEventListener('self:peer:update', this.#onOwnAddresses)
-    this.#directory?.start()
+    this.#dhtDiscovery?.start()
   }
 
   async stop(): Promise<void> {
     this.#check.stop()
     this.#init.node.removeEventListener('self:peer:update', this.#onOwnAddresses)
-    await this.#directory?.stop()
+    await this.#dhtDiscovery?.stop()
     await this.#relay.stop()
     this.#dialBack.stop()
     this.#exchange.stop()
@@ -128,21 +128,22 @@ export class Reach {
     return this.#init.sessions().filter(({ hello }) => hello.role === 'coordinator')
   }
 
-  #missesOne(): boolean {
-    const since = this.#init.clock.now() - MISSED_MS
-    for (const [peer, at] of this.#missed) if (at < since) this.#missed.delete(peer)
-    return this.#missed.size > 0
+  #hasLostCoordinator(): boolean {
+    const since = this.#init.clock.now() - LOST_SEARCH_MS
+    for (const [peer, at] of this.#lostAt) if (at < since) this.#lostAt.delete(peer)
+    return this.#lostAt.size > 0
   }
 
   #askCoordinators(): void {
-    const missed = this.#missesOne()
+    const missed = this.#hasLostCoordinator()
     for (const { connection } of this.#coordinators()) void this.#exchange.ask(connection, { missed })
   }
 
   /** Advertises this node at confirmed addresses. */
   #publish(dialable: boolean | 'unknown'): void {
     // Workers dial out, so only a coordinator needs a relay.
-    if (this.#init.role === 'coordinator' && dialable !== 'unknown') this.#relay.want(!dialable || this.#check.isMissed)
-    this.#directory?.setReach(dialable === true, dialable === true || this.#relay.view() !== undefined)
+    if (this.#init.role === 'coordinator' && dialable !== 'unknown')
+      this.#relay.want(!dialable || this.#check.hasFailedDial)
+    this.#dhtDiscovery?.setReach(dialable === true, dialable === true || this.#relay.view() !== undefined)
   }
 }

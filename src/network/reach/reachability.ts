@@ -6,20 +6,20 @@ import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { multiaddrText, endpointOf, hostOrPeer, isRelayed, parsedAddress, scopeOf } from '../addresses.ts'
-import { askPeer } from '../questions.ts'
+import { sendJsonRequest } from '../questions.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 
-const LOOK_MS = 2_000
+const POLL_MS = 2_000
 /** How long a report is valid before the peer is asked again. */
 const FRESH_MS = 10 * 60_000
 /** Retry delay after a failed request, reduced by up to 50% jitter. */
 const RETRY_MS = 30_000
 /** Number of reports kept. */
-const WITNESSES = 3
+const MAX_REPORTS = 3
 const MAX_REMEMBERED = 1024
 
-interface Testimony {
+interface DialBackReport {
   /** the reporting peer */
   readonly by: string
   readonly at: number
@@ -34,9 +34,9 @@ interface ReachabilityInit {
   readonly local: boolean
   readonly connections: () => readonly Connection[]
   /** whether a peer has a configured address */
-  readonly isTold: (peer: string) => boolean
+  readonly isConfigured: (peer: string) => boolean
   readonly own: OwnAddresses
-  /** called when dialability or `isMissed` changes */
+  /** called when dialability or `hasFailedDial` changes */
   readonly onChange: (dialable: boolean | 'unknown') => void
 }
 
@@ -45,15 +45,15 @@ export class ReachabilityCheck {
   readonly #init: ReachabilityInit
   readonly #stop = new AbortController()
   /** reports by host, since keys are free */
-  readonly #testimonies = new BoundedMap<string, Testimony>(WITNESSES)
+  readonly #reports = new BoundedMap<string, DialBackReport>(MAX_REPORTS)
   /** external addresses by reporting host; kept beyond the reports, since LAN peers cannot observe them */
-  readonly #seenBy = new BoundedMap<string, readonly string[]>(WITNESSES)
+  readonly #seenBy = new BoundedMap<string, readonly string[]>(MAX_REPORTS)
   /** when a peer may be asked again */
   readonly #notBefore = new BoundedMap<string, number>(MAX_REMEMBERED)
   /** the addresses being tested */
   #claims: readonly string[] | undefined
   #last: boolean | 'unknown' = 'unknown'
-  #wasMissed = false
+  #hadFailedDial = false
   #asking = false
   #timer: NodeJS.Timeout | undefined
 
@@ -62,7 +62,7 @@ export class ReachabilityCheck {
   }
 
   start(): void {
-    this.#timer = setInterval(() => this.look(), LOOK_MS).unref()
+    this.#timer = setInterval(() => this.poll(), POLL_MS).unref()
   }
 
   stop(): void {
@@ -71,20 +71,20 @@ export class ReachabilityCheck {
   }
 
   /** Requests a dial-back if a report is missing or stale. */
-  look(): void {
+  poll(): void {
     if (this.#stop.signal.aborted || this.#asking) return
-    const { clock, connections, isTold } = this.#init
+    const { clock, connections, isConfigured } = this.#init
     const own = this.#ownAddresses()
     if (own.join() !== this.#claims?.join()) {
       this.#claims = own
-      this.#testimonies.clear()
+      this.#reports.clear()
       this.#notBefore.clear()
-      this.#tell()
+      this.#publish()
     }
     // The array's identity changes with the addresses, so stale responses can be dropped.
     const claims = this.#claims ?? own
     const now = clock.now()
-    const fresh = [...this.#testimonies].flatMap(([host, { at }]) => (now - at < FRESH_MS ? host : []))
+    const fresh = [...this.#reports].flatMap(([host, { at }]) => (now - at < FRESH_MS ? host : []))
     if (claims.length === 0) return
     const due = connections().filter(
       connection =>
@@ -94,13 +94,14 @@ export class ReachabilityCheck {
     )
     // Prefer configured peers, or three colluding peers could keep this node from using relays.
     const next =
-      due.find(({ remotePeer }) => isTold(remotePeer.toString())) ?? (fresh.length < WITNESSES ? due[0] : undefined)
+      due.find(({ remotePeer }) => isConfigured(remotePeer.toString())) ??
+      (fresh.length < MAX_REPORTS ? due[0] : undefined)
     if (next !== undefined) void this.#ask(next, claims)
   }
 
   /** Whether any peer failed to dial this node. Reported successes may be forged to keep it from using relays. */
-  get isMissed(): boolean {
-    return [...this.#testimonies.values()].some(({ results }) => {
+  get hasFailedDial(): boolean {
+    return [...this.#reports.values()].some(({ results }) => {
       const tried = results.filter(({ outcome }) => outcome !== 'NOT_YOURS')
       return tried.length > 0 && tried.every(({ outcome }) => outcome !== 'DIALED')
     })
@@ -108,7 +109,7 @@ export class ReachabilityCheck {
 
   view(): Omit<Reachability, 'relay'> {
     const addresses = this.#addresses()
-    const times = [...this.#testimonies.values()].map(({ at }) => at)
+    const times = [...this.#reports.values()].map(({ at }) => at)
     return {
       dialable: this.#dialable(addresses),
       ...(times.length === 0 ? {} : { checkedAt: Math.max(...times) }),
@@ -128,14 +129,16 @@ export class ReachabilityCheck {
     this.#asking = true
     let wait = RETRY_MS * (1 - random.fraction() / 2)
     try {
-      const { results } = await askPeer(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
+      const { results } = await sendJsonRequest(connection, DIAL_BACK, { addresses: [...claims] }, this.#stop.signal)
       if (claims === this.#claims) {
         const plausible = plausibleResults(results, claims, this.#init.local)
-        this.#testimonies.set(hostOrPeer(connection), { by: peer, at: clock.now(), results: plausible })
-        const seen = plausible.flatMap(it => (it.outcome === 'DIALED' && isFar(it.address, claims) ? it.address : []))
+        this.#reports.set(hostOrPeer(connection), { by: peer, at: clock.now(), results: plausible })
+        const seen = plausible.flatMap(it =>
+          it.outcome === 'DIALED' && isExternal(it.address, claims) ? it.address : []
+        )
         if (seen.length > 0) this.#seenBy.set(hostOrPeer(connection), seen)
         wait = FRESH_MS
-        this.#tell()
+        this.#publish()
       }
     } catch (error) {
       log.debug({ peer, why: errorMessage(error) }, 'dial-back request failed')
@@ -147,7 +150,7 @@ export class ReachabilityCheck {
 
   #addresses(): AddressReach[] {
     const found = new Map<string, AddressReach>()
-    for (const { by, results } of this.#testimonies.values()) {
+    for (const { by, results } of this.#reports.values()) {
       for (const { address, outcome } of results) {
         const before = found.get(address)?.dialable
         const dialable = outcome === 'DIALED' ? true : outcome === 'NOT_YOURS' ? 'unknown' : false
@@ -165,21 +168,22 @@ export class ReachabilityCheck {
     return addresses.some(({ dialable }) => dialable === false) || this.#claims?.length === 0 ? false : 'unknown'
   }
 
-  #tell(): void {
+  #publish(): void {
     const addresses = this.#addresses()
     const dialable = this.#dialable(addresses)
-    const those = (are: boolean): string[] => addresses.flatMap(known => (known.dialable === are ? known.address : []))
-    const failed = those(false)
+    const withDialable = (wanted: boolean): string[] =>
+      addresses.flatMap(known => (known.dialable === wanted ? known.address : []))
+    const failed = withDialable(false)
     for (const [host, seen] of [...this.#seenBy]) if (seen.every(it => failed.includes(it))) this.#seenBy.delete(host)
     const seen = [...this.#seenBy.values()].flat().filter(address => !failed.includes(address))
-    this.#init.own.confirm([...new Set([...those(true), ...seen])])
+    this.#init.own.confirm([...new Set([...withDialable(true), ...seen])])
     this.#init.own.withdraw(failed)
-    const { isMissed } = this
-    if (dialable === this.#last && isMissed === this.#wasMissed) return
-    const isNews = dialable !== this.#last
+    const { hasFailedDial } = this
+    if (dialable === this.#last && hasFailedDial === this.#hadFailedDial) return
+    const hasChanged = dialable !== this.#last
     this.#last = dialable
-    this.#wasMissed = isMissed
-    if (isNews && dialable !== 'unknown')
+    this.#hadFailedDial = hasFailedDial
+    if (hasChanged && dialable !== 'unknown')
       this.#init.log.info(
         { addresses },
         dialable ? 'this node can be dialled' : 'this node cannot be dialled: using outbound connections only'
@@ -189,7 +193,7 @@ export class ReachabilityCheck {
 }
 
 /** Whether an address is public and not one of ours, such as a NAT's. */
-function isFar(address: string, claims: readonly string[]): boolean {
+function isExternal(address: string, claims: readonly string[]): boolean {
   return !claims.includes(address) && scopeOf(endpointOf(multiaddr(address))?.ip ?? '') === 'public'
 }
 

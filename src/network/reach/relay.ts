@@ -9,9 +9,9 @@ import { toError } from '../stream-io.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 import { withId, RelayTransport } from '../libp2p/relay-transport.ts'
 
-const LOOK_MS = 10_000
+const POLL_MS = 10_000
 /** Debounces identify events, which peers can repeat, since each poll scans all connections. */
-const SOON_MS = 500
+const DEBOUNCE_MS = 500
 /** Concurrent relays, on different hosts, so that no single one can isolate this node. */
 const RELAYS = 3
 /** How long a relay that refused is skipped, provided another is in use. */
@@ -22,7 +22,7 @@ interface RelayKeeperInit {
   readonly own: OwnAddresses
   readonly relays: RelayTransport
   /** whether a peer has a configured address; default never */
-  readonly isTold?: (peer: string) => boolean
+  readonly isConfigured?: (peer: string) => boolean
   readonly clock: Clock
   readonly log: Logger
 }
@@ -39,13 +39,13 @@ export class RelayKeeper {
   #stopped = false
   #working: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
-  #soon: NodeJS.Timeout | undefined
+  #debounce: NodeJS.Timeout | undefined
   readonly #onIdentify = ({ detail }: CustomEvent<IdentifyResult>): void => {
     if (!this.#wanted || !detail.protocols.includes(RELAY_V2_HOP_CODEC)) return
-    this.#soon ??= setTimeout(() => {
-      this.#soon = undefined
-      this.look()
-    }, SOON_MS).unref()
+    this.#debounce ??= setTimeout(() => {
+      this.#debounce = undefined
+      this.poll()
+    }, DEBOUNCE_MS).unref()
   }
 
   constructor(init: RelayKeeperInit) {
@@ -56,14 +56,14 @@ export class RelayKeeper {
     this.#init.relays.onNotRenewed = (relay, { message: why }) =>
       this.#init.log.warn({ relay, why }, 'a relay has not renewed the reservation; retrying')
     this.#init.node.addEventListener('peer:identify', this.#onIdentify)
-    this.#timer = setInterval(() => this.look(), LOOK_MS)
+    this.#timer = setInterval(() => this.poll(), POLL_MS)
     this.#timer.unref()
   }
 
   async stop(): Promise<void> {
     this.#stopped = true
     clearInterval(this.#timer)
-    clearTimeout(this.#soon)
+    clearTimeout(this.#debounce)
     this.#init.node.removeEventListener('peer:identify', this.#onIdentify)
     await this.#working
   }
@@ -71,7 +71,7 @@ export class RelayKeeper {
   /** Enables relaying, or disables it and releases the reservations. */
   want(wanted: boolean): void {
     this.#wanted = wanted
-    this.look()
+    this.poll()
   }
 
   /** The first relay in use and its reservation's expiry. */
@@ -81,30 +81,30 @@ export class RelayKeeper {
   }
 
   /** Acquires missing reservations, or releases unwanted ones. */
-  look(): void {
+  poll(): void {
     if (this.#stopped || this.#working !== undefined) return
-    this.#working = this.#look()
+    this.#working = this.#reconcile()
       .catch((error: unknown) => this.#init.log.debug({ why: errorMessage(toError(error)) }, 'no relay could be found'))
       .finally(() => {
         this.#working = undefined
       })
   }
 
-  async #look(): Promise<void> {
-    const { node, own, relays, isTold, log, clock } = this.#init
+  async #reconcile(): Promise<void> {
+    const { node, own, relays, isConfigured, log, clock } = this.#init
     if (!this.#wanted) return await relays.closeListeners()
     // Skip a host after one refusal: each can take seconds, and a host can run any number of relays.
     const refusing = new Set<string>()
     for (const connection of await this.#candidates()) {
       const peer = connection.remotePeer.toString()
       const host = hostOrPeer(connection)
-      const held = relays.held().map(place => hostOrPeer(place.connection))
+      const held = relays.held().map(reservation => hostOrPeer(reservation.connection))
       if (this.#stopped) return
       if (!this.#isNeeded(connection)) continue
       // libp2p may use any of the connections to this peer.
       const isHeld = node.getConnections(connection.remotePeer).some(any => held.includes(hostOrPeer(any)))
       const isSpare = refusing.has(host) || isHeld || (held.length > 0 && this.#hasRefused(peer))
-      if (isSpare && isTold?.(peer) !== true) continue
+      if (isSpare && isConfigured?.(peer) !== true) continue
       try {
         await own.listen(`${withId(connection.remoteAddr, connection.remotePeer)}/p2p-circuit`)
         this.#refused.delete(peer)
@@ -121,9 +121,11 @@ export class RelayKeeper {
    * A configured relay is always needed: workers were given that address, and untrusted relays could fill all slots.
    */
   #isNeeded({ remotePeer }: Connection): boolean {
-    const { relays, isTold } = this.#init
+    const { relays, isConfigured } = this.#init
     const peer = remotePeer.toString()
-    return relays.reservationEnd(peer) === undefined && (relays.held().length < RELAYS || isTold?.(peer) === true)
+    return (
+      relays.reservationExpiry(peer) === undefined && (relays.held().length < RELAYS || isConfigured?.(peer) === true)
+    )
   }
 
   #hasRefused(peer: string): boolean {

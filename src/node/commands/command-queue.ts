@@ -10,7 +10,7 @@ import { readStdin } from '../../runtime/commands/tree.ts'
 import { gpuSelection } from '../../runtime/gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../runtime/gpus/pool.ts'
 import type { CommandResult } from '../../model/command.ts'
-import { LEAST_MEMORY_MIB } from '../../model/task.ts'
+import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
 import type { Isolation } from '../../model/machine.ts'
 import {
   type Assignment,
@@ -21,7 +21,7 @@ import {
   type WorkerJobMessage
 } from '../../protocol/commands.ts'
 import type { Logger } from '../../util/logger.ts'
-import { type Admission, opened } from '../../worker/owner/admission.ts'
+import { type Admission, waitForGate } from '../../worker/owner/admission.ts'
 import type { WorkerState } from '../../worker/state.ts'
 import type { Downloads, FileCache, FileLease } from './file-cache.ts'
 
@@ -122,22 +122,22 @@ export class CommandQueue {
         break
       }
       case 'recall':
-        this.#giveBack(task => task.startedAt === undefined && message.seqs.includes(task.assignment.command.seq))
+        this.#returnTasks(task => task.startedAt === undefined && message.seqs.includes(task.assignment.command.seq))
         break
       case 'cancel':
-        this.#giveBack(task => task.assignment.command.seq === message.seq)
+        this.#returnTasks(task => task.assignment.command.seq === message.seq)
     }
     this.#wakeLanes()
   }
 
   async close(): Promise<void> {
     for (const lane of this.#lanes.values()) lane.isRevoked = true
-    this.#giveBack(() => true)
+    this.#returnTasks(() => true)
     this.#wakeLanes()
     while (this.#lanes.size > 0) await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
   }
 
-  #giveBack(isWanted: (task: Task) => boolean): void {
+  #returnTasks(isWanted: (task: Task) => boolean): void {
     const tasks = this.#waiting.filter(isWanted)
     this.#waiting = this.#waiting.filter(task => !isWanted(task))
     for (const { lease } of tasks) lease?.release()
@@ -207,7 +207,11 @@ export class CommandQueue {
       const slots = Math.min(spec.cores ?? 1, spec.parallel === undefined ? tasks : tasks / this.#lanes.size)
       const memoryMiB = Math.min(totalMiB, wantedMiB ?? Math.floor((totalMiB * slots) / tasks))
       // an in-place command cannot be retried with more memory
-      const reservedMiB = isLimit ? Math.max(LEAST_MEMORY_MIB, memoryMiB) : spec.inPlace === true ? Infinity : memoryMiB
+      const reservedMiB = isLimit
+        ? Math.max(MIN_APP_MEMORY_MIB, memoryMiB)
+        : spec.inPlace === true
+          ? Infinity
+          : memoryMiB
       const memory = { reservedMiB, isLimit, usedMiB: 0 }
       const {
         gate,
@@ -216,11 +220,11 @@ export class CommandQueue {
       } = host.admission.enter({ platform: 'host', memoryMiB, slots, hasGpus }, lane.abort.signal)
       let gpus: GpuLease | undefined
       try {
-        await opened(gate, signal)
+        await waitForGate(gate, signal)
         if (hasGpus) {
           // after admission, as for app tasks: the opposite order could deadlock with them
           gpus = await host.gpus.acquire(spec.gpus, signal, jobEnv)
-          await opened(gate, signal)
+          await waitForGate(gate, signal)
         }
         const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
         task.startedAt = Date.now()

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import type { LogStream } from '../../model/task.ts'
 import { encodeOsString } from '../../util/os-string.ts'
-import { signalProcess, stepBack } from '../processes.ts'
+import { signalProcess, reniceProcess } from '../processes.ts'
 import { LAUNCHER_SCRIPT } from './launcher-script.ts'
 
 /** Linux's numbers for mount, umount2, unshare, prctl and lgetxattr. */
@@ -32,7 +32,7 @@ type Request =
   | readonly ['mount', type: string, target: string, flags: number, options: string]
   | readonly ['umount' | 'remove', path: string]
 
-type Question =
+type Query =
   | readonly ['ping']
   | readonly ['getxattr', path: string, name: string]
   /** answered with the wait status and the CPU milliseconds */
@@ -51,7 +51,7 @@ export class Launcher {
   readonly #child: ChildProcessWithoutNullStreams
   readonly #closed: Promise<void>
   #unread: Buffer = Buffer.alloc(0)
-  #answer: Omit<PromiseWithResolvers<string>, 'promise'> | undefined
+  #pendingReply: Omit<PromiseWithResolvers<string>, 'promise'> | undefined
   #listener: RunListener | undefined
   #pids: readonly number[] = []
   #error: Error | undefined
@@ -64,7 +64,7 @@ export class Launcher {
     this.#child = spawn(file, args, { cwd, env, detached: true })
     let stderr = ''
     this.#child.on('error', error => (stderr += error.message))
-    stepBack(this.#child.pid, niceness)
+    reniceProcess(this.#child.pid, niceness)
     this.#child.stdin.on('error', () => undefined)
     this.#child.stderr.on('data', (bytes: Buffer) => (stderr += bytes.toString()))
     this.#child.stdout.on('data', (bytes: Buffer) => this.#read(bytes))
@@ -73,22 +73,22 @@ export class Launcher {
         // a launcher that was killed could not end its command
         if (code !== 0) for (const pid of this.#pids) signalProcess(pid, 'SIGKILL')
         this.#error = new Error(stderr.trim() || `the launcher ended with ${signal ?? `exit code ${code}`}`)
-        this.#answer?.reject(this.#error)
+        this.#pendingReply?.reject(this.#error)
         resolve()
       })
     })
   }
 
-  tell(request: Request): void {
+  send(request: Request): void {
     this.#write(request)
   }
 
   /** One at a time. Rejects if this or an earlier request failed. */
-  async ask(question: Question, listener?: RunListener): Promise<string> {
+  async ask(question: Query, listener?: RunListener): Promise<string> {
     if (this.#error !== undefined) throw this.#error
     this.#listener = listener
     this.#write(question)
-    return await new Promise((resolve, reject) => (this.#answer = { resolve, reject }))
+    return await new Promise((resolve, reject) => (this.#pendingReply = { resolve, reject }))
   }
 
   async close(): Promise<void> {
@@ -96,7 +96,7 @@ export class Launcher {
     await this.#closed
   }
 
-  #write(fields: Request | Question): void {
+  #write(fields: Request | Query): void {
     const { stdin } = this.#child
     const bytes = encodeOsString(`\0\0\0\0${fields.join('\0')}`)
     bytes.writeUInt32BE(bytes.length - 4)
@@ -126,7 +126,7 @@ export class Launcher {
       this.#listener?.onPids(this.#pids)
     } else {
       this.#pids = []
-      this.#answer?.resolve(payload.toString())
+      this.#pendingReply?.resolve(payload.toString())
     }
   }
 }

@@ -41,7 +41,7 @@ export class MemoryPool {
     this.totalMiB = totalMiB
   }
 
-  mustEnd(claim: MemoryClaim): boolean {
+  mustKill(claim: MemoryClaim): boolean {
     if (claim.usedMiB <= claim.reservedMiB) return false
     return claim.isLimit || [...this.claims].reduce((sum, { usedMiB }) => sum + usedMiB, 0) > this.totalMiB()
   }

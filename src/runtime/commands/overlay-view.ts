@@ -57,13 +57,13 @@ export class OverlayView implements View {
       ...overlays.flatMap(({ id, target, showsReal }) => (showsReal ? bind(target, `${id}/real`) : []))
     ]
     this.launcher = new Launcher(sandbox, dir, layout.niceness)
-    this.launcher.tell(['unshare'])
+    this.launcher.send(['unshare'])
     // one lower layer may not contain another, unless it is wrapped in a file system of its own
     for (const { id, target, showsReal } of overlays) {
       if (!showsReal || layout.snapshot === undefined || !isWithin(dir, [target])) continue
       mkdirSync(join(dir, `${id}/empty`))
-      this.launcher.tell(['mount', 'tmpfs', `${id}/empty`, MS_RDONLY, ''])
-      this.launcher.tell(['mount', 'overlay', `${id}/real`, MS_RDONLY, `userxattr,lowerdir=${id}/real:${id}/empty`])
+      this.launcher.send(['mount', 'tmpfs', `${id}/empty`, MS_RDONLY, ''])
+      this.launcher.send(['mount', 'overlay', `${id}/real`, MS_RDONLY, `userxattr,lowerdir=${id}/real:${id}/empty`])
     }
   }
 
@@ -87,7 +87,7 @@ export class OverlayView implements View {
     const stale = this.#mounts.filter(isStale).map(({ target }) => target)
     const affected = this.#mounts.filter(({ target }) => isWithin(target, stale))
     for (const { target, mountedAt } of affected.toReversed())
-      if (mountedAt !== undefined) this.launcher.tell(['umount', target])
+      if (mountedAt !== undefined) this.launcher.send(['umount', target])
     for (const mount of affected) this.#mount(mount)
   }
 
@@ -131,14 +131,14 @@ export class OverlayView implements View {
     // file times have fractions of a millisecond
     mount.mountedAt = Date.now() + 1
     mount.dirty = []
-    if (role === 'hidden') return this.launcher.tell(['mount', 'tmpfs', target, MS_RDONLY, 'mode=700'])
+    if (role === 'hidden') return this.launcher.send(['mount', 'tmpfs', target, MS_RDONLY, 'mode=700'])
     const lower = [...(this.#inputs === undefined ? [] : ['inputs', 'snapshot']), ...(showsReal ? ['real'] : [])]
     const options = `userxattr,lowerdir=${lower.map(name => `${id}/${name}`).join(':')}`
-    if (role === 'imported') return this.launcher.tell(['mount', 'overlay', target, MS_RDONLY, options])
-    for (const name of dirty) this.launcher.tell(['remove', `${id}/upper/${name}`])
+    if (role === 'imported') return this.launcher.send(['mount', 'overlay', target, MS_RDONLY, options])
+    for (const name of dirty) this.launcher.send(['remove', `${id}/upper/${name}`])
     // Without "volatile" each unmount would sync the disk. It leaves a marker that prevents the next mount.
-    this.launcher.tell(['remove', `${id}/work/work`])
-    this.launcher.tell(['mount', 'overlay', target, 0, `${options},upperdir=${id}/upper,workdir=${id}/work,volatile`])
+    this.launcher.send(['remove', `${id}/work/work`])
+    this.launcher.send(['mount', 'overlay', target, 0, `${options},upperdir=${id}/upper,workdir=${id}/work,volatile`])
   }
 }
 

@@ -138,9 +138,9 @@ export class Slot {
       const dir = mkdtempSync(join(this.#context.dir, 'slot-'))
       const view = createView(kind, { ...layout, imported }, dir)
       const opened = (this.#open = { view, kind, dir, imported })
-      if (kind !== 'in-place') view.launcher.tell(['reap'])
+      if (kind !== 'in-place') view.launcher.send(['reap'])
       const variables = view.cwd === spec.cwd && layout.snapshot === undefined ? env : { ...env, PWD: view.cwd }
-      view.launcher.tell(['env', spec.umask ?? 0o022, layout.niceness, ...assignments(variables)])
+      view.launcher.send(['env', spec.umask ?? 0o022, layout.niceness, ...assignments(variables)])
       await view.reset(inputs)
       await view.launcher.ask(['ping'])
       return opened

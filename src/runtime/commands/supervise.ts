@@ -53,20 +53,20 @@ export async function supervise(
   let failure: CommandFailure | undefined
   let [countedMs, countedAt, isRunning, hasEnded, killAtMs, polls] = [0, performance.now(), true, false, Infinity, 0]
   const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
-  const kill = (): void => launcher.tell(['signal', 'KILL'])
+  const kill = (): void => launcher.send(['signal', 'KILL'])
   const followGate = (): void => {
     if (gate.isOpen === isRunning) return
     countedMs = elapsedMs()
     countedAt = performance.now()
     isRunning = gate.isOpen
-    launcher.tell(['signal', isRunning ? 'CONT' : 'STOP'])
+    launcher.send(['signal', isRunning ? 'CONT' : 'STOP'])
   }
   const checkMemory = async (pids: readonly number[]): Promise<void> => {
     const usedMiB = await measureMemoryMiB(pids, memory.reservedMiB)
     if (hasEnded || failure !== undefined) return
     memory.usedMiB = usedMiB
     peakMiB = Math.max(peakMiB, usedMiB)
-    if (!pool.mustEnd(memory)) return
+    if (!pool.mustKill(memory)) return
     // release the claim now, or other commands would be killed for the same shortage
     pool.claims.delete(memory)
     failure = memoryFailure(memory)
@@ -82,8 +82,8 @@ export async function supervise(
     } else if (failure === undefined && elapsedMs() >= timeoutMs) {
       failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs / 1000} s`, remedy: 'raise --timeout' }
       killAtMs = elapsedMs() + TERMINATION_GRACE_MS
-      launcher.tell(['signal', 'TERM'])
-    } else if (polls++ % POLLS_PER_MEMORY_CHECK === 0) launcher.tell(['pids'])
+      launcher.send(['signal', 'TERM'])
+    } else if (polls++ % POLLS_PER_MEMORY_CHECK === 0) launcher.send(['pids'])
   }, POLL_MS)
   const answer = launcher.ask(['run', cwd, stdin, env.length, ...env, ...argv], {
     onOutput: (stream, bytes) => {

@@ -12,8 +12,8 @@ import { selfTestFailure } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
-import { abortable, engineIsGone, failureOf, findSocket, firstProcessOf, LABEL, statusOf } from './engine.ts'
-import { exposureToContainers, NOT_OPENED, OUT_OF_REACH } from './exposure.ts'
+import { abortable, engineIsGone, failureOf, findSocket, containerInitMark, LABEL, statusOf } from './engine.ts'
+import { exposureToContainers, CONTAINERS_NOT_OPTED_IN, CONTAINERS_UNKILLABLE } from './exposure.ts'
 import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
 import { containerGpuLimits } from '../gpus/containers.ts'
 import { GpuPool } from '../gpus/pool.ts'
@@ -82,8 +82,8 @@ export class ContainerExecutor implements Executor {
   /** containers without an engine */
   #direct: DirectContainers | undefined
   #hasInit = true
-  /** see `OUT_OF_REACH` */
-  #canEndAll = false
+  /** see `CONTAINERS_UNKILLABLE` */
+  #canKillAll = false
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options
@@ -106,8 +106,8 @@ export class ContainerExecutor implements Executor {
 
   /** Disk used by task images and by the results of running tasks. */
   get diskBytes(): number {
-    const place = this.#workspace ?? this.#direct
-    return place === undefined ? 0 : place.images.bytes + place.areas.bytes
+    const backend = this.#workspace ?? this.#direct
+    return backend === undefined ? 0 : backend.images.bytes + backend.areas.bytes
   }
 
   /** Undefined until the self-test has passed. */
@@ -126,11 +126,11 @@ export class ContainerExecutor implements Executor {
 
   /** Why these containers are unsafe for other people's apps. Valid after the self-test. */
   get exposure(): Exposure | undefined {
-    if (this.#options.ofOthers !== true) return NOT_OPENED
+    if (this.#options.ofOthers !== true) return CONTAINERS_NOT_OPTED_IN
     const workspace = this.#workspace
     if (workspace === undefined) return exposureToContainers(this.#direct?.hasKernelLimits === true)
-    if (!this.#canEndAll) return OUT_OF_REACH
-    return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.hold)
+    if (!this.#canKillAll) return CONTAINERS_UNKILLABLE
+    return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.isEnforced)
   }
 
   /**
@@ -139,16 +139,16 @@ export class ContainerExecutor implements Executor {
    * @throws NS_E_PLATFORM if containers cannot run here
    */
   async selfTest(signal: AbortSignal): Promise<void> {
-    await this.#closeParts()
-    const named = this.#options.socket
-    const socket = named === NO_ENGINE ? undefined : (named ?? findSocket())
+    await this.#closeBackends()
+    const configured = this.#options.socket
+    const socket = configured === NO_ENGINE ? undefined : (configured ?? findSocket())
     if (socket !== undefined) {
       try {
         await this.#openEngine(socket, signal)
         return
       } catch (error) {
         // no fallback from an explicitly configured engine
-        if (named !== undefined || signal.aborted) throw error
+        if (configured !== undefined || signal.aborted) throw error
         this.#log(`The engine at ${socket} is not used: ${errorMessage(error)}`)
       }
     }
@@ -268,10 +268,10 @@ export class ContainerExecutor implements Executor {
 
   async close(): Promise<void> {
     await this.#tasks.close()
-    await this.#closeParts()
+    await this.#closeBackends()
   }
 
-  async #closeParts(): Promise<void> {
+  async #closeBackends(): Promise<void> {
     const [workspace, direct] = [this.#workspace, this.#direct]
     this.#workspace = undefined
     this.#direct = undefined
@@ -292,7 +292,7 @@ export class ContainerExecutor implements Executor {
       )
     const image = await importEmptyImage(workspace.engine, this.#mark)
     const beforeStart: TaskHost['beforeStart'] = async container => {
-      this.#canEndAll = name === 'docker' || (await firstProcessOf(container)) !== undefined
+      this.#canKillAll = name === 'docker' || (await containerInitMark(container)) !== undefined
     }
     const run = async (task: Task, io: TaskIo): Promise<TaskOutcome> =>
       await runInContainer({ ...this.#host(workspace), beforeStart }, task, io, image, SELF_TEST_CONTAINER)

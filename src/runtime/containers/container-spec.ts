@@ -2,8 +2,8 @@ import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import { LIMITS } from '../../model/limits.ts'
 import type { ContainerTask, Task } from '../../model/task.ts'
-import { DUMP_BYTES, dumpBytesOfUser, LOCKED_KIB, processorShares } from '../processes.ts'
-import { largestFile } from '../result-area.ts'
+import { CORE_LIMIT_BYTES, userCoreLimitBytes, MEMLOCK_KIB, cpuWeight } from '../processes.ts'
+import { fileSizeRlimit } from '../result-area.ts'
 import type { Mount } from '../task-folders.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import type { EngineInfo } from './engine.ts'
@@ -24,7 +24,7 @@ export const SHM_BYTES = 64 * MIB
  * Masked so that containers cannot open ptys. Terminal input is processed by kernel threads that no cgroup accounts
  * for or freezes, and a few bytes can saturate a core.
  */
-export const TERMINALS = '/dev/pts'
+export const DEV_PTS = '/dev/pts'
 
 /** Maximum tmpfs size. Its files count towards the task's memory. */
 const MAX_TMP_MIB = 4096
@@ -38,9 +38,9 @@ const MAX_VOLUMES = LIMITS.imageVolumes
  * How long Docker tracks a container after its runtime reports nothing to kill (see `killProcesses`). The default of
  * 10 s expires before Docker kills PID 1 directly.
  */
-const GIVE_UP_SECONDS = 60
+const STOP_TIMEOUT_SECONDS = 60
 
-const EMPTY_FOLDER = 'ro,nosuid,nodev,size=1m,mode=755'
+const EMPTY_TMPFS_OPTIONS = 'ro,nosuid,nodev,size=1m,mode=755'
 
 export interface ContainerPlan {
   readonly task: Task
@@ -75,7 +75,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
   const { task, container } = plan
   const memory = task.limits.memoryMiB * MIB
   const tmpMiB = Math.max(16, Math.min(MAX_TMP_MIB, Math.floor(task.limits.memoryMiB / 2)))
-  const dumpBytes = engine.rootless ? dumpBytesOfUser() : DUMP_BYTES
+  const dumpBytes = engine.rootless ? userCoreLimitBytes() : CORE_LIMIT_BYTES
   const [program = '', ...args] = plan.command
   // Podman would enable systemd mode, which makes cgroups writable
   if (engine.name === 'podman' && !plan.init && posix.basename(program) === 'systemd')
@@ -95,7 +95,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
     AttachStdout: true,
     AttachStderr: true,
     Tty: false,
-    ...(engine.name === 'docker' ? { StopTimeout: GIVE_UP_SECONDS } : {}),
+    ...(engine.name === 'docker' ? { StopTimeout: STOP_TIMEOUT_SECONDS } : {}),
     NetworkDisabled: container.network === 'none' && engine.name === 'docker',
     Healthcheck: { Test: ['NONE'] },
     HostConfig: {
@@ -118,26 +118,26 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
         : {}),
       Memory: memory,
       MemorySwap: memory,
-      CpuShares: Math.max(2, processorShares(plan.niceness, 1024)),
+      CpuShares: Math.max(2, cpuWeight(plan.niceness, 1024)),
       NanoCpus: nanoCpus(plan.cores),
       PidsLimit: LIMITS.containerProcesses,
       ShmSize: Math.min(SHM_BYTES, Math.floor(memory / 2)),
       OomScoreAdj: 500,
       Ulimits: [
         { Name: 'nofile', Soft: MAX_OPEN_FILES, Hard: MAX_OPEN_FILES },
-        { Name: 'memlock', Soft: LOCKED_KIB * 1024, Hard: LOCKED_KIB * 1024 },
+        { Name: 'memlock', Soft: MEMLOCK_KIB * 1024, Hard: MEMLOCK_KIB * 1024 },
         { Name: 'core', Soft: dumpBytes, Hard: dumpBytes },
         // Podman's default exceeds what it is permitted to set
         ...(engine.name === 'podman' ? [{ Name: 'nproc', Soft: MAX_PROCESSES, Hard: MAX_PROCESSES }] : []),
-        { Name: 'fsize', Soft: largestFile(task.limits), Hard: largestFile(task.limits) }
+        { Name: 'fsize', Soft: fileSizeRlimit(task.limits), Hard: fileSizeRlimit(task.limits) }
       ],
       Tmpfs: {
         '/tmp': `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777`,
         ...(task.userCache === undefined ? { [USER_CACHE_DIR]: `rw,nosuid,nodev,exec,size=${tmpMiB}m,mode=1777` } : {}),
-        [SHARED_CACHE_DIR]: EMPTY_FOLDER,
-        [TERMINALS]: EMPTY_FOLDER,
+        [SHARED_CACHE_DIR]: EMPTY_TMPFS_OPTIONS,
+        [DEV_PTS]: EMPTY_TMPFS_OPTIONS,
         // Podman exposes host secrets there, such as Red Hat subscription keys
-        ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_FOLDER } : {}),
+        ...(engine.name === 'podman' ? { '/run/secrets': EMPTY_TMPFS_OPTIONS } : {}),
         ...Object.fromEntries(volumesOf(plan).map(path => [path, `rw,nosuid,nodev,size=${VOLUME_MIB}m,mode=1777`]))
       },
       Mounts: [...plan.mounts, ...gpus.mounts].map(({ host, target, writable }) => ({

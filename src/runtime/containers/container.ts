@@ -7,14 +7,29 @@ import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
 import type { Limits, LogStream, RunGate, TaskIo } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
-import { areaFull, cancelledFailure, type Failure, sandboxFailure, TaskFailure, type Full } from '../failures.ts'
+import {
+  resultQuotaFailure,
+  cancelledFailure,
+  type Failure,
+  sandboxFailure,
+  TaskFailure,
+  type ExceededQuota
+} from '../failures.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { dumpBytesOfUser, processFile } from '../processes.ts'
+import { userCoreLimitBytes, processFile } from '../processes.ts'
 import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import { abortable, askPodman, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
+import {
+  abortable,
+  libpodRequest,
+  engineGone,
+  type EngineInfo,
+  engineIsGone,
+  killProcesses,
+  statusOf
+} from './engine.ts'
 import type { ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'
@@ -66,21 +81,21 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
   let watch: RunWatch | undefined
   try {
     const { ended } = await bounds.sockets.around(container.id, limits.memoryMiB * 1024 * 1024, async () => {
-      output = await started(attachOutput(container, logs, () => running.lookAtMemory()))
-      if (engine.name === 'podman' && engine.rootless) await forbidDumps(container)
+      output = await started(attachOutput(container, logs, () => running.pollOomKills()))
+      if (engine.name === 'podman' && engine.rootless) await disableCoreDumps(container)
       await bounds.beforeStart?.(container)
       await started(container.start())
       return output
     })
     watch = new RunWatch(bounds, running)
     bounds.onStart?.(async () => {
-      running.lookAtMemory()
+      running.pollOomKills()
       await running.readUsage()
       return { ...running.peak, oomKilled: await running.ranOutOfMemory }
     })
     // a short-lived container exits before the first poll
     void running.readUsage()
-    const fenced = running.fence()
+    const firewallInstalled = running.fence()
     const end = await Promise.race([container.wait() as Promise<{ StatusCode: number }>, watch.lost])
     if (end === undefined) throw new TaskFailure(engineGone())
     const wallMs = watch.ranMs
@@ -91,8 +106,8 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
     const missing = missingProgram(end.StatusCode, logs)
     if (missing !== undefined) throw new ProgramMissing(missing, wallMs)
     const { cpuMs, peakBytes } = running.peak
-    const unfenced = await fenced
-    const stopped = watch.stopped ?? (end.StatusCode === 137 ? unfenced : undefined)
+    const firewallFailure = await firewallInstalled
+    const stopped = watch.stopped ?? (end.StatusCode === 137 ? firewallFailure : undefined)
     const isFull = peakBytes >= limits.memoryMiB * 1024 * 1024 * 0.98
     return {
       exitCode: end.StatusCode,
@@ -111,19 +126,19 @@ export async function runContainer(container: Docker.Container, bounds: RunBound
   }
 }
 
-const COMMAND_MS = 10_000
+const COMMAND_TIMEOUT_MS = 10_000
 
 /**
  * Disables core dumps, since rootless Podman may silently drop rlimits. The host's crash handler would write an app's
  * whole address space, including gigabytes of untouched pages, and keep it after the task.
  * @param container must be attached, so that PID 1 exists and is waiting to start
  */
-async function forbidDumps(container: Docker.Container): Promise<void> {
+async function disableCoreDumps(container: Docker.Container): Promise<void> {
   const { Pid } = (await container.inspect()).State
   // the pid is meaningless here if the engine runs in a VM
   if ((await processFile(Pid, 'mountinfo'))?.includes(container.id) !== true) return
-  const args = [`--pid=${Pid}`, `--core=${dumpBytesOfUser()}`]
-  await promisify(execFile)('prlimit', args, { timeout: COMMAND_MS }).catch((error: unknown) => {
+  const args = [`--pid=${Pid}`, `--core=${userCoreLimitBytes()}`]
+  await promisify(execFile)('prlimit', args, { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {
     throw new TaskFailure(sandboxFailure(`it needs prlimit of the package "util-linux": ${errorMessage(error)}`))
   })
 }
@@ -160,14 +175,14 @@ async function setCores(container: Docker.Container, engine: EngineInfo['name'],
     return
   }
   const cpu = { quota: Math.round((nanoCpus(cores) / 1e9) * PERIOD_US), period: PERIOD_US }
-  await askPodman(container, 'POST', `containers/${container.id}/update`, { cpu })
+  await libpodRequest(container, 'POST', `containers/${container.id}/update`, { cpu })
 }
 
 /** CPU shares vary slightly with the number of tasks; that does not justify discarding a task's work. */
 const CORES_TOLERANCE = 1.25
-const END_KNOWN_MS = 10_000
+const EXIT_TIMEOUT_MS = 10_000
 /** Kept short, because a live container that failed to pause keeps running meanwhile. */
-const JUST_ENDED_MS = 1000
+const PAUSE_EXIT_TIMEOUT_MS = 1000
 
 /** A running container, measured through cgroup and proc files. */
 class RunningContainer implements Watched {
@@ -177,16 +192,16 @@ class RunningContainer implements Watched {
   readonly #deleted: DeletedFiles
   #firstProcess: number | undefined
   /** the limit last requested from the engine */
-  #askedCores: number
-  #heldCores: number
+  #requestedCores: number
+  #appliedCores: number
   peak = { cpuMs: 0, peakBytes: 0 }
-  /** as observed by `lookAtMemory` */
+  /** as observed by `pollOomKills` */
   ranOutOfMemory = Promise.resolve(false)
 
   constructor(container: Docker.Container, bounds: RunBounds) {
     this.#container = container
     this.#bounds = bounds
-    this.#askedCores = this.#heldCores = bounds.madeCores
+    this.#requestedCores = this.#appliedCores = bounds.madeCores
     this.folder = bounds.area.path
     this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
   }
@@ -196,8 +211,8 @@ class RunningContainer implements Watched {
   }
 
   async check(): Promise<Failure | undefined> {
-    const full = await this.#fullness().catch(() => undefined)
-    return full === undefined ? undefined : areaFull(full, this.#bounds.limits)
+    const full = await this.#exceededQuota().catch(() => undefined)
+    return full === undefined ? undefined : resultQuotaFailure(full, this.#bounds.limits)
   }
 
   async readUsage(): Promise<void> {
@@ -214,9 +229,9 @@ class RunningContainer implements Watched {
   }
 
   /** Podman before 5 does not report OOM kills, so read them from the cgroup while it exists. */
-  lookAtMemory(): void {
-    const looks = [this.ranOutOfMemory, this.#bounds.usage.ranOutOfMemory(this.#container.id)]
-    this.ranOutOfMemory = Promise.all(looks).then(found => found.includes(true))
+  pollOomKills(): void {
+    const checks = [this.ranOutOfMemory, this.#bounds.usage.ranOutOfMemory(this.#container.id)]
+    this.ranOutOfMemory = Promise.all(checks).then(found => found.includes(true))
   }
 
   /** Installs the firewall. On error, kills the container and returns the failure. */
@@ -233,11 +248,11 @@ class RunningContainer implements Watched {
 
   /** The engine learns of an exit later than the kernel, and /proc may hide the process from this node. */
   async #hasEnded(): Promise<boolean> {
-    // `ns/net` is unsuitable; see `markByIds`
+    // `ns/net` is unsuitable; see `markByNsPids`
     if (existsSync(`/proc/${this.#firstProcess ?? 0}/net/dev`)) return false
     // a process whose main thread alone has exited looks the same
     await killProcesses(this.#container)
-    return await this.#endsWithin(END_KNOWN_MS)
+    return await this.#endsWithin(EXIT_TIMEOUT_MS)
   }
 
   async #endsWithin(ms: number): Promise<boolean> {
@@ -249,26 +264,26 @@ class RunningContainer implements Watched {
 
   /** Applies the current CPU limit. Not every runtime supports that; a task left far above it is cancelled. */
   async limitCores(): Promise<Failure | undefined> {
-    this.lookAtMemory()
+    this.pollOomKills()
     await this.readUsage()
     const { engine } = this.#bounds
     const cores = this.#bounds.cores()
-    if (cores === this.#askedCores) return undefined
-    this.#askedCores = cores
+    if (cores === this.#requestedCores) return undefined
+    this.#requestedCores = cores
     try {
       await setCores(this.#container, engine.name, cores)
-      this.#heldCores = cores
+      this.#appliedCores = cores
       return undefined
     } catch {
       // without cgroups, a replacement container would not be limited either
-      return this.#heldCores <= cores * CORES_TOLERANCE || !engine.limitsMemory ? undefined : cancelledFailure()
+      return this.#appliedCores <= cores * CORES_TOLERANCE || !engine.limitsMemory ? undefined : cancelledFailure()
     }
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
     await (isPaused ? this.#container.pause() : this.#container.unpause()).catch(async (error: unknown) => {
       // pausing also fails for a container that has just finished
-      if (!(await this.#endsWithin(JUST_ENDED_MS))) throw error
+      if (!(await this.#endsWithin(PAUSE_EXIT_TIMEOUT_MS))) throw error
     })
   }
 
@@ -277,11 +292,11 @@ class RunningContainer implements Watched {
     await Promise.allSettled([killProcesses(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
   }
 
-  async #fullness(): Promise<Full | undefined> {
+  async #exceededQuota(): Promise<ExceededQuota | undefined> {
     const full = await this.#bounds.area.fullness()
     // only root can list a container's open files
     if (full !== undefined || process.getuid?.() !== 0) return full
-    return (await this.#deleted.areTooMany(() => this.#findProcess())) ? 'bytes' : undefined
+    return (await this.#deleted.exceedQuota(() => this.#findProcess())) ? 'bytes' : undefined
   }
 
   async #findProcess(): Promise<number> {
@@ -293,7 +308,7 @@ class RunningContainer implements Watched {
 export const INIT_FAILURE = /^(?:\[FATAL tini \(\d+\)\]|ERROR \(catatonit:\d+\): failed to) (exec [^\n]*)\n$/
 
 /** Timeout for draining output after the container exits. */
-const LAST_OUTPUT_MS = 5000
+const DRAIN_TIMEOUT_MS = 5000
 
 interface Output {
   readonly ended: () => Promise<void>
@@ -306,14 +321,14 @@ async function attachOutput(container: Docker.Container, logs: LogCapture, onEnd
   const demux = new Demux((name, bytes) => logs.add(name, bytes))
   stream.on('data', (bytes: Buffer) => {
     demux.push(bytes)
-    logs.slowDown(stream)
+    logs.throttle(stream)
   })
   stream.once('end', onEnd)
   // An engine that dies breaks the stream. The wait for the container reports that.
   stream.on('error', () => undefined)
   return {
     ended: async () =>
-      await finished(stream, { writable: false, signal: deadline(LAST_OUTPUT_MS) }).catch(() => undefined),
+      await finished(stream, { writable: false, signal: deadline(DRAIN_TIMEOUT_MS) }).catch(() => undefined),
     close: () => stream.destroy()
   }
 }

@@ -15,12 +15,12 @@ import { programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, runProgram } from '../programs/program-run.ts'
 import type { ResultAreas } from '../result-area.ts'
 import { detectIsolation } from '../sandbox/isolation.ts'
-import { type AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
+import { type AppDirCache, createTaskDirs, type TaskDirs } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
 import { CONTAINER_GROUP, directCommand } from './direct-sandbox.ts'
-import { FolderImageStore } from './folder-image-store.ts'
-import { IMAGES_FOLDER } from './folders.ts'
+import { DirectoryImageStore } from './folder-image-store.ts'
+import { UNPACKED_IMAGES_DIR } from './folders.ts'
 import { unpackedAppDir } from './image-app-dir.ts'
 import type { ReadyImage } from './image-store.ts'
 import { TaskImages } from './task-images.ts'
@@ -29,7 +29,7 @@ import { failureOf } from './engine.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 
 const run = promisify(execFile)
-const COMMAND_MS = 10_000
+const COMMAND_TIMEOUT_MS = 10_000
 
 interface DirectOptions {
   readonly scratchDir: string
@@ -46,7 +46,7 @@ interface DirectOptions {
 
 interface Start {
   readonly container: ContainerTask
-  readonly folders: TaskFolders & { readonly overlay: AppOverlay }
+  readonly folders: TaskDirs & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   readonly gpus: readonly GpuDevice[]
   /** see `RunWatch` */
@@ -58,16 +58,16 @@ export class DirectContainers {
   readonly images: TaskImages
   readonly areas: ResultAreas
   readonly #options: DirectOptions
-  readonly #shared: SharedFolder
-  readonly #store: FolderImageStore
-  readonly #apps: AppFolders
+  readonly #shared: SharedDir
+  readonly #store: DirectoryImageStore
+  readonly #apps: AppDirCache
   readonly #groups: ControlGroups | undefined
 
   private constructor(
     options: DirectOptions,
     parts: {
-      shared: SharedFolder
-      store: FolderImageStore
+      shared: SharedDir
+      store: DirectoryImageStore
       images: TaskImages
       areas: ResultAreas
       groups: ControlGroups | undefined
@@ -92,12 +92,12 @@ export class DirectContainers {
         { remedy: 'see "nightshift doctor", or install Docker or Podman' }
       )
     await mkdir(scratchDir, { recursive: true, mode: 0o700 })
-    const shared = await openSharedFolder(scratchDir)
+    const shared = await openSharedDir(scratchDir)
     try {
       // kills a crashed node's apps, which must happen before their directories are removed
       const groups = await ControlGroups.open()
       const areas = await openScratch(shared.path, OWNER, isRoot ? OWNER.gid : undefined)
-      const store = await FolderImageStore.open(join(shared.path, IMAGES_FOLDER))
+      const store = await DirectoryImageStore.open(join(shared.path, UNPACKED_IMAGES_DIR))
       return new DirectContainers(options, {
         shared,
         store,
@@ -135,7 +135,7 @@ export class DirectContainers {
     const cachePath = (path: string): string => join(this.#shared.path, relative(this.#options.scratchDir, path))
     const overlay = await planAppOverlay(task, await unpackedAppDir(image.id), io)
     const services = { inputs, apps: this.#apps, areas: this.areas, cachePath }
-    const folders = { ...(await taskFolders(task, services, io.signal)), overlay }
+    const folders = { ...(await createTaskDirs(task, services, io.signal)), overlay }
     const { slots } = this.#options
     try {
       const release = await slots.acquire({ signal: io.signal })
@@ -224,7 +224,7 @@ const OWNER = isRoot
   : { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
 /** The directory holding all container mounts, at a path that the container user can traverse. */
-interface SharedFolder {
+interface SharedDir {
   readonly path: string
   readonly close: () => Promise<void>
 }
@@ -235,7 +235,7 @@ const SHARED_PATHS = '/run/nightshift-containers'
  * A root node's data directory is private, but its containers run as another user. So the scratch directory is
  * bind-mounted at a second path that only the container group can traverse.
  */
-async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
+async function openSharedDir(scratchDir: string): Promise<SharedDir> {
   if (!isRoot) return { path: scratchDir, close: () => Promise.resolve() }
   await mkdir(SHARED_PATHS, { recursive: true, mode: 0o710 })
   // the process list reveals these paths to all local users
@@ -246,7 +246,7 @@ async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
   const path = join(SHARED_PATHS, `${processMark() ?? `${process.pid}-0`}.${++opened}`)
   await mkdir(path, { mode: 0o711 })
   try {
-    await run('mount', ['--bind', scratchDir, path], { timeout: COMMAND_MS })
+    await run('mount', ['--bind', scratchDir, path], { timeout: COMMAND_TIMEOUT_MS })
   } catch (error) {
     await rmdir(path)
     throw new NightshiftError('NS_E_PLATFORM', `cannot mount the container scratch directory: ${errorMessage(error)}`, {
@@ -257,7 +257,7 @@ async function openSharedFolder(scratchDir: string): Promise<SharedFolder> {
 }
 
 async function unmount(path: string): Promise<void> {
-  await run('umount', ['--lazy', '--recursive', path], { timeout: COMMAND_MS }).catch(() => undefined)
+  await run('umount', ['--lazy', '--recursive', path], { timeout: COMMAND_TIMEOUT_MS }).catch(() => undefined)
   // not recursive, so nothing is deleted if the unmount failed
   await rmdir(path).catch(() => undefined)
 }

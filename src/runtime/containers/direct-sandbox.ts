@@ -11,10 +11,10 @@ import {
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
-import type { TaskFolders } from '../task-folders.ts'
+import type { TaskDirs } from '../task-folders.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
-import { SHM_BYTES, TERMINALS } from './container-spec.ts'
+import { SHM_BYTES, DEV_PTS } from './container-spec.ts'
 import type { ReadyImage } from './image-store.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
@@ -31,7 +31,7 @@ const FILTER = seccompFilter('program')
 
 export interface DirectRun {
   readonly image: ReadyImage
-  readonly folders: Pick<TaskFolders, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
+  readonly folders: Pick<TaskDirs, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
@@ -48,24 +48,24 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const env = { PATH: DEFAULT_PATH, ...image.env, ...folders.env }
   const mounts = overlayMounts(folders.mounts, folders.overlay)
   const features = await bubblewrapFeatures()
-  const memoryFolder = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
+  const tmpfs = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
   const [file = '', ...args] = [
     ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
     ...(await bubblewrapArgs(FILTER)),
     ...(hasNetwork ? ['--share-net'] : []),
     ...['--ro-bind', image.id, '/'],
-    ...(hasNetwork ? ['--ro-bind-try', RESOLVER, RESOLVER] : []),
+    ...(hasNetwork ? ['--ro-bind-try', RESOLV_CONF, RESOLV_CONF] : []),
     ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
     ...DEV_ARGS,
-    ...memoryFolder('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
-    ...['--tmpfs', TERMINALS, '--remount-ro', TERMINALS],
+    ...tmpfs('/dev/shm', Math.min(SHM_BYTES, Math.floor(memory / 2))),
+    ...['--tmpfs', DEV_PTS, '--remount-ro', DEV_PTS],
     ...['--tmpfs', '/extra', '--tmpfs', '/sys', '--ro-bind-try', CPUS, CPUS],
     ...gpuBindArgs(gpus),
     ...(group?.shown ?? []).flatMap(([from, to]) => ['--ro-bind', from, to]),
     ...['--remount-ro', '/sys', '--remount-ro', '/dev', '--tmpfs', '/cache/shared', '--remount-ro', '/cache/shared'],
-    ...image.volumes.flatMap(path => memoryFolder(path, VOLUME_BYTES)),
-    ...memoryFolder('/tmp', tmp),
-    ...memoryFolder('/cache/user', tmp),
+    ...image.volumes.flatMap(path => tmpfs(path, VOLUME_BYTES)),
+    ...tmpfs('/tmp', tmp),
+    ...tmpfs('/cache/user', tmp),
     ...imageAppArgs(image.id, folders.overlay),
     ...mounts.flatMap(({ host, target, writable }) => [writable ? '--bind' : '--ro-bind', host, target]),
     ...['--remount-ro', '/extra', '--remount-ro', APP_DIR, '--chdir', APP_DIR],
@@ -87,7 +87,7 @@ const AS_NOBODY = ['setpriv', '--reuid', NOBODY, '--regid', String(CONTAINER_GRO
 
 const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-const RESOLVER = '/etc/resolv.conf'
+const RESOLV_CONF = '/etc/resolv.conf'
 
 /** Programs read the CPU count here. */
 const CPUS = '/sys/devices/system/cpu'

@@ -7,33 +7,33 @@ import { Limiter } from '../../limits/limiter.ts'
 import { packFiles } from '../images/archive.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
-import { CHECKED_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
+import { DISK_CHECK_INTERVAL_BYTES, isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from '../failures.ts'
 import { engineArchive, type EngineLayer, originalLayers } from './engine-archive.ts'
-import { askPodman, type ContainerEngine, statusOf } from './engine.ts'
+import { libpodRequest, type ContainerEngine, statusOf } from './engine.ts'
 import { flattenImage } from './flatten-image.ts'
-import type { ImageContent, ImageRoom, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
+import type { ImageContent, ImageDiskUsage, ImageStore, CachedTaskImage, ReadyImage } from './image-store.ts'
 
 /** Repository for task images, tagged by config hash. */
 const REPOSITORY = 'localhost/nightshift/image'
 
 /** Podman spools images here, first as sent and then decompressed. */
-const COPIES_FOLDER = '/var/tmp'
+const PODMAN_SPOOL_DIR = '/var/tmp'
 
 /** Annotations interpreted by crun, runc, gVisor, Kata and Podman's bundled hooks. */
-const OBEYED_ANNOTATION = /^(run\.oci|module\.wasm|krun|org\.(systemd|criu)|dev\.gvisor|io\.(kata)?containers)\./
+const RUNTIME_ANNOTATION = /^(run\.oci|module\.wasm|krun|org\.(systemd|criu)|dev\.gvisor|io\.(kata)?containers)\./
 
-interface Coming {
+interface PendingImport {
   readonly unpackedBytes: () => number
   sentBytes: number
   files: number
 }
 
-const NOTHING: ImageRoom = { bytes: 0, files: 0 }
+const NOTHING: ImageDiskUsage = { bytes: 0, files: 0 }
 
 /** Another task loaded the image in the meantime. */
-class IsThere extends Error {}
+class AlreadyLoaded extends Error {}
 
 /** Images in a container engine. */
 export class EngineImageStore implements ImageStore {
@@ -42,13 +42,13 @@ export class EngineImageStore implements ImageStore {
   /** where untrusted images are flattened */
   readonly #scratchDir: string
   /** imports that are running or queued */
-  readonly #coming = new Set<Coming>()
+  readonly #pending = new Set<PendingImport>()
   /** sizes including inodes; engines count only content, so a million empty files would be free */
-  readonly #sizes = new Map<string, ImageRoom>()
+  readonly #sizes = new Map<string, ImageDiskUsage>()
   /** one import per sender completes at a time, because unpacking cannot be cancelled */
-  readonly #turns = new Limiter(1)
+  readonly #senderLocks = new Limiter(1)
   /** per key: importing a differently packed duplicate would leave the first dangling forever */
-  readonly #keyTurns = new Limiter(1)
+  readonly #keyLocks = new Limiter(1)
   /** Docker may already list these, and would unpack them again per container regardless of free space */
   readonly #unpacking = new Set<string>()
   /** rootless Podman keeps an id-mapped copy of an image, made for its first container */
@@ -56,7 +56,7 @@ export class EngineImageStore implements ImageStore {
   /** images that already have that copy */
   readonly #copied = new WeakSet<ReadyImage>()
   /** serializes creations that need a copy, so each checks the space left by the previous one */
-  readonly #copyTurns = new Limiter(1)
+  readonly #copyLock = new Limiter(1)
   /** space reserved for the container being created */
   #copying = NOTHING
 
@@ -77,9 +77,10 @@ export class EngineImageStore implements ImageStore {
    * @throws TaskFailure if the copy does not fit
    */
   async whileCopied<T>(image: ReadyImage, signal: AbortSignal, create: () => Promise<T>): Promise<T> {
-    const copy = (): ImageRoom | undefined => (this.#copied.has(image) && !this.copiesLayers ? undefined : image.copy)
+    const copy = (): ImageDiskUsage | undefined =>
+      this.#copied.has(image) && !this.copiesLayers ? undefined : image.copy
     if (copy() === undefined) return await create()
-    const endTurn = await this.#copyTurns.acquire({ signal })
+    const unlock = await this.#copyLock.acquire({ signal })
     try {
       signal.throwIfAborted()
       this.#copying = copy() ?? NOTHING
@@ -88,8 +89,8 @@ export class EngineImageStore implements ImageStore {
       this.#copied.add(image)
       return made
     } finally {
-      if (endTurn !== undefined) this.#copying = NOTHING
-      endTurn?.()
+      if (unlock !== undefined) this.#copying = NOTHING
+      unlock?.()
     }
   }
 
@@ -101,8 +102,8 @@ export class EngineImageStore implements ImageStore {
   async checkAnnotations({ id }: ReadyImage, reference: string): Promise<void> {
     const { api, info } = this.#engine
     if (info.name !== 'podman' || Number.parseInt(info.version) >= 5) return
-    const { Annotations } = (await askPodman(api, 'GET', `images/${id}/json`)) as { Annotations?: object | null }
-    if (Object.keys(Annotations ?? {}).some(name => OBEYED_ANNOTATION.test(name)))
+    const { Annotations } = (await libpodRequest(api, 'GET', `images/${id}/json`)) as { Annotations?: object | null }
+    if (Object.keys(Annotations ?? {}).some(name => RUNTIME_ANNOTATION.test(name)))
       throw new TaskFailure({
         failureClass: 'transport',
         code: 'IMAGE_REFUSED',
@@ -113,35 +114,35 @@ export class EngineImageStore implements ImageStore {
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const key = image.config.sha256
     const dir = await mkdtemp(join(this.#scratchDir, 'image-'))
-    const coming = { unpackedBytes: content.unpackedBytes, sentBytes: 0, files: 0 }
+    const pending = { unpackedBytes: content.unpackedBytes, sentBytes: 0, files: 0 }
     const ended = new AbortController()
-    let turn: Promise<() => void> | undefined
-    const takeTurn = async (): Promise<void> => {
-      await (turn ??= this.#takeTurn(content.from, key, AbortSignal.any([signal, ended.signal])))
+    let lock: Promise<() => void> | undefined
+    const acquireLocks = async (): Promise<void> => {
+      await (lock ??= this.#acquireLocks(content.from, key, AbortSignal.any([signal, ended.signal])))
     }
-    this.#coming.add(coming)
+    this.#pending.add(pending)
     try {
       let layers: AsyncIterable<EngineLayer> | Iterable<EngineLayer>
       if (content.isTrusted) layers = originalLayers(image, content)
       else {
         const files = await this.#download(image, content, dir, signal)
-        await takeTurn()
+        await acquireLocks()
         const { path, size, diffId, entries } = await flattenImage(files, content, dir, signal)
-        coming.files = entries
+        pending.files = entries
         layers = [{ size, diffId, data: readLazily(path) }]
       }
-      await this.#import(image, content.config, this.#admitted(layers, coming, takeTurn), signal)
-      this.#sizes.set(key, { bytes: content.unpackedBytes(), files: coming.files })
+      await this.#import(image, content.config, this.#admitted(layers, pending, acquireLocks), signal)
+      this.#sizes.set(key, { bytes: content.unpackedBytes(), files: pending.files })
     } catch (error) {
-      if (error instanceof IsThere) return
+      if (error instanceof AlreadyLoaded) return
       signal.throwIfAborted()
       throw error
     } finally {
-      this.#coming.delete(coming)
+      this.#pending.delete(pending)
       // the engine may fail while the archive is waiting for the locks
       ended.abort()
-      const endTurn = await turn?.catch(() => undefined)
-      endTurn?.()
+      const unlock = await lock?.catch(() => undefined)
+      unlock?.()
       await removeTree(dir)
     }
   }
@@ -161,7 +162,7 @@ export class EngineImageStore implements ImageStore {
   /** Checks the engine's disk, which need not be the node's, while the engine spools the layers to it. */
   async *#admitted(
     layers: AsyncIterable<EngineLayer> | Iterable<EngineLayer>,
-    coming: Coming,
+    pending: PendingImport,
     beforeEnd: () => Promise<void>
   ): AsyncGenerator<EngineLayer> {
     const admit = async (): Promise<void> => await this.#admit()
@@ -169,9 +170,9 @@ export class EngineImageStore implements ImageStore {
       let unchecked = 0
       for await (const bytes of data) {
         yield bytes
-        coming.sentBytes += bytes.byteLength
+        pending.sentBytes += bytes.byteLength
         unchecked += bytes.byteLength
-        if (unchecked < CHECKED_BYTES) continue
+        if (unchecked < DISK_CHECK_INTERVAL_BYTES) continue
         unchecked = 0
         await admit()
       }
@@ -192,17 +193,17 @@ export class EngineImageStore implements ImageStore {
     const key = image.config.sha256
     const target = { name: `${REPOSITORY}:${key}`, architecture: this.#engine.info.architecture }
     const { stream, done } = packFiles(engineArchive(image, target, config, layers))
-    const answer = this.#send(stream as unknown as AsyncIterable<Uint8Array>)
+    const response = this.#send(stream as unknown as AsyncIterable<Uint8Array>)
     const cancel = (): void => stream.destroy()
     signal.addEventListener('abort', cancel, { once: true })
     const packed = done.finally(() => signal.removeEventListener('abort', cancel))
     let isWhole = false
     try {
-      await Promise.all([packed.then(() => (isWhole = true)), answer])
+      await Promise.all([packed.then(() => (isWhole = true)), response])
     } catch (error) {
       cancel()
       // keep the disk reservation until the response: Podman copies a truncated archive too
-      await answer.catch(() => undefined)
+      await response.catch(() => undefined)
       // Docker may keep an image that it could not unpack
       if (isWhole) await this.remove(key).catch(() => undefined)
       throw error
@@ -229,16 +230,16 @@ export class EngineImageStore implements ImageStore {
 
   /**
    * Acquires the import locks and returns their release function. Never wait for a peer while holding them.
-   * @throws `IsThere`
+   * @throws `AlreadyLoaded`
    */
-  async #takeTurn(from: string, key: string, signal: AbortSignal): Promise<() => void> {
+  async #acquireLocks(from: string, key: string, signal: AbortSignal): Promise<() => void> {
     const ends = [
-      await this.#turns.acquire({ scope: from, signal }),
-      await this.#keyTurns.acquire({ scope: key, signal })
+      await this.#senderLocks.acquire({ scope: from, signal }),
+      await this.#keyLocks.acquire({ scope: key, signal })
     ]
     const end = (): void => ends.forEach(end => end?.())
     try {
-      if ((await this.find(key)) !== undefined) throw new IsThere()
+      if ((await this.find(key)) !== undefined) throw new AlreadyLoaded()
       signal.throwIfAborted()
     } catch (error) {
       end()
@@ -256,22 +257,22 @@ export class EngineImageStore implements ImageStore {
     const { name, dataDir, containerdDir } = this.#engine.info
     let { bytes: kept, files: keptFiles } = this.#copying
     let copied = 0
-    for (const { unpackedBytes, sentBytes, files } of this.#coming) {
+    for (const { unpackedBytes, sentBytes, files } of this.#pending) {
       keptFiles += files
       kept += unpackedBytes()
       if (name === 'podman') copied += Math.max(sentBytes, unpackedBytes())
     }
-    const looks = [
+    const checks = [
       isDiskLow(dataDir, kept + copied, keptFiles),
       ...(containerdDir === undefined ? [] : [isDiskLow(containerdDir, kept, keptFiles)]),
-      ...(copied > 0 ? [isDiskLow(COPIES_FOLDER, copied)] : [])
+      ...(copied > 0 ? [isDiskLow(PODMAN_SPOOL_DIR, copied)] : [])
     ]
     // the check fails for an engine in a VM, whose disk is not visible here
-    const areLow = await Promise.all(looks.map(async look => await look.catch(() => false)))
+    const areLow = await Promise.all(checks.map(async check => await check.catch(() => false)))
     if (areLow.includes(true)) throw new TaskFailure(diskFull(Math.floor(RESERVE_BYTES / 1024 ** 2)))
   }
 
-  async list(): Promise<readonly KeptImage[]> {
+  async list(): Promise<readonly CachedTaskImage[]> {
     const listed = await this.#engine.api.listImages({ filters: JSON.stringify({ reference: [REPOSITORY] }) })
     const copies = this.#keepsCopy ? 2 : 1
     return listed.flatMap(({ RepoTags, Size, Created }) =>

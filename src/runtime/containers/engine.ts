@@ -10,7 +10,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
-import { hasThreads, isAlive, markByIds, processFile, signalProcess } from '../processes.ts'
+import { hasThreads, isAlive, markByNsPids, processFile, signalProcess } from '../processes.ts'
 
 /** Properties of an engine that change how containers are created. */
 export interface EngineInfo {
@@ -44,10 +44,10 @@ export interface ContainerEngine {
   readonly isOpenGvisor: (runtime: string | undefined) => boolean
 }
 
-const ANSWER_MS = 10_000
+const CONNECT_TIMEOUT_MS = 10_000
 
 /** The fields we use from the `/info` response. */
-interface InfoAnswer {
+interface InfoResponse {
   readonly SecurityOptions?: readonly string[] | null
   /** older Podman reports it only here */
   readonly Rootless?: boolean
@@ -65,10 +65,10 @@ interface InfoAnswer {
 export async function connectEngine(socket: string, signal: AbortSignal): Promise<ContainerEngine> {
   // unset `host`, or dockerode would prefer DOCKER_HOST
   const api = new Docker({ socketPath: socket, host: undefined, protocol: 'http' })
-  const within = deadline(ANSWER_MS, signal)
+  const within = deadline(CONNECT_TIMEOUT_MS, signal)
   try {
     const [info, version] = await Promise.all([
-      abortable(api.info() as Promise<InfoAnswer>, within),
+      abortable(api.info() as Promise<InfoResponse>, within),
       abortable(api.version(), within)
     ])
     const options = info.SecurityOptions ?? []
@@ -103,7 +103,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         architecture: String(version.Arch),
         dataDir: info.DockerRootDir ?? '',
         // rootless Docker runs its own containerd
-        containerdDir: usesContainerd && !rootless ? await containerdFolder() : undefined
+        containerdDir: usesContainerd && !rootless ? await containerdRootDir() : undefined
       }
     }
   } catch (error) {
@@ -115,7 +115,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
 }
 
 /** Reads containerd's root directory, which Docker does not report. */
-export async function containerdFolder(settingsFile = '/etc/containerd/config.toml'): Promise<string> {
+export async function containerdRootDir(settingsFile = '/etc/containerd/config.toml'): Promise<string> {
   // top level only: sections have `root` keys too
   const [top = ''] = (await readFile(settingsFile, 'utf8').catch(() => '')).split(/^[ \t]*\[/m)
   return /^[ \t]*root *= *(["'])(\/.*?)\1/m.exec(top)?.[2] ?? '/var/lib/containerd'
@@ -131,8 +131,9 @@ export function socketCandidates(
   env: NodeJS.ProcessEnv = process.env,
   uid: number = process.getuid?.() ?? 0
 ): readonly string[] {
-  const named = env['DOCKER_HOST']
-  if (named !== undefined && named !== '') return named.startsWith('unix://') ? [named.slice('unix://'.length)] : []
+  const dockerHost = env['DOCKER_HOST']
+  if (dockerHost !== undefined && dockerHost !== '')
+    return dockerHost.startsWith('unix://') ? [dockerHost.slice('unix://'.length)] : []
   const runtimeDir = env['XDG_RUNTIME_DIR'] ?? `/run/user/${uid}`
   return [
     '/var/run/docker.sock',
@@ -143,11 +144,11 @@ export function socketCandidates(
 }
 
 /** HOME or XDG_RUNTIME_DIR may be empty or in /tmp, where another user's socket would receive app secrets. */
-function socketsBelow(folder: string, ...names: readonly string[]): readonly string[] {
+function socketsBelow(dir: string, ...names: readonly string[]): readonly string[] {
   try {
-    const [link, place] = [lstatSync(folder), statSync(folder)]
-    const isOwn = [link, place].every(({ uid }) => uid === 0 || uid === process.getuid?.())
-    return isAbsolute(folder) && isOwn && (place.mode & 0o002) === 0 ? names.map(name => join(folder, name)) : []
+    const [link, target] = [lstatSync(dir), statSync(dir)]
+    const isOwn = [link, target].every(({ uid }) => uid === 0 || uid === process.getuid?.())
+    return isAbsolute(dir) && isOwn && (target.mode & 0o002) === 0 ? names.map(name => join(dir, name)) : []
   } catch {
     // another user could create the missing directory at any time
     return []
@@ -171,7 +172,7 @@ export async function abortable<T>(promise: Promise<T>, signal: AbortSignal): Pr
 }
 
 /** Calls Podman's native libpod API. */
-export async function askPodman(
+export async function libpodRequest(
   by: { readonly modem: unknown },
   method: 'GET' | 'POST',
   path: string,
@@ -250,28 +251,28 @@ export async function createContainer(
 }
 
 /** Process mark of a container's PID 1; undefined if it has exited or this node cannot signal it. */
-export async function firstProcessOf(container: Docker.Container): Promise<string | undefined> {
+export async function containerInitMark(container: Docker.Container): Promise<string | undefined> {
   const pid = (await container.inspect().catch(() => undefined))?.State.Pid ?? 0
   const [, parent = 0] = /\nPPid:\t(\d+)/.exec((await processFile(pid, 'status')) ?? '') ?? []
   // the pid is meaningless here if the engine runs in a VM
   const isHere = (await processFile(parent, 'cmdline'))?.includes(container.id) === true
-  return isHere && signalProcess(pid, 0) ? markByIds(pid) : undefined
+  return isHere && signalProcess(pid, 0) ? markByNsPids(pid) : undefined
 }
 
 /** A paused container does not exit on SIGKILL. */
-const KILLING_MS = 30_000
+const KILL_TIMEOUT_MS = 30_000
 
 /**
  * Kills all of a container's processes. Runtimes kill only PID 1, and skip even that if its main thread has exited, so
  * the container would run indefinitely.
  */
 export async function killProcesses(container: Docker.Container): Promise<void> {
-  const first = await firstProcessOf(container)
-  if (first !== undefined) await endAllProcesses(first, deadline(KILLING_MS)).catch(() => undefined)
+  const first = await containerInitMark(container)
+  if (first !== undefined) await endAllProcesses(first, deadline(KILL_TIMEOUT_MS)).catch(() => undefined)
 }
 
 /** Bounded wait for exit: Podman cannot remove an exiting container, but a paused one may exit only on removal. */
-const ENDING_MS = 1000
+const EXIT_WAIT_MS = 1000
 
 /**
  * Removes a container and its volumes, and waits for all its processes to exit. Idempotent.
@@ -279,11 +280,11 @@ const ENDING_MS = 1000
  */
 export async function removeContainer(engine: ContainerEngine, id: string, signal: AbortSignal): Promise<void> {
   const container = engine.api.getContainer(id)
-  const first = await firstProcessOf(container)
+  const first = await containerInitMark(container)
   const over = new AbortController()
   const ended = first === undefined ? undefined : endAllProcesses(first, over.signal).catch(() => undefined)
   try {
-    if (ended !== undefined) await abortable(container.wait(), deadline(ENDING_MS)).catch(() => undefined)
+    if (ended !== undefined) await abortable(container.wait(), deadline(EXIT_WAIT_MS)).catch(() => undefined)
     await removeFromEngine(container).catch(async () => {
       // engines time out on a slow exit
       await abortable(Promise.allSettled([container.wait()]), signal)
@@ -307,7 +308,7 @@ async function removeFromEngine(container: Docker.Container): Promise<void> {
 }
 
 /** Standalone version of `removeContainer` for all containers with a label. Runs after the node has died. */
-const REMOVE = `
+const CLEANUP_SCRIPT = `
 const [socketPath, filters] = process.argv.slice(1)
 const ask = (method, path, then = () => {}) => {
   let text = ''
@@ -333,7 +334,7 @@ ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text
         const [, parent] = /\\nPPid:.([0-9]+)/.exec(read(Pid, 'status'))
         if (read(parent, 'cmdline').includes(Id)) kill(Pid)
       } catch {}
-      setTimeout(ask, ${ENDING_MS}, 'DELETE', '/containers/' + Id + '?force=1&v=1')
+      setTimeout(ask, ${EXIT_WAIT_MS}, 'DELETE', '/containers/' + Id + '?force=1&v=1')
     })
 })`
 
@@ -345,11 +346,15 @@ ask('GET', '/containers/json?all=1&filters=' + encodeURIComponent(filters), text
  */
 export function guardContainers(socket: string, mark: string): () => void {
   const filters = JSON.stringify({ label: [`${LABEL.process}=${mark}`] })
-  const child = spawn('/bin/sh', ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', REMOVE, socket, filters], {
-    stdio: ['pipe', 'ignore', 'ignore'],
-    // must survive signals to the node's process group, such as Ctrl-C
-    detached: true
-  })
+  const child = spawn(
+    '/bin/sh',
+    ['-c', 'read end; exec "$@"', 'sh', process.execPath, '-e', CLEANUP_SCRIPT, socket, filters],
+    {
+      stdio: ['pipe', 'ignore', 'ignore'],
+      // must survive signals to the node's process group, such as Ctrl-C
+      detached: true
+    }
+  )
   // without the watchdog, the next node start cleans up
   child.on('error', () => undefined)
   child.unref()

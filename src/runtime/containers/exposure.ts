@@ -4,7 +4,7 @@ import type { Exposure } from '../../model/task.ts'
  * Containers can cause unaccounted, unkillable kernel work: many inotify watches on one file saturate all cores.
  * Seccomp cannot tell this denial of service from normal use, so the owner must opt in.
  */
-export const NOT_OPENED: Exposure = {
+export const CONTAINERS_NOT_OPTED_IN: Exposure = {
   text: 'a hostile container can freeze the machine, and its owner has not agreed to that risk',
   remedy:
     'start the node with --containers-of-others, if its machine can be reset without loss ' +
@@ -12,7 +12,7 @@ export const NOT_OPENED: Exposure = {
 }
 
 /** Docker eventually kills any container. Under Podman the node must do it; see `killProcesses`. */
-export const OUT_OF_REACH: Exposure = {
+export const CONTAINERS_UNKILLABLE: Exposure = {
   text: "the node cannot kill the processes of Podman's containers here, so one could outlive its task",
   remedy: 'use Docker, or run the node on the same Linux host as Podman, outside of a container'
 }

@@ -5,20 +5,20 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { Limiter } from '../../limits/limiter.ts'
-import { checkNames, ImageTree } from '../images/image-tree.ts'
-import { withNameMemory } from '../images/name-memory.ts'
+import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
+import { withImageMemoryBudget } from '../images/name-memory.ts'
 import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Image } from '../../model/machine.ts'
 import { removeFile, removeTree } from '../../fs/remove-tree.ts'
-import { passableFolder } from '../task-folders.ts'
+import { makeTraversableDir } from '../task-folders.ts'
 import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
-import type { ImageContent, ImageStore, KeptImage, ReadyImage } from './image-store.ts'
+import type { ImageContent, ImageStore, CachedTaskImage, ReadyImage } from './image-store.ts'
 
 const HASH = /^[0-9a-f]{64}$/
 
 /** Image metadata stored next to its files. */
-interface Kept extends ReadyImage {
+interface ImageRecord extends ReadyImage {
   /** the coordinator that sent it */
   readonly from: string
   readonly layers: readonly string[]
@@ -27,7 +27,7 @@ interface Kept extends ReadyImage {
 }
 
 /** In-memory index entry. */
-interface Listed extends KeptImage {
+interface IndexEntry extends CachedTaskImage {
   readonly from: string
   readonly layers: ReadonlySet<string>
 }
@@ -38,17 +38,17 @@ const RECORD = 'image.json'
  * Stores images as directories. Each layer is unpacked once and shared through hard links, which needs no mounts and
  * therefore no privileges.
  */
-export class FolderImageStore implements ImageStore {
+export class DirectoryImageStore implements ImageStore {
   readonly #layers: string
   readonly #images: string
   /** index by key; records can be megabytes each, too large to reread on every request */
-  readonly #listed = new Map<string, Listed>()
+  readonly #index = new Map<string, IndexEntry>()
   /** layers of each image being built */
-  readonly #making = new Set<readonly string[]>()
+  readonly #building = new Set<readonly string[]>()
   /** pending layer extractions, by directory */
   readonly #unpacking = new Map<string, Promise<unknown>>()
-  /** per sender; see `#inTurn` */
-  readonly #turns = new Limiter(1)
+  /** per sender; see `#withSenderLock` */
+  readonly #senderLocks = new Limiter(1)
 
   private constructor(dir: string) {
     this.#layers = join(dir, 'layers')
@@ -56,34 +56,34 @@ export class FolderImageStore implements ImageStore {
   }
 
   /** Removes partial images and layers left by a crash. */
-  static async open(dir: string): Promise<FolderImageStore> {
-    const store = new FolderImageStore(dir)
-    await passableFolder(dir)
+  static async open(dir: string): Promise<DirectoryImageStore> {
+    const store = new DirectoryImageStore(dir)
+    await makeTraversableDir(dir)
     for (const folder of [store.#layers, store.#images]) {
-      await passableFolder(folder)
+      await makeTraversableDir(folder)
       for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
     }
     for (const key of await readdir(store.#images)) {
-      const kept = await store.#read(key)
-      if (kept !== undefined) store.#note(key, kept)
+      const record = await store.#read(key)
+      if (record !== undefined) store.#addToIndex(key, record)
     }
     await store.#removeUnused(await readdir(store.#layers))
     return store
   }
 
   async find(key: string): Promise<ReadyImage | undefined> {
-    const kept = await this.#read(key)
-    return kept === undefined ? undefined : { ...kept, id: join(this.#images, key, 'root') }
+    const record = await this.#read(key)
+    return record === undefined ? undefined : { ...record, id: join(this.#images, key, 'root') }
   }
 
   async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
     const layers = content.diffIds.map(id => id.slice('sha256:'.length))
-    this.#making.add(layers)
+    this.#building.add(layers)
     try {
       await this.#make(image, content, layers, signal)
-      this.#making.delete(layers)
+      this.#building.delete(layers)
     } catch (error) {
-      this.#making.delete(layers)
+      this.#building.delete(layers)
       // otherwise the layers of incomplete images would fill the disk
       await this.#removeUnused(layers)
       throw error
@@ -92,7 +92,7 @@ export class FolderImageStore implements ImageStore {
 
   async #make(image: Image, content: ImageContent, layers: readonly string[], signal: AbortSignal): Promise<void> {
     const { layer, from, sender } = content
-    const given = [...this.#listed.values()].filter(kept => kept.from === sender)
+    const given = [...this.#index.values()].filter(record => record.from === sender)
     let names = 0
     for (const [i, id] of layers.entries()) {
       const part = image.layers[i]
@@ -101,10 +101,11 @@ export class FolderImageStore implements ImageStore {
       const dir = join(this.#layers, id)
       if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, content, signal)
       // proof of possession: knowing a hash must not grant access to a layer cached for someone else
-      else if (!given.some(kept => kept.layers.has(id))) for await (const _ of layer(part, i)) signal.throwIfAborted()
-      checkNames(names)
+      else if (!given.some(record => record.layers.has(id)))
+        for await (const _ of layer(part, i)) signal.throwIfAborted()
+      checkImageEntryCount(names)
     }
-    await this.#inTurn(from, signal, async () => await this.#build(image, content, layers, signal))
+    await this.#withSenderLock(from, signal, async () => await this.#build(image, content, layers, signal))
   }
 
   /**
@@ -112,13 +113,13 @@ export class FolderImageStore implements ImageStore {
    * send any number of images. Never wait for a peer under this lock. Cancelled loads leave the queue immediately so
    * that their configs do not accumulate.
    */
-  async #inTurn<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-    const endTurn = await this.#turns.acquire({ scope: from, signal })
+  async #withSenderLock<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    const unlock = await this.#senderLocks.acquire({ scope: from, signal })
     try {
       signal.throwIfAborted()
       return await work()
     } finally {
-      endTurn?.()
+      unlock?.()
     }
   }
 
@@ -134,7 +135,7 @@ export class FolderImageStore implements ImageStore {
     const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
     try {
       await removeTree(building)
-      await passableFolder(building)
+      await makeTraversableDir(building)
       bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, chargeInode, signal)
       for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
         const file = join(building, 'root', path)
@@ -144,14 +145,14 @@ export class FolderImageStore implements ImageStore {
         // the node's umask could make it unreadable for the container user
         await chmod(file, 0o644)
       }
-      const kept: Kept = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
-      await writeFile(join(building, RECORD), JSON.stringify(kept))
-      const place = join(this.#images, image.config.sha256)
+      const record: ImageRecord = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
+      await writeFile(join(building, RECORD), JSON.stringify(record))
+      const imageDir = join(this.#images, image.config.sha256)
       // another coordinator may have supplied it concurrently
-      if (existsSync(place)) await removeTree(building)
+      if (existsSync(imageDir)) await removeTree(building)
       else {
-        renameSync(building, place)
-        this.#note(image.config.sha256, kept)
+        renameSync(building, imageDir)
+        this.#addToIndex(image.config.sha256, record)
       }
     } catch (error) {
       await removeTree(building)
@@ -167,7 +168,7 @@ export class FolderImageStore implements ImageStore {
     chargeInode: () => void,
     signal: AbortSignal
   ): Promise<number> {
-    return await withNameMemory(signal, async (keep, until) => {
+    return await withImageMemoryBudget(signal, async (keep, until) => {
       const tree = new ImageTree(keep, chargeInode)
       let bytes = 0
       for (const id of layers) {
@@ -177,7 +178,7 @@ export class FolderImageStore implements ImageStore {
         await tree.apply(unpacked, dir, until)
         bytes += unpacked.bytes
       }
-      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.place(path)
+      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.ensureMountPoint(path)
       // the tree costs space per image even when all layers are shared
       return bytes + (await tree.build(root, until))
     })
@@ -188,26 +189,26 @@ export class FolderImageStore implements ImageStore {
     const path = join(this.#images, 'empty')
     await removeTree(path)
     const tree = new ImageTree()
-    for (const point of MOUNT_POINTS) tree.place(point)
+    for (const point of MOUNT_POINTS) tree.ensureMountPoint(point)
     await tree.build(path)
     return path
   }
 
-  list(): Promise<readonly KeptImage[]> {
-    return Promise.resolve([...this.#listed.values()].map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs })))
+  list(): Promise<readonly CachedTaskImage[]> {
+    return Promise.resolve([...this.#index.values()].map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs })))
   }
 
-  #note(key: string, { from, layers, bytes, madeAtMs }: Kept): void {
-    this.#listed.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
+  #addToIndex(key: string, { from, layers, bytes, madeAtMs }: ImageRecord): void {
+    this.#index.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
   }
 
   /** Also removes layers that no other image references. */
   async remove(key: string): Promise<boolean> {
-    const [place, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
+    const [imageDir, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
     // rename atomically, so that no container starts from a half-deleted image
-    if (existsSync(place)) renameSync(place, gone)
-    const layers = this.#listed.get(key)?.layers ?? []
-    this.#listed.delete(key)
+    if (existsSync(imageDir)) renameSync(imageDir, gone)
+    const layers = this.#index.get(key)?.layers ?? []
+    this.#index.delete(key)
     await removeTree(gone)
     await this.#removeUnused(layers)
     return true
@@ -216,8 +217,8 @@ export class FolderImageStore implements ImageStore {
   async #removeUnused(layers: Iterable<string>): Promise<void> {
     for (const id of layers) {
       const dir = join(this.#layers, id)
-      if (!existsSync(dir) || [...this.#listed.values()].some(kept => kept.layers.has(id))) continue
-      if (![...this.#making].some(others => others.includes(id))) await removeTree(dir)
+      if (!existsSync(dir) || [...this.#index.values()].some(record => record.layers.has(id))) continue
+      if (![...this.#building].some(others => others.includes(id))) await removeTree(dir)
     }
   }
 
@@ -234,7 +235,7 @@ export class FolderImageStore implements ImageStore {
     const packed = join(this.#layers, `${randomUUID()}.packed`)
     try {
       await pipeline(Readable.from(data), createWriteStream(packed, { mode: 0o600 }), { signal })
-      return await this.#inTurn(from, signal, async () => {
+      return await this.#withSenderLock(from, signal, async () => {
         while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
         if (hasLayer(dir)) return 0
         const unpacked = unpackLayer(packed, dir, signal, { chargeInode })
@@ -247,9 +248,9 @@ export class FolderImageStore implements ImageStore {
     }
   }
 
-  async #read(key: string): Promise<Kept | undefined> {
+  async #read(key: string): Promise<ImageRecord | undefined> {
     try {
-      return JSON.parse(await readFile(join(this.#images, key, RECORD), 'utf8')) as Kept
+      return JSON.parse(await readFile(join(this.#images, key, RECORD), 'utf8')) as ImageRecord
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
       throw error

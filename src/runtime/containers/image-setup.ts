@@ -34,7 +34,7 @@ export const NETWORK_FILES = {
   'etc/resolv.conf': ''
 }
 
-const VOLUME_CHARS = 255
+const MAX_VOLUME_CHARS = 255
 
 /** Extracts variables and volumes from an image config, dropping invalid entries. */
 export function settingsOf(config: Uint8Array): { env: Variables; volumes: readonly string[] } {
@@ -54,12 +54,12 @@ export function settingsOf(config: Uint8Array): { env: Variables; volumes: reado
   }
 }
 
-const PATH_FOLDERS = 32
+const MAX_PATH_ENTRIES = 32
 
 /** Truncates PATH: the engine searches it before the container is killable, and symlinks can slow each lookup. */
 export function withShortPath(env: Variables): Variables {
   const path = env['PATH']
-  return path === undefined ? env : { ...env, PATH: path.split(':', PATH_FOLDERS).join(':') }
+  return path === undefined ? env : { ...env, PATH: path.split(':', MAX_PATH_ENTRIES).join(':') }
 }
 
 /**
@@ -71,7 +71,7 @@ function isVolume(path: string): boolean {
   return (
     /^\/[^\0]+$/s.test(path) &&
     names.length > 0 &&
-    path.length <= VOLUME_CHARS &&
+    path.length <= MAX_VOLUME_CHARS &&
     // `.wh.` marks a whiteout
     !names.some(name => name === '.' || name === '..' || name.startsWith('.wh.')) &&
     !MOUNT_POINTS.some(point => `${names.join('/')}/`.startsWith(`${point}/`))

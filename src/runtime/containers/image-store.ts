@@ -1,8 +1,8 @@
-import type { KeepName } from '../images/name-memory.ts'
+import type { ChargeImageEntry } from '../images/name-memory.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
 /** Disk usage in bytes and inodes. */
-export interface ImageRoom {
+export interface ImageDiskUsage {
   readonly bytes: number
   readonly files: number
 }
@@ -16,12 +16,12 @@ export interface ReadyImage {
   /** label names, which containers inherit */
   readonly labels?: readonly string[]
   /** space the engine needs to copy it when creating a container */
-  readonly copy?: ImageRoom | undefined
+  readonly copy?: ImageDiskUsage | undefined
   readonly env?: Readonly<Record<string, string>>
 }
 
 /** A cached task image. */
-export interface KeptImage {
+export interface CachedTaskImage {
   /** hash of its config */
   readonly key: string
   readonly bytes: number
@@ -44,7 +44,7 @@ export interface ImageContent {
   /** counts one file or directory towards the size limit; throws NS_E_TOO_LARGE past it */
   readonly chargeInode: () => void
   /** accounts for paths held in memory during the load */
-  readonly keep: KeepName
+  readonly keep: ChargeImageEntry
 }
 
 /** Image storage, backed by a container engine or by directories. */
@@ -53,7 +53,7 @@ export interface ImageStore {
   readonly copiesLayers?: boolean
   find: (key: string) => Promise<ReadyImage | undefined>
   load: (image: Image, content: ImageContent, signal: AbortSignal) => Promise<void>
-  list: () => Promise<readonly KeptImage[]>
+  list: () => Promise<readonly CachedTaskImage[]>
   /** Hides the image from `find` immediately. Returns false if a container is using it. */
   remove: (key: string) => Promise<boolean>
 }

@@ -3,7 +3,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
 import { ContainerExecutor } from './container-executor.ts'
-import { SCRATCH_FOLDER } from './folders.ts'
+import { CONTAINER_SCRATCH_DIR } from './folders.ts'
 import type { GpuPool } from '../gpus/pool.ts'
 
 /** The machine owner's container settings. */
@@ -31,12 +31,12 @@ export const NO_CONTAINERS: ContainerOptions = { enabled: false, rules: DEFAULT_
  */
 export function withinDisk(options: ContainerOptions, owner: OwnerRules | undefined): ContainerOptions {
   if (owner === undefined) return options
-  const room = owner.diskGib * 1024 ** 3
+  const diskLimit = owner.diskGib * 1024 ** 3
   const { quotaBytes, maxBytes } = options.rules
-  const rules = { ...options.rules, maxBytes: Math.min(maxBytes, room) }
+  const rules = { ...options.rules, maxBytes: Math.min(maxBytes, diskLimit) }
   if (quotaBytes === DEFAULT_IMAGE_RULES.quotaBytes)
-    return { ...options, rules: { ...rules, quotaBytes: Math.min(quotaBytes, room / 2) } }
-  if (quotaBytes <= room) return { ...options, rules }
+    return { ...options, rules: { ...rules, quotaBytes: Math.min(quotaBytes, diskLimit / 2) } }
+  if (quotaBytes <= diskLimit) return { ...options, rules }
   throw new NightshiftError(
     'NS_E_CONFIG',
     `the settings "--image-quota" (${quotaBytes / 1024 ** 3}) and "diskGib" ` +
@@ -71,7 +71,7 @@ export function createContainerExecutor(
     ...options,
     ...host,
     imageNames: () => mergeLists(host.imageNames?.(), options.names),
-    scratchDir: join(dataDir, SCRATCH_FOLDER),
+    scratchDir: join(dataDir, CONTAINER_SCRATCH_DIR),
     cores,
     coresPerSlot: host.coresPerSlot ?? cores / host.slots,
     log: message => log.info({}, message)

@@ -62,7 +62,7 @@ async function removeImage(engine: ContainerEngine, name: string): Promise<void>
 }
 
 /** Removes the images of self-tests whose node was killed. */
-export async function removeLeftSelfTests(engine: ContainerEngine): Promise<void> {
+export async function removeStaleSelfTestImages(engine: ContainerEngine): Promise<void> {
   const images = await engine.api.listImages({ filters: JSON.stringify({ reference: [REPOSITORY] }) })
   for (const tag of images.flatMap(({ RepoTags }) => RepoTags ?? [])) {
     const mark = tag.slice(tag.lastIndexOf(':') + 1).split('.')[0] ?? ''

@@ -20,7 +20,7 @@ export class SocketLimits {
     this.#isNeeded = cgroupVersion === 1
   }
 
-  get hold(): boolean {
+  get isEnforced(): boolean {
     return !this.#isNeeded || this.#canBeSet === true
   }
 
@@ -35,7 +35,7 @@ export class SocketLimits {
         this.#canBeSet = false
       })
       const started = await start()
-      this.#canBeSet ??= await isTaken(group, bytes)
+      this.#canBeSet ??= await isAdopted(group, bytes)
       return started
     } finally {
       // fails while the container is in the cgroup; the engine then removes it later
@@ -52,7 +52,7 @@ async function limitSockets(group: string, bytes: number): Promise<void> {
 }
 
 /** Whether the engine adopted the cgroup: it set its limit there, or removed it after a short-lived container. */
-async function isTaken(group: string, bytes: number): Promise<boolean> {
+async function isAdopted(group: string, bytes: number): Promise<boolean> {
   const limit = await readFile(join(group, 'memory.limit_in_bytes'), 'utf8').catch(() => String(bytes))
   return Number(limit) === bytes
 }

@@ -3,14 +3,14 @@ import { Limiter } from '../../limits/limiter.ts'
 import { DocumentRates } from '../../util/document-rates.ts'
 import { tooLarge, verifiedLayer } from '../images/layers.ts'
 import { MAX_DOCUMENT_BYTES, parseConfig } from '../images/manifests.ts'
-import { type KeepName, withNameMemory } from '../images/name-memory.ts'
+import { type ChargeImageEntry, withImageMemoryBudget } from '../images/name-memory.ts'
 import { formatReference, type ImageReference, parseReference } from '../images/references.ts'
 import { readAll, RegistryClient } from '../images/registry.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
 import { type ImageRules, nameRefusal, type OwnerRules } from '../../model/owner-rules.ts'
 import type { TaskIo } from '../../model/task.ts'
-import { GivenContent } from '../../storage/given-content.ts'
+import { ContentProvenance } from '../../storage/given-content.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { isDiskLow, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
@@ -20,15 +20,15 @@ import type { ImageContent, ImageStore, ReadyImage } from './image-store.ts'
 
 /** Disk overhead per file or directory. */
 const INODE_BYTES = 4096
-const MOST_CONFIRMED = 1000
+const MAX_CONFIRMED = 1000
 /** Applies regardless of size: each image's settings stay in memory, and every load scans all images. */
-const MOST_KEPT = 256
+const MAX_CACHED_IMAGES = 256
 
 /** Over-quota images stay this long after their last task, in case the job sends another. */
-const UNUSED_MS = 60_000
+const EVICTION_GRACE_MS = 60_000
 
 /** Interval between free space checks while unpacking. */
-const DISK_MS = 50
+const DISK_POLL_MS = 50
 
 type PartSource = NonNullable<TaskIo['imagePart']>
 type Origin = Pick<ImageContent, 'from' | 'sender' | 'isTrusted'>
@@ -52,18 +52,18 @@ export class TaskImages {
   readonly #log: (message: string) => void
   readonly #loading = new Map<string, SharedLoad<ReadyImage>>()
   readonly #ready = new Map<string, ReadyImage>()
-  readonly #users = new Map<string, number>()
+  readonly #refCounts = new Map<string, number>()
   /** name and id pairs confirmed by their registry */
-  readonly #confirmed = new BoundedMap<string, true>(MOST_CONFIRMED)
-  readonly #given = new GivenContent()
+  readonly #confirmed = new BoundedMap<string, true>(MAX_CONFIRMED)
+  readonly #given = new ContentProvenance()
   /** time of each image's last use by this process, in ms */
   readonly #lastUsed = new Map<string, number>()
-  /** per sender; see `#inTurn` */
-  readonly #turns = new Limiter(1)
+  /** per sender; see `#withSenderLock` */
+  readonly #senderLocks = new Limiter(1)
   readonly #rates = new DocumentRates()
   #bytes = 0
   /** whether the last eviction left the cache over quota */
-  #isOver = false
+  #isOverQuota = false
   #timer: NodeJS.Timeout | undefined
 
   private constructor({ store, rules, names, dir, log }: ImageOptions) {
@@ -79,9 +79,9 @@ export class TaskImages {
     await images.#evict()
     // loads trigger eviction, but a worker at its disk limit accepts no task that would load an image
     images.#timer = setInterval(() => {
-      if (images.#isOver)
-        images.#evict(Date.now() - UNUSED_MS).catch((error: unknown) => images.#log(errorMessage(error)))
-    }, UNUSED_MS).unref()
+      if (images.#isOverQuota)
+        images.#evict(Date.now() - EVICTION_GRACE_MS).catch((error: unknown) => images.#log(errorMessage(error)))
+    }, EVICTION_GRACE_MS).unref()
     return images
   }
 
@@ -111,13 +111,13 @@ export class TaskImages {
     const refusal = sizeRefusal(image, this.#rules) ?? (await this.#nameRefusal(image, signal))
     if (refusal !== undefined) throw new TaskFailure(refusal)
     const key = image.config.sha256
-    this.#users.set(key, (this.#users.get(key) ?? 0) + 1)
+    this.#refCounts.set(key, (this.#refCounts.get(key) ?? 0) + 1)
     try {
-      const here = this.#ready.get(key) ?? (await this.#store.find(key))
+      const cached = this.#ready.get(key) ?? (await this.#store.find(key))
       // proof of possession: knowing a hash must not grant access to an image cached for someone else
-      if (here !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
-        wholePart(image.config, await readAll(await source(image.config, signal)))
-      const found = here ?? (await this.#shared(image, source, signal, { from, sender, isTrusted }))
+      if (cached !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
+        verifiedConfig(image.config, await readAll(await source(image.config, signal)))
+      const found = cached ?? (await this.#shared(image, source, signal, { from, sender, isTrusted }))
       this.#given.add(sender, key)
       this.#ready.set(key, found)
       this.#lastUsed.set(key, Date.now())
@@ -174,10 +174,10 @@ export class TaskImages {
 
   release(image: Image): void {
     const key = image.config.sha256
-    const users = (this.#users.get(key) ?? 1) - 1
+    const users = (this.#refCounts.get(key) ?? 1) - 1
     if (this.#ready.has(key)) this.#lastUsed.set(key, Date.now())
-    if (users > 0) this.#users.set(key, users)
-    else this.#users.delete(key)
+    if (users > 0) this.#refCounts.set(key, users)
+    else this.#refCounts.delete(key)
   }
 
   /** Invalidates an image that was removed from the engine externally. */
@@ -197,7 +197,11 @@ export class TaskImages {
     const load = new SharedLoad(async until => {
       // a cancelled load may still be writing to the same path
       await known?.ended
-      return await withNameMemory(until, async (keep, stop) => await this.#load(image, source, stop, by, keep), by.from)
+      return await withImageMemoryBudget(
+        until,
+        async (keep, stop) => await this.#load(image, source, stop, by, keep),
+        by.from
+      )
     })
     this.#loading.set(key, load)
     void load.ended.then(() => {
@@ -211,7 +215,7 @@ export class TaskImages {
     source: PartSource | undefined,
     signal: AbortSignal,
     { from, sender, isTrusted }: Origin,
-    keep: KeepName
+    keep: ChargeImageEntry
   ): Promise<ReadyImage> {
     await this.#rates.admit(from, Math.min(image.config.size, MAX_DOCUMENT_BYTES), signal)
     const started = Date.now()
@@ -219,7 +223,7 @@ export class TaskImages {
     const fetch = this.#fetcher(image, source)
     const bytes = await readAll(await fetch(image.config, signal))
     keep(bytes.byteLength)
-    const config = parseConfig(wholePart(image.config, bytes), image.reference)
+    const config = parseConfig(verifiedConfig(image.config, bytes), image.reference)
     const diffIds = config.rootfs.diff_ids
     if (diffIds.length !== image.layers.length)
       throw new NightshiftError(
@@ -239,9 +243,10 @@ export class TaskImages {
     // an untrusted image becomes a single layer
     const copiesLayers = isTrusted && this.#store.copiesLayers === true
     let copied = 0
-    const inTurn = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> => this.#inTurn(from, data, signal)
+    const locked = (data: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
+      this.#withSenderLock(from, data, signal)
     const layer: ImageContent['layer'] = async function* (part, index) {
-      const data = inTurn(progress.count(await fetch(part, signal)))
+      const data = locked(progress.count(await fetch(part, signal)))
       yield* verifiedLayer(part, diffIds[index] ?? '', data, allowance)
       if (!copiesLayers) return
       // the next layer, however small, starts as a copy of all previous ones
@@ -250,7 +255,7 @@ export class TaskImages {
       charge(copy)
     }
     const content = { from, sender, isTrusted, chargeInode, config: bytes, diffIds, layer, unpackedBytes, keep }
-    await this.#whileRoom(signal, async signal => await this.#store.load(image, content, signal))
+    await this.#withDiskGuard(signal, async signal => await this.#store.load(image, content, signal))
     const found = await this.#store.find(image.config.sha256)
     if (found === undefined) throw new NightshiftError('NS_E_IMAGE', 'it is missing after loading')
     this.#log(`Fetched the image ${image.reference} in ${((Date.now() - started) / 1000).toFixed(1)} s`)
@@ -263,8 +268,12 @@ export class TaskImages {
    * Streams one layer per sender at a time, because verifying each takes memory and a core. A coordinator's data is
    * already local by now, so the lock is never held while waiting for a peer.
    */
-  async *#inTurn(from: string, data: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const endTurn = await this.#turns.acquire({ scope: from, signal })
+  async *#withSenderLock(
+    from: string,
+    data: AsyncIterable<Uint8Array>,
+    signal: AbortSignal
+  ): AsyncGenerator<Uint8Array> {
+    const unlock = await this.#senderLocks.acquire({ scope: from, signal })
     try {
       // iterate even if aborted: content is released only after reading has started
       for await (const bytes of data) {
@@ -272,12 +281,12 @@ export class TaskImages {
         yield bytes
       }
     } finally {
-      endTurn?.()
+      unlock?.()
     }
   }
 
   /** Aborts `load` when the disk runs low, which guards against decompression bombs. */
-  async #whileRoom(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  async #withDiskGuard(signal: AbortSignal, load: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const full = new AbortController()
     const timer = setInterval(() => {
       isDiskLow(this.#dir).then(
@@ -286,7 +295,7 @@ export class TaskImages {
         },
         (error: unknown) => full.abort(error)
       )
-    }, DISK_MS)
+    }, DISK_POLL_MS)
     try {
       await load(AbortSignal.any([signal, full.signal]))
     } catch (error) {
@@ -329,21 +338,21 @@ export class TaskImages {
     let total = all.reduce((sum, { bytes }) => sum + bytes, 0)
     let count = all.length
     for (const { key, bytes, used } of all.sort((a, b) => a.used - b.used)) {
-      if (total <= this.#rules.quotaBytes && count <= MOST_KEPT) break
-      if (this.#users.has(key) || used > usedBeforeMs) continue
+      if (total <= this.#rules.quotaBytes && count <= MAX_CACHED_IMAGES) break
+      if (this.#refCounts.has(key) || used > usedBeforeMs) continue
       // a new task must not get an image that is being removed
       this.#ready.delete(key)
       if (!(await this.#store.remove(key))) continue
       this.#log(
         `Removed the image ${key}: ` +
-          `${count} images take ${mib(total)} MiB, ${MOST_KEPT} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
+          `${count} images take ${mib(total)} MiB, ${MAX_CACHED_IMAGES} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
       )
       total -= bytes
       count--
       this.#lastUsed.delete(key)
     }
     this.#bytes = total
-    this.#isOver = total > this.#rules.quotaBytes || count > MOST_KEPT
+    this.#isOverQuota = total > this.#rules.quotaBytes || count > MAX_CACHED_IMAGES
   }
 }
 
@@ -355,28 +364,28 @@ function asAllowed({ tag, digest, ...name }: ImageReference, names: OwnerRules['
   return tag === undefined || isPinned || hasAnyTag ? { ...name, digest } : { ...name, tag }
 }
 
-function wholePart(part: ImagePart, bytes: Uint8Array): Uint8Array {
+function verifiedConfig(part: ImagePart, bytes: Uint8Array): Uint8Array {
   if (bytes.byteLength === part.size && createHash('sha256').update(bytes).digest('hex') === part.sha256) return bytes
   throw new NightshiftError('NS_E_IMAGE', "the image's config does not match its digest")
 }
 
 class Progress {
   readonly #total: number
-  readonly #tell: (percent: number) => void
+  readonly #report: (percent: number) => void
   #seen = 0
-  #told = Date.now()
+  #reportedAt = Date.now()
 
-  constructor(total: number, tell: (percent: number) => void) {
+  constructor(total: number, report: (percent: number) => void) {
     this.#total = total
-    this.#tell = tell
+    this.#report = report
   }
 
   async *count(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const bytes of data) {
       this.#seen += bytes.byteLength
-      if (Date.now() - this.#told >= 5000) {
-        this.#told = Date.now()
-        this.#tell(Math.min(99, Math.floor((100 * this.#seen) / this.#total)))
+      if (Date.now() - this.#reportedAt >= 5000) {
+        this.#reportedAt = Date.now()
+        this.#report(Math.min(99, Math.floor((100 * this.#seen) / this.#total)))
       }
       yield bytes
     }

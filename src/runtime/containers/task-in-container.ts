@@ -5,7 +5,7 @@ import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.
 import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import { type Mount, taskFolders, type TaskFolders } from '../task-folders.ts'
+import { type Mount, createTaskDirs, type TaskDirs } from '../task-folders.ts'
 import { entryCommands } from '../task-layout.ts'
 import { overlayMounts, planAppOverlay } from './app-overlay.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'
@@ -52,7 +52,7 @@ export async function runInContainer(
   image: ReadyImage,
   container: ContainerTask
 ): Promise<TaskOutcome> {
-  const folders = await taskFolders(task, host.workspace, io.signal)
+  const folders = await createTaskDirs(task, host.workspace, io.signal)
   let run: ContainerRun | undefined
   try {
     const lease = await host.gpus.acquire(container.gpus, io.signal)
@@ -64,14 +64,14 @@ export async function runInContainer(
       lease.release()
     }
   } finally {
-    if (run?.mayLiveOn !== true) await folders.remove()
+    if (run?.mayStillRun !== true) await folders.remove()
   }
 }
 
 /** The image was removed from the engine externally. The task has not run. */
 export class ImageGone extends Error {}
 
-function isFenced({ network, isOwn }: ContainerTask): boolean {
+function needsFirewall({ network, isOwn }: ContainerTask): boolean {
   return network !== 'none' && isOwn !== true
 }
 
@@ -81,7 +81,7 @@ interface RunInput {
   readonly io: TaskIo
   readonly image: ReadyImage
   readonly container: ContainerTask
-  readonly folders: TaskFolders
+  readonly folders: TaskDirs
   readonly devices: readonly GpuDevice[]
 }
 
@@ -89,7 +89,7 @@ class ContainerRun {
   readonly #input: RunInput
   #logs: LogCapture
   /** set if the engine did not confirm a container's removal */
-  mayLiveOn = false
+  mayStillRun = false
 
   constructor(input: RunInput) {
     this.#input = input
@@ -103,7 +103,7 @@ class ContainerRun {
     })
     if ('exitCode' in ended && 'usage' in ended) {
       // TOCTOU: a live container could swap a result directory for a symlink during collection
-      if (this.mayLiveOn && ended.stopped === undefined)
+      if (this.mayStillRun && ended.stopped === undefined)
         return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
       const { host, task, io, folders } = this.#input
       return await programOutcome(ended, {
@@ -146,8 +146,8 @@ class ContainerRun {
             usage: workspace.usage,
             sockets: workspace.sockets,
             used: host.used,
-            beforeStart: isFenced(container) ? workspace.egress?.raise : host.beforeStart,
-            fence: isFenced(container) ? workspace.egress?.fence : undefined,
+            beforeStart: needsFirewall(container) ? workspace.egress?.refreshFirewall : host.beforeStart,
+            fence: needsFirewall(container) ? workspace.egress?.installFirewall : undefined,
             logs: this.#logs,
             signal: io.signal,
             onStart: io.onStart,
@@ -203,11 +203,11 @@ class ContainerRun {
   async #create(command: readonly string[], cores: number, taskMounts: readonly Mount[]): Promise<Docker.Container> {
     const { host, task, image, container, folders, devices } = this.#input
     const { workspace, labels, init } = host
-    if (isFenced(container)) await workspace.egress?.prepare()
+    if (needsFirewall(container)) await workspace.egress?.prepare()
     const runtime = host.runtime ?? container.runtime
     const mounts = [...taskMounts]
     if (container.network === 'none') mounts.push({ host: workspace.hosts, target: '/etc/hosts', writable: false })
-    if (isFenced(container) && runtime !== undefined && workspace.egress !== undefined)
+    if (needsFirewall(container) && runtime !== undefined && workspace.egress !== undefined)
       mounts.push({ host: workspace.egress.resolver, target: '/etc/resolv.conf', writable: false })
     try {
       return await createContainer(
@@ -255,7 +255,7 @@ class ContainerRun {
     try {
       await removeContainer(workspace.engine, id, closing)
     } catch (error) {
-      this.mayLiveOn = true
+      this.mayStillRun = true
       log(`The container ${id.slice(0, 12)} could not be removed yet: ${errorMessage(error)}`)
     }
   }

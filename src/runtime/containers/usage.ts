@@ -1,19 +1,19 @@
 import { join } from 'node:path'
-import { type GroupUsage, hasLostProcess, usageV1, usageV2 } from '../programs/control-groups.ts'
+import { type GroupUsage, hadOomKill, usageV1, usageV2 } from '../programs/control-groups.ts'
 import type { EngineInfo } from './engine.ts'
 
 const ROOT = '/sys/fs/cgroup'
 const UID = process.getuid?.() ?? 0
 /** systemd's parent cgroup for a rootless engine. */
-const OF_USER = `user.slice/user-${UID}.slice/user@${UID}.service/user.slice`
+const USER_SLICE = `user.slice/user-${UID}.slice/user@${UID}.service/user.slice`
 
 /** Candidate cgroup paths of a container, for v1 and v2. */
 const GROUPS: Readonly<Record<EngineInfo['name'], readonly ((id: string) => string)[]>> = {
-  docker: [id => `docker/${id}`, id => `system.slice/docker-${id}.scope`, id => `${OF_USER}/docker-${id}.scope`],
+  docker: [id => `docker/${id}`, id => `system.slice/docker-${id}.scope`, id => `${USER_SLICE}/docker-${id}.scope`],
   podman: [
     id => `libpod_parent/libpod-${id}`,
     id => `machine.slice/libpod-${id}.scope`,
-    id => `${OF_USER}/libpod-${id}.scope`
+    id => `${USER_SLICE}/libpod-${id}.scope`
   ]
 }
 
@@ -44,10 +44,10 @@ export class UsageReader {
     return undefined
   }
 
-  /** See `hasLostProcess`; false when the container's control group is not found. */
+  /** See `hadOomKill`; false when the container's control group is not found. */
   async ranOutOfMemory(id: string): Promise<boolean> {
-    const folders = this.#groups.map(group => join(ROOT, this.#v2 ? '' : 'memory', group(id)))
-    const found = await Promise.all(folders.map(async path => await hasLostProcess(path, this.#v2).catch(() => false)))
+    const dirs = this.#groups.map(group => join(ROOT, this.#v2 ? '' : 'memory', group(id)))
+    const found = await Promise.all(dirs.map(async path => await hadOomKill(path, this.#v2).catch(() => false)))
     return found.includes(true)
   }
 }

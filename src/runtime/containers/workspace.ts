@@ -5,17 +5,17 @@ import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { type Owner, ResultAreas } from '../result-area.ts'
 import { seccompProfile } from '../sandbox/seccomp-profile.ts'
-import { AppFolders, passableFolder } from '../task-folders.ts'
+import { AppDirCache, makeTraversableDir } from '../task-folders.ts'
 import { EngineImageStore } from './engine-image-store.ts'
 import { connectEngine, type ContainerEngine, guardContainers, removeLeftovers } from './engine.ts'
 import { type Egress, openEgress } from './egress/egress-network.ts'
-import { IMAGES_FOLDER, RESULTS_FOLDER, USER_CACHES_FOLDER } from './folders.ts'
+import { UNPACKED_IMAGES_DIR, CONTAINER_RESULTS_DIR, USER_CACHES_SUBDIR } from './folders.ts'
 import { EngineAppDirs } from './image-app-dir.ts'
 import { NETWORK_FILES } from './image-setup.ts'
 import { SocketLimits } from './socket-limits.ts'
 import { TaskImages } from './task-images.ts'
 import { UsageReader } from './usage.ts'
-import { removeLeftSelfTests } from './self-test.ts'
+import { removeStaleSelfTestImages } from './self-test.ts'
 
 /**
  * Clears the scratch directory, except for images and caches, and creates the results directory.
@@ -27,9 +27,9 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
   if (group !== undefined) await chown(dir, -1, group)
   await chmod(dir, group === undefined ? 0o700 : 0o710)
   for (const name of await readdir(dir))
-    if (name !== IMAGES_FOLDER && name !== USER_CACHES_FOLDER) await removeTree(join(dir, name))
-  const results = join(dir, RESULTS_FOLDER)
-  await passableFolder(results)
+    if (name !== UNPACKED_IMAGES_DIR && name !== USER_CACHES_SUBDIR) await removeTree(join(dir, name))
+  const results = join(dir, CONTAINER_RESULTS_DIR)
+  await makeTraversableDir(results)
   return new ResultAreas(results, owner)
 }
 
@@ -37,8 +37,8 @@ export async function openScratch(dir: string, owner: Owner, group?: number): Pr
  * App cache for containers. Unused apps are capped at half the image quota: they count towards the disk limit, and a
  * full worker accepts no task that would evict them.
  */
-export function containerApps(dir: string, { quotaBytes }: ImageRules): AppFolders {
-  return new AppFolders(join(dir, 'apps'), quotaBytes / 2)
+export function containerApps(dir: string, { quotaBytes }: ImageRules): AppDirCache {
+  return new AppDirCache(join(dir, 'apps'), quotaBytes / 2)
 }
 
 /** An engine and the state shared by its tasks. */
@@ -47,7 +47,7 @@ export interface Workspace {
   readonly images: TaskImages
   readonly store: Pick<EngineImageStore, 'whileCopied' | 'checkAnnotations'>
   readonly areas: ResultAreas
-  readonly apps: AppFolders
+  readonly apps: AppDirCache
   readonly appDirs: EngineAppDirs
   readonly inputs: string
   readonly usage: UsageReader
@@ -61,7 +61,7 @@ export interface Workspace {
   /** `/etc/hosts` for containers without a network */
   readonly hosts: string
   /** stops the cleanup watchdog */
-  readonly unguard: () => void
+  readonly stopWatchdog: () => void
 }
 
 interface WorkspaceOptions {
@@ -95,7 +95,7 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
   }
   const removed = await removeLeftovers(engine, options.node, signal)
   for (const task of removed) log(`Removed the container of ${task}, left by a node that was killed`)
-  await removeLeftSelfTests(engine)
+  await removeStaleSelfTestImages(engine)
   const { user, owner } = userOf(engine)
   const areas = await openScratch(scratchDir, owner)
   const profile = engine.info.filters ? seccompProfile() : undefined
@@ -122,13 +122,13 @@ export async function openWorkspace(options: WorkspaceOptions, signal: AbortSign
     egress: options.egress ? await openEgress(engine, options) : undefined,
     systemCalls: isInFile ? file : profile,
     hosts,
-    unguard: guardContainers(options.socket, options.mark)
+    stopWatchdog: guardContainers(options.socket, options.mark)
   }
 }
 
 export async function closeWorkspace(workspace: Workspace): Promise<void> {
   workspace.images.close()
-  workspace.unguard()
+  workspace.stopWatchdog()
   await workspace.egress?.close()
 }
 

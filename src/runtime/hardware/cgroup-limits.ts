@@ -19,7 +19,7 @@ export interface CgroupLimits {
 export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
   const mounts = await cgroupMounts(join(root, 'proc/self/mountinfo'))
   const own = parseOwn((await textOf(join(root, 'proc/self/cgroup'))) ?? '')
-  const least = async (controller: string, v1: Rule, v2: Rule): Promise<number> => {
+  const lowestLimit = async (controller: string, v1: LimitReader, v2: LimitReader): Promise<number> => {
     const found = mounts
       .filter(mount => mount.v2 || mount.controllers.includes(controller))
       .flatMap(mount => {
@@ -31,10 +31,14 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
     return Math.min(Infinity, ...(await Promise.all(found)))
   }
   const [quotaCores, cpus, memoryBytes] = await Promise.all([
-    least('cpu', quotaV1, quotaV2),
-    least('cpuset', cpusIn('cpuset.effective_cpus', 'cpuset.cpus'), cpusIn('cpuset.cpus.effective', 'cpuset.cpus')),
+    lowestLimit('cpu', quotaV1, quotaV2),
+    lowestLimit(
+      'cpuset',
+      cpusIn('cpuset.effective_cpus', 'cpuset.cpus'),
+      cpusIn('cpuset.cpus.effective', 'cpuset.cpus')
+    ),
     // The kernel throttles above memory.high, so memory beyond it cannot be offered.
-    least('memory', smallest('memory.limit_in_bytes'), smallest('memory.max', 'memory.high'))
+    lowestLimit('memory', smallest('memory.limit_in_bytes'), smallest('memory.max', 'memory.high'))
   ])
   return { quotaCores, cpus, memoryBytes }
 }
@@ -77,21 +81,21 @@ interface CgroupMount {
   readonly controllers: readonly string[]
 }
 
-type Rule = (folder: string) => Promise<number>
+type LimitReader = (folder: string) => Promise<number>
 
-const quotaV2: Rule = async folder => {
+const quotaV2: LimitReader = async folder => {
   const [quota, period] = ((await textOf(join(folder, 'cpu.max'))) ?? '').split(/\s+/).map(Number)
   return share(quota, period)
 }
 
-const quotaV1: Rule = async folder =>
+const quotaV1: LimitReader = async folder =>
   share(Number(await textOf(join(folder, 'cpu.cfs_quota_us'))), Number(await textOf(join(folder, 'cpu.cfs_period_us'))))
 
 function share(quota: number | undefined, period: number | undefined): number {
   return quota !== undefined && period !== undefined && quota > 0 && period > 0 ? quota / period : Infinity
 }
 
-function smallest(...names: readonly string[]): Rule {
+function smallest(...names: readonly string[]): LimitReader {
   return async folder =>
     Math.min(
       ...(await Promise.all(
@@ -104,7 +108,7 @@ function smallest(...names: readonly string[]): Rule {
 }
 
 /** The number of CPUs in the first of these files that has one. */
-function cpusIn(...names: readonly string[]): Rule {
+function cpusIn(...names: readonly string[]): LimitReader {
   return async folder => {
     for (const name of names) {
       const count = countCpus((await textOf(join(folder, name))) ?? '')

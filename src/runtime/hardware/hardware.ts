@@ -8,7 +8,7 @@ import { probeGpus } from './gpus/probe.ts'
 const MIB = 1024 * 1024
 
 /** Probe timeout, after which a fallback value is used. */
-const PROBE_MS = 5_000
+const PROBE_TIMEOUT_MS = 5_000
 
 const NO_LIMITS: CgroupLimits = { quotaCores: Infinity, cpus: Infinity, memoryBytes: Infinity }
 
@@ -20,7 +20,7 @@ type Known = Partial<Pick<Hardware, 'cpuModel' | 'gpus'>>
  * @param path a directory on the disk to measure
  * @param timeoutMs timeout per probe
  */
-export async function readHardware(path = '.', timeoutMs = PROBE_MS, known: Known = {}): Promise<Hardware> {
+export async function readHardware(path = '.', timeoutMs = PROBE_TIMEOUT_MS, known: Known = {}): Promise<Hardware> {
   const [cpuModel, gpus, limits, diskFreeMiB] = await Promise.all([
     known.cpuModel ?? bounded(probeCpu(), fallbackCpu(), timeoutMs),
     known.gpus ?? bounded(probeGpus(), [], timeoutMs),

@@ -32,14 +32,14 @@ async function terminalIdle(now: number): Promise<number | undefined> {
 
 async function lastRead(folder: string, names: RegExp): Promise<number[]> {
   const entries = await readdir(folder).catch(() => [])
-  const stats = entries.filter(name => names.test(name)).map(name => look(join(folder, name)))
+  const stats = entries.filter(name => names.test(name)).map(name => tryStat(join(folder, name)))
   return stats
     .filter(found => found !== undefined && (folder === '/dev/pts' || found.uid !== 0))
     .map(found => found?.atimeMs ?? 0)
 }
 
 /** Synchronous: there is no disk I/O, and the thread pool would be ten times slower. */
-function look(path: string): Stats | undefined {
+function tryStat(path: string): Stats | undefined {
   try {
     return statSync(path)
   } catch {
@@ -56,11 +56,11 @@ const IN_USE_MS = 10_000
 
 /** Polls the desktop, caching "in use" readings. */
 function desktopWatch(): InputIdle {
-  let askAgainAt = -Infinity
+  let nextPollAt = -Infinity
   return async now => {
-    if (now < askAgainAt && askAgainAt <= now + IN_USE_MS) return 0
+    if (now < nextPollAt && nextPollAt <= now + IN_USE_MS) return 0
     const idle = await desktopIdle(now)
-    askAgainAt = idle === 0 ? now + IN_USE_MS : -Infinity
+    nextPollAt = idle === 0 ? now + IN_USE_MS : -Infinity
     return idle
   }
 }
@@ -69,7 +69,7 @@ function desktopWatch(): InputIdle {
 async function desktopIdle(now: number): Promise<number | undefined> {
   const sessions = (await readdir(SESSIONS).catch(() => [])).filter(id => /^\w+$/.test(id))
   if (sessions.length === 0) return undefined
-  const text = await answer('loginctl', [
+  const text = await commandOutput('loginctl', [
     'show-session',
     ...sessions.slice(0, 32),
     '-p',
@@ -84,26 +84,28 @@ async function desktopIdle(now: number): Promise<number | undefined> {
   const idle = (text ?? '')
     .split('\n\n')
     .map(session => {
-      const said = new Map(session.split('\n').map(line => line.split('=', 2) as [string, string]))
-      if (!['x11', 'wayland', 'mir'].includes(said.get('Type') ?? '') || said.get('State') !== 'active')
+      const properties = new Map(session.split('\n').map(line => line.split('=', 2) as [string, string]))
+      if (!['x11', 'wayland', 'mir'].includes(properties.get('Type') ?? '') || properties.get('State') !== 'active')
         return undefined
-      return said.get('IdleHint') === 'yes' ? now - Number(said.get('IdleSinceHint') ?? 0) / 1000 : 0
+      return properties.get('IdleHint') === 'yes' ? now - Number(properties.get('IdleSinceHint') ?? 0) / 1000 : 0
     })
     .filter(ms => ms !== undefined)
   return idle.length === 0 ? undefined : Math.min(...idle)
 }
 
 async function hidIdle(): Promise<number | undefined> {
-  const nanoseconds = /"HIDIdleTime" = (\d+)/.exec((await answer('ioreg', ['-c', 'IOHIDSystem', '-d', '4'])) ?? '')?.[1]
+  const nanoseconds = /"HIDIdleTime" = (\d+)/.exec(
+    (await commandOutput('ioreg', ['-c', 'IOHIDSystem', '-d', '4'])) ?? ''
+  )?.[1]
   return nanoseconds === undefined ? undefined : Number(nanoseconds) / 1e6
 }
 
-const ASK_MS = 2000
+const COMMAND_TIMEOUT_MS = 2000
 
 /** Undefined when the program is missing or fails. */
-async function answer(program: string, args: readonly string[]): Promise<string | undefined> {
+async function commandOutput(program: string, args: readonly string[]): Promise<string | undefined> {
   try {
-    return (await run(program, [...args], { timeout: ASK_MS, maxBuffer: 1024 * 1024 })).stdout
+    return (await run(program, [...args], { timeout: COMMAND_TIMEOUT_MS, maxBuffer: 1024 * 1024 })).stdout
   } catch {
     return undefined
   }

@@ -24,7 +24,7 @@ function floatChain(from: number): number {
 
 /** Repetitions per millisecond. */
 function best(once: () => unknown): number {
-  let most = 0
+  let bestRate = 0
   for (let round = 0; round < ROUNDS; round++) {
     const start = performance.now()
     let count = 0
@@ -34,9 +34,9 @@ function best(once: () => unknown): number {
       count++
       spent = performance.now() - start
     }
-    most = Math.max(most, count / spent)
+    bestRate = Math.max(bestRate, count / spent)
   }
-  return most
+  return bestRate
 }
 
 let last = 0.5

@@ -7,27 +7,27 @@ const run = promisify(execFile)
 /** A machine with score 1000, about a server core of 2021. */
 const REFERENCE = { hashMiBPerS: 600, floatStepsPerUs: 200 } as const
 /** Benchmark timeout. It takes a third of a second on an idle machine. */
-const PATIENCE_MS = 20_000
+const TIMEOUT_MS = 20_000
 /** Serializes benchmarks, so that nodes in one process do not skew each other's scores. */
-let before: Promise<unknown> = Promise.resolve()
+let previousRun: Promise<unknown> = Promise.resolve()
 /** Version of the benchmark. Scores of different versions do not compare. */
-const BENCHMARK = 1
+const BENCHMARK_VERSION = 1
 
 /**
  * Single-core score from SHA-256 and floating-point throughput; the reference machine scores 1000. Coordinators use it
  * only until they have measured chunk times. Rejects on failure or abort.
  */
 export async function measureSpeed(signal: AbortSignal): Promise<number> {
-  const answer = before.then(
+  const answer = previousRun.then(
     async () =>
       await run(process.execPath, [builtProgram('hardware/speed-process.js')], {
         signal,
-        timeout: PATIENCE_MS,
+        timeout: TIMEOUT_MS,
         env: {},
         killSignal: 'SIGKILL'
       })
   )
-  before = answer.catch(() => undefined)
+  previousRun = answer.catch(() => undefined)
   const { stdout } = await answer
   return scoreOf(JSON.parse(stdout) as typeof REFERENCE)
 }
@@ -49,5 +49,5 @@ export function scoreOf({
 
 /** Cache key of a score. */
 export function speedKey({ cpuModel, arch }: Pick<Hardware, 'cpuModel' | 'arch'>): string {
-  return `${BENCHMARK} ${arch} ${cpuModel} node ${process.versions.node}`
+  return `${BENCHMARK_VERSION} ${arch} ${cpuModel} node ${process.versions.node}`
 }

@@ -8,7 +8,7 @@ const TICK_MS = 10
 const MIB = 1024 ** 2
 
 /** Bounds the process tree walk. A sandbox has only a few processes. */
-const MOST_PROCESSES = 4096
+const MAX_PROCESSES = 4096
 
 /**
  * Measures CPU use by other programs, i.e. excluding this process, its descendants and its containers. The kernel adds
@@ -64,20 +64,20 @@ function systemMs(): { readonly busy: number; readonly total: number; readonly c
 let orphansMs = 0
 
 /** Records the CPU time of orphaned descendants, which the kernel credits to their new parent. */
-export function addOrphans(cpuMs: number): void {
+export function addOrphanCpuTime(cpuMs: number): void {
   orphansMs += cpuMs
 }
 
 /** Process trees accounted through a cgroup, by root pid. */
-const toldApart = new Map<number, { readonly cpuMs: number }>()
+const cgroupAccounted = new Map<number, { readonly cpuMs: number }>()
 
 /**
  * Uses the supplied CPU time for a process tree instead of /proc, until the returned function is called. By stalling
  * an `execve`, an app can block reads of its /proc stat file for minutes, which would freeze the node.
  */
-export function countAsTold(pid: number, told: { readonly cpuMs: number }): () => void {
-  toldApart.set(pid, told)
-  return () => toldApart.delete(pid)
+export function useCgroupCpuTime(pid: number, usage: { readonly cpuMs: number }): () => void {
+  cgroupAccounted.set(pid, usage)
+  return () => cgroupAccounted.delete(pid)
 }
 
 /** CPU time of this process and its descendants, in milliseconds. */
@@ -87,15 +87,15 @@ export function ownMs(): number {
     return (user + system) / 1000
   }
   let sum = orphansMs
-  for (const { cpuMs } of toldApart.values()) sum += cpuMs
-  const left = [process.pid]
-  for (let seen = 0; seen < MOST_PROCESSES; seen++) {
-    const pid = left.pop()
+  for (const { cpuMs } of cgroupAccounted.values()) sum += cpuMs
+  const pending = [process.pid]
+  for (let seen = 0; seen < MAX_PROCESSES; seen++) {
+    const pid = pending.pop()
     if (pid === undefined) break
-    const stat = toldApart.has(pid) ? undefined : text(`/proc/${pid}/stat`)
+    const stat = cgroupAccounted.has(pid) ? undefined : text(`/proc/${pid}/stat`)
     if (stat === undefined) continue
     sum += cpuMsOf(stat)
-    left.push(
+    pending.push(
       ...(text(`/proc/${pid}/task/${pid}/children`) ?? '')
         .split(' ')
         .filter(child => child !== '')
@@ -131,23 +131,23 @@ function text(path: string): string | undefined {
  * Total size of the files under a directory, excluding sparse holes and files deleted during the walk.
  * @param excluded subdirectories to skip
  */
-export async function folderSize(folder: string, leftOut: readonly string[], signal: AbortSignal): Promise<number> {
+export async function folderSize(folder: string, excluded: readonly string[], signal: AbortSignal): Promise<number> {
   let bytes = 0
-  const left = [folder]
-  for (let next = left.pop(); next !== undefined; next = left.pop()) {
+  const pending = [folder]
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     signal.throwIfAborted()
-    for await (const entry of (await opendir(next).catch(unlessRemoved)) ?? []) {
+    for await (const entry of (await opendir(next).catch(ignoreMissing)) ?? []) {
       // U+FFFD replaces invalid UTF-8, and an app could plant a symlink under the decoded name.
       if (entry.name.includes('\uFFFD')) continue
       const path = join(next, entry.name)
-      if (entry.isDirectory() && !leftOut.includes(path)) left.push(path)
-      const file = entry.isFile() ? await lstat(path).catch(unlessRemoved) : undefined
+      if (entry.isDirectory() && !excluded.includes(path)) pending.push(path)
+      const file = entry.isFile() ? await lstat(path).catch(ignoreMissing) : undefined
       if (file !== undefined) bytes += Math.min(file.size, file.blocks * 512)
     }
   }
   return bytes
 }
 
-function unlessRemoved(error: unknown): undefined {
+function ignoreMissing(error: unknown): undefined {
   if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
 }

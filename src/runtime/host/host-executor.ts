@@ -5,9 +5,9 @@ import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { cacheFolder, foldersByVariable } from '../../util/paths.ts'
+import { cacheFolder, directoryEnv } from '../../util/paths.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
-import { lossOf } from '../../fs/same-owners.ts'
+import { ownerChangeCheck } from '../../fs/same-owners.ts'
 import { HOST_TAG } from '../../fs/work-folder.ts'
 import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
@@ -16,10 +16,10 @@ import { type ResultArea, ResultAreas } from '../result-area.ts'
 import { diesWithParent, type RunnerIsolation, type SandboxedOptions } from '../sandbox/isolation.ts'
 import { inMemory, selfTest } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
-import { AppFolders, taskFolders, type TaskFolders } from '../task-folders.ts'
+import { AppDirCache, createTaskDirs, type TaskDirs } from '../task-folders.ts'
 import { APP_DIR, entryCommands } from '../task-layout.ts'
 import { ControlGroups } from '../programs/control-groups.ts'
-import { hostCommand, writeOwnSettings } from './host-sandbox.ts'
+import { hostCommand, writeSyntheticEtc } from './host-sandbox.ts'
 import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
@@ -59,7 +59,7 @@ export async function createHostExecutor(options: HostExecutorOptions): Promise<
     )
   }
   for (const name of ['inputs', 'results', 'tmp']) await mkdir(join(dir, name), { recursive: true, mode: 0o700 })
-  await writeOwnSettings(join(dir, 'settings'))
+  await writeSyntheticEtc(join(dir, 'settings'))
   return new MachineExecutor(options, dir, groups)
 }
 
@@ -69,7 +69,7 @@ let opened = 0
 /** Copies its input. */
 const SELF_TEST_PROGRAM = 'cat "$TASK_DIR/data.bin" > "$TASK_RESULTS_DIR/copy"\n'
 
-const NO_NEEDS: HostTask = { programs: [], pythonModules: [], network: 'none' }
+const NO_REQUIREMENTS: HostTask = { programs: [], pythonModules: [], network: 'none' }
 
 class MachineExecutor implements Executor {
   readonly platform = 'host'
@@ -82,7 +82,7 @@ class MachineExecutor implements Executor {
   readonly #gpus: GpuPool
   readonly #tasks = new RunningTasks()
   readonly #programs = new MachinePrograms()
-  readonly #apps: AppFolders
+  readonly #apps: AppDirCache
   readonly #results: ResultAreas
   readonly #tmp: ResultAreas
 
@@ -90,11 +90,11 @@ class MachineExecutor implements Executor {
     this.#options = options
     this.isolation = options.isolation
     this.#dir = dir
-    this.#loss = lossOf(dir)
+    this.#loss = ownerChangeCheck(dir)
     this.#groups = groups
     this.#gpus = options.gpus ?? new GpuPool()
     this.#slots = new Limiter(options.slots)
-    this.#apps = new AppFolders(join(dir, 'apps'))
+    this.#apps = new AppDirCache(join(dir, 'apps'))
     const owner = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
     this.#results = new ResultAreas(join(dir, 'results'), owner)
     this.#tmp = new ResultAreas(join(dir, 'tmp'), owner)
@@ -128,16 +128,16 @@ class MachineExecutor implements Executor {
   }
 
   async #run(task: Task, io: TaskIo): Promise<TaskOutcome> {
-    const host = task.host ?? NO_NEEDS
+    const host = task.host ?? NO_REQUIREMENTS
     const missing = await this.#missing(host)
     if (missing !== undefined) return withoutRun(missing)
-    const start = await this.#startOf(task.entrypoint)
+    const start = await this.#resolveEntrypoint(task.entrypoint)
     if ('failureClass' in start) return withoutRun(start)
     const others = await Promise.all(host.programs.map(async name => await this.#programs.find(name)))
     const programs = [start.program, ...others.filter(found => found !== undefined)]
     const loss = this.#loss()
     if (loss !== undefined) return withoutRun(sandboxFailure(loss))
-    const folders = await taskFolders(
+    const folders = await createTaskDirs(
       task,
       {
         copies: this.isolation !== 'namespaces',
@@ -170,7 +170,7 @@ class MachineExecutor implements Executor {
     return why === undefined ? undefined : { failureClass: 'node', code: 'PROGRAM_MISSING', message: why.text }
   }
 
-  async #startOf(entrypoint: string): Promise<Failure | { program: FoundProgram; args: readonly string[] }> {
+  async #resolveEntrypoint(entrypoint: string): Promise<Failure | { program: FoundProgram; args: readonly string[] }> {
     const commands = entryCommands(entrypoint)
     for (const [name = '', ...args] of commands) {
       if (name.startsWith(APP_DIR)) return { program: { path: name, needs: [], env: {} }, args }
@@ -187,7 +187,7 @@ class MachineExecutor implements Executor {
   }
 
   async #runIn(
-    folders: TaskFolders,
+    folders: TaskDirs,
     tmp: ResultArea,
     { task, io, host, gpus, programs, args }: HostRunInput
   ): Promise<TaskOutcome> {
@@ -202,7 +202,7 @@ class MachineExecutor implements Executor {
           folders,
           tmp: tmp.path,
           settings: join(this.#dir, 'settings'),
-          hidden: [...Object.values(foldersByVariable()), ...(dataDir === undefined ? [] : [dataDir])],
+          hidden: [...Object.values(directoryEnv()), ...(dataDir === undefined ? [] : [dataDir])],
           programs,
           args,
           memoryMiB: limits.memoryMiB,

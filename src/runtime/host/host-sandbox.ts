@@ -13,9 +13,9 @@ import {
 } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
-import type { Mount, TaskFolders } from '../task-folders.ts'
+import type { Mount, TaskDirs } from '../task-folders.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
-import { type FoundProgram, isWithin, SYSTEM_FOLDERS } from './machine-programs.ts'
+import { type FoundProgram, isWithin, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment, gpuSelection } from '../gpus/injection.ts'
@@ -72,7 +72,7 @@ const NETWORK_SETTINGS = ['/etc/resolv.conf', '/etc/gai.conf'] as const
 
 const NOBODY = '65534'
 
-const OWN_SETTINGS: Readonly<Record<string, string>> = {
+const SYNTHETIC_ETC: Readonly<Record<string, string>> = {
   passwd: `root:x:0:0:root:/nonexistent:/bin/false\nnightshift:x:${NOBODY}:${NOBODY}:nightshift:/tmp:/bin/sh\n`,
   group: `root:x:0:\nnightshift:x:${NOBODY}:\n`,
   hosts: '127.0.0.1 localhost nightshift\n::1 localhost\n',
@@ -80,18 +80,18 @@ const OWN_SETTINGS: Readonly<Record<string, string>> = {
 }
 
 /** Writes the synthetic /etc files shared by all sandboxes. */
-export async function writeOwnSettings(dir: string): Promise<void> {
+export async function writeSyntheticEtc(dir: string): Promise<void> {
   await mkdir(dir, { recursive: true, mode: 0o755 })
-  for (const [name, text] of Object.entries(OWN_SETTINGS)) await writeFile(join(dir, name), text)
+  for (const [name, text] of Object.entries(SYNTHETIC_ETC)) await writeFile(join(dir, name), text)
 }
 
 export interface HostRun {
   readonly host: HostTask
   readonly gpus?: readonly GpuAccess[]
-  readonly folders: Pick<TaskFolders, 'mounts' | 'env'>
+  readonly folders: Pick<TaskDirs, 'mounts' | 'env'>
   /** mounted at /tmp */
   readonly tmp: string
-  /** see `writeOwnSettings` */
+  /** see `writeSyntheticEtc` */
   readonly settings: string
   /** directories with keys and data; masked even inside system directories */
   readonly hidden: readonly string[]
@@ -117,10 +117,10 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const env = { ...environment(programs), ...folders.env }
   const needs = programs.flatMap(program => program.needs)
   // a data directory may be next to the program, for example in /opt
-  const places = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
+  const realPaths = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
   const hidden = [
-    ...places.filter(place => isWithin(place, SYSTEM_FOLDERS)),
-    ...needs.flatMap(need => namesBelow(need, places))
+    ...realPaths.filter(realPath => isWithin(realPath, SYSTEM_PROGRAM_DIRS)),
+    ...needs.flatMap(need => sandboxPathsUnder(need, realPaths))
   ]
   // outermost first, because later mounts cover earlier ones
   const shownAndHidden = [...needs.map(path => ['--ro-bind', path, path]), ...hidden.map(path => ['--tmpfs', path])]
@@ -134,9 +134,9 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...first,
       ...(await bubblewrapArgs(FILTER)),
       ...(host.network === 'none' ? [] : ['--share-net']),
-      ...SYSTEM_FOLDERS.flatMap(systemFolder),
+      ...SYSTEM_PROGRAM_DIRS.flatMap(systemDirArgs),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
-      ...Object.keys(OWN_SETTINGS).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
+      ...Object.keys(SYNTHETIC_ETC).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
       ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
       ...DEV_ARGS,
       ...gpuBindArgs(gpus),
@@ -164,20 +164,20 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
 }
 
 /** Maps real paths to sandbox paths under a directory whose mount path may contain symlinks. */
-function namesBelow(folder: string, places: readonly string[]): readonly string[] {
+function sandboxPathsUnder(folder: string, realPaths: readonly string[]): readonly string[] {
   const real = realpathSync(folder)
-  return places.filter(place => isWithin(place, [real])).map(place => folder + place.slice(real.length))
+  return realPaths.filter(realPath => isWithin(realPath, [real])).map(realPath => folder + realPath.slice(real.length))
 }
 
 /** On many systems /bin and others are symlinks into /usr. */
-function systemFolder(path: string): readonly string[] {
+function systemDirArgs(path: string): readonly string[] {
   if (!existsSync(path)) return []
   return lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path]
 }
 
 function environment(programs: readonly FoundProgram[]): Record<string, string> {
-  const outside = programs.map(({ path }) => dirname(path)).filter(folder => !isWithin(folder, SYSTEM_FOLDERS))
-  const inside = (process.env['PATH'] ?? '').split(':').filter(folder => isWithin(folder, SYSTEM_FOLDERS))
+  const outside = programs.map(({ path }) => dirname(path)).filter(folder => !isWithin(folder, SYSTEM_PROGRAM_DIRS))
+  const inside = (process.env['PATH'] ?? '').split(':').filter(folder => isWithin(folder, SYSTEM_PROGRAM_DIRS))
   const path = [...new Set([...outside, ...inside, '/usr/local/bin', '/usr/bin', '/bin'])].join(':')
   return { ...Object.fromEntries(programs.flatMap(({ env }) => Object.entries(env))), PATH: path, TMPDIR: '/tmp' }
 }

@@ -9,7 +9,7 @@ import type { MachineTools } from '../../model/machine-tools.ts'
 const run = promisify(execFile)
 
 /** System program directories. All are mounted in sandboxes; they contain no user files. */
-export const SYSTEM_FOLDERS: readonly string[] = [
+export const SYSTEM_PROGRAM_DIRS: readonly string[] = [
   '/usr',
   '/bin',
   '/sbin',
@@ -26,7 +26,7 @@ export const SYSTEM_FOLDERS: readonly string[] = [
 ]
 
 /** The home directory and its subdirectories for data and keys. */
-const OF_USER = ['.', '.local', '.local/share', '.config', '.ssh']
+const PRIVATE_HOME_DIRS = ['.', '.local', '.local/share', '.config', '.ssh']
 
 /** A host program and the non-system paths that a sandbox must mount for it. */
 export interface FoundProgram {
@@ -56,11 +56,11 @@ print(json.dumps({"executable": sys.executable, "prefixes": [sys.prefix, sys.bas
   "path": [p for p in sys.path if p], "userBase": site.getuserbase(), "modules": sorted(names)}))`
 
 /** An interpreter that does not respond in time is skipped. */
-const ANSWER_MS = 20_000
+const PROBE_TIMEOUT_MS = 20_000
 
 /** Discovers the programs on PATH and the installed Python modules. Each query picks up changes. */
 export class MachinePrograms {
-  readonly #folders: readonly string[]
+  readonly #dirs: readonly string[]
   /** all of PATH, in its order */
   readonly #path: readonly string[]
   readonly #home: string
@@ -69,20 +69,20 @@ export class MachinePrograms {
   #python: Promise<PythonFacts | undefined> | undefined
 
   constructor(path = process.env['PATH'] ?? '', home = homedir()) {
-    const folders = path.split(delimiter).filter(folder => folder.startsWith('/'))
+    const dirs = path.split(delimiter).filter(dir => dir.startsWith('/'))
     // skip version manager shims, which need the whole home directory
-    this.#folders = [...new Set(folders.filter(folder => basename(folder) !== 'shims'))]
-    this.#path = folders
+    this.#dirs = [...new Set(dirs.filter(dir => basename(dir) !== 'shims'))]
+    this.#path = dirs
     this.#home = home
   }
 
   /** Names of all programs, and of the modules that `python3` can import. */
   async tools(): Promise<MachineTools> {
-    const python = await (this.#python ??= this.#askPython())
-    const state = await changedAt([...this.#path, ...(python?.path ?? [])])
+    const python = await (this.#python ??= this.#probePython())
+    const state = await mtimeFingerprint([...this.#path, ...(python?.path ?? [])])
     if (this.#reading === undefined || state !== this.#state) {
       this.#state = state
-      this.#python = this.#reading === undefined ? this.#python : this.#askPython()
+      this.#python = this.#reading === undefined ? this.#python : this.#probePython()
       this.#reading = this.#read()
     }
     return await this.#reading
@@ -91,7 +91,7 @@ export class MachinePrograms {
   /** Resolves a program or interpreter by name; undefined if it is not installed. */
   async find(name: string): Promise<FoundProgram | undefined> {
     if (name === 'python3' || name === 'python') {
-      const python = await (this.#python ??= this.#askPython())
+      const python = await (this.#python ??= this.#probePython())
       return python === undefined ? undefined : this.#pythonProgram(python)
     }
     const path = await this.#locate(name)
@@ -103,7 +103,7 @@ export class MachinePrograms {
   }
 
   async #read(): Promise<MachineTools> {
-    const names = await Promise.all(this.#folders.map(async folder => await readdir(folder).catch(() => [])))
+    const names = await Promise.all(this.#dirs.map(async dir => await readdir(dir).catch(() => [])))
     const python = await this.#python
     const programs = new Set(names.flat())
     programs.add('node')
@@ -111,14 +111,14 @@ export class MachinePrograms {
     return { programs, pythonModules: new Set(python?.modules ?? []), installCommand: installCommand() }
   }
 
-  async #askPython(): Promise<PythonFacts | undefined> {
+  async #probePython(): Promise<PythonFacts | undefined> {
     for (const name of ['python3', 'python']) {
-      for (const folder of this.#path) {
-        const path = join(folder, name)
+      for (const dir of this.#path) {
+        const path = join(dir, name)
         if (!existsSync(path)) continue
         try {
           // Python would import modules from the current directory
-          const options = { cwd: '/', timeout: ANSWER_MS, maxBuffer: 16 * 1024 ** 2 }
+          const options = { cwd: '/', timeout: PROBE_TIMEOUT_MS, maxBuffer: 16 * 1024 ** 2 }
           const { stdout } = await run(path, ['-c', PYTHON_FACTS], options)
           return JSON.parse(stdout) as PythonFacts
         } catch {
@@ -131,12 +131,12 @@ export class MachinePrograms {
 
   #pythonProgram({ executable, prefixes, path, userBase }: PythonFacts): FoundProgram {
     const needs = [...new Set([...prefixes, ...path, ...(isWithin(executable, prefixes) ? [] : [executable])])]
-    const outside = path.filter(folder => !isWithin(folder, prefixes) && !folder.startsWith(`${userBase}/`))
+    const outside = path.filter(dir => !isWithin(dir, prefixes) && !dir.startsWith(`${userBase}/`))
     return {
       path: executable,
-      needs: outermost(needs.filter(folder => existsSync(folder) && this.#mayShow(folder))),
+      needs: outermost(needs.filter(dir => existsSync(dir) && this.#mayMount(dir))),
       env: {
-        ...(path.some(folder => folder.startsWith(`${userBase}/`)) ? { PYTHONUSERBASE: userBase } : {}),
+        ...(path.some(dir => dir.startsWith(`${userBase}/`)) ? { PYTHONUSERBASE: userBase } : {}),
         ...(outside.length === 0 ? {} : { PYTHONPATH: outside.join(delimiter) })
       }
     }
@@ -144,8 +144,8 @@ export class MachinePrograms {
 
   async #locate(name: string): Promise<string | undefined> {
     if (!/^[\w.+@-]+$/.test(name)) return undefined
-    for (const folder of this.#folders) {
-      const path = join(folder, name)
+    for (const dir of this.#dirs) {
+      const path = join(dir, name)
       const isProgram = await access(path, constants.X_OK).then(
         async () => (await stat(path)).isFile(),
         () => false
@@ -159,30 +159,30 @@ export class MachinePrograms {
   async #needsOf(path: string): Promise<readonly string[]> {
     const needs: string[] = []
     for (const file of new Set([path, await realpath(path)])) {
-      if (isWithin(file, SYSTEM_FOLDERS)) continue
+      if (isWithin(file, SYSTEM_PROGRAM_DIRS)) continue
       const installation = dirname(dirname(file))
       const isWhole = basename(dirname(file)) === 'bin' && existsSync(join(installation, 'lib'))
-      needs.push(isWhole && this.#mayShow(installation) ? installation : file)
-      const interpreter = await firstLineProgram(file)
-      if (interpreter !== undefined && !isWithin(interpreter, SYSTEM_FOLDERS))
+      needs.push(isWhole && this.#mayMount(installation) ? installation : file)
+      const interpreter = await shebangInterpreter(file)
+      if (interpreter !== undefined && !isWithin(interpreter, SYSTEM_PROGRAM_DIRS))
         needs.push(...(await this.#needsOf(interpreter).catch(() => [])))
     }
     return outermost(needs)
   }
 
   /** False for /etc, the home directory, user data directories and their ancestors. */
-  #mayShow(folder: string): boolean {
-    const named = ['/etc', ...OF_USER.map(name => join(this.#home, name))]
+  #mayMount(dir: string): boolean {
+    const named = ['/etc', ...PRIVATE_HOME_DIRS.map(name => join(this.#home, name))]
     // each may be a symlink, for example to a larger disk
     const closed = [...named, ...named.filter(path => existsSync(path)).map(path => realpathSync(path))]
-    const names = [folder, realpathSync(folder)]
+    const names = [dir, realpathSync(dir)]
     return !closed.some(path => isWithin(path, names))
   }
 }
 
 /** Whether `path` equals or is inside one of the directories. */
-export function isWithin(path: string, folders: readonly string[]): boolean {
-  return folders.some(folder => path === folder || path.startsWith(folder.endsWith('/') ? folder : `${folder}/`))
+export function isWithin(path: string, dirs: readonly string[]): boolean {
+  return dirs.some(dir => path === dir || path.startsWith(dir.endsWith('/') ? dir : `${dir}/`))
 }
 
 export function outermost(paths: readonly string[]): readonly string[] {
@@ -190,7 +190,7 @@ export function outermost(paths: readonly string[]): readonly string[] {
   return all.filter(path => !all.some(other => other !== path && isWithin(path, [other])))
 }
 
-async function firstLineProgram(file: string): Promise<string | undefined> {
+async function shebangInterpreter(file: string): Promise<string | undefined> {
   const handle = await open(file, 'r')
   try {
     const { bytesRead, buffer } = await handle.read(Buffer.alloc(512), 0, 512, 0)
@@ -201,10 +201,8 @@ async function firstLineProgram(file: string): Promise<string | undefined> {
 }
 
 /** A fingerprint that changes when any of the directories gains or loses an entry. */
-async function changedAt(folders: readonly string[]): Promise<string> {
-  const times = await Promise.all(
-    folders.map(async folder => (await stat(folder).catch(() => undefined))?.mtimeMs ?? 0)
-  )
+async function mtimeFingerprint(dirs: readonly string[]): Promise<string> {
+  const times = await Promise.all(dirs.map(async dir => (await stat(dir).catch(() => undefined))?.mtimeMs ?? 0))
   return times.join()
 }
 

@@ -7,7 +7,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 import type { BlobStore } from '../../model/services.ts'
-import { MOST_NAME_CHARS, tarReader } from '../../fs/tar-reader.ts'
+import { MAX_TAR_PATH_CHARS, tarReader } from '../../fs/tar-reader.ts'
 import { verifiedLayer } from './layers.ts'
 import { manifestFor, MAX_DOCUMENT_BYTES, parseConfig, parseDocument } from './manifests.ts'
 
@@ -70,16 +70,16 @@ async function verifyLayers(
   }
 }
 
-interface Named {
+interface ImagePaths {
   readonly config: string
   readonly layers: readonly string[]
 }
 
 /** The image in `docker save` output. */
-function savedImage(contents: Contents): Named {
+function savedImage(contents: Contents): ImagePaths {
   const list: unknown = parse(contents.document('manifest.json'))
   const entry = Array.isArray(list) && list.length === 1 ? (list[0] as Record<string, unknown> | null) : undefined
-  if (typeof entry?.Config !== 'string' || !isTexts(entry.Layers)) {
+  if (typeof entry?.Config !== 'string' || !isStringArray(entry.Layers)) {
     throw new NightshiftError('NS_E_IMAGE', 'the archive must hold exactly one image', {
       remedy: 'save one image at a time: docker save NAME > FILE'
     })
@@ -87,7 +87,7 @@ function savedImage(contents: Contents): Named {
   return { config: entry.Config, layers: entry.Layers }
 }
 
-async function layoutImage(contents: Contents, options: ReadOptions): Promise<Named> {
+async function layoutImage(contents: Contents, options: ReadOptions): Promise<ImagePaths> {
   let bytes: Buffer = contents.document('index.json')
   for (let depth = 0; depth < 3; depth++) {
     const read = parseDocument(bytes, 'the archive')
@@ -188,7 +188,7 @@ class Contents {
 
   /** Looks up a file, following one symlink or hard link. */
   part(name: string): ImagePart {
-    const path = name.length > MOST_NAME_CHARS ? name : posix.normalize(name)
+    const path = name.length > MAX_TAR_PATH_CHARS ? name : posix.normalize(name)
     const found = this.#parts.get(path) ?? this.#parts.get(this.#links.get(path) ?? '')
     if (found === undefined)
       throw new NightshiftError(
@@ -220,7 +220,7 @@ function blobPath(digest: string): string {
   return `blobs/sha256/${digest.slice('sha256:'.length)}`
 }
 
-function isTexts(value: unknown): value is string[] {
+function isStringArray(value: unknown): value is string[] {
   return Array.isArray(value) && value.every(item => typeof item === 'string')
 }
 
@@ -295,14 +295,14 @@ export function packFiles(files: AsyncIterable<PackedFile> | Iterable<PackedFile
 async function fill(stream: Pack, files: AsyncIterable<PackedFile> | Iterable<PackedFile>): Promise<void> {
   for await (const { name, size, data } of files)
     await pipeline(
-      Readable.from(upTo(size, data), { objectMode: false }),
+      Readable.from(limitBytes(size, data), { objectMode: false }),
       stream.entry({ name, size, mode: 0o444, mtime: new Date(0) })
     )
   stream.finalize()
 }
 
 /** Enforces the declared size. tar-stream emits excess bytes before failing, which would smuggle in extra entries. */
-async function* upTo(size: number, data: PackedFile['data']): AsyncGenerator<Uint8Array> {
+async function* limitBytes(size: number, data: PackedFile['data']): AsyncGenerator<Uint8Array> {
   let left = size
   for await (const bytes of data) {
     left -= bytes.byteLength

@@ -6,9 +6,9 @@ import { Transform, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { type Pack, pack } from 'tar-stream'
 import { NightshiftError } from '../../model/errors.ts'
-import { Breaks } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
 import type { ImageTree } from './image-tree.ts'
-import type { KeepName } from './name-memory.ts'
+import type { ChargeImageEntry } from './name-memory.ts'
 import { contentFile } from './unpack-layer.ts'
 
 /** Half of PATH_MAX: an engine prepends its own directory. */
@@ -34,7 +34,7 @@ export interface CanonicalTar {
 export async function writeCanonicalTar(
   tree: ImageTree,
   path: string,
-  keep: KeepName,
+  keep: ChargeImageEntry,
   signal: AbortSignal
 ): Promise<CanonicalTar> {
   const file = createWriteStream(path, { mode: 0o600, highWaterMark: 1024 ** 2, signal })
@@ -55,12 +55,12 @@ export async function writeCanonicalTar(
   }
 }
 
-async function addEntries(tree: ImageTree, tar: Pack, output: Writable, keep: KeepName): Promise<number> {
+async function addEntries(tree: ImageTree, tar: Pack, output: Writable, keep: ChargeImageEntry): Promise<number> {
   const add = async (header: Parameters<Pack['entry']>[0]): Promise<void> =>
     await new Promise((resolve, reject) => {
       tar.entry({ mtime: new Date(0), ...header }, error => (error ? reject(error) : resolve())).on('error', reject)
     })
-  const breaks = new Breaks()
+  const breaks = new TimeSlicer()
   const firstNames = new Map<object, string>()
   let [entries, squaredDepths] = [0, 0]
   for (const [name, node] of tree.entries()) {
@@ -89,7 +89,7 @@ async function addEntries(tree: ImageTree, tar: Pack, output: Writable, keep: Ke
     }
     // tar-stream applies backpressure to file content only
     if (output.writableNeedDrain) await once(output, 'drain')
-    await breaks.take()
+    await breaks.yieldIfDue()
   }
   tar.finalize()
   return entries

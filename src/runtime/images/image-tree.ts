@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { Breaks } from '../../util/breaks.ts'
-import type { KeepName } from './name-memory.ts'
+import { TimeSlicer } from '../../util/breaks.ts'
+import type { ChargeImageEntry } from './name-memory.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
 
 interface Folder {
@@ -27,25 +27,25 @@ interface File {
 type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
 
 /** Same as the kernel's limit. */
-const MOST_LINKS = 40
-const MOST_FOLDERS_DEEP = LIMITS.imageDepth
+const MAX_SYMLINK_DEPTH = 40
+const MAX_DIR_DEPTH = LIMITS.imageDepth
 /** Entries across all layers, which are held in memory. */
-const MOST_NAMES = LIMITS.imageFiles
+const MAX_ENTRIES = LIMITS.imageFiles
 /** Total length of all paths. Even a short name retains its full path in memory. */
-const MOST_CHARACTERS = 128 * 1024 * 1024
+const MAX_TOTAL_PATH_CHARS = 128 * 1024 * 1024
 /** Limited separately, because one entry can imply many nested directories. */
-const MOST_FOLDERS = LIMITS.imageDirectories
+const MAX_DIRS = LIMITS.imageDirectories
 /** Total path resolution steps. Symlinks can make a single lookup very long. */
-const MOST_STEPS = 20_000_000
+const MAX_RESOLUTION_STEPS = 20_000_000
 /** Typical disk usage of a directory. Symlinks are charged the same, because they consume an inode. */
 const BLOCK_BYTES = 4096
 /** Directory entry overhead, excluding the name. */
-const NAME_BYTES = 12
+const DIRENT_BYTES = 12
 
 /** An image's merged file tree, built in memory layer by layer. Only `build` writes to disk. */
 export class ImageTree {
   readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
-  readonly #keep: KeepName | undefined
+  readonly #keep: ChargeImageEntry | undefined
   readonly #chargeInode: (() => void) | undefined
   #folders = 0
   #names = 0
@@ -53,23 +53,23 @@ export class ImageTree {
   #steps = 0
 
   /** @param keep charged for each directory, since few entries can imply many */
-  constructor(keep?: KeepName, chargeInode?: () => void) {
+  constructor(keep?: ChargeImageEntry, chargeInode?: () => void) {
     this.#chargeInode = chargeInode
     this.#keep = keep
   }
 
   /** @param dir the folder that the layer was unpacked into */
   async apply({ entries }: UnpackedLayer, dir: string, signal?: AbortSignal): Promise<void> {
-    const breaks = new Breaks()
+    const breaks = new TimeSlicer()
     this.#names += entries.length
-    checkNames(this.#names)
+    checkImageEntryCount(this.#names)
     for (const entry of entries) this.#characters += entry.path.length + (entry.kind === 'link' ? entry.to.length : 0)
-    if (this.#characters > MOST_CHARACTERS)
+    if (this.#characters > MAX_TOTAL_PATH_CHARS)
       throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the total path length limit')
     // Apply whiteouts first: they affect only lower layers.
     for (const entry of entries) {
       if (entry.kind !== 'gone') continue
-      await breaks.take()
+      await breaks.yieldIfDue()
       signal?.throwIfAborted()
       const at = this.#find(entry.path)
       if (entry.inside && at?.kind === 'folder') at.children.clear()
@@ -77,7 +77,7 @@ export class ImageTree {
     }
     for (const entry of entries) {
       if (entry.kind === 'gone') continue
-      await breaks.take()
+      await breaks.yieldIfDue()
       signal?.throwIfAborted()
       const parent = this.#parentOf(entry.path, true)
       if (parent === undefined) continue
@@ -95,7 +95,7 @@ export class ImageTree {
   }
 
   /** Ensures that a mount point and its ancestors are real directories. */
-  place(path: string): void {
+  ensureMountPoint(path: string): void {
     let at = this.#root
     for (const name of path.split('/').filter(Boolean)) {
       const next = at.children.get(name)
@@ -132,8 +132,8 @@ export class ImageTree {
   }
 
   #folder(mode: number): Folder {
-    if (++this.#folders > MOST_FOLDERS)
-      throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_FOLDERS} folders`)
+    if (++this.#folders > MAX_DIRS)
+      throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MAX_DIRS} folders`)
     this.#keep?.(0)
     return { kind: 'folder', mode, children: new Map() }
   }
@@ -141,7 +141,7 @@ export class ImageTree {
   /** The parent directory of `path`. Symlinks resolve within the image root, as in a container engine. */
   #parentOf(path: string, make: boolean): Folder | undefined {
     const names = path.split('/').slice(0, -1)
-    const found = this.#walk(names, make, { left: MOST_LINKS })
+    const found = this.#walk(names, make, { left: MAX_SYMLINK_DEPTH })
     return found?.kind === 'folder' ? found : undefined
   }
 
@@ -156,7 +156,7 @@ export class ImageTree {
     from: readonly string[] = []
   ): Node | undefined {
     this.#steps += from.length + names.length
-    if (this.#steps > MOST_STEPS)
+    if (this.#steps > MAX_RESOLUTION_STEPS)
       throw new NightshiftError('NS_E_IMAGE', 'resolving the paths of the image takes too many steps')
     const trail: Folder[] = [this.#root]
     const walked: string[] = []
@@ -186,7 +186,7 @@ export class ImageTree {
       }
       trail.push(next)
       walked.push(name)
-      if (trail.length > MOST_FOLDERS_DEEP)
+      if (trail.length > MAX_DIR_DEPTH)
         throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
     }
     return trail.at(-1)
@@ -194,15 +194,15 @@ export class ImageTree {
 }
 
 /** @throws NS_E_IMAGE if the entry count exceeds the limit */
-export function checkNames(count: number): void {
-  if (count > MOST_NAMES) throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MOST_NAMES} files`)
+export function checkImageEntryCount(count: number): void {
+  if (count > MAX_ENTRIES) throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MAX_ENTRIES} files`)
 }
 
 function nameOf(path: string): string {
   return path.slice(path.lastIndexOf('/') + 1)
 }
 
-const AT_ONCE = 64
+const LINK_CONCURRENCY = 64
 
 async function buildFolder(
   { mode, children }: Folder,
@@ -211,24 +211,24 @@ async function buildFolder(
   signal: AbortSignal | undefined
 ): Promise<number> {
   signal?.throwIfAborted()
-  if (depth > MOST_FOLDERS_DEEP) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
+  if (depth > MAX_DIR_DEPTH) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
   await mkdir(path)
   let bytes = BLOCK_BYTES
   const others: (readonly [string, Exclude<Node, Folder>])[] = []
   for (const [name, node] of children) {
-    bytes += Buffer.byteLength(name) + NAME_BYTES
+    bytes += Buffer.byteLength(name) + DIRENT_BYTES
     if (node.kind === 'folder') bytes += await buildFolder(node, join(path, name), depth + 1, signal)
     else {
       if (node.kind === 'link') bytes += BLOCK_BYTES
       others.push([name, node])
     }
   }
-  for (let at = 0; at < others.length; at += AT_ONCE) {
+  for (let at = 0; at < others.length; at += LINK_CONCURRENCY) {
     signal?.throwIfAborted()
     await Promise.all(
-      others.slice(at, at + AT_ONCE).map(async ([name, node]) => {
+      others.slice(at, at + LINK_CONCURRENCY).map(async ([name, node]) => {
         if (node.kind === 'link') return await symlink(node.to, join(path, name))
-        const copied = await addName(node, join(path, name), signal)
+        const copied = await linkOrCopy(node, join(path, name), signal)
         bytes += copied
       })
     )
@@ -242,7 +242,7 @@ async function buildFolder(
  * Hard-links a file. At the filesystem's link limit, copies it once and links further names to the copy.
  * @returns bytes copied
  */
-async function addName(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
+async function linkOrCopy(file: File, to: string, signal: AbortSignal | undefined): Promise<number> {
   await file.copying
   const { path } = file
   const from = path ?? contentFile(file.dir, file.content)
@@ -250,7 +250,7 @@ async function addName(file: File, to: string, signal: AbortSignal | undefined):
     await link(from, to)
     return 0
   } catch {
-    if (file.path !== path) return await addName(file, to, signal)
+    if (file.path !== path) return await linkOrCopy(file, to, signal)
     file.path = to
     file.copying = copy(from, to, signal)
     return await file.copying

@@ -26,7 +26,7 @@ export async function* verifiedLayer(
   allowance: Allowance
 ): AsyncGenerator<Uint8Array> {
   const packed = createHash('sha256')
-  const unpacking = new Unpacking(diffId, allowance)
+  const unpacking = new DiffIdVerifier(diffId, allowance)
   let size = 0
   let last: Uint8Array | undefined
   try {
@@ -52,7 +52,7 @@ export async function* verifiedLayer(
 }
 
 /** Decompresses a layer only to measure and hash it. */
-class Unpacking {
+class DiffIdVerifier {
   readonly #diffId: string
   readonly #allowance: Allowance
   readonly #hash = createHash('sha256')
@@ -69,7 +69,7 @@ class Unpacking {
     this.#input ??= this.#open(bytes)
     if (this.#error !== undefined) throw this.#error
     // The decompressor has ended, so trailing data would accumulate in memory.
-    if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw goesOn()
+    if ((this.#input as { readableEnded?: boolean }).readableEnded === true) throw trailingDataError()
     if (!this.#input.write(bytes)) await Promise.race([once(this.#input, 'drain'), this.#done])
     if (this.#error !== undefined) throw this.#error as Error
   }
@@ -127,8 +127,8 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
     throw new NightshiftError('NS_E_IMAGE', 'the image has zstd layers, which this Node cannot read', {
       remedy: 'use Node 22.15 or newer, or build the image with gzip layers'
     })
-  const { ZSTD_d_windowLogMax: mostWindow } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
-  const inflate = make({ params: { [mostWindow]: WINDOW_BITS } }) as NodeJS.ReadWriteStream & Writable
+  const { ZSTD_d_windowLogMax: maxWindowParam } = zlib.constants as unknown as { ZSTD_d_windowLogMax: number }
+  const inflate = make({ params: { [maxWindowParam]: WINDOW_BITS } }) as NodeJS.ReadWriteStream & Writable
   countStreamMemory(inflate, 2 ** WINDOW_BITS)
   return inflate
 }
@@ -139,14 +139,14 @@ export function decompressor(head: Uint8Array): (NodeJS.ReadWriteStream & Writab
  */
 export function requireAllRead(inflate: Writable | undefined, packedBytes: number): void {
   const { bytesWritten = packedBytes } = (inflate ?? {}) as { bytesWritten?: number }
-  if (bytesWritten < packedBytes) throw goesOn()
+  if (bytesWritten < packedBytes) throw trailingDataError()
 }
 
 function corrupt(part: ImagePart, why: string): NightshiftError {
   return new NightshiftError('NS_E_IMAGE', `the layer sha256:${part.sha256.slice(0, 12)}… ${why}`)
 }
 
-function goesOn(): NightshiftError {
+function trailingDataError(): NightshiftError {
   return new NightshiftError('NS_E_IMAGE', 'a layer of the image has trailing data')
 }
 

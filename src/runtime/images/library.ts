@@ -14,9 +14,9 @@ import { type Credentials, isLoopback, readToParse, RegistryClient } from './reg
 const PREFIX = 'image/'
 const AFTER = 'image0'
 /** This many images fill the quota whatever their size, because their records stay in memory. */
-const MOST_IMAGES = 1000
+const MAX_IMAGES = 1000
 /** Size of the fetched-layer cache. An evicted layer is downloaded again. */
-const MOST_FETCHED = 4096
+const MAX_FETCHED_LAYERS = 4096
 
 /** An image of this machine's container engine. */
 export interface LocalImage {
@@ -74,7 +74,7 @@ export class ImageLibrary {
   /** by name; loaded once and shared by concurrent requests */
   #records: Promise<Map<string, StoredImage>> | undefined
   /** layers already downloaded, so that an interrupted pull can resume */
-  readonly #fetched = new BoundedMap<string, true>(MOST_FETCHED)
+  readonly #fetched = new BoundedMap<string, true>(MAX_FETCHED_LAYERS)
 
   constructor(options: LibraryOptions) {
     this.#options = options
@@ -87,20 +87,20 @@ export class ImageLibrary {
   async ensure(name: string, options: EnsureOptions): Promise<Image> {
     const reference = parseReference(name)
     const full = formatReference(reference)
-    const kept = await this.#kept(full)
-    if (kept?.origin === 'import') return await this.#used(kept)
+    const cached = await this.#findComplete(full)
+    if (cached?.origin === 'import') return await this.#touch(cached)
     const local = await this.#options.local?.(full)
-    if (local?.pulled === false) return await this.#fromEngine(full, local, kept, options)
+    if (local?.pulled === false) return await this.#fromEngine(full, local, cached, options)
     const client = new RegistryClient(reference.registry, options.credentials)
     // A registry at a private address often needs no login, yet is not public.
     if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isInner()))
       return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
-    if (options.onlyOwn === true && local === undefined && (kept === undefined || kept.image.registry === true))
+    if (options.onlyOwn === true && local === undefined && (cached === undefined || cached.image.registry === true))
       throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
         remedy: 'leave "onlyOwn" out to get it from its registry'
       })
-    if (options.isForGuest === true && (await this.#isNear(reference.registry, client))) {
-      if (kept !== undefined) return await this.#used(kept)
+    if (options.isForGuest === true && (await this.#isRestrictedRegistry(reference.registry, client))) {
+      if (cached !== undefined) return await this.#touch(cached)
       throw new NightshiftError(
         'NS_E_IMAGE',
         `the image ${full} is not here yet, and its registry is in the coordinator's own network`,
@@ -108,15 +108,16 @@ export class ImageLibrary {
       )
     }
     try {
-      return await this.#fromRegistry(client, reference, full, kept, options)
+      return await this.#fromRegistry(client, reference, full, cached, options)
     } catch (error) {
       options.signal.throwIfAborted()
-      const why = error instanceof NightshiftError && (error.code === 'NS_E_UNREACHABLE' || error.code === 'NS_E_IMAGE')
-      if (!why || (kept === undefined && local === undefined)) throw fetchError(full, error)
+      const canFallBack =
+        error instanceof NightshiftError && (error.code === 'NS_E_UNREACHABLE' || error.code === 'NS_E_IMAGE')
+      if (!canFallBack || (cached === undefined && local === undefined)) throw fetchError(full, error)
       this.#options.log(`${errorMessage(error)}; this machine's own copy of the image ${full} is used`)
       return local === undefined
-        ? await this.#used(kept as StoredImage)
-        : await this.#fromEngine(full, local, kept, options)
+        ? await this.#touch(cached as StoredImage)
+        : await this.#fromEngine(full, local, cached, options)
     }
   }
 
@@ -130,7 +131,7 @@ export class ImageLibrary {
       layers: [...read.layers],
       architecture: read.architecture
     }
-    await this.#keep({ image, origin: 'import', usedAt: this.#options.now() })
+    await this.#storeAndEvict({ image, origin: 'import', usedAt: this.#options.now() })
     return image
   }
 
@@ -147,7 +148,7 @@ export class ImageLibrary {
 
   async remove(name: string): Promise<void> {
     const { image } = await this.#find(name)
-    await this.#forget([image.reference])
+    await this.#delete([image.reference])
   }
 
   async list(): Promise<readonly StoredImage[]> {
@@ -165,14 +166,14 @@ export class ImageLibrary {
     return this.#options.blobs.open(part.sha256)
   }
 
-  async #isNear(registry: string, client: RegistryClient): Promise<boolean> {
+  async #isRestrictedRegistry(registry: string, client: RegistryClient): Promise<boolean> {
     return isLoopback(registry) || (this.#options.allowsInner !== true && (await client.isInner()))
   }
 
   async #find(name: string): Promise<StoredImage> {
     const full = formatReference(parseReference(name))
-    const kept = await this.#kept(full)
-    if (kept !== undefined) return kept
+    const cached = await this.#findComplete(full)
+    if (cached !== undefined) return cached
     throw new NightshiftError('NS_E_IMAGE', `there is no image ${full} here`, {
       remedy: 'see "nightshift image list", or add it with "nightshift image import" or "nightshift image pull"'
     })
@@ -181,10 +182,10 @@ export class ImageLibrary {
   async #fromEngine(
     full: string,
     local: LocalImage,
-    kept: StoredImage | undefined,
+    cached: StoredImage | undefined,
     { signal, onProgress }: EnsureOptions
   ): Promise<Image> {
-    if (kept !== undefined && kept.image.config.sha256 === local.id) return await this.#used(kept)
+    if (cached !== undefined && cached.image.config.sha256 === local.id) return await this.#touch(cached)
     const { blobs, maxBytes, architecture } = this.#options
     const {
       config,
@@ -192,7 +193,7 @@ export class ImageLibrary {
       architecture: made
     } = await readArchive(counted(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
     const image: Image = { reference: full, config, layers: [...layers], architecture: made }
-    await this.#keep({ image, origin: 'engine', usedAt: this.#options.now() })
+    await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now() })
     return image
   }
 
@@ -200,15 +201,16 @@ export class ImageLibrary {
     client: RegistryClient,
     reference: ImageReference,
     full: string,
-    kept: StoredImage | undefined,
+    cached: StoredImage | undefined,
     options: EnsureOptions
   ): Promise<Image> {
     const { blobs, maxBytes } = this.#options
     const manifest = await client.imageManifest(reference, this.#options.architecture, options.signal)
     const config = partOf(manifest.config)
     const layers = manifest.layers.map(partOf)
-    const known = kept !== undefined && kept.image.config.sha256 === config.sha256
-    if (known && (kept.image.registry === true) === (options.credentials === undefined)) return await this.#used(kept)
+    const known = cached !== undefined && cached.image.config.sha256 === config.sha256
+    if (known && (cached.image.registry === true) === (options.credentials === undefined))
+      return await this.#touch(cached)
     const packed = layers.reduce((sum, layer) => sum + layer.size, 0)
     if (packed > maxBytes)
       throw new NightshiftError(
@@ -225,18 +227,18 @@ export class ImageLibrary {
     await blobs.put(bytes, { expect: config.sha256 })
     const allowance = { bytes: maxBytes, signal: options.signal }
     // Reuse only known layers. A malicious registry could list any local blob as a layer to exfiltrate it to a worker.
-    const ofImages = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
+    const knownLayers = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
     let done = 0
     for (const [i, layer] of layers.entries()) {
       const before = done
-      const tell = (bytes: number): void => options.onProgress?.(before + bytes, packed)
+      const reportProgress = (bytes: number): void => options.onProgress?.(before + bytes, packed)
       done += layer.size
-      if ((ofImages.has(layer.sha256) || this.#fetched.has(layer.sha256)) && (await blobs.has(layer.sha256))) {
+      if ((knownLayers.has(layer.sha256) || this.#fetched.has(layer.sha256)) && (await blobs.has(layer.sha256))) {
         requireSize(layer, await blobs.size(layer.sha256))
         continue
       }
       const data = await client.blob(reference, `sha256:${layer.sha256}`, options.signal)
-      await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, tell), allowance), {
+      await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, reportProgress), allowance), {
         expect: layer.sha256,
         signal: options.signal
       })
@@ -249,52 +251,52 @@ export class ImageLibrary {
       architecture: parsed.architecture,
       ...(options.credentials === undefined ? { registry: true } : {})
     }
-    await this.#keep({ image, origin: 'registry', usedAt: this.#options.now() })
+    await this.#storeAndEvict({ image, origin: 'registry', usedAt: this.#options.now() })
     return image
   }
 
-  async #kept(full: string): Promise<StoredImage | undefined> {
-    const kept = (await this.#all()).get(full)
-    if (kept === undefined) return undefined
-    for (const { sha256 } of [kept.image.config, ...kept.image.layers])
+  async #findComplete(full: string): Promise<StoredImage | undefined> {
+    const cached = (await this.#all()).get(full)
+    if (cached === undefined) return undefined
+    for (const { sha256 } of [cached.image.config, ...cached.image.layers])
       if (!(await this.#options.blobs.has(sha256))) return undefined
-    return kept
+    return cached
   }
 
-  async #used(kept: StoredImage): Promise<Image> {
+  async #touch(cached: StoredImage): Promise<Image> {
     const records = await this.#all()
     // The name may have been reassigned while we waited for the registry.
-    if (records.get(kept.image.reference)?.image === kept.image)
-      await this.#write(records, { ...kept, usedAt: this.#options.now() })
-    return kept.image
+    if (records.get(cached.image.reference)?.image === cached.image)
+      await this.#write(records, { ...cached, usedAt: this.#options.now() })
+    return cached.image
   }
 
-  async #keep(stored: StoredImage): Promise<void> {
+  async #storeAndEvict(stored: StoredImage): Promise<void> {
     await this.#options.blobs.sync()
     // An imported image may be the only copy, so only another import can replace it.
-    const stays = ({ origin }: StoredImage): boolean => origin === 'import' && stored.origin !== 'import'
+    const isProtected = ({ origin }: StoredImage): boolean => origin === 'import' && stored.origin !== 'import'
     const records = await this.#all()
     const { reference } = stored.image
     const before = records.get(reference)
-    const damaged = (await this.#kept(reference)) === undefined ? before : undefined
-    const there = records.get(reference)
+    const damaged = (await this.#findComplete(reference)) === undefined ? before : undefined
+    const current = records.get(reference)
     // A user's pull may race with the owner's import of the same name.
-    if (there !== undefined && there !== damaged && stays(there)) return
+    if (current !== undefined && current !== damaged && isProtected(current)) return
     await this.#write(records, stored)
     const all = (await this.list())
       .filter(({ image }) => image.reference !== stored.image.reference)
-      .sort((a, b) => Number(stays(b)) - Number(stays(a)) || b.usedAt - a.usedAt)
+      .sort((a, b) => Number(isProtected(b)) - Number(isProtected(a)) || b.usedAt - a.usedAt)
     const { quotaBytes } = this.#options
-    const roomOf = (image: Image): number => Math.max(imageBytes(image), quotaBytes / MOST_IMAGES)
+    const quotaCost = (image: Image): number => Math.max(imageBytes(image), quotaBytes / MAX_IMAGES)
     const needed = this.#options.needed()
-    let total = roomOf(stored.image)
+    let total = quotaCost(stored.image)
     const dropped: string[] = []
     for (const other of all) {
       const { image } = other
-      total += roomOf(image)
-      if (total > quotaBytes && !stays(other) && !needed.has(image.reference)) dropped.push(image.reference)
+      total += quotaCost(image)
+      if (total > quotaBytes && !isProtected(other) && !needed.has(image.reference)) dropped.push(image.reference)
     }
-    if (dropped.length > 0) await this.#forget(dropped)
+    if (dropped.length > 0) await this.#delete(dropped)
   }
 
   async #write(records: Map<string, StoredImage>, stored: StoredImage): Promise<void> {
@@ -303,7 +305,7 @@ export class ImageLibrary {
     await this.#options.store.batch([{ key: PREFIX + stored.image.reference, value: JSON.stringify(stored) }])
   }
 
-  async #forget(names: readonly string[]): Promise<void> {
+  async #delete(names: readonly string[]): Promise<void> {
     const records = await this.#all()
     const all = [...records.values()]
     const gone = new Set(names)

@@ -61,9 +61,13 @@ type Document =
 /** Reads an OCI or Docker manifest, or an index of several. Throws NS_E_IMAGE. */
 export function parseDocument(bytes: Uint8Array, what: string): Document {
   const value = parseJson(bytes, what)
-  if (Value.Check(IndexSchema, value)) return { kind: 'index', index: { manifests: value.manifests.map(usedOf) } }
+  if (Value.Check(IndexSchema, value))
+    return { kind: 'index', index: { manifests: value.manifests.map(trimDescriptor) } }
   if (Value.Check(ManifestSchema, value))
-    return { kind: 'manifest', manifest: { config: usedOf(value.config), layers: value.layers.map(usedOf) } }
+    return {
+      kind: 'manifest',
+      manifest: { config: trimDescriptor(value.config), layers: value.layers.map(trimDescriptor) }
+    }
   throw new NightshiftError(
     'NS_E_IMAGE',
     `${what} is not an image manifest this version knows (OCI, or Docker schema 2)`
@@ -71,7 +75,7 @@ export function parseDocument(bytes: Uint8Array, what: string): Document {
 }
 
 /** Keeps only the fields we use. Others could occupy 20 times the document size in memory during a pull. */
-function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
+function trimDescriptor({ digest, size, platform }: Static<typeof Descriptor>): Static<typeof Descriptor> {
   return {
     digest,
     size,
@@ -80,15 +84,15 @@ function usedOf({ digest, size, platform }: Static<typeof Descriptor>): Static<t
 }
 
 /** Limit on environment variables, labels and volumes, which are kept in memory and passed to each container. */
-const MOST_SETTINGS = 2000
+const MAX_SETTINGS = 2000
 /** Maximum JSON length of the runtime settings. */
-const SETTINGS_CHARS = 512 * 1024
+const MAX_SETTINGS_CHARS = 512 * 1024
 
-function hasFewSettings(config: unknown): boolean {
+function settingsWithinLimits(config: unknown): boolean {
   if (typeof config !== 'object' || config === null) return true
-  if (isTooDeep(config) || JSON.stringify(config).length > SETTINGS_CHARS) return false
+  if (isTooDeep(config) || JSON.stringify(config).length > MAX_SETTINGS_CHARS) return false
   const { Env, Labels, Volumes } = config as { Env?: unknown; Labels?: unknown; Volumes?: unknown }
-  return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= MOST_SETTINGS
+  return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= MAX_SETTINGS
 }
 
 /** Reads an image's config. Throws NS_E_IMAGE, also when the image is not for Linux. */
@@ -102,7 +106,7 @@ export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
     )
   if (value.os !== 'linux')
     throw new NightshiftError('NS_E_IMAGE', `${what} is an image for ${value.os}; only Linux images can run`)
-  if (!hasFewSettings(value.config))
+  if (!settingsWithinLimits(value.config))
     throw new NightshiftError('NS_E_IMAGE', `${what} has too many variables, labels and volumes`)
   // Drop unused fields to bound memory.
   return { architecture: value.architecture, os: value.os, rootfs: { diff_ids: value.rootfs.diff_ids } }

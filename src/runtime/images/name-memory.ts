@@ -5,7 +5,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'
 
 /** Process-wide budget for verifying and unpacking images. The largest allowed image needs 75% of it. */
-const MOST_BYTES = Math.min(LIMITS.imageMemoryBytes, HEAP_BYTES / 2)
+const MAX_BYTES = Math.min(LIMITS.imageMemoryBytes, HEAP_BYTES / 2)
 /** Memory per entry, excluding its name. */
 const ENTRY_BYTES = 256
 /** One non-Latin-1 character makes V8 store a whole string as UTF-16. */
@@ -15,7 +15,7 @@ const CHARACTER_BYTES = 2
  * Charges one retained entry and the length of its paths to the budget.
  * @throws if the operation was aborted or evicted
  */
-export type KeepName = (characters: number) => void
+export type ChargeImageEntry = (characters: number) => void
 
 type Stop = (error: NightshiftError) => void
 
@@ -27,9 +27,9 @@ const memory = new Limiter<Stop>()
  * @param from originating host; its concurrent operations are counted together
  * @throws NS_E_IMAGE if evicted
  */
-export async function withNameMemory<T>(
+export async function withImageMemoryBudget<T>(
   signal: AbortSignal,
-  work: (keep: KeepName, signal: AbortSignal) => Promise<T>,
+  work: (keep: ChargeImageEntry, signal: AbortSignal) => Promise<T>,
   from: string | symbol = Symbol()
 ): Promise<T> {
   const stopped = new AbortController()
@@ -37,7 +37,7 @@ export async function withNameMemory<T>(
   let bytes = 0
   let hasEnded = false
   const until = AbortSignal.any([signal, stopped.signal])
-  const keep: KeepName = characters => {
+  const keep: ChargeImageEntry = characters => {
     until.throwIfAborted()
     bytes += ENTRY_BYTES + characters * CHARACTER_BYTES
     // A stream may still be reading after the operation has ended.
@@ -64,7 +64,7 @@ export function countStreamMemory(stream: Writable, bytes: number): void {
 
 function hold(holder: Stop, scope: string | symbol, bytes: number): void {
   memory.hold(holder, scope, bytes)
-  for (const stop of memory.evict(MOST_BYTES, 'largest'))
+  for (const stop of memory.evict(MAX_BYTES, 'largest'))
     stop(
       new NightshiftError('NS_E_IMAGE', 'the image has more files than this machine has memory for at the moment', {
         remedy: 'try again later, or build the image with fewer files'

@@ -2,15 +2,15 @@ import { createHash } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { IDLE_MS, isInnerAddress, isPublicNeighbour } from '../../data/sources/network-guard.ts'
-import { turnToParse } from '../../util/breaks.ts'
-import { gather } from '../../util/byte-queue.ts'
+import { IDLE_MS, isInternalNetworkAddress, isPublicNeighbour } from '../../data/sources/network-guard.ts'
+import { acquireParsePermit } from '../../util/breaks.ts'
+import { collectBytes } from '../../util/byte-queue.ts'
 import { boundedDispatcher } from '../../util/http/http-client.ts'
 import { requireSpareFiles } from '../../util/open-files.ts'
-import { addressesOfName } from '../../util/http/name-lookup.ts'
+import { resolveUntrustedName } from '../../util/http/name-lookup.ts'
 import { proxyFor, tunnelByEnvironment } from '../../util/http/proxy.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
-import { connectorInTurns } from '../../util/http/tls-turns.ts'
+import { throttledConnector } from '../../util/http/tls-turns.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
 
@@ -28,8 +28,8 @@ const ACCEPT = [
 ].join(', ')
 
 /** Timeout for response headers. */
-const ANSWER_MS = 20_000
-const MOST_REDIRECTS = 5
+const RESPONSE_TIMEOUT_MS = 20_000
+const MAX_REDIRECTS = 5
 /** A submission waits for its image, so a longer `Retry-After` fails at once. */
 const MAX_RETRY_AFTER_MS = 60_000
 const MAX_RETRIES = 3
@@ -43,7 +43,7 @@ export class RegistryClient {
   readonly #addresses = new Map<string, Promise<LookupAddress[]>>()
   readonly #dispatcher = boundedDispatcher({
     keepAliveMaxTimeout: IDLE_MS,
-    connect: connectorInTurns({
+    connect: throttledConnector({
       autoSelectFamily: true,
       tunnel: tunnelByEnvironment(),
       lookup: (host, _options, done) => {
@@ -66,7 +66,7 @@ export class RegistryClient {
   async isInner(): Promise<boolean> {
     if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
     // A DNS failure is reported by the request itself.
-    return (await this.#ownAddresses().catch(() => [])).some(isInnerOne)
+    return (await this.#ownAddresses().catch(() => [])).some(isPrivateResult)
   }
 
   /** A name that only the proxy can resolve cannot be checked, so it may be private. */
@@ -78,14 +78,14 @@ export class RegistryClient {
    * Fetches a manifest by tag or digest, verifying the latter.
    * @throws NS_E_IMAGE, NS_E_UNREACHABLE
    */
-  async manifest({ repository }: ImageReference, which: string, signal: AbortSignal): Promise<Uint8Array> {
-    const response = await this.#get(repository, `${repository}/manifests/${which}`, signal)
+  async manifest({ repository }: ImageReference, tagOrDigest: string, signal: AbortSignal): Promise<Uint8Array> {
+    const response = await this.#get(repository, `${repository}/manifests/${tagOrDigest}`, signal)
     const bytes = await readToParse(bodyOf(response, signal), signal)
     const digest = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
-    if (which.startsWith('sha256:') && which !== digest)
+    if (tagOrDigest.startsWith('sha256:') && tagOrDigest !== digest)
       throw new NightshiftError(
         'NS_E_IMAGE',
-        `the registry ${this.#host} answered ${which} with a manifest of digest ${digest}, so it is broken or hostile`
+        `the registry ${this.#host} answered ${tagOrDigest} with a manifest of digest ${digest}, so it is broken or hostile`
       )
     return bytes
   }
@@ -93,15 +93,15 @@ export class RegistryClient {
   /** The manifest of an image for an architecture, or for another one when the image lacks it. */
   async imageManifest(reference: ImageReference, architecture: string, signal: AbortSignal): Promise<ManifestDocument> {
     const full = formatReference(reference)
-    let which = reference.digest ?? reference.tag ?? 'latest'
+    let tagOrDigest = reference.digest ?? reference.tag ?? 'latest'
     for (let depth = 0; depth < 3; depth++) {
-      const read = parseDocument(await this.manifest(reference, which, signal), full)
+      const read = parseDocument(await this.manifest(reference, tagOrDigest, signal), full)
       if (read.kind === 'manifest') return read.manifest
       const chosen =
         manifestFor(read.index, architecture) ?? manifestFor(read.index, 'amd64') ?? manifestFor(read.index, 'arm64')
       if (chosen === undefined)
         throw new NightshiftError('NS_E_IMAGE', `the image ${full} has no variant for Linux on ${architecture}`)
-      which = chosen
+      tagOrDigest = chosen
     }
     throw new NightshiftError('NS_E_IMAGE', `the index of the image ${full} is nested too deep`)
   }
@@ -192,7 +192,7 @@ export class RegistryClient {
 
   async #fetchOnce(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
     const slow = new AbortController()
-    const timer = setTimeout(() => slow.abort(), ANSWER_MS)
+    const timer = setTimeout(() => slow.abort(), RESPONSE_TIMEOUT_MS)
     try {
       return await this.#follow(url, authorization, AbortSignal.any([signal, slow.signal]))
     } catch (error) {
@@ -203,7 +203,7 @@ export class RegistryClient {
       throw new NightshiftError(
         'NS_E_UNREACHABLE',
         `the registry ${this.#host} cannot be reached: ` +
-          (slow.signal.aborted ? `no answer within ${ANSWER_MS / 1000} s` : errorMessage(cause ?? error)),
+          (slow.signal.aborted ? `no answer within ${RESPONSE_TIMEOUT_MS / 1000} s` : errorMessage(cause ?? error)),
         { remedy: 'check the name and the connection, or add the image with "nightshift image import"' }
       )
     } finally {
@@ -214,7 +214,7 @@ export class RegistryClient {
   /** Follows redirects manually, checking each target to prevent SSRF. */
   async #follow(start: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
     let url = new URL(start)
-    for (let left = MOST_REDIRECTS; left > 0; left--) {
+    for (let left = MAX_REDIRECTS; left > 0; left--) {
       if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
       requireSpareFiles()
       const isFirstHost = url.origin === new URL(start).origin
@@ -254,10 +254,10 @@ export class RegistryClient {
     if (isLoopback(this.#host) && isLoopback(url.host)) return
     const isUnchecked = url.protocol === 'https:' && (await this.#isKnownOnlyToProxy(url))
     if (isUnchecked && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return
-    const inner = (await this.#addressesOf(url.hostname)).filter(isInnerOne)
-    const own = inner.length === 0 ? [] : await this.#ownAddresses()
-    const mayLead = own.every(isInnerOne) && (!own.some(isNeighbour) || inner.every(isNeighbour))
-    if (url.protocol === 'https:' && mayLead) return
+    const privateAddresses = (await this.#addressesOf(url.hostname)).filter(isPrivateResult)
+    const own = privateAddresses.length === 0 ? [] : await this.#ownAddresses()
+    const isAllowed = own.every(isPrivateResult) && (!own.some(isNeighbour) || privateAddresses.every(isNeighbour))
+    if (url.protocol === 'https:' && isAllowed) return
     throw new NightshiftError(
       'NS_E_IMAGE',
       `the registry ${this.#host} leads to ${url.origin}, which is not a public address with TLS`,
@@ -271,13 +271,13 @@ export class RegistryClient {
 
   /** Resolves each name once, to prevent DNS rebinding between the check and the connection. */
   async #addressesOf(host: string): Promise<LookupAddress[]> {
-    const found = this.#addresses.get(host) ?? addressesOfName(host.replace(/^\[|\]$/g, ''))
+    const found = this.#addresses.get(host) ?? resolveUntrustedName(host.replace(/^\[|\]$/g, ''))
     this.#addresses.set(host, found)
     return await found
   }
 }
 
-const isInnerOne = ({ address }: LookupAddress): boolean => isInnerAddress(address)
+const isPrivateResult = ({ address }: LookupAddress): boolean => isInternalNetworkAddress(address)
 const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(address)
 
 /** Extracts the bearer token. Undefined if it is not a valid header value. */
@@ -322,10 +322,10 @@ async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<
  * Buffers a small document.
  * @throws NS_E_IMAGE as soon as it exceeds the limit
  */
-export async function readAll(data: AsyncIterable<Uint8Array>, most = MAX_DOCUMENT_BYTES): Promise<Uint8Array> {
+export async function readAll(data: AsyncIterable<Uint8Array>, maxBytes = MAX_DOCUMENT_BYTES): Promise<Uint8Array> {
   const tooLong = (): NightshiftError =>
-    new NightshiftError('NS_E_IMAGE', `a registry sent more than ${most} bytes of metadata`)
-  return await gather(data, most, tooLong)
+    new NightshiftError('NS_E_IMAGE', `a registry sent more than ${maxBytes} bytes of metadata`)
+  return await collectBytes(data, maxBytes, tooLong)
 }
 
 /**
@@ -334,9 +334,9 @@ export async function readAll(data: AsyncIterable<Uint8Array>, most = MAX_DOCUME
 export async function readToParse(
   data: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
-  most = MAX_DOCUMENT_BYTES
+  maxBytes = MAX_DOCUMENT_BYTES
 ): Promise<Uint8Array> {
-  const bytes = await readAll(data, most)
-  await turnToParse(bytes.length, signal)
+  const bytes = await readAll(data, maxBytes)
+  await acquireParsePermit(bytes.length, signal)
   return bytes
 }

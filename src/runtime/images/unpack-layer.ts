@@ -8,7 +8,7 @@ import { removeFolder } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
-import { type KeepName, withNameMemory } from './name-memory.ts'
+import { type ChargeImageEntry, withImageMemoryBudget } from './name-memory.ts'
 
 /** A layer entry. Contents are stored in numbered files, so untrusted names never become host paths. */
 export type LayerEntry =
@@ -34,11 +34,11 @@ export interface UnpackOptions {
 
 const MAX_ENTRIES = 1_000_000
 /** Total size of a layer's paths and link targets, which are held in memory. */
-const MOST_NAME_BYTES = 128 * 1024 * 1024
-const PATH_BYTES = 4096
-const NAME_BYTES = 255
+const MAX_TOTAL_PATH_BYTES = 128 * 1024 * 1024
+const MAX_PATH_BYTES = 4096
+const MAX_NAME_BYTES = 255
 /** Maximum size of an entry's headers, including long names and PAX attributes. */
-const HEADER_BYTES = 16 * 1024 * 1024
+const MAX_HEADER_BYTES = 16 * 1024 * 1024
 /** Typical per-file disk overhead. */
 const ENTRY_BYTES = 4096
 
@@ -56,7 +56,7 @@ export function hasLayer(dir: string): boolean {
 }
 
 /** Reads an unpacked layer's index. Undefined if there is none. */
-export async function readLayer(dir: string, keep: KeepName): Promise<UnpackedLayer | undefined> {
+export async function readLayer(dir: string, keep: ChargeImageEntry): Promise<UnpackedLayer | undefined> {
   if (!hasLayer(dir)) return undefined
   const lines = textLines(join(dir, INDEX))
   const bytes = Number((await lines.next()).value)
@@ -94,13 +94,13 @@ export async function unpackLayer(
   signal: AbortSignal,
   options: UnpackOptions = {}
 ): Promise<UnpackedLayer> {
-  return await withNameMemory(signal, async (keep, until) => await unpack(packed, dir, keep, until, options))
+  return await withImageMemoryBudget(signal, async (keep, until) => await unpack(packed, dir, keep, until, options))
 }
 
 async function unpack(
   packed: string,
   dir: string,
-  keep: KeepName,
+  keep: ChargeImageEntry,
   signal: AbortSignal,
   options: UnpackOptions
 ): Promise<UnpackedLayer> {
@@ -171,7 +171,7 @@ interface TarEntry extends AsyncIterable<Uint8Array> {
 
 class LayerReader {
   readonly #dir: string
-  readonly #keep: KeepName
+  readonly #keep: ChargeImageEntry
   readonly #options: UnpackOptions
   readonly entries: LayerEntry[] = []
   /** disk usage, starting with three directories and the index */
@@ -182,7 +182,7 @@ class LayerReader {
   #since = 0
   #expected = 0
 
-  constructor(dir: string, keep: KeepName, options: UnpackOptions) {
+  constructor(dir: string, keep: ChargeImageEntry, options: UnpackOptions) {
     this.#options = options
     this.#dir = dir
     this.#keep = keep
@@ -191,7 +191,7 @@ class LayerReader {
   /** Guards against a decompression bomb of headers, which no other limit counts and which could run for hours. */
   passed(bytes: Uint8Array): Uint8Array {
     this.#since += bytes.byteLength
-    if (this.#since > this.#expected + HEADER_BYTES) throw malformed('has an oversized header')
+    if (this.#since > this.#expected + MAX_HEADER_BYTES) throw malformed('has an oversized header')
     return bytes
   }
 
@@ -204,7 +204,7 @@ class LayerReader {
     const nameBytes = Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
     this.bytes += ENTRY_BYTES + nameBytes
     this.#nameBytes += nameBytes
-    if (this.#nameBytes > MOST_NAME_BYTES) throw malformed('exceeds the total path length limit')
+    if (this.#nameBytes > MAX_TOTAL_PATH_BYTES) throw malformed('exceeds the total path length limit')
     this.#keep(nameBytes)
     this.#options.chargeInode?.()
     // the reader would drop such a file, or return it without its holes
@@ -234,7 +234,7 @@ class LayerReader {
         return { kind: 'folder', path, mode: this.#modeOf(entry) }
       case 'symlink':
         if (!linkname || linkname.includes('\0')) throw malformed('has an invalid symlink target')
-        if (Buffer.byteLength(linkname) > PATH_BYTES) throw malformed('has a symlink target that is too long')
+        if (Buffer.byteLength(linkname) > MAX_PATH_BYTES) throw malformed('has a symlink target that is too long')
         return { kind: 'link', path, to: linkname }
       case 'link':
         return { kind: 'same', path, as: safePath(linkname ?? '') }
@@ -276,8 +276,8 @@ function safePath(name: string): string {
   if (names.includes('..')) throw malformed('has a path that escapes its root')
   if (
     name.includes('\0') ||
-    Buffer.byteLength(name) > PATH_BYTES ||
-    names.some(it => Buffer.byteLength(it) > NAME_BYTES)
+    Buffer.byteLength(name) > MAX_PATH_BYTES ||
+    names.some(it => Buffer.byteLength(it) > MAX_NAME_BYTES)
   )
     throw malformed('has an invalid file name')
   return names.join('/')

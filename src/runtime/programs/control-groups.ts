@@ -2,7 +2,7 @@ import { chmod, mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promi
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { type CgroupFolder, ownCgroups } from '../hardware/cgroup-limits.ts'
-import { isAlive, processMark, processorShares, signalProcess } from '../processes.ts'
+import { isAlive, processMark, cpuWeight, signalProcess } from '../processes.ts'
 
 /** cgroup limits of one task. */
 export interface GroupLimits {
@@ -39,7 +39,7 @@ export interface ControlGroup {
 const PREFIX = 'nightshift-'
 /** Our cgroup names: the node's process mark and a counter. */
 const GROUP_NAME = new RegExp(`^${PREFIX}(\\d+-\\d+)-\\d+$`)
-let made = 0
+let nextGroupId = 0
 
 /** Creates task cgroups under cgroup v1 or v2. */
 export class ControlGroups {
@@ -58,7 +58,7 @@ export class ControlGroups {
   static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
     if (process.platform !== 'linux') return undefined
     for (const groups of ControlGroups.candidates(await ownCgroups(), mark)) {
-      for (const base of groups.#bases) await removeLeft(base.folder)
+      for (const base of groups.#bases) await removeStaleGroups(base.folder)
       try {
         const group = await groups.make({ memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 })
         await group.remove()
@@ -83,20 +83,20 @@ export class ControlGroups {
   }
 
   async make(limits: GroupLimits): Promise<ControlGroup> {
-    const name = `${PREFIX}${this.#mark}-${made++}`
-    const folders = new Map<string, string>()
+    const name = `${PREFIX}${this.#mark}-${nextGroupId++}`
+    const dirs = new Map<string, string>()
     for (const { folder, controllers } of this.#bases) {
       const path = join(folder, name)
-      for (const controller of controllers) folders.set(controller, path)
+      for (const controller of controllers) dirs.set(controller, path)
     }
-    const all = [...new Set(folders.values())]
+    const all = [...new Set(dirs.values())]
     try {
       for (const path of all) {
         await mkdir(path)
         // let the task read its limits
         await chmod(path, 0o755)
       }
-      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(folders)
+      const group = this.#bases[0]?.isV2 === true ? new GroupV2(all[0] ?? '', this.limitsCpu) : new GroupV1(dirs)
       await group.limit(limits)
       return group
     } catch (error) {
@@ -106,14 +106,14 @@ export class ControlGroups {
   }
 }
 
-const NEEDED = ['memory', 'pids'] as const
+const REQUIRED_CONTROLLERS = ['memory', 'pids'] as const
 
 const hasCpu = ({ controllers }: CgroupFolder): boolean => controllers.includes('cpu')
 
 /** In v1 each controller has its own hierarchy, and task cgroups can be children of ours. */
 function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
   const own = found.filter(({ isV2, depth }) => !isV2 && depth === 0)
-  const wanted = [...NEEDED, 'cpu', 'cpuacct', 'freezer']
+  const wanted = [...REQUIRED_CONTROLLERS, 'cpu', 'cpuacct', 'freezer']
   const bases = own.filter(({ controllers }) => controllers.some(name => wanted.includes(name)))
   return wanted.every(name => bases.some(({ controllers }) => controllers.includes(name))) ? bases : []
 }
@@ -121,13 +121,13 @@ function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
 /** v2's "no internal processes" rule means task cgroups must be siblings of ours, or higher up. */
 function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolder[])[] {
   return found
-    .filter(({ isV2, controllers }) => isV2 && NEEDED.every(name => controllers.includes(name)))
+    .filter(({ isV2, controllers }) => isV2 && REQUIRED_CONTROLLERS.every(name => controllers.includes(name)))
     .sort((a, b) => Number(hasCpu(b)) - Number(hasCpu(a)) || a.depth - b.depth)
     .map(base => [base])
 }
 
 /** Kills the processes of crashed nodes and removes their cgroups. */
-async function removeLeft(folder: string): Promise<void> {
+async function removeStaleGroups(folder: string): Promise<void> {
   const names = await readdir(folder).catch(() => [] as string[])
   const left = names.filter(name => {
     const [, mark] = GROUP_NAME.exec(name) ?? []
@@ -147,7 +147,7 @@ async function removeLeft(folder: string): Promise<void> {
 }
 
 /** A cgroup that is still busy after this is left for the next node start. */
-const REMOVE_MS = 2000
+const REMOVE_TIMEOUT_MS = 2000
 
 async function removeGroups(paths: readonly string[]): Promise<void> {
   for (const path of paths) {
@@ -159,7 +159,7 @@ async function removeGroups(paths: readonly string[]): Promise<void> {
         const { code } = error as NodeJS.ErrnoException
         if (code === 'ENOENT') break
         // the cgroup stays busy briefly after its processes exit
-        if (code !== 'EBUSY' || waitedMs >= REMOVE_MS) throw error
+        if (code !== 'EBUSY' || waitedMs >= REMOVE_TIMEOUT_MS) throw error
         await delay(5)
       }
     }
@@ -187,23 +187,23 @@ export async function usageV2(group: string): Promise<GroupUsage> {
 }
 
 /** Whether a process in the cgroup was OOM-killed. Throws if the cgroup does not exist. */
-export async function hasLostProcess(memory: string, isV2: boolean): Promise<boolean> {
+export async function hadOomKill(memory: string, isV2: boolean): Promise<boolean> {
   return /^oom_kill [1-9]/m.test(await readFile(join(memory, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8'))
 }
 
 class GroupV1 implements ControlGroup {
   readonly joins: readonly string[]
   readonly shown: ControlGroup['shown']
-  readonly #folders: ReadonlyMap<string, string>
+  readonly #dirs: ReadonlyMap<string, string>
 
-  constructor(folders: ReadonlyMap<string, string>) {
-    this.#folders = folders
-    this.joins = [...new Set(folders.values())].map(path => join(path, 'cgroup.procs'))
-    this.shown = [...folders].map(([controller, path]) => [path, `/sys/fs/cgroup/${controller}`])
+  constructor(dirs: ReadonlyMap<string, string>) {
+    this.#dirs = dirs
+    this.joins = [...new Set(dirs.values())].map(path => join(path, 'cgroup.procs'))
+    this.shown = [...dirs].map(([controller, path]) => [path, `/sys/fs/cgroup/${controller}`])
   }
 
   async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
-    await this.#write('cpu', 'cpu.shares', processorShares(niceness, 1024))
+    await this.#write('cpu', 'cpu.shares', cpuWeight(niceness, 1024))
     await this.#write('memory', 'memory.limit_in_bytes', memoryBytes)
     // missing without swap accounting
     await this.#write('memory', 'memory.memsw.limit_in_bytes', memoryBytes).catch(() => undefined)
@@ -218,11 +218,11 @@ class GroupV1 implements ControlGroup {
   }
 
   async usage(): Promise<GroupUsage> {
-    return await usageV1(this.#folders.get('cpuacct') ?? '', this.#folders.get('memory') ?? '')
+    return await usageV1(this.#dirs.get('cpuacct') ?? '', this.#dirs.get('memory') ?? '')
   }
 
   async ranOutOfMemory(): Promise<boolean> {
-    return await hasLostProcess(this.#folders.get('memory') ?? '', false)
+    return await hadOomKill(this.#dirs.get('memory') ?? '', false)
   }
 
   async freeze(isFrozen: boolean): Promise<void> {
@@ -230,11 +230,11 @@ class GroupV1 implements ControlGroup {
   }
 
   async remove(): Promise<void> {
-    await removeGroups([...new Set(this.#folders.values())])
+    await removeGroups([...new Set(this.#dirs.values())])
   }
 
   async #write(controller: string, file: string, value: number | string): Promise<void> {
-    await writeFile(join(this.#folders.get(controller) ?? '', file), String(value))
+    await writeFile(join(this.#dirs.get(controller) ?? '', file), String(value))
   }
 }
 
@@ -243,18 +243,18 @@ const PERIOD_US = 100_000
 class GroupV2 implements ControlGroup {
   readonly joins: readonly string[]
   readonly shown: ControlGroup['shown']
-  readonly #folder: string
+  readonly #dir: string
   readonly #limitsCpu: boolean
 
   constructor(folder: string, limitsCpu: boolean) {
     this.#limitsCpu = limitsCpu
-    this.#folder = folder
+    this.#dir = folder
     this.joins = [join(folder, 'cgroup.procs')]
     this.shown = [[folder, '/sys/fs/cgroup']]
   }
 
   async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {
-    if (this.#limitsCpu) await this.#write('cpu.weight', processorShares(niceness, 100))
+    if (this.#limitsCpu) await this.#write('cpu.weight', cpuWeight(niceness, 100))
     await this.#write('memory.max', memoryBytes)
     // the file is missing on a kernel without swap
     await this.#write('memory.swap.max', 0).catch(() => undefined)
@@ -268,11 +268,11 @@ class GroupV2 implements ControlGroup {
   }
 
   async usage(): Promise<GroupUsage> {
-    return await usageV2(this.#folder)
+    return await usageV2(this.#dir)
   }
 
   async ranOutOfMemory(): Promise<boolean> {
-    return await hasLostProcess(this.#folder, true)
+    return await hadOomKill(this.#dir, true)
   }
 
   async freeze(isFrozen: boolean): Promise<void> {
@@ -280,10 +280,10 @@ class GroupV2 implements ControlGroup {
   }
 
   async remove(): Promise<void> {
-    await removeGroups([this.#folder])
+    await removeGroups([this.#dir])
   }
 
   async #write(file: string, value: number | string): Promise<void> {
-    await writeFile(join(this.#folder, file), String(value))
+    await writeFile(join(this.#dir, file), String(value))
   }
 }

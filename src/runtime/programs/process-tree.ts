@@ -9,12 +9,12 @@ import { treeFromPs } from './ps.ts'
 
 const PAGE_BYTES = 4096
 /** Across the whole tree. */
-const MOST_OPEN_FILES = 65_536
+const MAX_OPEN_FILES = 65_536
 /** Above any task's limit. Bounds the scan, which a fork bomb would outrun. */
-const MOST_PROCESSES = 4096
-const MOST_ROUNDS = 64
+const MAX_PROCESSES = 4096
+const MAX_STOP_ROUNDS = 64
 /** Opening one file per app thread at once could leave no descriptors for the database. */
-const READ_AT_ONCE = 32
+const READ_CONCURRENCY = 32
 
 /** Both return undefined for a process that has exited. */
 interface ProcReader {
@@ -43,7 +43,7 @@ async function unlessExited<T>(read: () => T): Promise<T | undefined> {
 export class ProcessTree {
   readonly #root: number
   readonly #proc: ProcReader
-  readonly #inTurn = pLimit(READ_AT_ONCE)
+  readonly #limit = pLimit(READ_CONCURRENCY)
   #stopped = new Set<number>()
   /** all pids seen by `stop` */
   #known: ReadonlySet<number> = new Set()
@@ -56,7 +56,7 @@ export class ProcessTree {
   /** Cumulative CPU time and current memory. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
     const all = hasProcfs()
-      ? await this.#inTurn.map(await this.#list(), async pid => await measureOne(pid, this.#proc))
+      ? await this.#limit.map(await this.#list(), async pid => await measureOne(pid, this.#proc))
       : (await treeFromPs(this.#root)).map(listed => ({ ...listed, threads: 1 }))
     return {
       processes: all.length,
@@ -73,7 +73,7 @@ export class ProcessTree {
    */
   async deletedBytes(device: number): Promise<number> {
     const found = new Map<number, number>()
-    let left = MOST_OPEN_FILES
+    let left = MAX_OPEN_FILES
     for (const pid of await this.#list()) {
       const open = await readdir(`/proc/${pid}/fd`).catch((error: NodeJS.ErrnoException) =>
         error.code === 'EACCES' ? undefined : []
@@ -94,7 +94,7 @@ export class ProcessTree {
    */
   async stop(): Promise<void> {
     for (let before = -1, round = 0; before !== this.#stopped.size; round++) {
-      if (round === MOST_ROUNDS) throw new Error('the app starts processes faster than they can be stopped')
+      if (round === MAX_STOP_ROUNDS) throw new Error('the app starts processes faster than they can be stopped')
       before = this.#stopped.size
       this.#known = new Set(await this.#list())
       for (const pid of this.#known)
@@ -116,9 +116,9 @@ export class ProcessTree {
     if (!hasProcfs()) return (await treeFromPs(this.#root)).map(({ pid }) => pid)
     const found = [this.#root]
     for (const pid of found) {
-      if (found.length > MOST_PROCESSES) break
+      if (found.length > MAX_PROCESSES) break
       // children are listed per thread
-      const children = await this.#inTurn.map(
+      const children = await this.#limit.map(
         (await this.#proc.threads(pid)) ?? [],
         async id => await this.#proc.file(pid, `task/${id}/children`)
       )
@@ -129,37 +129,37 @@ export class ProcessTree {
 }
 
 /** Scan regardless of free space, because space freed by others can mask a task's usage. */
-const LOOK_MS = 2000
+const SCAN_INTERVAL_MS = 2000
 /** Ratio of idle to scan time. Many open files make scans slow, at the node's expense. */
-const RESTS_PER_LOOK = 20
+const IDLE_RATIO = 20
 
 /** Detects a task that exceeds its output quota through deleted open files. */
 export class DeletedFiles {
-  readonly #folder: string
-  readonly #mostBytes: number
+  readonly #dir: string
+  readonly #maxBytes: number
   readonly #freeAtStart: Promise<number>
-  #nextLookMs = performance.now() + LOOK_MS
+  #nextScanMs = performance.now() + SCAN_INTERVAL_MS
 
   /** Construct before the task starts writing, with a directory on the disk it writes to. */
-  constructor(folder: string, mostBytes: number) {
-    this.#folder = folder
-    this.#mostBytes = mostBytes
-    this.#freeAtStart = freeBytes(folder)
+  constructor(dir: string, maxBytes: number) {
+    this.#dir = dir
+    this.#maxBytes = maxBytes
+    this.#freeAtStart = freeBytes(dir)
     this.#freeAtStart.catch(() => undefined)
   }
 
   /** @param root returns the task's root pid */
-  async areTooMany(root: () => Promise<number>): Promise<boolean> {
+  async exceedQuota(root: () => Promise<number>): Promise<boolean> {
     // free space is a cheap trigger for the slow scan, but no proof, since the disk is shared
-    const isFuller = (await this.#freeAtStart) - (await freeBytes(this.#folder)) > this.#mostBytes
+    const isFuller = (await this.#freeAtStart) - (await freeBytes(this.#dir)) > this.#maxBytes
     const startMs = performance.now()
-    if (!isFuller && startMs < this.#nextLookMs) return false
-    const { dev } = await stat(this.#folder)
+    if (!isFuller && startMs < this.#nextScanMs) return false
+    const { dev } = await stat(this.#dir)
     const bytes = await new ProcessTree(await root()).deletedBytes(dev)
     const endMs = performance.now()
-    this.#nextLookMs = endMs + Math.max(LOOK_MS, (endMs - startMs) * RESTS_PER_LOOK)
+    this.#nextScanMs = endMs + Math.max(SCAN_INTERVAL_MS, (endMs - startMs) * IDLE_RATIO)
     // unscannable files count against the task only if free space has dropped
-    return bytes > this.#mostBytes && (isFuller || bytes < Infinity)
+    return bytes > this.#maxBytes && (isFuller || bytes < Infinity)
   }
 }
 

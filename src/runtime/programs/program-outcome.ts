@@ -3,7 +3,7 @@ import type { Limits, Task, TaskIo, TaskLogs, TaskOutcome, Usage } from '../../m
 import { freeBytes } from '../../fs/disk-reserve.ts'
 import {
   appFailure,
-  areaFull,
+  resultQuotaFailure,
   cancelledFailure,
   collectorFailure,
   diskFull,
@@ -25,7 +25,7 @@ export interface ProgramEnd {
   readonly stopped: Failure | undefined
 }
 
-interface Surroundings {
+interface OutcomeContext {
   readonly task: Task
   readonly io: TaskIo
   readonly logs: LogCapture
@@ -35,25 +35,25 @@ interface Surroundings {
 }
 
 /** Determines a finished program's outcome and collects its results. */
-export async function programOutcome(end: ProgramEnd, around: Surroundings): Promise<TaskOutcome> {
-  const { limits } = around.task
-  const { collect, signal } = around.io
-  const logs = around.logs.kept
+export async function programOutcome(end: ProgramEnd, context: OutcomeContext): Promise<TaskOutcome> {
+  const { limits } = context.task
+  const { collect, signal } = context.io
+  const logs = context.logs.kept
   const fail = (failure: Failure): TaskOutcome => ({
     ok: false,
-    ...withNetworkHint(failure, around.task, logs),
+    ...withNetworkHint(failure, context.task, logs),
     usage: end.usage,
     logs
   })
   // skip the scan, which an app can stretch to minutes while holding its slot
   if (end.stopped !== undefined) return fail(end.stopped)
-  const full = await around.area.fullness()
-  const diskFreeMiB = Math.floor((await freeBytes(around.scratchDir)) / MIB)
-  const fullFailure = full === undefined ? undefined : { ...areaFull(full, limits), exitCode: end.exitCode }
+  const full = await context.area.fullness()
+  const diskFreeMiB = Math.floor((await freeBytes(context.scratchDir)) / MIB)
+  const fullFailure = full === undefined ? undefined : { ...resultQuotaFailure(full, limits), exitCode: end.exitCode }
   const failure = fullFailure ?? endFailure(end, diskFreeMiB, limits, logs)
   if (failure !== undefined) return fail(failure)
   try {
-    const collected = await collectResults(around.area.path, limits, collect, signal)
+    const collected = await collectResults(context.area.path, limits, collect, signal)
     if ('failure' in collected) return fail(collected.failure)
     return { ok: true, usage: { ...end.usage, outputBytes: collected.bytes }, logs }
   } catch (error) {

@@ -2,15 +2,15 @@ import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
-import { addOrphans, countAsTold } from '../hardware/usage.ts'
+import { addOrphanCpuTime, useCgroupCpuTime } from '../hardware/usage.ts'
 import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
-import { areaFull, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
+import { resultQuotaFailure, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import type { LogCapture } from '../log-capture.ts'
-import { GIVE_WAY, LOCKED_KIB, markInGroup, stepBack } from '../processes.ts'
-import { largestFile, type ResultArea } from '../result-area.ts'
+import { APP_SHELL_PRELUDE, MEMLOCK_KIB, markInGroup, reniceProcess } from '../processes.ts'
+import { fileSizeRlimit, type ResultArea } from '../result-area.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
-import { endSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
+import { killSandbox, withDescriptors } from '../sandbox/bubblewrap.ts'
 import { feed } from '../sandbox/isolation.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
@@ -59,7 +59,7 @@ interface ProgramBounds {
 /** Joins the cgroups, sets rlimits and execs the command. Costs about 1 ms. */
 const ENTER = `
 while [ "$1" != -- ]; do echo 0 > "$1" || exit 125; shift; done; shift
-ulimit -n 4096 2>/dev/null; ulimit -l ${LOCKED_KIB} 2>/dev/null; ulimit -f "$1"; shift
+ulimit -n 4096 2>/dev/null; ulimit -l ${MEMLOCK_KIB} 2>/dev/null; ulimit -f "$1"; shift
 exec "$@"`
 
 /**
@@ -78,7 +78,7 @@ relay < "$1" &
 relay < "$2" >&2 &
 exec > "$1" 2> "$2"; shift 2`
 /** Timeout for draining output after bubblewrap exits. */
-const LAST_OUTPUT_MS = 5000
+const DRAIN_TIMEOUT_MS = 5000
 
 /**
  * Runs a program under its limits and captures its output. None of its processes survives.
@@ -105,15 +105,15 @@ async function runIn(
   bounds: ProgramBounds
 ): Promise<ProgramEnd> {
   const { limits, logs, niceness } = bounds
-  const blocks = Math.ceil(largestFile(limits) / 512)
-  const inside = settingArgs(command.inside ?? {})
+  const blocks = Math.ceil(fileSizeRlimit(limits) / 512)
+  const inside = setenvArgs(command.inside ?? {})
   const pipes = command.inNamespaces ? ['stdout', 'stderr'].map(name => `${bounds.areas[0].path}.${name}`) : []
   // the prelude also covers the relay, which an app's signal can crash
-  const script = GIVE_WAY + (command.inNamespaces ? RELAY : '') + ENTER
+  const script = APP_SHELL_PRELUDE + (command.inNamespaces ? RELAY : '') + ENTER
   const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', 'pipe']
   if (command.inNamespaces) stdio.push('pipe', 'pipe')
-  const words = [...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args]
-  const shell = ['/bin/sh', '-c', script, 'sh', ...words]
+  const scriptArgs = [...pipes, ...(group?.joins ?? []), '--', String(blocks), command.file, ...command.args]
+  const shell = ['/bin/sh', '-c', script, 'sh', ...scriptArgs]
   const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
   const child = spawn(file, args, {
     stdio,
@@ -123,39 +123,39 @@ async function runIn(
     detached: true
   })
   const program = new RunningProgram(child.pid, group, bounds)
-  const ended = endOf(child, logs, first => (program.first ??= first))
+  const ended = endOf(child, logs, first => (program.initMark ??= first))
   const [, , , , filterPipe, insidePipe] = child.stdio as readonly unknown[]
   feed(filterPipe, command.filter)
   feed(insidePipe, inside)
-  stepBack(child.pid, niceness)
+  reniceProcess(child.pid, niceness)
   const watch = new RunWatch(bounds, program)
   bounds.onStart?.(async () => await program.used())
-  const uncount = program.tellsCpu && child.pid !== undefined ? countAsTold(child.pid, program) : undefined
+  const uncount = program.reportsCpu && child.pid !== undefined ? useCgroupCpuTime(child.pid, program) : undefined
   // leftover processes would keep the output open
   child.once('exit', () => {
-    if (!command.inNamespaces) return endSandbox(child.pid)
-    void program.endInside()
+    if (!command.inNamespaces) return killSandbox(child.pid)
+    void program.killNamespace()
     // let the relay drain first
-    const drained = Promise.race([ended, delay(LAST_OUTPUT_MS, undefined, { ref: false })])
-    void drained.then(() => endSandbox(child.pid))
+    const drained = Promise.race([ended, delay(DRAIN_TIMEOUT_MS, undefined, { ref: false })])
+    void drained.then(() => killSandbox(child.pid))
   })
   try {
     const { code, signal, status, failure } = await ended
     if (failure !== undefined) throw failure
     const wallMs = watch.ranMs
     // keep the watch active meanwhile: a program it has just paused could otherwise never exit
-    await program.endInside()
+    await program.killNamespace()
     watch.end()
     const { cpuMs, peakBytes, oomKilled } = await program.used()
     // bubblewrap does not reap the sandbox's PID 1
-    if (command.inNamespaces) addOrphans(cpuMs)
+    if (command.inNamespaces) addOrphanCpuTime(cpuMs)
     // bubblewrap reports no exit code if the app's signal to its process group killed it too
-    const isTold = !command.inNamespaces || status.includes('"exit-code"')
+    const isConfigured = !command.inNamespaces || status.includes('"exit-code"')
     // Node reports exit code 0 for an unnamed signal
-    const isSignalled = code === null || (code === 0 && !isTold)
+    const isSignalled = code === null || (code === 0 && !isConfigured)
     const exitCode = isSignalled ? 128 + (signal === null ? 0 : constants.signals[signal]) : code
     const isMissing = missingProgram(logs.kept.stderr) !== undefined
-    const hasRun = isTold || isMissing || (isSignalled && status.includes('"child-pid"'))
+    const hasRun = isConfigured || isMissing || (isSignalled && status.includes('"child-pid"'))
     if (!hasRun && watch.stopped === undefined && !oomKilled)
       throw new Error(logs.kept.stderr.trim().slice(-500) || `the sandbox ended with code ${exitCode}`)
     const usage = { wallMs, cpuMs, peakMemoryBytes: peakBytes }
@@ -168,7 +168,7 @@ async function runIn(
 }
 
 /** Encodes an environment for bubblewrap's `--args`. */
-function settingArgs(env: Variables): Buffer {
+function setenvArgs(env: Variables): Buffer {
   const args = Object.entries(env).flatMap(([name, value]) => ['--setenv', name, value])
   const text = args.map(arg => `${arg}\0`).join('')
   // A NUL byte would inject arguments, such as a host mount. Check the encoded text, because a value from untrusted
@@ -193,7 +193,7 @@ async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: str
   const read = (name: LogStream, stream: Readable | null | undefined): void => {
     stream?.on('data', (bytes: Buffer) => {
       logs.add(name, bytes)
-      logs.slowDown(stream)
+      logs.throttle(stream)
     })
   }
   read('stdout', stdout)
@@ -211,7 +211,7 @@ async function endOf(child: ChildProcess, logs: LogCapture, onFirst: (mark?: str
 }
 
 /** More CPU time than this during a pause means that the app's processes resumed each other. */
-const MOST_RESTING_MS = 100
+const MAX_PAUSED_CPU_MS = 100
 
 /** cgroups count threads as processes. Without a cgroup, programs see all cores and start more threads. */
 const THREADS_PER_PROCESS = 4
@@ -236,7 +236,7 @@ class RunningProgram implements Watched {
   #checkedAt = -Infinity
   #ending: Promise<void> | undefined
   /** mark of the sandbox's PID 1 */
-  first: string | undefined
+  initMark: string | undefined
   cpuMs = 0
 
   constructor(root: number | undefined, group: ControlGroup | undefined, bounds: ProgramBounds) {
@@ -249,7 +249,7 @@ class RunningProgram implements Watched {
   }
 
   /** whether `cpuMs` is kept up to date */
-  get tellsCpu(): boolean {
+  get reportsCpu(): boolean {
     return this.#group !== undefined && this.#bounds.onCpu !== undefined
   }
 
@@ -259,12 +259,13 @@ class RunningProgram implements Watched {
     this.#checkedAt = performance.now()
     for (const area of areas) {
       const full = await area.fullness()
-      if (full !== undefined) return areaFull(full, limits)
+      if (full !== undefined) return resultQuotaFailure(full, limits)
     }
-    if (await this.#deleted.areTooMany(() => Promise.resolve(this.#root ?? 0))) return areaFull('bytes', limits)
+    if (await this.#deleted.exceedQuota(() => Promise.resolve(this.#root ?? 0)))
+      return resultQuotaFailure('bytes', limits)
     if (this.#group !== undefined) return undefined
     const now = await this.#tree.measure()
-    if (await this.#isAwake(now)) return cancelledFailure()
+    if (await this.#evadesPause(now)) return cancelledFailure()
     this.#peak = {
       cpuMs: Math.max(this.#peak.cpuMs, now.cpuMs),
       peakBytes: Math.max(this.#peak.peakBytes, now.peakBytes)
@@ -279,7 +280,7 @@ class RunningProgram implements Watched {
     const cores = this.#bounds.cores()
     if (cores !== this.#cores) await this.#group?.setCores(cores)
     this.#cores = cores
-    if (this.#group !== undefined && this.tellsCpu) await this.#readUsage(this.#group)
+    if (this.#group !== undefined && this.reportsCpu) await this.#readUsage(this.#group)
   }
 
   async setPaused(isPaused: boolean): Promise<void> {
@@ -291,25 +292,25 @@ class RunningProgram implements Watched {
   }
 
   /** Whether the app is evading a pause by sending SIGCONT to its own processes. */
-  async #isAwake({ cpuMs }: GroupUsage): Promise<boolean> {
+  async #evadesPause({ cpuMs }: GroupUsage): Promise<boolean> {
     const pausedAtMs = this.#pausedAtMs
     if (pausedAtMs === undefined) return false
-    const isAwake = cpuMs - pausedAtMs > MOST_RESTING_MS || (await this.#tree.hasNew())
+    const isAwake = cpuMs - pausedAtMs > MAX_PAUSED_CPU_MS || (await this.#tree.hasNew())
     // the pause may have ended meanwhile
     return isAwake && this.#pausedAtMs === pausedAtMs
   }
 
   kill(): void {
-    endSandbox(this.#root)
-    void this.endInside()
+    killSandbox(this.#root)
+    void this.killNamespace()
   }
 
   /**
    * Kills everything in the namespace and waits without a timeout. A survivor could swap a result directory for a
    * symlink (TOCTOU) and have host files collected or deleted.
    */
-  async endInside(): Promise<void> {
-    if (this.first !== undefined) await (this.#ending ??= endAllProcesses(this.first))
+  async killNamespace(): Promise<void> {
+    if (this.initMark !== undefined) await (this.#ending ??= endAllProcesses(this.initMark))
   }
 
   /** What the program has used so far. */

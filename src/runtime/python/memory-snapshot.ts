@@ -12,7 +12,7 @@ import { type RunnerIsolation, sandboxCommand } from '../sandbox/isolation.ts'
 import { RunnerProcess } from '../sandbox/runner-process.ts'
 
 const MAX_BYTES = 256 * 1024 * 1024
-const TAKE_MS = 180_000
+const SNAPSHOT_TIMEOUT_MS = 180_000
 
 /**
  * Returns the path of an interpreter memory snapshot, which makes startup ten times faster. Creates it unless
@@ -25,7 +25,7 @@ export async function ensureSnapshot(
 ): Promise<string> {
   await mkdir(cacheDir, { recursive: true, mode: 0o700 })
   const path = join(cacheDir, `python-${snapshotKey()}.snapshot`)
-  if (await isWhole(path)) return path
+  if (await isIntact(path)) return path
   const release = await lock(cacheDir, {
     lockfilePath: `${path}.lock`,
     retries: { retries: 600, minTimeout: 100, maxTimeout: 500, factor: 1.2 },
@@ -33,7 +33,7 @@ export async function ensureSnapshot(
   })
   try {
     signal.throwIfAborted()
-    if (await isWhole(path)) return path
+    if (await isIntact(path)) return path
     await removeParts(cacheDir)
     await saveSnapshot(path, isolation, signal)
     return path
@@ -54,7 +54,7 @@ function snapshotKey(): string {
     .slice(0, 16)
 }
 
-async function isWhole(path: string): Promise<boolean> {
+async function isIntact(path: string): Promise<boolean> {
   try {
     const wanted = await readFile(`${path}.sha256`, 'utf8')
     if ((await stat(path)).size > MAX_BYTES) return false
@@ -105,7 +105,7 @@ async function takeSnapshot(isolation: RunnerIsolation, signal: AbortSignal): Pr
     onExit: () => undefined
   })
   const stop = (): void => runner.kill()
-  const timer = setTimeout(stop, TAKE_MS)
+  const timer = setTimeout(stop, SNAPSHOT_TIMEOUT_MS)
   signal.addEventListener('abort', stop, { once: true })
   try {
     const exit = await runner.exited

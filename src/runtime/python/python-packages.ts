@@ -8,11 +8,11 @@ import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
-import { PACKAGES_FOLDER } from '../runner/python-harness.ts'
+import { PYTHON_PACKAGES_DIR } from '../runner/python-harness.ts'
 import { fileText } from '../../fs/read-file.ts'
 
 const run = promisify(execFile)
-const PIP_MS = 10 * 60_000
+const PIP_TIMEOUT_MS = 10 * 60_000
 
 /** Manifest stored with the packages, so that later runs need no network and the contents can be audited. */
 const RECORD = 'fetched.json'
@@ -31,7 +31,7 @@ interface Fetched {
 export async function readBlockWithPackages(
   named: string,
   kind: BlockKind | undefined,
-  say: (text: string) => void,
+  log: (text: string) => void,
   requireTrust: (dir: string) => Promise<void>
 ): Promise<BlockFolder> {
   const found = await readBlock(named, kind)
@@ -43,11 +43,11 @@ export async function readBlockWithPackages(
   const python = pythonVersion()
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
   // resolve symlinks first: one through /proc/self may be harmless for us but point anywhere for pip
-  const folder = join(await realpath(join(dir, 'app')), PACKAGES_FOLDER)
+  const folder = join(await realpath(join(dir, 'app')), PYTHON_PACKAGES_DIR)
   const before = await fileText(join(folder, RECORD)).catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
   await requireTrust(dir)
-  say(`fetching the packages of ${requirements.path}`)
+  log(`fetching the packages of ${requirements.path}`)
   const wheels = await install(requirements, folder, python)
   await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
@@ -116,7 +116,7 @@ async function install(
         ...['--python-version', python, '--target', fresh, '--report', report, '-r', list]
       ],
       // Python would import modules from the current directory
-      { cwd: '/', timeout: PIP_MS, maxBuffer: 16 * 1024 ** 2 }
+      { cwd: '/', timeout: PIP_TIMEOUT_MS, maxBuffer: 16 * 1024 ** 2 }
     )
     const wheels = wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
     await removeTree(folder)
@@ -147,8 +147,8 @@ function wheelsOf({ install }: PipReport): Fetched['wheels'] {
 }
 
 function notFetched(requirements: string, error: Error & { stderr?: string; code?: unknown }): NightshiftError {
-  const said = error.stderr ?? ''
-  const missing = /No matching distribution found for (\S+)/.exec(said)?.[1]
+  const output = error.stderr ?? ''
+  const missing = /No matching distribution found for (\S+)/.exec(output)?.[1]
   if (missing !== undefined)
     return new NightshiftError(
       'NS_E_PACKAGES',
@@ -159,11 +159,12 @@ function notFetched(requirements: string, error: Error & { stderr?: string; code
           'or to "host" to run with the Python of your own machines'
       }
     )
-  const why = error.code === 'ENOENT' ? 'there is no python3 with pip here' : (said || error.message).trim().slice(-500)
+  const why =
+    error.code === 'ENOENT' ? 'there is no python3 with pip here' : (output || error.message).trim().slice(-500)
   return new NightshiftError('NS_E_PACKAGES', `the packages of ${requirements} could not be fetched: ${why}`, {
     remedy:
       'install python3 with pip and check that it can reach its index; ' +
-      `or put the packages into app/${PACKAGES_FOLDER} yourself`
+      `or put the packages into app/${PYTHON_PACKAGES_DIR} yourself`
   })
 }
 

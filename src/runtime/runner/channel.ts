@@ -12,7 +12,7 @@ import {
 import { process } from './own-process.ts'
 
 const BATCH_BYTES = 64 * 1024
-const nap = new Int32Array(new SharedArrayBuffer(4))
+const sleepCell = new Int32Array(new SharedArrayBuffer(4))
 
 /** The runner's side of the IPC pipes. I/O is blocking: a runner is sequential, and a full pipe gives backpressure. */
 export class Channel {
@@ -124,7 +124,7 @@ function retry(call: () => number): number {
       return call()
     } catch (error) {
       const code = (error as NodeJS.ErrnoException).code
-      if (code === 'EAGAIN') Atomics.wait(nap, 0, 0, 1)
+      if (code === 'EAGAIN') Atomics.wait(sleepCell, 0, 0, 1)
       else if (code === 'EOF' || code === 'EPIPE' || code === 'ECONNRESET') process.reallyExit(0)
       else if (code !== 'EINTR') throw error
     }

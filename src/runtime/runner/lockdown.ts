@@ -4,7 +4,7 @@ import fs from 'node:fs'
 import { Module } from 'node:module'
 
 /** Non-ECMAScript globals that Pyodide needs at run time. */
-const NEEDED = ['TextDecoder', 'TextEncoder']
+const RUNTIME_GLOBALS = ['TextDecoder', 'TextEncoder']
 
 /**
  * Hardens this process for untrusted code. An app that escapes from Python to JavaScript finds only frozen built-ins,
@@ -14,7 +14,7 @@ export function lockDown(): void {
   const { performance, crypto } = globalThis
   // apps can call these as C functions, and stray process output would be blamed on the node
   const drop = (): void => undefined
-  const harmless = {
+  const stubs = {
     console: { log: drop, info: drop, warn: drop, error: drop },
     performance: { now: () => performance.now(), timeOrigin: performance.timeOrigin },
     // Emscripten sets this; we take the exit code from its exception
@@ -22,18 +22,18 @@ export function lockDown(): void {
     crypto: { getRandomValues: (view: Uint8Array<ArrayBuffer>) => crypto.getRandomValues(view) }
   }
   for (const name of Reflect.ownKeys(globalThis))
-    if (!LANGUAGE.has(name) && !NEEDED.includes(String(name))) Reflect.deleteProperty(globalThis, name)
-  Object.assign(globalThis, harmless)
+    if (!STANDARD_GLOBALS.has(name) && !RUNTIME_GLOBALS.includes(String(name))) Reflect.deleteProperty(globalThis, name)
+  Object.assign(globalThis, stubs)
   // Buffer is reachable through the task's files
-  for (const shared of [globalThis, Buffer, ...NAMELESS]) freezeAll(shared)
-  takeModulesAway()
+  for (const shared of [globalThis, Buffer, ...HIDDEN_INTRINSICS]) deepFreeze(shared)
+  disableNodeModules()
 }
 
 /**
  * Pyodide captures `require` and `fs` in functions that an app can call as C functions, so disable both. The runner's
  * named imports keep working.
  */
-function takeModulesAway(): void {
+function disableNodeModules(): void {
   for (const name of Object.keys(fs)) Reflect.deleteProperty(fs, name)
   Module.prototype.require = (name: string): unknown => {
     if (name === 'node:crypto') return { randomFillSync }
@@ -42,7 +42,7 @@ function takeModulesAway(): void {
 }
 
 /** Deep-freezes everything reachable from an object. */
-function freezeAll(root: unknown): void {
+function deepFreeze(root: unknown): void {
   const left = [root]
   while (left.length > 0) {
     const value = left.pop()
@@ -56,7 +56,7 @@ function freezeAll(root: unknown): void {
 }
 
 /** ECMAScript globals. */
-const LANGUAGE: ReadonlySet<string | symbol> = new Set([
+const STANDARD_GLOBALS: ReadonlySet<string | symbol> = new Set([
   'Object',
   'Function',
   'Array',
@@ -118,7 +118,7 @@ const LANGUAGE: ReadonlySet<string | symbol> = new Set([
 ])
 
 /** Values that lead to intrinsics without a global name. */
-const NAMELESS: readonly unknown[] = [
+const HIDDEN_INTRINSICS: readonly unknown[] = [
   function* () {},
   async function* () {},
   async () => {},

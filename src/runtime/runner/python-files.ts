@@ -45,7 +45,7 @@ const DIRECTORY = 0o040000
 const REGULAR = 0o100000
 
 /** Gives new directories a null-prototype entry map, so a file named `__proto__` cannot hide from a result checker. */
-export function listAnyName({ filesystems: { MEMFS: memfs } }: EmscriptenFs): void {
+export function useNullPrototypeDirs({ filesystems: { MEMFS: memfs } }: EmscriptenFs): void {
   const { createNode } = memfs
   memfs.createNode = (parent, name, mode, device) => {
     const node = createNode(parent, name, mode, device)
@@ -121,7 +121,7 @@ export class FileQuota {
 }
 
 /** `/proc/self/fd` has a directory's mode but no contents, and an app can move it anywhere. */
-function isFolder(node: FsNode): boolean {
+function isDirectory(node: FsNode): boolean {
   return (node.mode & KIND) === DIRECTORY && 'contents' in node
 }
 
@@ -130,7 +130,7 @@ function treeBytes(root: FsNode): number {
   const folders = [root]
   for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
     for (const node of Object.values<FsNode>(folder.contents)) {
-      if (isFolder(node)) folders.push(node)
+      if (isDirectory(node)) folders.push(node)
       else if ((node.mode & KIND) === REGULAR) bytes += node.usedBytes
     }
   }
@@ -141,12 +141,12 @@ function treeBytes(root: FsNode): number {
 export function resultFiles(fs: EmscriptenFs, dir: string, limits: RunnerLimits): RunnerResults {
   const folder = fs.analyzePath(dir, true).object
   // throwing would crash the runner, which is blamed on the worker
-  if (folder === null || !isFolder(folder))
+  if (folder === null || !isDirectory(folder))
     return { stop: 'output-invalid', message: `removed ${dir}, its results directory` }
   return collectFiles(
     Object.entries<FsNode>(folder.contents),
     node => {
-      if (isFolder(node)) return Object.entries<FsNode>(node.contents)
+      if (isDirectory(node)) return Object.entries<FsNode>(node.contents)
       if ((node.mode & KIND) !== REGULAR) return undefined
       // Emscripten keeps what Python wrote as an Int8Array.
       return new Uint8Array(node.contents.buffer, node.contents.byteOffset, node.usedBytes)

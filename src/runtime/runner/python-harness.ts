@@ -57,7 +57,7 @@ const PRELOADED = [
 export const PREPARE = `import ${PRELOADED.join(', ')}`
 
 /** An app's directory of vendored packages. */
-export const PACKAGES_FOLDER = 'python-packages'
+export const PYTHON_PACKAGES_DIR = 'python-packages'
 
 /** Appended to the last log line, which errors truncate to 300 characters. */
 const PACKAGES_HINT =
@@ -174,7 +174,7 @@ def __nightshift():
         os.chdir('${APP_DIR}')
         sys.argv = [entry]
         sys.orig_argv = ['python', entry]
-        sys.path[:] = [os.path.dirname(script), '${APP_DIR}/${PACKAGES_FOLDER}'] + [
+        sys.path[:] = [os.path.dirname(script), '${APP_DIR}/${PYTHON_PACKAGES_DIR}'] + [
             p for p in sys.path if p.startswith('/lib/')
         ]
         sys.stdout.reconfigure(encoding='utf-8', line_buffering=True)

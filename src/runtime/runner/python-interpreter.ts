@@ -63,7 +63,7 @@ async function load(options: LoadOptions): Promise<PyodideAPI> {
 }
 
 /** Pyodide APIs to remove: sockets, host files, package downloads, and the bootstrap that would restore them. */
-const WAYS_OUT = [
+const UNSAFE_APIS = [
   'finalizeBootstrap',
   'initializeNodeSockFS',
   'install',
@@ -86,7 +86,7 @@ function seal(python: PyodideAPI): Interpreter {
   const run = python.runPython(HARNESS) as (entrypoint: string, env: string) => string
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
-  for (const name of WAYS_OUT) Reflect.deleteProperty(internals._api, name)
+  for (const name of UNSAFE_APIS) Reflect.deleteProperty(internals._api, name)
   // One of the other file systems can access this process's descriptors. Empty each object, since there are several
   // references to it.
   for (const [name, system] of Object.entries(internals.FS.filesystems))

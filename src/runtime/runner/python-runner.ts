@@ -4,7 +4,7 @@ import { keepByteOrderMarks } from './exact-names.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
 import { process } from './own-process.ts'
-import { FileQuota, listAnyName, resultFiles } from './python-files.ts'
+import { FileQuota, useNullPrototypeDirs, resultFiles } from './python-files.ts'
 import { type Interpreter, startInterpreter, takeSnapshot } from './python-interpreter.ts'
 import { startReport } from './results.ts'
 
@@ -23,7 +23,7 @@ async function main(mode: string | undefined, snapshotPath: string | undefined):
     return
   }
   const interpreter = await startInterpreter(snapshotPath)
-  listAnyName(interpreter.fs)
+  useNullPrototypeDirs(interpreter.fs)
   const capMemory = memoryCap()
   lockDown()
   channel.send(FRAME.ready, new Uint8Array(0), true)
@@ -38,7 +38,7 @@ function runTask(
   task: TaskHeader
 ): DoneReport {
   const report = startReport()
-  place(interpreter, channel, task)
+  writeTaskFiles(interpreter, channel, task)
   // from here on, a crash is attributed to the app
   channel.send(FRAME.begun, new Uint8Array(0), true)
   interpreter.onOutput(
@@ -65,21 +65,21 @@ function runTask(
 }
 
 /** Writes the task's files into the interpreter's file system. The app directory is read-only. */
-function place({ fs }: Interpreter, channel: Channel, task: TaskHeader): void {
+function writeTaskFiles({ fs }: Interpreter, channel: Channel, task: TaskHeader): void {
   // read everything first so that the node's timer starts: crafted names can take hours to create
   const files = [...(task.bundle ?? []), ...task.files].map(([path, size]) => [path, channel.fileBytes(size)] as const)
-  const folders = new Set<string>([APP_DIR])
+  const dirs = new Set<string>([APP_DIR])
   for (const directory of [APP_DIR, task.outputDir, ...task.directories]) fs.mkdirTree(directory)
   for (const [path, bytes] of files) {
-    const folder = path.slice(0, path.lastIndexOf('/'))
-    if (!folders.has(folder)) {
-      fs.mkdirTree(folder)
-      folders.add(folder)
+    const dir = path.slice(0, path.lastIndexOf('/'))
+    if (!dirs.has(dir)) {
+      fs.mkdirTree(dir)
+      dirs.add(dir)
     }
     fs.writeFile(path, bytes, { canOwn: true })
     if (path.startsWith(`${APP_DIR}/`)) fs.chmod(path, 0o444)
   }
-  for (const folder of folders) if (folder === APP_DIR || folder.startsWith(`${APP_DIR}/`)) fs.chmod(folder, 0o555)
+  for (const dir of dirs) if (dir === APP_DIR || dir.startsWith(`${APP_DIR}/`)) fs.chmod(dir, 0o555)
 }
 
 /** Makes the growth of WebAssembly memory fail beyond a limit, which is set later. The app gets a MemoryError. */

@@ -16,14 +16,14 @@ type Entries<Node> = Iterable<readonly [name: string, node: Node]>
  * @param read returns a directory's entries, a file's bytes, or undefined for anything else
  */
 export function collectFiles<Node>(
-  folder: Entries<Node>,
+  dir: Entries<Node>,
   read: (node: Node) => Entries<Node> | Uint8Array | undefined,
   limits: RunnerLimits
 ): RunnerResults {
   const files: Array<readonly [string, Uint8Array]> = []
   let bytes = 0
-  const folders: Array<readonly [prefix: string, Entries<Node>]> = [['', folder]]
-  for (let next = folders.pop(); next !== undefined; next = folders.pop()) {
+  const pending: Array<readonly [prefix: string, Entries<Node>]> = [['', dir]]
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     const [prefix, entries] = next
     for (const [name, node] of entries) {
       const path = prefix + name
@@ -33,7 +33,7 @@ export function collectFiles<Node>(
       const content = read(node)
       if (content === undefined) return invalid(`the result ${JSON.stringify(path)} is a link or a device, not a file`)
       if (!(content instanceof Uint8Array)) {
-        folders.push([`${path}/`, content])
+        pending.push([`${path}/`, content])
         continue
       }
       files.push([path, content])

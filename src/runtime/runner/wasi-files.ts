@@ -116,7 +116,7 @@ class TaskFileHandle extends Fd {
   }
 
   override fd_fdstat_get(): { ret: number; fdstat: wasi.Fdstat } {
-    const fdstat = everyRight(wasi.FILETYPE_REGULAR_FILE)
+    const fdstat = fdstatWithAllRights(wasi.FILETYPE_REGULAR_FILE)
     if (this.#append) fdstat.fs_flags = wasi.FDFLAGS_APPEND
     return { ret: wasi.ERRNO_SUCCESS, fdstat }
   }
@@ -235,7 +235,7 @@ export class TaskDirectory extends OpenDirectory {
   }
 
   override fd_fdstat_get(): { ret: number; fdstat: wasi.Fdstat } {
-    return { ret: wasi.ERRNO_SUCCESS, fdstat: everyRight(wasi.FILETYPE_DIRECTORY) }
+    return { ret: wasi.ERRNO_SUCCESS, fdstat: fdstatWithAllRights(wasi.FILETYPE_DIRECTORY) }
   }
 
   override fd_prestat_get(): { ret: number; prestat: wasi.Prestat | null } {
@@ -264,11 +264,11 @@ export class TaskDirectory extends OpenDirectory {
   }
 
   override path_unlink(path: string): { ret: number; inode_obj: Inode | null } {
-    return this.#refused ? { ret: wasi.ERRNO_ROFS, inode_obj: null } : super.path_unlink(path)
+    return this.#isReadonly ? { ret: wasi.ERRNO_ROFS, inode_obj: null } : super.path_unlink(path)
   }
 
   override path_unlink_file(path: string): number {
-    if (this.#refused) return wasi.ERRNO_ROFS
+    if (this.#isReadonly) return wasi.ERRNO_ROFS
     const { inode_obj: file } = this.path_lookup(path, 0)
     const ret = super.path_unlink_file(path)
     if (ret === wasi.ERRNO_SUCCESS && file instanceof TaskFile) file.discard()
@@ -276,14 +276,14 @@ export class TaskDirectory extends OpenDirectory {
   }
 
   override path_remove_directory(path: string): number {
-    return this.#refused ? wasi.ERRNO_ROFS : super.path_remove_directory(path)
+    return this.#isReadonly ? wasi.ERRNO_ROFS : super.path_remove_directory(path)
   }
 
   /**
    * A rename also calls this, with `isRename`. Hard links are not supported, because their bytes would not be counted.
    */
   override path_link(path: string, inode: Inode, isRename: boolean): number {
-    if (this.#refused) return wasi.ERRNO_ROFS
+    if (this.#isReadonly) return wasi.ERRNO_ROFS
     if (!isRename) return wasi.ERRNO_NOTSUP
     const { inode_obj: replaced } = this.path_lookup(path, 0)
     const ret = super.path_link(path, inode, true)
@@ -291,12 +291,12 @@ export class TaskDirectory extends OpenDirectory {
     return ret
   }
 
-  get #refused(): boolean {
+  get #isReadonly(): boolean {
     return !(this.dir instanceof WritableDirectory)
   }
 }
 
-function everyRight(type: number): wasi.Fdstat {
+function fdstatWithAllRights(type: number): wasi.Fdstat {
   const stat = new wasi.Fdstat(type, 0)
   stat.fs_rights_base = 0x1fffffffn
   stat.fs_rights_inherited = 0x1fffffffn

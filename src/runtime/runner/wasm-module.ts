@@ -25,7 +25,7 @@ function capMemories(reader: Reader, memoryBytes: number): number[] {
   const out = [...encode(count)]
   for (let i = 0; i < count; i++) {
     const limits = readLimits(reader)
-    const pages = Math.min(MOST_PAGES, Math.floor(memoryBytes / PAGE))
+    const pages = Math.min(MAX_PAGES, Math.floor(memoryBytes / PAGE))
     if (limits.minimum > pages)
       throw new ModuleRefused('memory', `starts with ${Math.ceil(limits.minimum / 16)} MiB of memory`)
     out.push(...writeLimits(limits.minimum, Math.min(limits.maximum ?? pages, pages)))
@@ -35,33 +35,34 @@ function capMemories(reader: Reader, memoryBytes: number): number[] {
 
 function capTables(reader: Reader): number[] {
   const count = reader.leb()
-  if (count > TABLES) throw new ModuleRefused('invalid', `declares ${count} tables, at most ${TABLES} are supported`)
+  if (count > MAX_TABLES)
+    throw new ModuleRefused('invalid', `declares ${count} tables, at most ${MAX_TABLES} are supported`)
   const out = [...encode(count)]
   for (let i = 0; i < count; i++) {
     const type = reader.byte()
     if (type !== 0x70 && type !== 0x6f)
       throw new ModuleRefused('invalid', 'declares a table of a type that is not supported')
     const limits = readLimits(reader)
-    if (limits.minimum > TABLE_ENTRIES)
+    if (limits.minimum > MAX_TABLE_ENTRIES)
       throw new ModuleRefused(
         'invalid',
-        `declares a table of ${limits.minimum} entries, at most ${TABLE_ENTRIES} are supported`
+        `declares a table of ${limits.minimum} entries, at most ${MAX_TABLE_ENTRIES} are supported`
       )
-    out.push(type, ...writeLimits(limits.minimum, Math.min(limits.maximum ?? TABLE_ENTRIES, TABLE_ENTRIES)))
+    out.push(type, ...writeLimits(limits.minimum, Math.min(limits.maximum ?? MAX_TABLE_ENTRIES, MAX_TABLE_ENTRIES)))
   }
   return out
 }
 
 const PAGE = 65536
 /** The 32-bit address space. V8 rejects a higher maximum. */
-const MOST_PAGES = 65536
+const MAX_PAGES = 65536
 const SECTION = { import: 2, table: 4, memory: 5 } as const
 const FLAG = { hasMaximum: 1, shared: 2, wide: 4 } as const
 
 /** V8 needs 16 bytes per entry. */
-const TABLE_ENTRIES = 1024 * 1024
+const MAX_TABLE_ENTRIES = 1024 * 1024
 
-const TABLES = 16
+const MAX_TABLES = 16
 
 function readLimits(reader: Reader): { minimum: number; maximum: number | undefined } {
   const flags = reader.byte()

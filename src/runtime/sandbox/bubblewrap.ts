@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { promisify } from 'node:util'
-import { processesOf, processFile, processWords, signalProcess } from '../processes.ts'
+import { processesOf, processFile, processCmdline, signalProcess } from '../processes.ts'
 
 const run = promisify(execFile)
 
@@ -28,7 +28,7 @@ export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<re
 }
 
 /** These leak the user's keyring and, before Linux 5.13, all processes. Engines mask them too. */
-const COVERED = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(path))
+const MASKED_PROC_FILES = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(path))
 
 /**
  * `/proc` for program sandboxes. Read-only, because an app could write PID 1's memory to outlive its task, or change
@@ -40,7 +40,7 @@ const COVERED = ['/proc/keys', '/proc/sched_debug'].filter(path => existsSync(pa
 export const PROC_ARGS: readonly string[] = [
   ...['--proc', '/proc', '--remount-ro', '/proc'],
   ...['/proc/1/fd', '/proc/1/task/1/fd'].flatMap(path => ['--tmpfs', path, '--remount-ro', path]),
-  ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path])
+  ...MASKED_PROC_FILES.flatMap(path => ['--ro-bind', '/dev/null', path])
 ]
 
 /**
@@ -49,7 +49,7 @@ export const PROC_ARGS: readonly string[] = [
  */
 export const GPU_PROC_ARGS: readonly string[] = [
   ...['--proc', '/proc', '--tmpfs', '/proc/1', '--remount-ro', '/proc/1', '--ro-bind', '/proc/sys', '/proc/sys'],
-  ...COVERED.flatMap(path => ['--ro-bind', '/dev/null', path])
+  ...MASKED_PROC_FILES.flatMap(path => ['--ro-bind', '/dev/null', path])
 ]
 
 /** `/dev` for program sandboxes. Masks the host's `tty`, where inotify would leak the owner's keystroke timing. */
@@ -76,8 +76,8 @@ export function bubblewrapFor(uid = process.getuid?.()): readonly string[] {
   if (owner !== uid && (mode & 0o022) === 0) return ['bwrap']
   // some systems allow namespaces only for the real root
   const user = uid === 0 && mayMount() ? [] : ['--map-root-user']
-  const apart = [programFile('unshare') ?? '/usr/bin/unshare', ...user, '--mount', '--propagation', 'slave']
-  return [...apart, '/bin/sh', '-c', CALL_READ_ONLY, realpathSync(file)]
+  const unshare = [programFile('unshare') ?? '/usr/bin/unshare', ...user, '--mount', '--propagation', 'slave']
+  return [...unshare, '/bin/sh', '-c', CALL_READ_ONLY, realpathSync(file)]
 }
 
 function programFile(name: string): string | undefined {
@@ -89,8 +89,8 @@ const CAP_SYS_ADMIN = 1n << 21n
 
 /** Whether we have CAP_SYS_ADMIN, which root may lack in a container. */
 export function mayMount(): boolean {
-  const [, rights = '0'] = /^CapEff:\t(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? []
-  return (BigInt(`0x${rights}`) & CAP_SYS_ADMIN) !== 0n
+  const [, capabilities = '0'] = /^CapEff:\t(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? []
+  return (BigInt(`0x${capabilities}`) & CAP_SYS_ADMIN) !== 0n
 }
 
 /** Closes all descriptors from $1 up and execs the remaining arguments; fails closed. */
@@ -145,7 +145,7 @@ export function tmpfsArgs({ tmpfsSize }: BubblewrapFeatures, path: string, bytes
 }
 
 /** Kills bubblewrap's process group. Killing bubblewrap alone during setup would leave PID 1 waiting forever. */
-export function endSandbox(bubblewrap: number | undefined): void {
+export function killSandbox(bubblewrap: number | undefined): void {
   if (bubblewrap !== undefined) signalProcess(-bubblewrap, 'SIGKILL')
 }
 
@@ -153,21 +153,21 @@ export function endSandbox(bubblewrap: number | undefined): void {
  * Kills sandboxes orphaned during setup by a crashed node; complete ones die with it. Linux only.
  * @returns the number killed
  */
-export async function endLeftSandboxes(): Promise<number> {
+export async function killOrphanedSandboxes(): Promise<number> {
   const pids = await processesOf(USERS)
-  const areLeft = await Promise.all(pids.map(isLeft))
-  return pids.filter((pid, i) => areLeft[i] === true && signalProcess(pid, 'SIGKILL')).length
+  const orphaned = await Promise.all(pids.map(isOrphaned))
+  return pids.filter((pid, i) => orphaned[i] === true && signalProcess(pid, 'SIGKILL')).length
 }
 
 /** Uids that own this user's sandboxes; root starts containers as nobody. */
 const USERS = process.getuid?.() === 0 ? [0, Number(NOBODY)] : [Number(process.getuid?.())]
 
 /** Whether the process is the PID 1 of one of our sandboxes whose bubblewrap has exited. */
-async function isLeft(pid: number): Promise<boolean> {
+async function isOrphaned(pid: number): Promise<boolean> {
   const [name = '', parent = '', ids = ''] = await statusOf(pid)
   // check for PID 1 first: any app process can call itself bwrap and block readers of its cmdline
   if (name !== 'bwrap' || !ids.endsWith('\t1') || (await statusOf(parent))[0] === 'bwrap') return false
-  return (await processWords(pid)).some((word, i, words) => word === '--hostname' && words[i + 1] === HOSTNAME)
+  return (await processCmdline(pid)).some((arg, i, argv) => arg === '--hostname' && argv[i + 1] === HOSTNAME)
 }
 
 async function statusOf(pid: number | string): Promise<readonly string[]> {

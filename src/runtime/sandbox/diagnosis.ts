@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 /** Why this machine has no sandbox, and how to get one. */
 export interface SandboxProblem {
@@ -15,7 +15,7 @@ export const NO_SANDBOX_ON_PLATFORM: SandboxProblem = {
   remedy: 'run Nightshift in a Linux VM, or install Docker for container apps'
 }
 
-export const APPARMOR_PROFILE = join(PROGRAM_FOLDER, 'docs', 'nightshift-bwrap.apparmor')
+export const APPARMOR_PROFILE = join(PACKAGE_ROOT, 'docs', 'nightshift-bwrap.apparmor')
 
 /** Settings that disable user namespaces when they are 0, each with a value that enables them. */
 const NAMESPACE_SYSCTLS = { 'kernel.unprivileged_userns_clone': 1, 'user.max_user_namespaces': 15_000 }
@@ -49,7 +49,7 @@ export function diagnoseSandbox(error: string | undefined, root = '/'): SandboxP
         '--security-opt apparmor=unconfined --security-opt systempaths=unconfined'
     }
   if (appArmorRestrictsNamespaces(root)) return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
-  return { kind: 'other', cause, remedy: `see "Sandbox" in ${join(PROGRAM_FOLDER, 'docs', 'platforms.md')}` }
+  return { kind: 'other', cause, remedy: `see "Sandbox" in ${join(PACKAGE_ROOT, 'docs', 'platforms.md')}` }
 }
 
 export function appArmorRestrictsNamespaces(root = '/'): boolean {

@@ -56,7 +56,10 @@ async function probe(): Promise<SandboxProblem | undefined> {
   child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr += text))
   sendFilter(child.stdio[4])
   try {
-    const [code, signal] = (await once(child, 'close', { signal: deadline(PROBE_MS) })) as [number | null, string]
+    const [code, signal] = (await once(child, 'close', { signal: deadline(PROBE_TIMEOUT_MS) })) as [
+      number | null,
+      string
+    ]
     return code === 0 ? undefined : diagnoseSandbox(stderr.trim() || `bwrap exited with ${code ?? signal}`)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
@@ -69,7 +72,7 @@ async function probe(): Promise<SandboxProblem | undefined> {
   }
 }
 
-const PROBE_MS = 30_000
+const PROBE_TIMEOUT_MS = 30_000
 const FILTER = seccompFilter('runner')
 
 /** Sends the seccomp filter to a starting sandbox. */
@@ -126,8 +129,8 @@ async function inNamespaces(
     path,
     ROOT + path.slice(runtime.base.length)
   ])
-  const shown = files.map((path, index) => [path, `${ROOT}/file${index}`] as const)
-  binds.push(...shown.flatMap(([path, inside]) => ['--ro-bind', path, inside]))
+  const mounted = files.map((path, index) => [path, `${ROOT}/file${index}`] as const)
+  binds.push(...mounted.flatMap(([path, inside]) => ['--ro-bind', path, inside]))
   return {
     file: 'bwrap',
     args: [
@@ -143,7 +146,7 @@ async function inNamespaces(
       ...(options.nodeFlags ?? []),
       ROOT + runtime.entry.slice(runtime.base.length),
       ...(options.args ?? []),
-      ...shown.map(([, inside]) => inside)
+      ...mounted.map(([, inside]) => inside)
     ],
     env: { PATH: process.env['PATH'] ?? '' },
     inNamespaces: true,
@@ -181,10 +184,10 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
     ...(options.args ?? []),
     ...files
   ]
-  const dying = await diesWithParent()
-  const walls = process.platform === 'darwin' ? await macSandbox([...runtime.folders, ...readable]) : []
-  const [file = process.execPath, ...args] = [...dying, ...walls, ...node]
-  return { file, args, env: ENVIRONMENT, inNamespaces: false, diesWithParent: dying.length > 0 }
+  const pdeathsigPrefix = await diesWithParent()
+  const macPrefix = process.platform === 'darwin' ? await macSandbox([...runtime.folders, ...readable]) : []
+  const [file = process.execPath, ...args] = [...pdeathsigPrefix, ...macPrefix, ...node]
+  return { file, args, env: ENVIRONMENT, inNamespaces: false, diesWithParent: pdeathsigPrefix.length > 0 }
 }
 
 let launcher: Promise<boolean> | undefined

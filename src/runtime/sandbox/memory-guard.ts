@@ -3,7 +3,7 @@ import { Worker } from 'node:worker_threads'
 /** The /proc status fields that count as memory; see `RunnerProcess.residentBytes`. */
 export const MEMORY_LINES = /\nVm(?:RSS|Swap|PTE):\s+(\d+) kB/g
 
-const LOOK_MS = 100
+const POLL_MS = 100
 /** Idle timeout of the thread, which takes about 10 MiB. */
 const IDLE_MS = 5000
 
@@ -21,7 +21,7 @@ setInterval(() => {
       // the process has exited
     }
   }
-}, ${LOOK_MS})`
+}, ${POLL_MS})`
 
 /** Byte limits by pid. */
 const limits = new Map<number, number>()

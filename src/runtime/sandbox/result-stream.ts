@@ -3,7 +3,7 @@ import type { OutputFile, TaskIo } from '../../model/task.ts'
 /** High-water mark for buffered bytes. */
 const PAUSE_BYTES = 4 * 1024 * 1024
 /** Memory charged per file on top of content and path, so that a million empty files cannot queue up. */
-const FILE_BYTES = 1024
+const FILE_OVERHEAD_BYTES = 1024
 
 /** Streams result files to the collector, with backpressure on the sender. */
 export class ResultStream {
@@ -35,7 +35,7 @@ export class ResultStream {
     const incoming = new Incoming(size, bytes => this.#drained(bytes))
     this.#current = incoming
     const file: OutputFile = { path, size, data: incoming }
-    const ownBytes = FILE_BYTES + 2 * path.length
+    const ownBytes = FILE_OVERHEAD_BYTES + 2 * path.length
     this.#filled(ownBytes)
     this.#chain = (this.#chain ?? Promise.resolve()).then(async () => {
       try {

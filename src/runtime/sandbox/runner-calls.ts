@@ -3,7 +3,7 @@
  * compromised one gets no timers, signals, sockets, locks or new processes. It also cannot dup descriptors, since each
  * copy would allow another watch on a file.
  */
-export const RUNNER_CALLS: readonly (readonly [name: string, x64: number, arm64?: number])[] = [
+export const RUNNER_SYSCALLS: readonly (readonly [name: string, x64: number, arm64?: number])[] = [
   ['access', 21],
   ['arch_prctl', 158],
   ['brk', 12, 214],

@@ -78,7 +78,7 @@ export function parseDone(payload: Buffer): DoneReport {
   return {
     exit,
     ...(stop === undefined ? {} : { stop: stop as StopKind }),
-    ...(typeof message === 'string' ? { message: message.slice(0, MESSAGE_CHARS) } : {}),
+    ...(typeof message === 'string' ? { message: message.slice(0, MAX_MESSAGE_CHARS) } : {}),
     cpuMs: typeof cpuMs === 'number' && cpuMs >= 0 && cpuMs <= Number.MAX_SAFE_INTEGER ? cpuMs : 0,
     peakBytes: isCount(peakBytes) ? peakBytes : 0
   }
@@ -93,7 +93,7 @@ const STOPS: ReadonlySet<string> = new Set<StopKind>([
   'trap'
 ])
 
-const MESSAGE_CHARS = 2000
+const MAX_MESSAGE_CHARS = 2000
 
 function parseJson(payload: Buffer): Record<string, unknown> {
   try {
@@ -148,7 +148,7 @@ export function taskMessage(task: Task, withBundle = true): TaskMessage {
   }
 }
 
-function placed(folder: string, file: InputFile): PlacedFile {
+function placed(dir: string, file: InputFile): PlacedFile {
   const problem = pathProblem(file.path)
   if (problem !== undefined)
     throw new NightshiftError('NS_E_PATH_UNSAFE', `The input path ${JSON.stringify(file.path)} ${problem}.`)
@@ -159,5 +159,5 @@ function placed(folder: string, file: InputFile): PlacedFile {
       `The input ${JSON.stringify(file.path)} has ${content.byteLength} bytes, ${file.size} were announced.`
     )
   }
-  return [`${folder}/${file.path}`, file.size]
+  return [`${dir}/${file.path}`, file.size]
 }

@@ -4,19 +4,19 @@ import { open } from 'node:fs/promises'
 import { PassThrough, type Readable, type Writable } from 'node:stream'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { readContent } from '../../model/task.ts'
-import { GIVE_WAY, signalProcess, stepBack } from '../processes.ts'
+import { APP_SHELL_PRELUDE, signalProcess, reniceProcess } from '../processes.ts'
 import { FRAME } from '../runner/messages.ts'
-import { endSandbox, withDescriptors } from './bubblewrap.ts'
+import { killSandbox, withDescriptors } from './bubblewrap.ts'
 import { type SandboxCommand, sendFilter } from './isolation.ts'
 import { guardMemory, MEMORY_LINES } from './memory-guard.ts'
 import { FrameDecoder, type TaskMessage } from './runner-frames.ts'
 
-const STDERR_CHARS = 8 * 1024
+const STDERR_TAIL_CHARS = 8 * 1024
 /** Only a compromised runner, flooding the node, writes more. */
-const MOST_STDERR_CHARS = 1024 * 1024
+const MAX_STDERR_CHARS = 1024 * 1024
 const READ_BYTES = 256 * 1024
 /** Node uses about 20 and 11. With many more, an app could cause unkillable kernel work on file watches. */
-const [MOST_DESCRIPTORS, MOST_THREADS] = [64, 64]
+const [MAX_DESCRIPTORS, MAX_THREADS] = [64, 64]
 const FAIL_WITH = ['/bin/sh', '-c', 'echo "$0" >&2; exit 1']
 
 export interface RunnerExit {
@@ -41,8 +41,8 @@ export class RunnerProcess {
   readonly #diesWithParent: boolean
   readonly #niceness: number
   #pid: number | undefined
-  #mostBytes: number | undefined
-  #toldCpuMs = 0
+  #maxBytes: number | undefined
+  #reportedCpuMs = 0
   #stderr = ''
   #killed = false
   #hasEnded = false
@@ -59,19 +59,19 @@ export class RunnerProcess {
     this.events = events
     this.#niceness = command.niceness?.() ?? 0
     const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...(command.inNamespaces ? (['pipe', 'pipe'] as const) : [])]
-    const limits = command.inNamespaces ? `${GIVE_WAY}; ulimit -n ${MOST_DESCRIPTORS}` : GIVE_WAY
+    const limits = command.inNamespaces ? `${APP_SHELL_PRELUDE}; ulimit -n ${MAX_DESCRIPTORS}` : APP_SHELL_PRELUDE
     const loss = command.loss?.()
     // report it like any other startup failure
-    const words = loss === undefined ? [command.file, ...command.args] : [...FAIL_WITH, loss]
-    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', ...words]
+    const argv = loss === undefined ? [command.file, ...command.args] : [...FAIL_WITH, loss]
+    const shell = ['/bin/sh', '-c', `${limits}; exec "$@"`, 'sh', ...argv]
     const [file = '', ...args] = command.inNamespaces ? withDescriptors(stdio.length, shell) : shell
     this.#child = spawn(file, args, { stdio, env: { ...command.env }, cwd: '/', detached: command.inNamespaces })
     // on EMFILE there is no process or pipe, and `error` follows
     const pipes = (this.#child.stdio as ChildProcess['stdio'] | undefined) ?? []
     let chars = 0
     const keep = (text: string): void => {
-      if ((chars += text.length) > MOST_STDERR_CHARS) this.kill()
-      this.#stderr = (this.#stderr + text).slice(-STDERR_CHARS)
+      if ((chars += text.length) > MAX_STDERR_CHARS) this.kill()
+      this.#stderr = (this.#stderr + text).slice(-STDERR_TAIL_CHARS)
     }
     this.exited = new Promise(resolve => {
       const end = (code: number | null, signal: NodeJS.Signals | null): void => {
@@ -96,7 +96,7 @@ export class RunnerProcess {
     this.#diesWithParent = command.diesWithParent
     this.#pid = command.inNamespaces ? undefined : this.#child.pid
     // early, because only threads started later inherit the priority
-    stepBack(this.#child.pid, this.#niceness)
+    reniceProcess(this.#child.pid, this.#niceness)
     if (infoPipe !== null && infoPipe !== undefined) this.#readPid(infoPipe as Readable)
     sendFilter(filterPipe)
     this.#stdin.on('error', () => {
@@ -130,7 +130,7 @@ export class RunnerProcess {
       await this.#write(length)
       await this.#write(head)
       for (const file of contents) {
-        if (this.#readsNoMore) return
+        if (this.#isInputClosed) return
         if (file.size === 0) continue
         const content = await readContent(file)
         if (content instanceof Uint8Array && content.byteLength !== file.size)
@@ -160,7 +160,7 @@ export class RunnerProcess {
     this.#killed = true
     if (!this.#inNamespaces) this.#child.kill('SIGKILL')
     // after it exits, its pids may be reused
-    else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#endSandbox()
+    else if (this.#child.exitCode === null && this.#child.signalCode === null) this.#killSandbox()
     this.#stdin.destroy()
     this.#stdout.resume()
   }
@@ -195,13 +195,13 @@ export class RunnerProcess {
     const sizes = [...status.matchAll(MEMORY_LINES)]
     const threads = Number(/\nThreads:\s+(\d+)/.exec(status)?.[1])
     // not `kill`: a normally exiting runner looks the same, and its last frames must be read
-    if (threads > (sizes.length === 0 ? 1 : MOST_THREADS)) this.#signal('SIGKILL')
+    if (threads > (sizes.length === 0 ? 1 : MAX_THREADS)) this.#signal('SIGKILL')
     return sizes.reduce((sum, [, kib]) => sum + Number(kib) * 1024, 0)
   }
 
   /** Stops the runner above this limit even while the event loop is blocked. Applies only if `freeze` is supported. */
-  holdTo(bytes: number): void {
-    this.#mostBytes = bytes
+  limitMemory(bytes: number): void {
+    this.#maxBytes = bytes
     if (this.#pid !== undefined && this.#diesWithParent && !this.#hasEnded) guardMemory(this.#pid, bytes)
   }
 
@@ -213,17 +213,17 @@ export class RunnerProcess {
 
   /** CPU time since the previous call, or since the start. */
   newCpuMs(): number {
-    const before = this.#toldCpuMs
-    this.#toldCpuMs = this.cpuMs() ?? before
-    return Math.max(0, this.#toldCpuMs - before)
+    const before = this.#reportedCpuMs
+    this.#reportedCpuMs = this.cpuMs() ?? before
+    return Math.max(0, this.#reportedCpuMs - before)
   }
 
   /**
    * Kills the runner and lets bubblewrap reap it. Only then is its CPU time credited to this node, which would
    * otherwise mistake it for foreign load and pause.
    */
-  #endSandbox(): void {
-    if (!this.#signal('SIGKILL')) endSandbox(this.#child.pid)
+  #killSandbox(): void {
+    if (!this.#signal('SIGKILL')) killSandbox(this.#child.pid)
   }
 
   #signal(signal: NodeJS.Signals): boolean {
@@ -268,21 +268,21 @@ export class RunnerProcess {
         const match = /"child-pid":\s*(\d+)/.exec(text)
         if (match === null || this.#pid !== undefined) return
         this.#pid = Number(match[1])
-        stepBack(this.#pid, this.#niceness)
+        reniceProcess(this.#pid, this.#niceness)
         // a busy node may receive `ready` before the pid
-        if (this.#mostBytes !== undefined) this.holdTo(this.#mostBytes)
+        if (this.#maxBytes !== undefined) this.limitMemory(this.#maxBytes)
       })
   }
 
   /** Stop reading inputs then: their task has released its slot, so nothing would bound the wasted reads. */
-  get #readsNoMore(): boolean {
+  get #isInputClosed(): boolean {
     return this.#killed || this.#stdin.destroyed
   }
 
   async #stream(path: string, size: number): Promise<void> {
     const file = await open(path, 'r')
     try {
-      for (let left = size; left > 0 && !this.#readsNoMore;) {
+      for (let left = size; left > 0 && !this.#isInputClosed;) {
         const { bytesRead, buffer } = await file.read(Buffer.allocUnsafe(Math.min(READ_BYTES, left)))
         if (bytesRead === 0) throw new Error(`has only ${size - left} of ${size} bytes`)
         await this.#write(buffer.subarray(0, bytesRead))
@@ -295,7 +295,7 @@ export class RunnerProcess {
   }
 
   async #write(bytes: Uint8Array): Promise<void> {
-    if (this.#readsNoMore || bytes.byteLength === 0) return
+    if (this.#isInputClosed || bytes.byteLength === 0) return
     if (this.#stdin.write(bytes)) return
     await new Promise<void>(resolve => {
       const done = (): void => {
@@ -307,7 +307,7 @@ export class RunnerProcess {
   }
 }
 
-const START_MS = 120_000
+const START_TIMEOUT_MS = 120_000
 
 /**
  * Starts a runner and resolves when it is ready. Rejects if it exits first.
@@ -329,7 +329,7 @@ export async function startRunner(
         reject(startError(exit))
       }
     })
-    const timer = setTimeout(() => runner.kill(), START_MS)
+    const timer = setTimeout(() => runner.kill(), START_TIMEOUT_MS)
     onSpawn(runner)
   })
 }

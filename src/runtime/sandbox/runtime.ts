@@ -4,9 +4,9 @@ import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } fro
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { lossOf } from '../../fs/same-owners.ts'
+import { ownerChangeCheck } from '../../fs/same-owners.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { builtProgram, PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { builtProgram, PACKAGE_ROOT } from '../../util/program-files.ts'
 
 export type RunnerKind = 'python-runner' | 'wasm-runner'
 
@@ -22,17 +22,17 @@ export interface Runtime {
   readonly loss?: () => string | undefined
 }
 
-const kept = new Map<RunnerKind, Promise<Runtime>>()
+const pinned = new Map<RunnerKind, Promise<Runtime>>()
 
 /**
  * Returns a pinned copy of a runner's files, because an upgrade replaces the package under a running node that still
  * starts sandboxes.
  */
 export async function runtimeOf(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
-  const known = kept.get(kind) ?? keepRuntime(kind, log)
-  kept.set(kind, known)
+  const known = pinned.get(kind) ?? pinRuntime(kind, log)
+  pinned.set(kind, known)
   return await known.catch((error: unknown) => {
-    kept.delete(kind)
+    pinned.delete(kind)
     throw error
   })
 }
@@ -42,16 +42,16 @@ export async function pinRuntimes(log: (message: string) => void): Promise<void>
   for (const kind of ['wasm-runner', 'python-runner'] as const) await runtimeOf(kind, log)
 }
 
-async function keepRuntime(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
+async function pinRuntime(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
   const parts = partsOf(kind)
-  const folder = join(cacheFolder(), `${PREFIX}${await hashOf(parts)}`)
+  const dir = join(cacheFolder(), `${PREFIX}${await hashOf(parts)}`)
   try {
-    await copyOnce(parts, folder)
-    keepFresh(folder)
-    return runtimeIn(folder, kind, parts)
+    await copyOnce(parts, dir)
+    touchDaily(dir)
+    return runtimeIn(dir, kind, parts)
   } catch (error) {
     log(
-      `The sandbox programs run from the installed package, because ${folder} cannot be written: ` +
+      `The sandbox programs run from the installed package, because ${dir} cannot be written: ` +
         `${errorMessage(error)}. Stop this node before an upgrade.`
     )
     return installedRuntime(kind, parts)
@@ -77,40 +77,40 @@ function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runt
     folders: parts.map(({ to }) => join(base, to)),
     entry: join(base, 'runner', `${kind}.js`),
     manifest: join(base, 'package.json'),
-    loss: lossOf(base)
+    loss: ownerChangeCheck(base)
   }
 }
 
 function installedRuntime(kind: RunnerKind, parts: readonly Part[]): Runtime {
   const entry = installedEntry(kind)
-  const manifest = join(PROGRAM_FOLDER, 'package.json')
+  const manifest = join(PACKAGE_ROOT, 'package.json')
   const folders = parts.map(({ from }) => from)
-  return { base: commonFolder([manifest, ...folders]), folders, entry, manifest }
+  return { base: commonAncestor([manifest, ...folders]), folders, entry, manifest }
 }
 
 const PREFIX = 'runtime-'
 const UNNEEDED = /\.(map|html|md|d\.ts)$/
 
 /** Safe across concurrent processes. Replaces a corrupt copy. */
-async function copyOnce(parts: readonly Part[], folder: string): Promise<void> {
-  const copied = parts.map(({ to }) => ({ from: join(folder, to), to }))
-  const isWhole = async (): Promise<boolean> =>
-    existsSync(join(folder, 'package.json')) && folder.endsWith(await hashOf(copied).catch(() => 'damaged'))
-  if (await isWhole()) return
-  const beside = `${folder}.${randomUUID()}.part`
+async function copyOnce(parts: readonly Part[], dir: string): Promise<void> {
+  const copied = parts.map(({ to }) => ({ from: join(dir, to), to }))
+  const isIntact = async (): Promise<boolean> =>
+    existsSync(join(dir, 'package.json')) && dir.endsWith(await hashOf(copied).catch(() => 'damaged'))
+  if (await isIntact()) return
+  const staging = `${dir}.${randomUUID()}.part`
   try {
-    await mkdir(beside, { recursive: true, mode: 0o700 })
+    await mkdir(staging, { recursive: true, mode: 0o700 })
     for (const { from, to } of parts)
-      await cp(from, join(beside, to), { recursive: true, filter: path => !UNNEEDED.test(path) })
-    await writeFile(join(beside, 'package.json'), '{ "type": "module" }')
+      await cp(from, join(staging, to), { recursive: true, filter: path => !UNNEEDED.test(path) })
+    await writeFile(join(staging, 'package.json'), '{ "type": "module" }')
     // another process may have installed its copy meanwhile, and be using it
-    if (existsSync(folder) && !(await isWhole())) await rm(folder, { recursive: true, force: true })
-    await rename(beside, folder).catch(async (error: unknown) => {
-      if (!(await isWhole())) throw error
+    if (existsSync(dir) && !(await isIntact())) await rm(dir, { recursive: true, force: true })
+    await rename(staging, dir).catch(async (error: unknown) => {
+      if (!(await isIntact())) throw error
     })
     await removeUnused()
   } finally {
-    await rm(beside, { recursive: true, force: true })
+    await rm(staging, { recursive: true, force: true })
   }
 }
 
@@ -131,11 +131,11 @@ const DAY_MS = 86_400_000
 const UNUSED_DAYS = 30
 
 /** Marks a copy as used, now and every day. */
-function keepFresh(folder: string): void {
+function touchDaily(dir: string): void {
   const mark = (): void => {
     const now = new Date()
     // at worst another version removes it in a month
-    utimes(folder, now, now).catch(() => undefined)
+    utimes(dir, now, now).catch(() => undefined)
   }
   mark()
   setInterval(mark, DAY_MS).unref()
@@ -163,7 +163,7 @@ function installedEntry(kind: RunnerKind): string {
   return path
 }
 
-function commonFolder(paths: readonly string[]): string {
+function commonAncestor(paths: readonly string[]): string {
   let base = dirname(paths[0] ?? '/')
   while (base !== '/' && !paths.every(path => path.startsWith(`${base}/`))) base = dirname(base)
   return base === '/' ? '' : base

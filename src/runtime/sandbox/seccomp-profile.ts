@@ -1,4 +1,4 @@
-import { type Condition, EPERM, FORBIDDEN_NAMES, is, REFUSALS } from './seccomp.ts'
+import { type Condition, EPERM, FORBIDDEN_NAMES, is, SECCOMP_DENY_RULES } from './seccomp.ts'
 
 /** All unrestricted syscalls of Linux 6.12, except `clone3`. Engines skip unknown names. */
 const ALLOWED = `
@@ -48,15 +48,15 @@ export function seccompProfile(): string {
     ...(errno === undefined ? { action: 'SCMP_ACT_ALLOW' } : { action: 'SCMP_ACT_ERRNO', errnoRet: errno }),
     args: when.map(comparisonOf)
   })
-  const partly = [...new Set(REFUSALS.map(([[name]]) => name))]
+  const partly = [...new Set(SECCOMP_DENY_RULES.map(([[name]]) => name))]
   return JSON.stringify({
     // TRACE without a tracer gives ENOSYS even in gVisor, which turns ERRNO into EPERM and breaks glibc's fallbacks
     defaultAction: 'SCMP_ACT_TRACE',
     syscalls: [
       rule(FORBIDDEN_NAMES, [], EPERM),
-      ...REFUSALS.map(([[name], errno, ...when]) => rule([name], when, errno)),
+      ...SECCOMP_DENY_RULES.map(([[name], errno, ...when]) => rule([name], when, errno)),
       rule([...ALLOWED, ...GVISOR_NAMES], []),
-      ...partly.flatMap(name => unrefused(name).map(when => rule([name], when)))
+      ...partly.flatMap(name => allowedCases(name).map(when => rule([name], when)))
     ]
   })
 }
@@ -95,19 +95,19 @@ const IN_USE: Readonly<Record<string, readonly (readonly Condition[])[]>> = {
  * Computes the complement of a syscall's deny rules, since profile rules are unordered and have no "else". Minimizes
  * the count: engines recompile rules per container, and 160 of them slowed startup by 20 %.
  */
-function unrefused(name: string): readonly (readonly Condition[])[] {
-  const refused = REFUSALS.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
-  const addresses = refused.flat().flatMap(condition => ('isGiven' in condition ? [condition.at] : []))
+function allowedCases(name: string): readonly (readonly Condition[])[] {
+  const refused = SECCOMP_DENY_RULES.flatMap(([[call], , ...when]) => (call === name ? [when] : []))
+  const pointers = refused.flat().flatMap(condition => ('isGiven' in condition ? [condition.at] : []))
   const holes = refused.flatMap(patternsOf)
-  const wanted = (IN_USE[name] ?? [[]]).flatMap(patternsOf).flatMap(whole => rest(whole, holes))
+  const wanted = (IN_USE[name] ?? [[]]).flatMap(patternsOf).flatMap(whole => subtractAll(whole, holes))
   const rules = new Set(wanted.map(piece => widened(piece, holes)))
   for (const rule of [...rules].reverse()) {
     rules.delete(rule)
-    if (wanted.some(piece => overlap(piece, rule) && rest(piece, [...rules]).length > 0)) rules.add(rule)
+    if (wanted.some(piece => overlap(piece, rule) && subtractAll(piece, [...rules]).length > 0)) rules.add(rule)
   }
   return [...rules].map(({ bits, are }) =>
     ARGUMENTS.filter(at => partOf(bits, at) !== 0).map(at =>
-      addresses.includes(at) ? { at, isGiven: partOf(are, at) === 1 } : is(at, partOf(are, at), partOf(bits, at))
+      pointers.includes(at) ? { at, isGiven: partOf(are, at) === 1 } : is(at, partOf(are, at), partOf(bits, at))
     )
   )
 }
@@ -118,8 +118,8 @@ function unrefused(name: string): readonly (readonly Condition[])[] {
  */
 function widened({ bits, are }: Pattern, holes: readonly Pattern[]): Pattern {
   for (const at of ARGUMENTS.toReversed()) {
-    for (let place = ARGUMENT_BITS - 1; place >= 0; place--) {
-      const fewer = bits & ~(1n << (shiftOf(at) + BigInt(place)))
+    for (let bitIndex = ARGUMENT_BITS - 1; bitIndex >= 0; bitIndex--) {
+      const fewer = bits & ~(1n << (shiftOf(at) + BigInt(bitIndex)))
       if (fewer !== bits && !holes.some(hole => overlap({ bits: fewer, are }, hole))) bits = fewer
     }
     if (partOf(bits, at) !== 0) break
@@ -135,8 +135,8 @@ function overlap(one: Pattern, other: Pattern): boolean {
   return ((one.are ^ other.are) & one.bits & other.bits) === 0n
 }
 
-function rest(whole: Pattern, holes: readonly Pattern[]): readonly Pattern[] {
-  return holes.reduce((left, hole) => left.flatMap(pattern => without(pattern, hole)), [whole])
+function subtractAll(whole: Pattern, holes: readonly Pattern[]): readonly Pattern[] {
+  return holes.reduce((left, hole) => left.flatMap(pattern => subtract(pattern, hole)), [whole])
 }
 
 function shiftOf(at: number): bigint {
@@ -150,7 +150,7 @@ function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[
   if ('isGiven' in first) return patternsOf([is(first.at, Number(first.isGiven), 1), ...others])
   const own =
     'above' in first
-      ? without(ANY, { bits: BigInt(ALL_BITS), are: BigInt(first.above) }).filter(({ are }) => are > first.above)
+      ? subtract(ANY, { bits: BigInt(ALL_BITS), are: BigInt(first.above) }).filter(({ are }) => are > first.above)
       : [{ bits: BigInt(first.bits), are: BigInt(first.are) }]
   const shift = shiftOf(first.at)
   return patternsOf(others).flatMap(({ bits, are }) =>
@@ -159,7 +159,7 @@ function patternsOf([first, ...others]: readonly Condition[]): readonly Pattern[
 }
 
 /** Pattern subtraction: one piece for each bit that can be the first to differ from `hole`. */
-function without(pattern: Pattern, hole: Pattern): Pattern[] {
+function subtract(pattern: Pattern, hole: Pattern): Pattern[] {
   if (!overlap(pattern, hole)) return [pattern]
   const pieces: Pattern[] = []
   let { bits, are } = pattern

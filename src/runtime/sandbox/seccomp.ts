@@ -1,4 +1,4 @@
-import { RUNNER_CALLS } from './runner-calls.ts'
+import { RUNNER_SYSCALLS } from './runner-calls.ts'
 
 type SystemCall = readonly [name: string, x64: number, arm64: number]
 
@@ -6,14 +6,14 @@ type SystemCall = readonly [name: string, x64: number, arm64: number]
  * Denied for PID 1, bubblewrap's init, whose exit kills the sandbox. An app that patched its memory could outlive its
  * task or node.
  */
-const WRITE_MEMORY: SystemCall = ['process_vm_writev', 311, 271]
-const FIRST_PROCESS = 1
+const PROCESS_VM_WRITEV: SystemCall = ['process_vm_writev', 311, 271]
+const INIT_PID = 1
 
 const SOCKET: SystemCall = ['socket', 41, 198]
-const SET_OPTION: SystemCall = ['setsockopt', 54, 208]
-const MEMORY_FILE: SystemCall = ['memfd_create', 319, 279]
+const SETSOCKOPT: SystemCall = ['setsockopt', 54, 208]
+const MEMFD_CREATE: SystemCall = ['memfd_create', 319, 279]
 const CLONE: SystemCall = ['clone', 56, 220]
-const MAP: SystemCall = ['mmap', 9, 222]
+const MMAP: SystemCall = ['mmap', 9, 222]
 const FCNTL: SystemCall = ['fcntl', 72, 25]
 const IOCTL: SystemCall = ['ioctl', 16, 29]
 
@@ -83,7 +83,7 @@ const FALLOCATE: SystemCall = ['fallocate', 285, 47]
  * start and run unsupervised. They also pin file pages in the pipe, and image pages are charged to the node. Programs
  * fall back to read and write.
  */
-const LOCKING: readonly SystemCall[] = [
+const SPLICE_CALLS: readonly SystemCall[] = [
   ['sendfile', 40, 71],
   ['splice', 275, 76],
   ['vmsplice', 278, 75]
@@ -93,7 +93,7 @@ const LOCKING: readonly SystemCall[] = [
  * These pin file pages, which for an image are charged to others, and rootless Podman may silently drop
  * RLIMIT_MEMLOCK. They fake success, because some libraries abort otherwise.
  */
-const HOLDING: readonly SystemCall[] = [
+const MLOCK_CALLS: readonly SystemCall[] = [
   ['mlock', 149, 228],
   ['mlock2', 325, 284],
   ['mlockall', 151, 230]
@@ -104,7 +104,7 @@ const MAP_LOCKED = 0x2000
  * These consume global resources that no cgroup accounts for: AIO contexts, which some databases need to start, and
  * secret memory, which blocks hibernation. They return ENOSYS.
  */
-const OF_THE_MACHINE: readonly SystemCall[] = [
+const GLOBAL_RESOURCE_CALLS: readonly SystemCall[] = [
   ['io_setup', 206, 0],
   ['memfd_secret', 447, 447]
 ]
@@ -123,14 +123,14 @@ const FILTER_OPTIONS = [26, 50].map(name => is(2, name, 0xffffffff - 1))
  * Priority inversion: a deprioritized thread can starve for minutes while holding a file system's journal, blocking
  * all writers. These fake success too.
  */
-const STEPPING_BACK: readonly SystemCall[] = [
+const PRIORITY_CALLS: readonly SystemCall[] = [
   ['ioprio_set', 251, 30],
   ['sched_setattr', 314, 274],
   ['sched_setscheduler', 144, 119],
   ['setpriority', 141, 140]
 ]
 
-/** Apps cannot change `DUMP_BYTES`. Fakes success, because programs that handle secrets abort otherwise. */
+/** Apps cannot change `CORE_LIMIT_BYTES`. Fakes success, because programs that handle secrets abort otherwise. */
 const RLIMIT_CORE = 4
 
 /**
@@ -151,19 +151,19 @@ const LEASES = { lease: 1024, delegation: 1040 } as const
  * stalls the kernel's global queue for closing in-flight descriptors. They fake success, because some libraries abort
  * otherwise.
  */
-const LASTING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
+const LINGERING_OPTIONS = { tcpUserTimeout: [6, 18], pacingRate: [1, 47], linger: [1, 13] } as const
 /**
  * Reported as unsupported, because programs would rely on a faked success. Closing a kTLS socket can block, zero-copy
  * sends pin memory, and reservations drain the host's TCP memory.
  */
-const MISSING_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60], reserve: [1, 73] } as const
+const UNSUPPORTED_OPTIONS = { upperLayer: [6, 31], noCopy: [1, 60], reserve: [1, 73] } as const
 
 /**
  * Allowed: AF_UNIX (1), AF_NETLINK (16), and TCP, UDP and ICMP over AF_INET (2) and AF_INET6 (10). Some other
  * families, such as vsock, ignore network namespaces. Closed SCTP sockets can keep each other alive, and closing a
  * TIPC socket blocks.
  */
-const [LOCAL, LAST_FAMILY] = [1, 16]
+const [AF_UNIX, LAST_FAMILY] = [1, 16]
 const INTERNET = is(0, 2, 0xffffffff - 8)
 /** The remaining families below 16, as a value and wildcard bits, to minimize the number of rules. */
 const OTHER_FAMILIES = [
@@ -222,7 +222,7 @@ const ENOPROTOOPT = 92
 const EOPNOTSUPP = 95
 
 /** Syscalls from this number up postdate these lists and return ENOSYS. For engines, see `seccompProfile`. */
-const NEWEST = 463
+const FIRST_UNKNOWN_SYSCALL = 463
 
 /** A test on one argument: masked equality, greater than, or pointer nullness. */
 export type Condition = { readonly at: number } & (
@@ -232,67 +232,67 @@ export type Condition = { readonly at: number } & (
 )
 
 /** If all conditions hold, the syscall is skipped and returns this errno. */
-type Refusal = readonly [call: SystemCall, errno: number, ...when: Condition[]]
+type DenyRule = readonly [call: SystemCall, errno: number, ...when: Condition[]]
 
 /** Compares the low 32 bits. The kernel ignores the rest of most arguments, so a 64-bit test could be bypassed. */
 export function is(at: number, are: number, bits = 0xffffffff): Condition {
   return { at, bits, are }
 }
 
-function refuseOptions(options: Readonly<Record<string, readonly [number, number]>>, errno: number): Refusal[] {
-  return Object.values(options).map(([level, name]) => [SET_OPTION, errno, is(1, level), is(2, name)])
+function refuseOptions(options: Readonly<Record<string, readonly [number, number]>>, errno: number): DenyRule[] {
+  return Object.values(options).map(([level, name]) => [SETSOCKOPT, errno, is(1, level), is(2, name)])
 }
 
-function refuseSockets(): Refusal[] {
+function refuseSockets(): DenyRule[] {
   return [
     [SOCKET, EPERM, { at: 0, above: LAST_FAMILY }],
-    ...OTHER_FAMILIES.map(([are, free]): Refusal => [SOCKET, EPERM, is(0, are, 0xffffffff - free)]),
+    ...OTHER_FAMILIES.map(([are, free]): DenyRule => [SOCKET, EPERM, is(0, are, 0xffffffff - free)]),
     [SOCKET, EPERM, { at: 2, above: LAST_PROTOCOL }],
-    ...Object.values(OTHER_KINDS).map((kind): Refusal => [SOCKET, EPERM, INTERNET, is(1, kind, SOCKET_KIND)]),
+    ...Object.values(OTHER_KINDS).map((kind): DenyRule => [SOCKET, EPERM, INTERNET, is(1, kind, SOCKET_KIND)]),
     // AF_UNIX only
-    [['socketpair', 53, 199], EPERM, { at: 0, above: LOCAL }]
+    [['socketpair', 53, 199], EPERM, { at: 0, above: AF_UNIX }]
   ]
 }
 
 /** Applied to every sandbox, with or without an engine. */
-export const REFUSALS: readonly Refusal[] = [
+export const SECCOMP_DENY_RULES: readonly DenyRule[] = [
   [FALLOCATE, EOPNOTSUPP],
-  ...LOCKING.map((call): Refusal => [call, EINVAL]),
-  ...[...HOLDING, ...STEPPING_BACK].map((call): Refusal => [call, NO_ERROR]),
-  ...OF_THE_MACHINE.map((call): Refusal => [call, ENOSYS]),
-  ...[MAP_LOCKED, MAP_HUGETLB].map((flag): Refusal => [MAP, EPERM, is(3, flag, flag)]),
-  [MEMORY_FILE, EINVAL, is(1, MFD_HUGETLB, MFD_HUGETLB)],
-  ...Object.values(LEASES).map((request): Refusal => [FCNTL, EPERM, is(1, request)]),
-  ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): Refusal => [IOCTL, EOPNOTSUPP, is(1, kind, REQUEST_KIND)]),
+  ...SPLICE_CALLS.map((call): DenyRule => [call, EINVAL]),
+  ...[...MLOCK_CALLS, ...PRIORITY_CALLS].map((call): DenyRule => [call, NO_ERROR]),
+  ...GLOBAL_RESOURCE_CALLS.map((call): DenyRule => [call, ENOSYS]),
+  ...[MAP_LOCKED, MAP_HUGETLB].map((flag): DenyRule => [MMAP, EPERM, is(3, flag, flag)]),
+  [MEMFD_CREATE, EINVAL, is(1, MFD_HUGETLB, MFD_HUGETLB)],
+  ...Object.values(LEASES).map((request): DenyRule => [FCNTL, EPERM, is(1, request)]),
+  ...Object.values(FILE_SYSTEM_REQUESTS).map((kind): DenyRule => [IOCTL, EOPNOTSUPP, is(1, kind, REQUEST_KIND)]),
   [['setrlimit', 160, 164], NO_ERROR, is(0, RLIMIT_CORE)],
   [['prlimit64', 302, 261], NO_ERROR, is(1, RLIMIT_CORE), { at: 2, isGiven: true }],
   [['seccomp', 317, 277], ENOSYS],
   [['prctl', 157, 167], EINVAL, is(0, SET_SECCOMP)],
   [CLONE, EPERM, is(0, CLONE_NEWUSER, CLONE_NEWUSER)],
   ...refuseSockets(),
-  ...refuseOptions(LASTING_OPTIONS, NO_ERROR),
-  ...refuseOptions(MISSING_OPTIONS, ENOPROTOOPT),
-  ...FILTER_OPTIONS.map((pair): Refusal => [SET_OPTION, ENOPROTOOPT, is(1, 1), pair])
+  ...refuseOptions(LINGERING_OPTIONS, NO_ERROR),
+  ...refuseOptions(UNSUPPORTED_OPTIONS, ENOPROTOOPT),
+  ...FILTER_OPTIONS.map((pair): DenyRule => [SETSOCKOPT, ENOPROTOOPT, is(1, 1), pair])
 ]
 
 const [CLONE_FILES, CLONE_THREAD] = [0x400, 0x10000]
-const SHARED_WITHOUT_FILE = 0x21
+const MAP_SHARED_ANONYMOUS = 0x21
 const HUGE_ADVICE = { hugePage: 14, collapse: 25 } as const
 const [F_DUPFD, F_SETFL] = [0, 4]
 /** `ioctl` types that work on any socket. */
 const NETWORK_REQUESTS = { devices: 0x8900, wireless: 0x8b00 } as const
 
-const RUNNER_REFUSALS: readonly Refusal[] = [
+const RUNNER_DENY_RULES: readonly DenyRule[] = [
   // a runner must stay one measurable process with one descriptor table
-  ...[CLONE_THREAD, CLONE_FILES].map((flag): Refusal => [CLONE, EPERM, is(0, 0, flag)]),
+  ...[CLONE_THREAD, CLONE_FILES].map((flag): DenyRule => [CLONE, EPERM, is(0, 0, flag)]),
   // shared anonymous memory persists invisibly after the process drops its pages
-  [MAP, EPERM, is(3, SHARED_WITHOUT_FILE, SHARED_WITHOUT_FILE)],
+  [MMAP, EPERM, is(3, MAP_SHARED_ANONYMOUS, MAP_SHARED_ANONYMOUS)],
   // so does a partly unmapped huge page, until there is memory pressure
-  ...Object.values(HUGE_ADVICE).map((advice): Refusal => [['madvise', 28, 233], EINVAL, is(2, advice)]),
+  ...Object.values(HUGE_ADVICE).map((advice): DenyRule => [['madvise', 28, 233], EINVAL, is(2, advice)]),
   [FCNTL, EINVAL, is(1, F_DUPFD)],
   [FCNTL, EINVAL, { at: 1, above: F_SETFL }],
   // its stdio pipes are host sockets, which would leak the machine's addresses
-  ...Object.values(NETWORK_REQUESTS).map((kind): Refusal => [IOCTL, EPERM, is(1, kind, REQUEST_KIND)])
+  ...Object.values(NETWORK_REQUESTS).map((kind): DenyRule => [IOCTL, EPERM, is(1, kind, REQUEST_KIND)])
 ]
 
 /**
@@ -303,28 +303,28 @@ const RUNNER_REFUSALS: readonly Refusal[] = [
 export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architecture = process.arch): Buffer | undefined {
   const known = ARCHITECTURES[arch]
   if (known === undefined) return undefined
-  const answer = (code: number, value: number, action: number): Instruction[] => [
+  const returnIf = (code: number, value: number, action: number): Instruction[] => [
     [code, 0, 1, value],
     [RETURN, 0, 0, action]
   ]
-  const own: readonly Refusal[] = use === 'runner' ? RUNNER_REFUSALS : [[WRITE_MEMORY, EPERM, is(0, FIRST_PROCESS)]]
-  const listed = use === 'runner' ? RUNNER_CALLS.flatMap(call => call[known.place] ?? []) : []
+  const own: readonly DenyRule[] = use === 'runner' ? RUNNER_DENY_RULES : [[PROCESS_VM_WRITEV, EPERM, is(0, INIT_PID)]]
+  const listed = use === 'runner' ? RUNNER_SYSCALLS.flatMap(call => call[known.place] ?? []) : []
   return encode([
     [LOAD, 0, 0, ARCHITECTURE],
     [IF_EQUAL, 1, 0, known.audit],
     [RETURN, 0, 0, KILL],
     [LOAD, 0, 0, NUMBER],
-    ...answer(IF_AT_LEAST, NEWEST, ERROR | ENOSYS),
-    ...answer(IF_EQUAL, CLONE3, ERROR | ENOSYS),
-    ...known.forbidden.flatMap(number => answer(IF_EQUAL, number, ERROR | EPERM)),
-    ...[...REFUSALS, ...own].flatMap(refusal => instructionsOf(refusal, known)),
+    ...returnIf(IF_AT_LEAST, FIRST_UNKNOWN_SYSCALL, ERROR | ENOSYS),
+    ...returnIf(IF_EQUAL, CLONE3, ERROR | ENOSYS),
+    ...known.forbidden.flatMap(number => returnIf(IF_EQUAL, number, ERROR | EPERM)),
+    ...[...SECCOMP_DENY_RULES, ...own].flatMap(refusal => instructionsOf(refusal, known)),
     [LOAD, 0, 0, NUMBER],
-    ...listed.flatMap(number => answer(IF_EQUAL, number, ALLOW)),
+    ...listed.flatMap(number => returnIf(IF_EQUAL, number, ALLOW)),
     [RETURN, 0, 0, use === 'runner' ? ERROR | ENOSYS : ALLOW]
   ])
 }
 
-function instructionsOf([call, errno, ...when]: Refusal, { place }: Architecture): Instruction[] {
+function instructionsOf([call, errno, ...when]: DenyRule, { place }: Architecture): Instruction[] {
   let rest: Instruction[] = [[RETURN, 0, 0, ERROR | errno]]
   for (const condition of when) rest = [...testOf(condition, rest.length), ...rest]
   return [[LOAD, 0, 0, NUMBER], [IF_EQUAL, 0, rest.length, call[place]], ...rest]

@@ -34,7 +34,7 @@ export class TaskSession {
   readonly task: Task
   readonly #io: TaskIo
   readonly #runner: RunnerProcess
-  readonly #mostBytes: number
+  readonly #maxBytes: number
   readonly #logs: LogCapture
   readonly #results: ResultStream
   readonly #resolve: (outcome: TaskOutcome) => void
@@ -45,7 +45,7 @@ export class TaskSession {
   readonly #printed = { stdout: 0, stderr: 0 }
   #killedCpuMs = 0
   #peakBytes = 0
-  #leaveGate: () => void = () => undefined
+  #unsubscribeGate: () => void = () => undefined
   #watch: NodeJS.Timeout | undefined
   #failure: Failure | undefined
   #report: DoneReport | undefined
@@ -60,7 +60,7 @@ export class TaskSession {
     this.task = task
     this.#io = io
     this.#runner = runner
-    this.#mostBytes = task.limits.memoryMiB * 1024 * 1024 + overheadBytes
+    this.#maxBytes = task.limits.memoryMiB * 1024 * 1024 + overheadBytes
     this.#logs = new LogCapture(task.limits.logBytes, io.onLog)
     this.#results = new ResultStream(
       io.collect,
@@ -111,12 +111,12 @@ export class TaskSession {
   /** Applies this task's gate and memory limit to the runner. Implied by `start`. */
   watch(): void {
     if (this.#ended || this.#watch !== undefined) return
-    this.#runner.holdTo(this.#mostBytes)
+    this.#runner.limitMemory(this.#maxBytes)
     this.#watch = setInterval(() => {
-      this.#tellCpu()
+      this.#reportCpu()
       this.#checkMemory()
     }, WATCH_MS)
-    this.#leaveGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#leaveGate
+    this.#unsubscribeGate = this.#io.gate?.onChange(() => this.#followPauses()) ?? this.#unsubscribeGate
     if (this.#io.gate?.isOpen === false) this.#followPauses()
   }
 
@@ -154,7 +154,7 @@ export class TaskSession {
     this.#failure = failure
     this.#killedCpuMs = this.#runner.cpuMs() ?? 0
     this.#stopClocks()
-    this.#tellCpu()
+    this.#reportCpu()
     this.#results.fail(new Error(failure.message))
     this.#runner.kill()
   }
@@ -202,7 +202,7 @@ export class TaskSession {
 
   #done(report: DoneReport): void {
     this.#stopClocks()
-    this.#tellCpu()
+    this.#reportCpu()
     // thaw now, before the next task can freeze the runner
     this.#runner.thaw()
     this.#report = report
@@ -263,7 +263,7 @@ export class TaskSession {
     else this.fail(cancelledFailure())
   }
 
-  #tellCpu(): void {
+  #reportCpu(): void {
     this.#io.onCpu?.(this.#runner.newCpuMs())
   }
 
@@ -271,12 +271,12 @@ export class TaskSession {
     const resident = this.#runner.residentBytes()
     if (resident === undefined) return
     this.#peakBytes = Math.max(this.#peakBytes, resident)
-    if (resident > this.#mostBytes) this.fail(memoryFailure(this.task.limits))
+    if (resident > this.#maxBytes) this.fail(memoryFailure(this.task.limits))
   }
 
   #stopClocks(): void {
     this.#clock.stop()
-    this.#leaveGate()
+    this.#unsubscribeGate()
     clearInterval(this.#watch)
   }
 }

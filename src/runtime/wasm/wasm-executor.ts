@@ -16,10 +16,10 @@ import { type QueuedTask, WasmProcess } from './wasm-process.ts'
 const HEAP_MIB = 128
 
 /** Idle runners kept for reuse, at about 50 MiB each. */
-const MOST_IDLE = 4
+const MAX_IDLE_RUNNERS = 4
 
 /** Memory budget per offered slot for idle runners, excluding the last one used. No task is charged for it. */
-const MOST_IDLE_BYTES = 128 * 1024 * 1024
+const MAX_IDLE_BYTES = 128 * 1024 * 1024
 
 /** After this many consecutive failed starts, all queued tasks fail. */
 const MAX_FAILED_STARTS = 3
@@ -93,7 +93,7 @@ class WasmExecutor implements Executor {
 
   /** Stops idle runners. They restart on demand. */
   async setResting(resting: boolean): Promise<void> {
-    if (!resting) return this.#endLargest()
+    if (!resting) return this.#trimIdle()
     await Promise.all(
       [...this.#processes].filter(process => process.load === 0).map(async process => await process.close())
     )
@@ -101,7 +101,7 @@ class WasmExecutor implements Executor {
 
   async close(): Promise<void> {
     this.#closing.abort()
-    this.#endWaiting(withoutRun(cancelledFailure()))
+    this.#failQueued(withoutRun(cancelledFailure()))
     await Promise.all([...this.#processes].map(process => process.close()))
     await Promise.all(this.#running)
   }
@@ -118,11 +118,11 @@ class WasmExecutor implements Executor {
   }
 
   #dispatch(): void {
-    for (const [queued, leave] of this.#waiting) {
+    for (const [queued, unsubscribe] of this.#waiting) {
       const process = this.#pickProcess(queued.task.bundleKey)
       if (process === undefined) return
       this.#waiting.delete(queued)
-      leave()
+      unsubscribe()
       try {
         process.submit(queued)
       } catch (error) {
@@ -131,9 +131,9 @@ class WasmExecutor implements Executor {
     }
   }
 
-  #endWaiting(outcome: TaskOutcome): void {
-    for (const [queued, leave] of this.#waiting) {
-      leave()
+  #failQueued(outcome: TaskOutcome): void {
+    for (const [queued, unsubscribe] of this.#waiting) {
+      unsubscribe()
       queued.resolve(outcome)
     }
     this.#waiting.clear()
@@ -142,27 +142,27 @@ class WasmExecutor implements Executor {
   /** Prefers an idle runner of the app, then a new one if a slot is free, then the app's least loaded one. */
   #pickProcess(app: string): WasmProcess | undefined {
     const all = [...this.#processes]
-    const own = all.filter(process => process.app === app && process.hasRoom).sort((a, b) => a.load - b.load)
+    const own = all.filter(process => process.app === app && process.hasCapacity).sort((a, b) => a.load - b.load)
     if (all.filter(({ load }) => load > 0).length >= this.#slots) return own.find(({ load }) => load > 0)
     return own[0]?.load === 0 ? own[0] : this.#unusedProcess()
   }
 
   /** Returns a runner not yet bound to an app, starting one if needed. */
   #unusedProcess(): WasmProcess {
-    const idle = [...this.#processes].filter(({ load, hasRoom }) => load === 0 && hasRoom)
+    const idle = [...this.#processes].filter(({ load, hasCapacity }) => load === 0 && hasCapacity)
     const unused = idle.find(({ app }) => app === undefined)
     if (unused !== undefined) return unused
-    if (idle.length >= MOST_IDLE) void idle[0]?.close()
+    if (idle.length >= MAX_IDLE_RUNNERS) void idle[0]?.close()
     const process: WasmProcess = new WasmProcess(
       this.#command,
       () => {
         this.#failedStarts = 0
         this.#dispatch()
-        this.#endLargest(process)
+        this.#trimIdle(process)
       },
       (unstarted, error) => {
         this.#processes.delete(process)
-        this.#queueAgain(unstarted, error)
+        this.#requeue(unstarted, error)
       }
     )
     this.#processes.add(process)
@@ -170,17 +170,17 @@ class WasmExecutor implements Executor {
   }
 
   /** Stops idle runners, largest first, until the rest fit the memory budget. */
-  #endLargest(latest?: WasmProcess): void {
-    const idle = [...this.#processes].filter(process => process !== latest && process.load === 0 && process.hasRoom)
+  #trimIdle(latest?: WasmProcess): void {
+    const idle = [...this.#processes].filter(process => process !== latest && process.load === 0 && process.hasCapacity)
     let bytes = idle.reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
     for (const process of idle.sort((a, b) => b.memoryBytes - a.memoryBytes)) {
-      if (bytes <= MOST_IDLE_BYTES * this.#lentSlots()) return
+      if (bytes <= MAX_IDLE_BYTES * this.#lentSlots()) return
       bytes -= process.memoryBytes
       void process.close()
     }
   }
 
-  #queueAgain(tasks: readonly QueuedTask[], error: Error | undefined): void {
+  #requeue(tasks: readonly QueuedTask[], error: Error | undefined): void {
     if (error !== undefined) this.#log(`A WebAssembly runner did not start: ${error.message}`)
     if (this.#closing.signal.aborted) {
       for (const queued of tasks) queued.resolve(withoutRun(cancelledFailure()))
@@ -190,7 +190,7 @@ class WasmExecutor implements Executor {
       this.#failedStarts = 0
       const outcome = withoutRun(sandboxFailure(error.message))
       for (const queued of tasks) queued.resolve(outcome)
-      this.#endWaiting(outcome)
+      this.#failQueued(outcome)
       return
     }
     const later = this.#waiting

@@ -12,10 +12,10 @@ const OVERHEAD_BYTES = 512 * 1024 * 1024
  * A runner that retains more than this plus its bundle is retired: V8 frees memory lazily, and it would count against
  * the next task.
  */
-const MOST_LEFT_BYTES = 256 * 1024 * 1024
-/** While tasks average less than this, up to `MAX_AHEAD` are pipelined. */
+const MAX_RETAINED_BYTES = 256 * 1024 * 1024
+/** While tasks average less than this, up to `MAX_PIPELINED` are pipelined. */
 const SHORT_MS = 5
-const MAX_AHEAD = 16
+const MAX_PIPELINED = 16
 /** Delay before freezing an idle runner. Freezing and thawing costs more than a short task. */
 const IDLE_MS = 20
 
@@ -74,9 +74,9 @@ export class WasmProcess {
   }
 
   /** Whether another task may be sent now. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     if (this.#runner.isKilled || this.#active.some(({ queued }) => queued.isRepeated === true)) return false
-    return this.#active.length < (this.#averageMs < SHORT_MS ? MAX_AHEAD : 1)
+    return this.#active.length < (this.#averageMs < SHORT_MS ? MAX_PIPELINED : 1)
   }
 
   /** @throws NS_E_PATH_UNSAFE on path traversal in an input */
@@ -131,7 +131,7 @@ export class WasmProcess {
     this.#active.shift()
     this.#retireIfLarge()
     if (!this.#isRetired) {
-      if (this.#active.length === 0) this.#idle = setTimeout(() => this.#rest(), IDLE_MS)
+      if (this.#active.length === 0) this.#idle = setTimeout(() => this.#freezeIdle(), IDLE_MS)
       else this.#startFirst()
     }
     void first.session.finish().then(({ usage }) => {
@@ -141,7 +141,7 @@ export class WasmProcess {
   }
 
   /** V8 keeps compiling after a task ends, and a small module can make that exhaust memory. */
-  #rest(): void {
+  #freezeIdle(): void {
     this.#runner.freeze()
     // a busy node may get here seconds late, so check what was allocated meanwhile
     this.#retireIfLarge()
@@ -149,7 +149,7 @@ export class WasmProcess {
 
   #retireIfLarge(): void {
     this.memoryBytes = this.#runner.residentBytes() ?? 0
-    this.#isRetired ||= this.memoryBytes > MOST_LEFT_BYTES + (this.#bundleBytes ?? 0)
+    this.#isRetired ||= this.memoryBytes > MAX_RETAINED_BYTES + (this.#bundleBytes ?? 0)
     if (this.#isRetired) this.#runner.kill()
   }
 

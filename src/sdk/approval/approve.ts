@@ -2,7 +2,7 @@ import { realpath } from 'node:fs/promises'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Frontend } from '../frontend.ts'
 import { BUILD_CAPABILITIES, type Capability, declaredCapabilities } from './capabilities.ts'
-import { allowlistedPaths, FULL_ACCESS, grantedTo, recordApproval, TRUSTED } from './store.ts'
+import { allowlistedPaths, FULL_ACCESS, grantedTo, recordApproval, TRUSTED_PATHS_ENV } from './store.ts'
 
 /**
  * Lets an app directory or a template use capabilities. One prompt covers all that it declares. The approval
@@ -32,7 +32,7 @@ export async function approveBuild(frontend: Frontend, dir: string, of: 'image' 
 }
 
 /**
- * Approves a file that downloads may replace, such as a receipt. Nothing is stored; `TRUSTED` must list it exactly.
+ * Approves a file that downloads may replace, such as a receipt. Nothing is stored; `TRUSTED_PATHS_ENV` must list it exactly.
  */
 export async function approveOnce(frontend: Frontend, file: string, needed: readonly Capability[]): Promise<void> {
   if (needed.length > 0 && !allowlistedPaths().includes(await realpath(file).catch(() => file)))
@@ -50,6 +50,6 @@ async function prompt(frontend: Frontend, path: string, capabilities: readonly C
     })
   const real = await realpath(path).catch(() => path)
   throw new NightshiftError('NS_E_ISOLATION', `${path} needs approval, and there is no terminal. It ${risks[0]}`, {
-    remedy: `if you trust its author, approve it at a terminal, or set ${TRUSTED}=${real}`
+    remedy: `if you trust its author, approve it at a terminal, or set ${TRUSTED_PATHS_ENV}=${real}`
   })
 }

@@ -7,12 +7,12 @@ import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
 import { tryRealpath } from '../../fs/entries.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { addressOf, isRemote } from '../../model/address.ts'
-import { askedForBy, type Block, type DataLocation, secretsOf, type Template } from '../../model/block.ts'
+import { permissionsRequestedBy, type Block, type DataLocation, secretsOf, type Template } from '../../model/block.ts'
 import { withoutMoney } from '../../model/bytechip.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import type { ApiClient } from '../client/api-client.ts'
-import { goesToOthers } from '../client/sent-files.ts'
+import { reachesUntrustedMachines } from '../client/sent-files.ts'
 import { FULL_ACCESS } from './store.ts'
 
 /** Something that an app or a template does beyond computing in a sandbox. */
@@ -49,7 +49,7 @@ export function networkCapabilities({ manifest }: Block): readonly Capability[] 
 
 /** Secrets and network access. */
 export function blockCapabilities(block: Block): readonly Capability[] {
-  const asked = askedForBy(block)
+  const asked = permissionsRequestedBy(block)
   if (asked.length === 0) return []
   const { network = 'none' } = block.manifest.platform_config
   const risk = `asks for ${asked.join(' and ')}: it could leak all that it is given`
@@ -113,7 +113,7 @@ export async function sharingCapabilities(
   const image = platform === 'docker' ? manifest.platform_config.container : undefined
   // Only a partitioner's output goes to workers.
   const readsHost = platform === 'host' && manifest.type === 'partitioner'
-  if ((!readsHost && image === undefined) || !(await goesToOthers(client, undefined))) return []
+  if ((!readsHost && image === undefined) || !(await reachesUntrustedMachines(client, undefined))) return []
   if (image === undefined)
     return [{ id: 'host-files', risk: 'sees system directories: it could send their files to any worker' }]
   const risk = `names the image ${image}, which is not public: any worker could get its content`
@@ -151,6 +151,6 @@ export async function templateReplacement(client: ApiClient, template: Template)
  * Whether the user sees `name` as the last component of `path`. Checks $PWD too: in a directory entered through a
  * symlink, "." has different names for the shell and for this process.
  */
-export function showsName(path: string, name: string): boolean {
+export function hasVisibleBasename(path: string, name: string): boolean {
   return [resolve(path), resolve(process.env['PWD'] ?? '/', path)].every(place => basename(place) === name)
 }

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../client/api-client.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import { type SendOptions, sendableBlock } from '../jobs/sending.ts'
-import { OWN } from '../../runtime/images/recipes/recipe.ts'
+import { LOCAL_IMAGE_PREFIX } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { imageTools } from '../images.ts'
 import type { Frontend } from '../frontend.ts'
@@ -18,7 +18,7 @@ export async function approveSharing(
   folder: BlockFolder,
   signal?: AbortSignal
 ): Promise<void> {
-  const isOwn = async (name: string) => await isOwnImage(frontend, client, name, signal)
+  const isOwn = async (name: string) => await isPrivateImage(frontend, client, name, signal)
   await requireApproval(frontend, folder.dir, async () => await sharingCapabilities(client, folder.block, isOwn))
 }
 
@@ -35,9 +35,14 @@ export async function blockToSend(
 }
 
 /** Whether the name resolves to a non-public image. Only a pull shows which image jobs would get. */
-async function isOwnImage(frontend: Frontend, client: ApiClient, name: string, signal?: AbortSignal): Promise<boolean> {
+async function isPrivateImage(
+  frontend: Frontend,
+  client: ApiClient,
+  name: string,
+  signal?: AbortSignal
+): Promise<boolean> {
   // Even if it does not exist yet: one of the user's recipes may build it for this job.
-  if (name.startsWith(OWN)) return true
+  if (name.startsWith(LOCAL_IMAGE_PREFIX)) return true
   try {
     return !(await imageTools(frontend).pullImage(client, name, signal, { onlyOwn: true })).isPublic
   } catch (error) {

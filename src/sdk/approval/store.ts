@@ -6,12 +6,12 @@ import { isRedirected, isSharedDirectory, squattedEntry } from '../../fs/ownersh
 import { replaceFile } from '../../fs/replace-file.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
 import { errorMessage } from '../../model/errors.ts'
-import { anySpelling } from '../../model/paths.ts'
+import { foldPathSpelling } from '../../model/paths.ts'
 import { cacheFolder, configFolder } from '../../util/paths.ts'
-import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 /** Lists directories and files that need no approval, separated as in PATH. */
-export const TRUSTED = 'NIGHTSHIFT_TRUSTED_FOLDERS'
+export const TRUSTED_PATHS_ENV = 'NIGHTSHIFT_TRUSTED_FOLDERS'
 /** The capability to run outside a sandbox. It implies all others. */
 export const FULL_ACCESS = 'full-access'
 
@@ -87,9 +87,9 @@ function isTransient(path: string): boolean {
   return isSharedDirectory(path) || squattedEntry(path) !== undefined
 }
 
-/** The real paths that `TRUSTED` lists. */
+/** The real paths that `TRUSTED_PATHS_ENV` lists. */
 export function allowlistedPaths(): readonly string[] {
-  return realPaths((process.env[TRUSTED] ?? '').split(delimiter))
+  return realPaths((process.env[TRUSTED_PATHS_ENV] ?? '').split(delimiter))
 }
 
 /** The approved apps, engines and templates above and below a real path. */
@@ -102,7 +102,7 @@ export async function approvedPathsAround(real: string): Promise<readonly string
 export async function grantedTo(named: string): Promise<readonly string[]> {
   const real = await realpath(named)
   if (isRedirected(named, real)) return []
-  const examples = realPaths([PROGRAM_FOLDER, cacheFolder()].map(directory => join(directory, 'examples')))
+  const examples = realPaths([PACKAGE_ROOT, cacheFolder()].map(directory => join(directory, 'examples')))
   if ([...examples, ...allowlistedPaths()].some(path => containsPath(path, real))) return [FULL_ACCESS]
   if (isTransient(named)) return transient.get(real) ?? []
   const ids: (readonly string[])[] = []
@@ -124,8 +124,8 @@ export async function recordApproval(named: string, granted: readonly string[] =
 
 /** Call before writing a downloaded template, which must not inherit the approval of its path or directory. */
 export async function revokeApproval(file: string): Promise<void> {
-  const real = anySpelling(realLocation(resolve(file)))
+  const real = foldPathSpelling(realLocation(resolve(file)))
   const all = await load()
-  const others = all.filter(({ path }) => ![path, join(path, 'template.json')].map(anySpelling).includes(real))
+  const others = all.filter(({ path }) => ![path, join(path, 'template.json')].map(foldPathSpelling).includes(real))
   if (others.length < all.length) await save(others)
 }

@@ -2,9 +2,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 
 /** Budget for one response or stream item: over twice the longest file list of a task. */
-export const ANSWER_BYTES = LIMITS.responseBytes
+export const RESPONSE_BUDGET_BYTES = LIMITS.responseBytes
 /** Budget for all pages of a list, or all files of a job: about a million files. */
-export const LIST_BYTES = LIMITS.listResponseBytes
+export const LIST_BUDGET_BYTES = LIMITS.listResponseBytes
 
 /** Memory overhead of a parsed value or a buffered text fragment. */
 const VALUE_BYTES = 32
@@ -14,46 +14,46 @@ const [BLANK, QUOTE, COMMA, COLON, LIST, BACKSLASH, OBJECT] = [0x20, 0x22, 0x2c,
  * Bounds the memory that an untrusted coordinator's responses can use. JSON is charged before parsing, by length and
  * by value count, because an array of empty objects takes twenty times its length.
  */
-export class AnswerRoom {
-  readonly #mostBytes: number
+export class ResponseBudget {
+  readonly #maxBytes: number
   #bytes = 0
   /** scanner state at the end of the last fragment */
-  #place: 'outside' | 'in text' | 'escaped' = 'outside'
+  #state: 'outside' | 'in text' | 'escaped' = 'outside'
 
-  constructor(mostBytes: number) {
-    this.#mostBytes = mostBytes
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes
   }
 
   /**
    * Charges a JSON text or fragment to the budget.
-   * @param moreBytes additional memory retained with it
+   * @param extraBytes additional memory retained with it
    * @throws NS_E_TOO_LARGE if the budget is exceeded
    */
-  take(text: string, moreBytes = 0): void {
-    if (this.#mostBytes === Infinity) return
+  take(text: string, extraBytes = 0): void {
+    if (this.#maxBytes === Infinity) return
     // One non-Latin-1 character makes the whole string use two bytes per character.
-    this.#bytes += 2 * text.length + this.#valuesIn(text) * VALUE_BYTES + moreBytes
-    if (this.#bytes <= this.#mostBytes) return
+    this.#bytes += 2 * text.length + this.#countValues(text) * VALUE_BYTES + extraBytes
+    if (this.#bytes <= this.#maxBytes) return
     throw new NightshiftError(
       'NS_E_TOO_LARGE',
-      `the coordinator's response would take more than ${this.#mostBytes / 1024 ** 2} MiB of memory`,
+      `the coordinator's response would take more than ${this.#maxBytes / 1024 ** 2} MiB of memory`,
       { remedy: 'request fewer items, write fewer files per job, or contact the operator of the coordinator' }
     )
   }
 
   /** Ignores punctuation inside strings, or any user could push other users' lists over the budget. */
-  #valuesIn(piece: string): number {
-    let [values, place] = [1, this.#place]
+  #countValues(piece: string): number {
+    let [values, state] = [1, this.#state]
     for (let at = 0; at < piece.length; at++) {
       const char = piece.charCodeAt(at)
       // A string cannot span lines, and the next line may be parsed separately.
-      if (char < BLANK) place = 'outside'
-      else if (place === 'escaped') place = 'in text'
-      else if (place === 'in text') place = char === QUOTE ? 'outside' : char === BACKSLASH ? 'escaped' : place
-      else if (char === QUOTE) place = 'in text'
+      if (char < BLANK) state = 'outside'
+      else if (state === 'escaped') state = 'in text'
+      else if (state === 'in text') state = char === QUOTE ? 'outside' : char === BACKSLASH ? 'escaped' : state
+      else if (char === QUOTE) state = 'in text'
       else if (char === COMMA || char === COLON || char === LIST || char === OBJECT) values++
     }
-    this.#place = place
+    this.#state = state
     return values
   }
 

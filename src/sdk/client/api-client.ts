@@ -7,11 +7,11 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { linesIn } from '../../fs/text-lines.ts'
-import { BEAT_MS } from '../../server/api/lasting-answer.ts'
+import { STREAM_HEARTBEAT_MS } from '../../server/api/lasting-answer.ts'
 import { type Endpoint, hasStopped } from '../../server/api/endpoint.ts'
-import { ANSWER_BYTES, AnswerRoom } from './answer-room.ts'
+import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './answer-room.ts'
 
-interface Refusal {
+interface ErrorResponse {
   readonly code?: unknown
   readonly message?: unknown
   readonly remedy?: unknown
@@ -25,8 +25,8 @@ interface Message {
   readonly silenceMs?: number
 }
 
-/** Streaming responses carry a heartbeat every `BEAT_MS`, so a connection idle for this long is dead. */
-const SILENCE_MS = 4 * BEAT_MS
+/** Streaming responses carry a heartbeat every `STREAM_HEARTBEAT_MS`, so a connection idle for this long is dead. */
+const IDLE_TIMEOUT_MS = 4 * STREAM_HEARTBEAT_MS
 
 const CERTIFICATE_ERRORS = /CERT|SELF_SIGNED|UNABLE_TO_(GET|VERIFY)/
 
@@ -69,13 +69,13 @@ export class ApiClient {
   }
 
   /** Creates a memory budget for responses. It is unlimited for the user's local nodes. */
-  room(mostBytes = ANSWER_BYTES): AnswerRoom {
-    return new AnswerRoom(this.isElsewhere ? mostBytes : Infinity)
+  room(maxBytes = RESPONSE_BUDGET_BYTES): ResponseBudget {
+    return new ResponseBudget(this.isElsewhere ? maxBytes : Infinity)
   }
 
   /** @param room a larger budget, or one shared by responses that are retained together */
   async get<T>(path: string, room = this.room()): Promise<T> {
-    return await answerOf<T>(await this.#request('GET', path), room)
+    return await readJson<T>(await this.#request('GET', path), room)
   }
 
   async delete(path: string): Promise<void> {
@@ -83,15 +83,15 @@ export class ApiClient {
   }
 
   async post<T>(path: string, body?: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), this.room())
+    return await readJson<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
   async patch<T>(path: string, body: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('PATCH', path, jsonOf(body)), this.room())
+    return await readJson<T>(await this.#request('PATCH', path, jsonOf(body)), this.room())
   }
 
   async put<T>(path: string, body?: unknown): Promise<T> {
-    return await answerOf<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
+    return await readJson<T>(await this.#request('PUT', path, body === undefined ? {} : jsonOf(body)), this.room())
   }
 
   /** Whether the coordinator already has this content. */
@@ -108,7 +108,7 @@ export class ApiClient {
   /** Streams a request body of any length. */
   async putStream<T>(path: string, data: AsyncIterable<Uint8Array>, signal?: AbortSignal): Promise<T> {
     const headers = { 'content-type': 'application/octet-stream' }
-    return await answerOf<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
+    return await readJson<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
   }
 
   /** Streams content from byte offset `start`. */
@@ -131,9 +131,14 @@ export class ApiClient {
 
   /** Yields the job after every change, ending with its final state. */
   async *events(jobId: string, signal?: AbortSignal): AsyncGenerator<JobView> {
-    const response = await this.#request('GET', `/v1/computing/jobs/${jobId}/events`, { signal, silenceMs: SILENCE_MS })
+    const response = await this.#request('GET', `/v1/computing/jobs/${jobId}/events`, {
+      signal,
+      silenceMs: IDLE_TIMEOUT_MS
+    })
     const views: JobView[] = []
-    const parser = createParser({ onEvent: (event: EventSourceMessage) => views.push(parsed<JobView>(event.data)) })
+    const parser = createParser({
+      onEvent: (event: EventSourceMessage) => views.push(parseResponse<JobView>(event.data))
+    })
     const room = this.room()
     for await (const text of textOf(response, room, signal)) {
       parser.feed(text)
@@ -144,8 +149,8 @@ export class ApiClient {
 
   /** Streams an NDJSON response. */
   async *lines<T>(path: string, signal?: AbortSignal): AsyncGenerator<T> {
-    const response = await this.#request('GET', path, { signal, silenceMs: SILENCE_MS })
-    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
+    const response = await this.#request('GET', path, { signal, silenceMs: IDLE_TIMEOUT_MS })
+    for await (const line of linesOf(response, this.room(), signal)) yield parseResponse<T>(line)
   }
 
   /** Streams a response as lines of text. */
@@ -155,31 +160,31 @@ export class ApiClient {
 
   /** Like `lines`, for a POST request. */
   async *postLines<T>(path: string, body: unknown, signal?: AbortSignal): AsyncGenerator<T> {
-    const response = await this.#request('POST', path, { ...jsonOf(body), signal, silenceMs: SILENCE_MS })
-    for await (const line of linesOf(response, this.room(), signal)) yield parsed<T>(line)
+    const response = await this.#request('POST', path, { ...jsonOf(body), signal, silenceMs: IDLE_TIMEOUT_MS })
+    for await (const line of linesOf(response, this.room(), signal)) yield parseResponse<T>(line)
   }
 
   async #request(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
     const response = await this.#send(method, path, message)
     const status = response.statusCode ?? 0
     if (status >= 200 && status < 300) return response
-    const { error } = await answerOf<{ error?: Refusal | null }>(response, this.room()).catch(() => ({
+    const { error } = await readJson<{ error?: ErrorResponse | null }>(response, this.room()).catch(() => ({
       error: undefined
     }))
     const { code, message: text, remedy } = error ?? {}
     if (typeof code === 'string' && typeof text === 'string')
       throw new NightshiftError(code as ErrorCode, text, typeof remedy === 'string' ? { remedy } : {})
     // During shutdown the HTTP server responds 503 before any route runs.
-    if (status === 503) throw this.#noAnswer('it is stopping')
-    throw strange(`${status} to ${method} ${path}`)
+    if (status === 503) throw this.#unreachable('it is stopping')
+    throw unexpectedResponse(`${status} to ${method} ${path}`)
   }
 
   async #send(method: string, path: string, message: Message = {}): Promise<IncomingMessage> {
     const signal = message.signal ?? this.#signal
     // Another process may have taken the port, and must not receive the token, secrets or files.
-    if (hasStopped(this.#endpoint)) throw this.#noAnswer('it has stopped')
+    if (hasStopped(this.#endpoint)) throw this.#unreachable('it has stopped')
     try {
-      return await sent(this.#endpoint, method, path, { ...message, signal })
+      return await sendRequest(this.#endpoint, method, path, { ...message, signal })
     } catch (error) {
       signal?.throwIfAborted()
       if (error instanceof NightshiftError) throw error
@@ -192,11 +197,11 @@ export class ApiClient {
             cause: error
           }
         )
-      throw this.#noAnswer(errorMessage(error), error)
+      throw this.#unreachable(errorMessage(error), error)
     }
   }
 
-  #noAnswer(why: string, cause?: unknown): NightshiftError {
+  #unreachable(why: string, cause?: unknown): NightshiftError {
     return new NightshiftError(
       this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
       `the ${this.#role} at ${this.#endpoint.url} does not answer: ${why}`,
@@ -216,7 +221,7 @@ function jsonOf(body: unknown): Message {
 }
 
 /** Sends a request and resolves once the response headers arrive. `fetch` would time out after 300 s. */
-async function sent(
+async function sendRequest(
   { url, token, ca }: Endpoint,
   method: string,
   path: string,
@@ -233,19 +238,19 @@ async function sent(
     // Without this listener an upgrade would yield neither a response nor an error.
     request.once('upgrade', (_, socket) => {
       socket.destroy()
-      reject(strange(`101 to ${method} ${path}`))
+      reject(unexpectedResponse(`101 to ${method} ${path}`))
     })
     // Errors after the headers surface in the body reader.
     request.on('error', reject)
     if (silenceMs !== undefined)
       request.setTimeout(silenceMs, () => request.destroy(new Error(`no data received for ${silenceMs / 1000} s`)))
     if (body === undefined || typeof body === 'string') request.end(body)
-    else pipeline(readable(body), request).catch(reject)
+    else pipeline(tagReadErrors(body), request).catch(reject)
   })
 }
 
 /** Tags read errors of the request body, so that they are not mistaken for connection errors. */
-async function* readable(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* tagReadErrors(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   try {
     yield* data
   } catch (error) {
@@ -253,14 +258,14 @@ async function* readable(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
   }
 }
 
-async function answerOf<T>(response: IncomingMessage, room: AnswerRoom): Promise<T> {
+async function readJson<T>(response: IncomingMessage, room: ResponseBudget): Promise<T> {
   let text = ''
   for await (const part of textOf(response, room)) text += part
-  return parsed<T>(text)
+  return parseResponse<T>(text)
 }
 
 /** Parses a response. A coordinator always responds with a JSON object. */
-function parsed<T>(text: string): T {
+function parseResponse<T>(text: string): T {
   let value: unknown
   try {
     value = JSON.parse(text)
@@ -268,24 +273,24 @@ function parsed<T>(text: string): T {
     value = undefined
   }
   if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw strange(JSON.stringify(text.slice(0, 80)))
+    throw unexpectedResponse(JSON.stringify(text.slice(0, 80)))
   return value as T
 }
 
-function strange(what: string): NightshiftError {
+function unexpectedResponse(what: string): NightshiftError {
   return new NightshiftError('NS_E_PROTOCOL', `unexpected response from the coordinator: ${what}`, {
     remedy: 'check that the coordinator runs the same version, and that nothing else listens on its port'
   })
 }
 
-async function* linesOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
+async function* linesOf(response: IncomingMessage, room: ResponseBudget, signal?: AbortSignal): AsyncGenerator<string> {
   for await (const line of linesIn(textOf(response, room, signal))) {
     room.clear()
     if (line !== '') yield line
   }
 }
 
-async function* textOf(response: IncomingMessage, room: AnswerRoom, signal?: AbortSignal): AsyncGenerator<string> {
+async function* textOf(response: IncomingMessage, room: ResponseBudget, signal?: AbortSignal): AsyncGenerator<string> {
   const decoder = new TextDecoder()
   for await (const part of bodyOf(response, signal)) {
     const text = decoder.decode(part, { stream: true })

@@ -7,7 +7,7 @@ import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
-export function coordinatorFolders(): readonly string[] {
+export function localCoordinatorDirs(): readonly string[] {
   return [join(clusterFolder(), 'coordinator'), dataFolder('coordinator')]
 }
 
@@ -35,7 +35,7 @@ export async function connect(at?: Address): Promise<Nightshift> {
 
 /** @param dataDir restricts the search to the local coordinator with this data directory */
 export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
-  const folders = dataDir === undefined ? coordinatorFolders() : [dataDir]
+  const folders = dataDir === undefined ? localCoordinatorDirs() : [dataDir]
   const all = await Promise.all(folders.map(async folder => ({ folder, endpoint: await readEndpoint(folder) })))
   const found = all.flatMap(({ folder, endpoint }) => (endpoint === undefined ? [] : [{ folder, endpoint }]))
   // The stale endpoint of a killed coordinator must not shadow a running one.
@@ -43,7 +43,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
   if (one !== undefined)
     return new Nightshift(
       { ...one.endpoint, dataDir: resolve(one.folder) },
-      { reconnect: async () => await findAgain(one.folder) }
+      { reconnect: async () => await reconnectLocal(one.folder) }
     )
   const login = dataDir === undefined ? await readLogin() : undefined
   if (login !== undefined) return new Nightshift(login)
@@ -59,7 +59,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
 }
 
 /** Reconnects after a restart, which changes the token. */
-async function findAgain(folder: string): Promise<Nightshift> {
+async function reconnectLocal(folder: string): Promise<Nightshift> {
   if (existsSync(folder)) return await findCoordinator(folder)
   throw new NightshiftError('NS_E_JOB_UNKNOWN', `${folder} was removed, and the coordinator's jobs with it`, {
     remedy: 'submit the job to another coordinator'
@@ -67,16 +67,16 @@ async function findAgain(folder: string): Promise<Nightshift> {
 }
 
 /** Resolves to the response, or to undefined if no coordinator is running. */
-export async function ifItRuns<T>(asked: Promise<T>): Promise<T | undefined> {
-  return await asked.catch((error: unknown) => {
+export async function ifCoordinatorRunning<T>(request: Promise<T>): Promise<T | undefined> {
+  return await request.catch((error: unknown) => {
     if (error instanceof NightshiftError && error.code === 'NS_E_NO_COORDINATOR') return undefined
     throw error
   })
 }
 
 /** Data directories in which commands look for local nodes. */
-export function nodeFolders(): readonly string[] {
-  return [...coordinatorFolders(), dataFolder('worker')]
+export function localNodeDirs(): readonly string[] {
+  return [...localCoordinatorDirs(), dataFolder('worker')]
 }
 
 /**
@@ -92,7 +92,7 @@ export async function connectWorker(dataDir = dataFolder('worker')): Promise<Api
 }
 
 /** Whether the user has a local coordinator running. */
-export async function coordinatorRuns(): Promise<boolean> {
-  for (const folder of coordinatorFolders()) if ((await readEndpoint(folder)) !== undefined) return true
+export async function hasLocalCoordinator(): Promise<boolean> {
+  for (const folder of localCoordinatorDirs()) if ((await readEndpoint(folder)) !== undefined) return true
   return false
 }

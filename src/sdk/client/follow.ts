@@ -5,7 +5,7 @@ import { jobEnded } from '../../model/states.ts'
 import type { ApiClient } from './api-client.ts'
 
 /** How to reconnect to a coordinator that may restart, each time at a new address. */
-export interface Following<Client extends ApiClient = ApiClient> {
+export interface ReconnectOptions<Client extends ApiClient = ApiClient> {
   /** throws NS_E_NO_COORDINATOR during an outage */
   readonly connect: () => Promise<Client>
   readonly signal?: AbortSignal | undefined
@@ -18,8 +18,8 @@ export interface Following<Client extends ApiClient = ApiClient> {
 const RETRY_MS = 500
 
 /** Yields the job after every change, until it ends or the signal aborts. */
-export async function* followJob(id: string, following: Following): AsyncGenerator<JobView> {
-  yield* whateverHappens(following, async function* (client) {
+export async function* followJob(id: string, following: ReconnectOptions): AsyncGenerator<JobView> {
+  yield* streamWithReconnect(following, async function* (client) {
     let last: JobView | undefined
     for await (last of client.events(id, following.signal)) yield last
     if (last === undefined || !jobEnded(last.state))
@@ -28,9 +28,9 @@ export async function* followJob(id: string, following: Following): AsyncGenerat
 }
 
 /** Yields each log line of a job exactly once, until it ends or the signal aborts. */
-export async function* followLogs<T>(path: string, following: Following): AsyncGenerator<T> {
+export async function* followLogs<T>(path: string, following: ReconnectOptions): AsyncGenerator<T> {
   let seen = 0
-  yield* whateverHappens(following, async function* (client) {
+  yield* streamWithReconnect(following, async function* (client) {
     let known = seen
     for await (const line of client.lines<T>(path, following.signal)) {
       if (known-- > 0) continue
@@ -41,45 +41,45 @@ export async function* followLogs<T>(path: string, following: Following): AsyncG
 }
 
 /** Yields the items of a streaming response. A reconnect restarts the stream, so items may repeat. */
-export async function* followItems<T>(path: string, following: Following): AsyncGenerator<T> {
-  yield* whateverHappens(following, client => client.lines<T>(path, following.signal))
+export async function* followItems<T>(path: string, following: ReconnectOptions): AsyncGenerator<T> {
+  yield* streamWithReconnect(following, client => client.lines<T>(path, following.signal))
 }
 
 /** Retries a request across outages. The request must be idempotent. */
-export async function askLasting<T, Client extends ApiClient>(
-  following: Following<Client>,
-  ask: (client: Client) => Promise<T>
+export async function requestWithReconnect<T, Client extends ApiClient>(
+  following: ReconnectOptions<Client>,
+  send: (client: Client) => Promise<T>
 ): Promise<T> {
-  const answers = whateverHappens(following, async function* (client) {
-    yield await ask(client)
+  const responses = streamWithReconnect(following, async function* (client) {
+    yield await send(client)
   })
-  for await (const answer of answers) return answer
+  for await (const first of responses) return first
   throw new NightshiftError('NS_E_INTERNAL', 'a request ended without a response')
 }
 
 /** Reads a stream to its end, reconnecting after each outage. Other errors propagate. */
-async function* whateverHappens<T, Client extends ApiClient>(
-  { connect, signal, onAway, onBack }: Following<Client>,
+async function* streamWithReconnect<T, Client extends ApiClient>(
+  { connect, signal, onAway, onBack }: ReconnectOptions<Client>,
   read: (client: Client) => AsyncIterable<T>
 ): AsyncGenerator<T> {
-  let isAway = false
+  let isDisconnected = false
   for (;;) {
     try {
       for await (const item of read(await connect())) {
-        if (isAway) onBack?.()
-        isAway = false
+        if (isDisconnected) onBack?.()
+        isDisconnected = false
         yield item
       }
       return
     } catch (error) {
       signal?.throwIfAborted()
-      if (!(error instanceof NightshiftError) || !AWAY.has(error.code)) throw error
-      if (!isAway) onAway?.(error)
-      isAway = true
+      if (!(error instanceof NightshiftError) || !OUTAGE_CODES.has(error.code)) throw error
+      if (!isDisconnected) onAway?.(error)
+      isDisconnected = true
       await delay(RETRY_MS, undefined, signal === undefined ? {} : { signal })
     }
   }
 }
 
 /** NS_E_UNAUTHORIZED comes from a restarted node on the same port that has not written its new endpoint yet. */
-const AWAY: ReadonlySet<string> = new Set(['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'])
+const OUTAGE_CODES: ReadonlySet<string> = new Set(['NS_E_NO_COORDINATOR', 'NS_E_UNAUTHORIZED'])

@@ -6,9 +6,9 @@ import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
-import { isHidden, keptName } from '../../model/paths.ts'
-import { ledByLink } from '../../fs/folder-files.ts'
-import { followJob, followLogs, type Following } from './follow.ts'
+import { isHidden, defuseGitPath } from '../../model/paths.ts'
+import { symlinkRedirectError } from '../../fs/folder-files.ts'
+import { followJob, followLogs, type ReconnectOptions } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 
@@ -53,7 +53,7 @@ export class JobHandle {
   async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
     await this.wait(signal)
     const files = await this.#nightshift.jobs.outputs(this.id)
-    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: keptName(file.path) }))
+    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: defuseGitPath(file.path) }))
   }
 
   /** Aborts the job and releases its unspent budget. */
@@ -61,7 +61,7 @@ export class JobHandle {
     await this.#nightshift.jobs.abort(this.id)
   }
 
-  #following(signal: AbortSignal | undefined): Following {
+  #following(signal: AbortSignal | undefined): ReconnectOptions {
     return { connect: this.#nightshift.reconnect, signal }
   }
 }
@@ -103,11 +103,11 @@ export class ResultFile {
     if (path.endsWith(`/${this.name}`)) {
       const root = new RootedDir(path.slice(0, -this.name.length))
       const located = root.confine(this.name)
-      if (isHidden(root.display(located)) && !isHidden(this.name)) throw ledByLink(named, located)
+      if (isHidden(root.display(located)) && !isHidden(this.name)) throw symlinkRedirectError(named, located)
     }
     await makeDirectory(dirname(path))
     checkOwner(path)
-    const file = await open(path, REPLACING).catch((error: unknown) => {
+    const file = await open(path, OVERWRITE_FLAGS).catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error
       throw new NightshiftError('NS_E_PATH_UNSAFE', `${path} is a symlink`, { remedy: 'pass the path of its target' })
     })
@@ -122,4 +122,4 @@ export class ResultFile {
 }
 
 /** O_NOFOLLOW, because an untrusted directory may contain symlinks and the job chooses the file names. */
-const REPLACING = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW
+const OVERWRITE_FLAGS = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_NOFOLLOW

@@ -8,7 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { AssemblyChange, JobView } from '../../model/job.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
-import { LIST_BYTES } from './answer-room.ts'
+import { LIST_BUDGET_BYTES } from './answer-room.ts'
 import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../server/api/routes/job-shapes.ts'
 
@@ -35,7 +35,7 @@ function checkId(id: unknown): void {
 }
 
 /** Returns the job's run. Throws for a draft, which has none yet. */
-function started({ job: { id, run } }: Reply): JobView {
+function requireStarted({ job: { id, run } }: Reply): JobView {
   if (run !== null) {
     checkId(run.id)
     return run
@@ -55,7 +55,7 @@ export class Jobs {
 
   /** Creates and starts a job. Set `jobId` to make the request idempotent. */
   async submit(request: JobRequest): Promise<JobView> {
-    return started(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
+    return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
   }
 
   /** Estimates a job's cost and duration without starting it. */
@@ -64,7 +64,7 @@ export class Jobs {
   }
 
   async get(id: string): Promise<JobView> {
-    return started(await this.#client.get<Reply>(pathOf(id)))
+    return requireStarted(await this.#client.get<Reply>(pathOf(id)))
   }
 
   /** Lists started jobs, newest first. */
@@ -72,7 +72,7 @@ export class Jobs {
     readonly JobView[]
   > {
     const found: JobView[] = []
-    const room = this.#client.room(LIST_BYTES)
+    const room = this.#client.room(LIST_BUDGET_BYTES)
     // If drafts leave the first page short, continue with full pages.
     for (let [offset, size] = [0, Math.min(LIST_PAGE_SIZE, limit)]; ; offset += size, size = LIST_PAGE_SIZE) {
       const { data, pagination } = await this.#client.get<JobPage>(
@@ -92,7 +92,7 @@ export class Jobs {
   async outputs(id: string): Promise<readonly FileRef[]> {
     const { results } = await this.#client.get<{
       results: readonly { readonly name: string; readonly size: string; readonly sha256: string }[]
-    }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BYTES))
+    }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BUDGET_BYTES))
     return results.map(({ name, size, sha256 }) => ({ path: checkRelativePath(name), size: Number(size), sha256 }))
   }
 
@@ -119,7 +119,7 @@ export class Jobs {
 
   /** Runs what failed or is missing, optionally with another app, assembler or assembler parameters. */
   async retry(id: string, app?: string, change: AssemblyChange = {}): Promise<JobView> {
-    return started(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
+    return requireStarted(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
   }
 
   /** Removes a job that has ended, with its output. */

@@ -11,15 +11,15 @@ import { hasOtherOwner, isRedirected, tracePath } from '../../fs/ownership.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
 /** Smaller files are cheap enough to upload. */
-const LEAST_BYTES = 16 * 1024 ** 2
+const MIN_LINKED_BYTES = 16 * 1024 ** 2
 
 /** A file linked into a coordinator's data directory. */
-interface PlacedFile {
+interface LinkedInput {
   /**
    * Registers the file with the coordinator. Returns undefined if it must be uploaded instead.
    * @param sha256 if omitted, the coordinator hashes the file later; earlier releases require it
    */
-  readonly give: (client: ApiClient, sha256?: string) => Promise<BlobRef | undefined>
+  readonly register: (client: ApiClient, sha256?: string) => Promise<BlobRef | undefined>
   readonly remove: () => Promise<void>
 }
 
@@ -28,34 +28,34 @@ interface PlacedFile {
  * authenticates the caller, so the API need not open arbitrary host paths. Returns undefined if linking is not
  * possible.
  */
-export async function placeFile(
+export async function linkIntoDataDir(
   dataDir: string | undefined,
   { hostPath, size }: SourceFile
-): Promise<PlacedFile | undefined> {
-  if (dataDir === undefined || hostPath === undefined || size < LEAST_BYTES) return undefined
+): Promise<LinkedInput | undefined> {
+  if (dataDir === undefined || hostPath === undefined || size < MIN_LINKED_BYTES) return undefined
   const name = randomUUID()
-  const place = join(lentFolder(dataDir), name)
+  const linkPath = join(lentFolder(dataDir), name)
   const path = await realpath(hostPath)
   // Fall back to an upload, which has its own checks.
   if (isRedirected(hostPath, path)) return undefined
   try {
     // A hard link survives removal or replacement of the original. Across file systems only a symlink works.
-    await link(path, place).catch(async () => await symlink(path, place))
+    await link(path, linkPath).catch(async () => await symlink(path, linkPath))
     // Another user could silently alter the input of later jobs, or block all of the node's I/O threads on it.
-    const info = await stat(place)
+    const info = await stat(linkPath)
     const writableByOthers = info.mode & (info.gid === process.getgid?.() ? 0o002 : 0o022)
-    if (writableByOthers !== 0 || tracePath(place).entries.some(entry => hasOtherOwner(entry.info)))
+    if (writableByOthers !== 0 || tracePath(linkPath).entries.some(entry => hasOtherOwner(entry.info)))
       throw new Error('another user can change it')
     // Open it the way the coordinator will.
-    await (await openChecked(place)).close()
+    await (await openChecked(linkPath)).close()
   } catch {
-    await removeFile(place).catch(() => undefined)
+    await removeFile(linkPath).catch(() => undefined)
     return undefined
   }
-  const changed = String((await stat(place, { bigint: true })).mtimeNs)
+  const changed = String((await stat(linkPath, { bigint: true })).mtimeNs)
   return {
-    remove: async () => await removeFile(place),
-    give: async (client, sha256) => {
+    remove: async () => await removeFile(linkPath),
+    register: async (client, sha256) => {
       try {
         return await client.post<BlobRef>('/v1/computing/content/lent', { name, path, sha256, size, changed })
       } catch (error) {

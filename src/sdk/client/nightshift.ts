@@ -1,6 +1,6 @@
 import type { RegisteredBlock } from '../../coordinator/io/block-registry.ts'
 import type { BlockKind } from '../../model/block.ts'
-import { LIST_BYTES } from './answer-room.ts'
+import { LIST_BUDGET_BYTES } from './answer-room.ts'
 import { ApiClient } from './api-client.ts'
 import type { Endpoint } from '../../server/api/endpoint.ts'
 import { JobHandle } from './job.ts'
@@ -97,10 +97,10 @@ class Blocks {
 
   async list(noun: 'apps' | 'engines'): Promise<readonly ListedBlock[]> {
     const found: ListedBlock[] = []
-    const room = this.#client.room(LIST_BYTES)
+    const room = this.#client.room(LIST_BUDGET_BYTES)
     for (let offset = 0; ; offset += LIST_PAGE_SIZE) {
-      const answer = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${LIST_PAGE_SIZE}`, room)
-      for (const { id, type, platform, status, description, hash } of answer[noun] ?? [])
+      const page = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${LIST_PAGE_SIZE}`, room)
+      for (const { id, type, platform, status, description, hash } of page[noun] ?? [])
         if (hash !== '')
           found.push({
             tag: id,
@@ -110,7 +110,7 @@ class Blocks {
             description,
             hash: Buffer.from(hash, 'base64').toString('hex')
           })
-      if (!answer.pagination.hasNext) return found
+      if (!page.pagination.hasNext) return found
     }
   }
 

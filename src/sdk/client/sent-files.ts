@@ -29,7 +29,7 @@ interface SentFiles {
  * Selects the input files to upload. Hidden files, such as keys and VCS history, are withheld from untrusted machines.
  * @throws NS_E_USAGE if no file remains
  */
-export async function sentFiles(
+export async function filterInputFiles(
   client: ApiClient,
   files: readonly SourceFile[],
   { input, trust, withHidden }: SendOptions
@@ -39,8 +39,8 @@ export async function sentFiles(
   // An explicitly named file is always sent.
   for (const file of files)
     (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
-  const isWhole = leftOut[0] === undefined || !(await goesToOthers(client, trust))
-  if (leftOut[0] === undefined || isWhole) return { sent: files, leftOut: [] }
+  const sendsAll = leftOut[0] === undefined || !(await reachesUntrustedMachines(client, trust))
+  if (leftOut[0] === undefined || sendsAll) return { sent: files, leftOut: [] }
   if (sent.length > 0) return { sent, leftOut }
   throw new NightshiftError(
     'NS_E_USAGE',
@@ -58,7 +58,7 @@ async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
 }
 
 /** Filters a block by the same rule as an input, since every worker of a job receives all its files. */
-export async function sentBlock(
+export async function filterBlockFiles(
   client: ApiClient,
   folder: BlockFolder,
   { trust, withHidden }: Omit<SendOptions, 'input'>
@@ -73,15 +73,15 @@ export async function sentBlock(
   const leftOut: FileRef[] = []
   for (const file of folder.block.files)
     (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
-  const shown = withHidden ? undefined : await shownByLink(folder, parts, leftOut)
-  if (shown !== undefined && (await goesToOthers(client, trust)))
+  const exposing = withHidden ? undefined : await findExposingSymlink(folder, parts, leftOut)
+  if (exposing !== undefined && (await reachesUntrustedMachines(client, trust)))
     throw new NightshiftError(
       'NS_E_PATH_UNSAFE',
-      `${shown.named} is a symlink to ${shown.place}, and untrusted machines may get that`,
+      `${exposing.named} is a symlink to ${exposing.place}, and untrusted machines may get that`,
       { remedy: 'remove any secrets from it, and replace the symlink with a file' }
     )
-  const isWhole = leftOut.length === 0 || !(await goesToOthers(client, trust))
-  if (isWhole) return { sent: folder, leftOut: [] }
+  const sendsAll = leftOut.length === 0 || !(await reachesUntrustedMachines(client, trust))
+  if (sendsAll) return { sent: folder, leftOut: [] }
   // Loaded lazily: commands that send no block import this module too.
   const { blockHash } = await import('../../data/blocks/block-folder.ts')
   const block = { ...folder.block, files }
@@ -92,7 +92,7 @@ export async function sentBlock(
  * Finds a hidden symlink in the block whose target would be uploaded. An untrusted app could ship one, such as `.env`,
  * to capture the key that the user writes there.
  */
-async function shownByLink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
+async function findExposingSymlink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
   const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
   const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
   for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
@@ -115,7 +115,7 @@ function hostPathIn({ dir, hostPaths }: BlockFolder, { path }: FileRef): string 
 }
 
 /** Whether untrusted machines may receive the data of a job with this trust level. */
-export async function goesToOthers(client: ApiClient, trust: string | undefined): Promise<boolean> {
+export async function reachesUntrustedMachines(client: ApiClient, trust: string | undefined): Promise<boolean> {
   if (client.isElsewhere) return true
   if (trust === 'private' || trust === 'local') return false
   return !(await client.get<{ readonly isPrivate: boolean }>('/v1/computing/status')).isPrivate
@@ -125,7 +125,7 @@ export async function goesToOthers(client: ApiClient, trust: string | undefined)
 async function checkPart(client: ApiClient, dir: string, part: string, trust: string | undefined): Promise<void> {
   const root = new RootedDir(dir)
   const real = await realpath(root.locate(part))
-  if ((root.contains(real) && !isHidden(root.display(real))) || !(await goesToOthers(client, trust))) return
+  if ((root.contains(real) && !isHidden(root.display(real))) || !(await reachesUntrustedMachines(client, trust))) return
   throw new NightshiftError('NS_E_USAGE', `${join(dir, part)} is a symlink to ${real}, which others would receive`, {
     remedy: 'replace the symlink with a copy, if you mean to send it'
   })

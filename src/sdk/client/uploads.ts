@@ -4,7 +4,7 @@ import type { SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import type { ApiClient } from './api-client.ts'
-import { placeFile } from './lent-file.ts'
+import { linkIntoDataDir } from './lent-file.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
 /** Reports upload progress. */
@@ -25,10 +25,10 @@ export async function uploadFile(
   signal: AbortSignal | undefined,
   counter: UploadCounter = { count: data => data, skip: () => undefined }
 ): Promise<FileRef> {
-  const lent = await placeFile(client.dataDir, file)
+  const linked = await linkIntoDataDir(client.dataDir, file)
   let isTaken = false
   try {
-    const unhashed = await lent?.give(client)
+    const unhashed = await linked?.register(client)
     if (unhashed !== undefined) {
       isTaken = true
       counter.skip(file.size)
@@ -40,14 +40,14 @@ export async function uploadFile(
         ? await pipe(abortable(file.open(), signal), sha256Of)
         : await fileSha256(file.hostPath, signal, openChecked)
     const ref = { path: file.path, size: file.size, sha256 }
-    const isThere = await client.hasContent(sha256)
-    isTaken = !isThere && (await lent?.give(client, sha256)) !== undefined
-    if (isThere || isTaken) {
+    const isUploaded = await client.hasContent(sha256)
+    isTaken = !isUploaded && (await linked?.register(client, sha256)) !== undefined
+    if (isUploaded || isTaken) {
       counter.skip(file.size)
       return ref
     }
   } finally {
-    if (!isTaken) await lent?.remove()
+    if (!isTaken) await linked?.remove()
   }
   return { path: file.path, ...(await client.upload(counter.count(file.open()), signal)) }
 }

@@ -3,7 +3,7 @@ import { delimiter, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { LIMITS } from '../../model/limits.ts'
-import { askLasting, type Following, followItems } from '../client/follow.ts'
+import { requestWithReconnect, type ReconnectOptions, followItems } from '../client/follow.ts'
 import type { JobClient } from '../client/jobs-api.ts'
 import { containsPath, stampAt, tryStat } from '../../fs/entries.ts'
 import { readRange } from '../../fs/operations.ts'
@@ -12,7 +12,7 @@ import type * as Wire from '../../model/command.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { directExec } from '../template/direct-exec.ts'
-import type { Effect, Ending } from './journal.ts'
+import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
 import type { Change, Content } from './transaction.ts'
@@ -38,7 +38,7 @@ export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
   readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
-  readonly #following: Following<JobClient>
+  readonly #following: ReconnectOptions<JobClient>
   readonly #shell: string
   readonly #directExec: ReturnType<typeof directExec>
   readonly #baseFiles: readonly string[]
@@ -77,7 +77,7 @@ export class CommandJob<C extends FilledCommand> {
   async run(): Promise<void> {
     const session = this.#session
     const spec = this.#spec()
-    for (let fruitless = 0; ;) {
+    for (let attemptsWithoutProgress = 0; ;) {
       const left = [...this.#tasks.values()].filter(task => !session.hasResult(task))
       if (left.length === 0 || session.events.drain?.aborted === true) return
       try {
@@ -85,8 +85,8 @@ export class CommandJob<C extends FilledCommand> {
       } catch (error) {
         await this.#cancel()
         const isForgotten = ['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)
-        fruitless = left.some(task => session.hasResult(task)) ? 0 : fruitless + 1
-        if (!isForgotten || fruitless > MAX_RESUBMISSIONS) throw error
+        attemptsWithoutProgress = left.some(task => session.hasResult(task)) ? 0 : attemptsWithoutProgress + 1
+        if (!isForgotten || attemptsWithoutProgress > MAX_RESUBMISSIONS) throw error
         if (spec.inPlace === true)
           throw new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
             remedy: 'run the same line with --resume; it names the commands that may have been cut short'
@@ -149,7 +149,7 @@ export class CommandJob<C extends FilledCommand> {
     const { journal, notices } = this.#session.context
     for (const note of result.notes ?? []) notices.line(note)
     for (const path of result.discarded ?? []) notices.file('discarded', path)
-    const ending: Ending = {
+    const ending: StoredCommandOutcome = {
       exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
       problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
       tries: result.attempts,
@@ -299,7 +299,10 @@ export class CommandJob<C extends FilledCommand> {
     const { list, writers } = this.#session.context
     const snapshot = listSnapshot(list, path => writers.has(path))
     this.#sentToAll = new Set([...('paths' in snapshot ? snapshot.paths : []), ...this.#baseFiles])
-    await askLasting(this.#following, async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot))
+    await requestWithReconnect(
+      this.#following,
+      async client => await client.put(`${ROUTE}/${this.#job.id}/snapshot`, snapshot)
+    )
   }
 
   async #drain(): Promise<void> {
@@ -319,7 +322,9 @@ export class CommandJob<C extends FilledCommand> {
     const known = [this.#client]
     const connect = async (): Promise<JobClient> => known.pop() ?? (await this.#following.connect())
     const { signal } = this.#session
-    return await askLasting({ ...this.#following, connect }, async client => client.within(signal).post<T>(path, body))
+    return await requestWithReconnect({ ...this.#following, connect }, async client =>
+      client.within(signal).post<T>(path, body)
+    )
   }
 }
 

@@ -7,13 +7,13 @@ import { osPath } from '../../util/os-string.ts'
 import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { Notes } from './notes.ts'
+import { JsonLinesLog } from './notes.ts'
 import type { CommandOutcome, CommandOutput } from './types.ts'
 
 export type Stamps = readonly (readonly [path: string, stamp: Stamp])[]
 
 /** An outcome as it is stored. Empty output is left out. */
-export interface Ending extends Omit<CommandOutcome, 'command' | 'stdout' | 'stderr'> {
+export interface StoredCommandOutcome extends Omit<CommandOutcome, 'command' | 'stdout' | 'stderr'> {
   readonly stdout?: FileRange | undefined
   readonly stderr?: FileRange | undefined
 }
@@ -43,7 +43,7 @@ export interface Commit {
   /** the commands whose effects these are */
   readonly keys: readonly string[]
   readonly effects: readonly Effect[]
-  readonly ending?: Ending
+  readonly ending?: StoredCommandOutcome
   readonly deferred?: readonly DeferredWrite[] | undefined
   /** ids of the deferred writes that it carries out */
   readonly settles?: readonly string[]
@@ -94,7 +94,7 @@ export interface CommandRecord {
   readonly run: EarlierRun
   readonly reads: Stamps
   effects: readonly Effect[]
-  ending?: Ending
+  ending?: StoredCommandOutcome
   isDelivered?: boolean
 }
 
@@ -110,19 +110,19 @@ export class Journal {
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
   readonly #runs = new Map<string, EarlierRun>()
-  readonly #notes: Notes<Note>
+  readonly #notes: JsonLinesLog<Note>
   readonly #run = randomBytes(6).toString('hex')
   readonly #staging = new Set<string>()
   #spool: { readonly file: string; readonly fd: number; size: number } | undefined
   #ids = 0
 
-  private constructor(notes: Notes<Note>) {
+  private constructor(notes: JsonLinesLog<Note>) {
     this.#notes = notes
   }
 
   /** Reads the journal, and completes the commits of runs that were killed. */
   static async open(cwd: string, identity: unknown): Promise<Journal> {
-    const journal = new Journal(await Notes.open<Note>('command', cwd, identity))
+    const journal = new Journal(await JsonLinesLog.open<Note>('command', cwd, identity))
     for await (const note of journal.#notes.read()) journal.#load(note)
     for (const [id, run] of journal.#runs) if (!run.isActive) await journal.#recover(id, run)
     return journal

@@ -3,7 +3,7 @@ import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, writeFi
 import { join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { whileOwn } from '../../fs/same-owners.ts'
+import { ownerGuardedPath } from '../../fs/same-owners.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { mapRecords } from '../../util/paths.ts'
 
@@ -15,19 +15,19 @@ export function shortHash(value: unknown): string {
 }
 
 /** An append-only file of JSON lines in the user's data directory. It expires 30 days after its last write. */
-export class Notes<T extends object> {
+export class JsonLinesLog<T extends object> {
   readonly #directory: () => string
   readonly #name: string
   /** ends a line that a crash may have cut off */
   #separator = '\n'
 
   private constructor(directory: string, name: string) {
-    this.#directory = whileOwn(directory)
+    this.#directory = ownerGuardedPath(directory)
     this.#name = name
   }
 
   /** @param subject identifies the log: runs with an equal subject share it */
-  static async open<T extends object>(...subject: readonly unknown[]): Promise<Notes<T>> {
+  static async open<T extends object>(...subject: readonly unknown[]): Promise<JsonLinesLog<T>> {
     const directory = mapRecords()
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     for (const name of readdirSync(directory).filter(name => OWN_FILE.test(name))) {
@@ -35,7 +35,7 @@ export class Notes<T extends object> {
       const modifiedMs = tryStat(join(directory, name.replace(/\.\w+\.spool$/, '')))?.mtimeMs ?? 0
       if (Date.now() - modifiedMs > RETENTION_MS) await removeFile(join(directory, name))
     }
-    return new Notes(directory, `${shortHash(subject)}.jsonl`)
+    return new JsonLinesLog(directory, `${shortHash(subject)}.jsonl`)
   }
 
   get path(): string {

@@ -1,4 +1,4 @@
-import { Notes } from './notes.ts'
+import { JsonLinesLog } from './notes.ts'
 
 export interface ResultNote {
   readonly file: string
@@ -9,15 +9,15 @@ export interface ResultNote {
 
 /** The results of earlier runs in a directory. Until the user changes one, it is replaced without a backup. */
 export class PlacedFiles {
-  readonly #notes: Notes<ResultNote>
+  readonly #notes: JsonLinesLog<ResultNote>
   readonly #placed = new Map<string, ResultNote>()
 
-  private constructor(notes: Notes<ResultNote>) {
+  private constructor(notes: JsonLinesLog<ResultNote>) {
     this.#notes = notes
   }
 
   static async open(cwd: string): Promise<PlacedFiles> {
-    const placed = new PlacedFiles(await Notes.open<ResultNote>('files', cwd))
+    const placed = new PlacedFiles(await JsonLinesLog.open<ResultNote>('files', cwd))
     let count = 0
     for await (const note of placed.#notes.read()) {
       placed.#placed.set(note.file, note)

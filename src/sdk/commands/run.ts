@@ -10,7 +10,7 @@ import { Journal } from './journal.ts'
 import { Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
 import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
-import { checkSentFiles, mayGoToOthers } from './sent-files.ts'
+import { checkSentFiles, allowsUntrustedWorkers } from './sent-files.ts'
 import { replayed, CommandSession } from './session.ts'
 import { type PlannedTask, TaskList } from './tasks.ts'
 import type {
@@ -58,7 +58,7 @@ export async function planCommands<C extends FilledCommand>(
   mode: CommandMode
 ): Promise<CommandPlan<C>> {
   const { cwd, template, image = '' } = request
-  await checkSentFiles(request, mayGoToOthers(request))
+  await checkSentFiles(request, allowsUntrustedWorkers(request))
   const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image])
   const plan = new CommandPlan(request, mode, journal)
   if (plan.pending.length === 0 && journal.deferred.size > 0) await plan.settle()
@@ -102,7 +102,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
 
   /** Runs the pending commands and commits what they change. Call it once. */
   async run(client: JobClient, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
-    if (client.isElsewhere && !mayGoToOthers(this.#request)) await checkSentFiles(this.#request, true)
+    if (client.isElsewhere && !allowsUntrustedWorkers(this.#request)) await checkSentFiles(this.#request, true)
     const committer = await this.#newCommitter()
     const session = new CommandSession(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
     let summary: CommandSummary<C> | undefined
@@ -198,7 +198,13 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'
     const { image, trust, isolated } = this.#request
-    if (isIsolated && isolated !== true && image === undefined && !mayGoToOthers(this.#request) && !client.isElsewhere)
+    if (
+      isIsolated &&
+      isolated !== true &&
+      image === undefined &&
+      !allowsUntrustedWorkers(this.#request) &&
+      !client.isElsewhere
+    )
       session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
     const earlier = this.#resumption === undefined || this.#journal.isShared ? [] : [...this.#journal.openJobs.values()]
     if (isIsolated || earlier.length > 0) {

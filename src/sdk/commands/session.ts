@@ -2,14 +2,14 @@ import { tryStat } from '../../fs/entries.ts'
 import { type FileRange, type Operation, readRange } from '../../fs/operations.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import type { Committer } from './committer.ts'
-import { type Effect, type Ending, NO_RESULT } from './journal.ts'
+import { type Effect, type StoredCommandOutcome, NO_RESULT } from './journal.ts'
 import type { PlannedTask } from './tasks.ts'
 import type { Author, Change, CommitContext } from './transaction.ts'
 import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
 
 /** What a backend hands over for one command. */
 export interface BackendResult {
-  readonly ending: Ending
+  readonly ending: StoredCommandOutcome
   readonly origin: Author['origin']
   readonly wasSent?: Author['wasSent']
   readonly changes: readonly Change[]
@@ -76,12 +76,12 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   }
 
   /** Fails a command without recording it, so that any resume runs it again. */
-  lose(task: PlannedTask<C>, problem: string, known: Partial<Ending> = {}): void {
+  lose(task: PlannedTask<C>, problem: string, known: Partial<StoredCommandOutcome> = {}): void {
     this.end(task, { ...withoutResult(problem), ...known, exitCode: NO_RESULT, problem })
   }
 
   /** Reports how a command ended. */
-  end(task: PlannedTask<C>, ending: Ending): void {
+  end(task: PlannedTask<C>, ending: StoredCommandOutcome): void {
     const outcome = outcomeOf(task, ending)
     this.#taken.add(task)
     this.#ended++
@@ -147,11 +147,14 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   }
 }
 
-function withoutResult(problem: string): Ending {
+function withoutResult(problem: string): StoredCommandOutcome {
   return { exitCode: NO_RESULT, problem, tries: 0, startedAt: Date.now(), runMs: 0, isUntrusted: false }
 }
 
-function outcomeOf<C extends FilledCommand>({ command }: PlannedTask<C>, ending: Ending): CommandOutcome<C> {
+function outcomeOf<C extends FilledCommand>(
+  { command }: PlannedTask<C>,
+  ending: StoredCommandOutcome
+): CommandOutcome<C> {
   return { command, ...ending, stdout: outputOf(ending.stdout), stderr: outputOf(ending.stderr) }
 }
 
@@ -160,7 +163,7 @@ function outputOf(range: FileRange | undefined): CommandOutput {
 }
 
 /** Returns an earlier run's outcome, or a failure if a power loss truncated its output. */
-export function replayed(ending: Ending): Ending {
+export function replayed(ending: StoredCommandOutcome): StoredCommandOutcome {
   const isIntact = [ending.stdout, ending.stderr].every(
     range => range === undefined || (tryStat(range.file)?.size ?? 0) >= range.start + range.size
   )

@@ -6,7 +6,7 @@ import { backupName, type Operation, readRange, removal, setAttributes, withSuff
 import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { modeAfter } from '../../fs/replace-file.ts'
+import { replacementMode } from '../../fs/replace-file.ts'
 import type { DeferredWrite, Effect, Journal } from './journal.ts'
 import { FROM_OTHERS, type Notices } from './notices.ts'
 import type { PlacedFiles } from './placed-files.ts'
@@ -146,7 +146,7 @@ export class FileTransaction {
       return
     }
     const staged = this.#stagingPath(path)
-    const plain = mode ?? modeAfter(this.#current(path))
+    const plain = mode ?? replacementMode(this.#current(path))
     await stage(staged, change.content, change.isExecutable === true ? plain | ((plain & 0o444) >> 2) : plain)
     setAttributes(staged, change)
     await this.#install(path, staged)

@@ -5,22 +5,22 @@ import { pathToFileURL } from 'node:url'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
-import { isPartHere, loadPart } from '../../data/engines/parts.ts'
+import { isPartInstalled, loadPart } from '../../data/engines/parts.ts'
 import { ImageBuilder } from '../../runtime/images/recipes/image-builder.ts'
-import { keyOf, ownImage, PackageFilesSchema } from '../../runtime/images/recipes/recipe.ts'
+import { keyOf, localImageName, PackageFilesSchema } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { cacheFolder } from '../../util/paths.ts'
-import { PROGRAM_FOLDER } from '../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { addFile } from '../../fs/replace-file.ts'
-import { workFolder } from '../../fs/work-folder.ts'
+import { createScratchDirectory } from '../../fs/work-folder.ts'
 import { recipeOf, imageTools } from '../images.ts'
 import type { Frontend } from '../frontend.ts'
 import { makeDirectory } from '../../fs/ownership.ts'
 
-const EXAMPLES = join(PROGRAM_FOLDER, 'examples')
+const EXAMPLES = join(PACKAGE_ROOT, 'examples')
 
 /** Dependencies fetched before an example runs. */
-const NEEDS = {
+const DEPENDENCY_FIELDS = {
   files: CloneType(PackageFilesSchema, { default: [], description: 'files to extract from packages' }),
   part: Type.Optional(
     Type.Union([Type.Literal('tables'), Type.Literal('images')], {
@@ -31,7 +31,7 @@ const NEEDS = {
 
 const CaseSchema = Type.Object(
   {
-    ...NEEDS,
+    ...DEPENDENCY_FIELDS,
     files: Type.Optional(PackageFilesSchema),
     shows: Type.String({ description: 'what is partitioned, and how' }),
     input: Type.Optional(Type.String({ description: 'file or directory in "input"' })),
@@ -46,7 +46,7 @@ const CaseSchema = Type.Object(
 
 const ExampleSchema = Type.Object(
   {
-    ...NEEDS,
+    ...DEPENDENCY_FIELDS,
     summary: Type.String({ description: 'what it does, for the list' }),
     cases: Type.Optional(
       Type.Record(Type.String(), CaseSchema, {
@@ -80,7 +80,7 @@ export interface Example extends Static<typeof ExampleSchema> {
 }
 
 /** Entries that belong to the example and not to its app. */
-const ABOUT = new Set(['example.json', 'prepare.mjs', 'check.mjs', 'expected', 'input'])
+const EXAMPLE_ONLY_ENTRIES = new Set(['example.json', 'prepare.mjs', 'check.mjs', 'expected', 'input'])
 
 export async function allExamples(): Promise<readonly Example[]> {
   const examples: Example[] = []
@@ -120,7 +120,7 @@ async function readExample(name: string): Promise<Example | undefined> {
 }
 
 /** Returns where the prepared example lives, and whether `prepareExample` has created it. */
-async function preparedFolder({
+async function preparedDir({
   name,
   dir,
   files
@@ -141,8 +141,8 @@ async function filesBelow(dir: string): Promise<readonly string[]> {
 
 /** Whether an example can run without downloading or building anything. */
 export async function isInstalled(example: Example): Promise<boolean> {
-  const { isThere } = await preparedFolder(example)
-  if (!isThere || (example.part !== undefined && !(await isPartHere(example.part)))) return false
+  const { isThere } = await preparedDir(example)
+  if (!isThere || (example.part !== undefined && !(await isPartInstalled(example.part)))) return false
   const builder = new ImageBuilder({
     cacheDir: cacheFolder(),
     signal: new AbortController().signal,
@@ -170,8 +170,8 @@ export function withoutSamples(example: Example): Example {
 
 /** Fetches and builds an example's dependencies, and returns the prepared directory. */
 export async function prepareExample(frontend: Frontend, example: Example, signal: AbortSignal): Promise<string> {
-  const { place, isThere } = await preparedFolder(example)
-  if (!isThere) await fillFolder(frontend, example, place, signal)
+  const { place, isThere } = await preparedDir(example)
+  if (!isThere) await populateDir(frontend, example, place, signal)
   for (const { dir, block } of await blocksOf(place)) {
     const { container } = block.manifest.platform_config
     const recipe = await recipeOf(dir, container)
@@ -185,11 +185,11 @@ export async function libraryOf({ part }: Example, signal: AbortSignal): Promise
   return part === undefined ? undefined : await loadPart(part, signal)
 }
 
-async function fillFolder(frontend: Frontend, example: Example, place: string, signal: AbortSignal): Promise<void> {
+async function populateDir(frontend: Frontend, example: Example, place: string, signal: AbortSignal): Promise<void> {
   const { name, dir, files } = example
   frontend.say(`fetching the dependencies of ${name} (first run only)`)
   const steps = frontend.steps()
-  const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
+  const work = await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = join(work, name)
   try {
     await cp(dir, folder, { recursive: true })
@@ -228,10 +228,10 @@ export async function copyExample(
   await makeDirectory(to)
   const { dir, files } = example
   // Edit in a private directory: in a shared one, a file could become a symlink between read and write (TOCTOU).
-  const work = await workFolder(join(cacheFolder(), 'examples', 'unfinished'))
+  const work = await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
   const folder = join(work, basename(resolve(to)))
   try {
-    await cp(dir, folder, { recursive: true, filter: path => !ABOUT.has(relative(dir, path)) })
+    await cp(dir, folder, { recursive: true, filter: path => !EXAMPLE_ONLY_ENTRIES.has(relative(dir, path)) })
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
       await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: frontend.say }).placeFiles(missing, folder)
@@ -245,7 +245,7 @@ export async function copyExample(
 /** Renames the copied app, image and engines so that they do not replace the originals. */
 async function renameBlocks(dir: string, old: string): Promise<void> {
   const name = basename(resolve(dir))
-  const image = ownImage(name)
+  const image = localImageName(name)
   for (const { dir: folder } of await blocksOf(dir)) {
     const file = join(folder, 'manifest.json')
     const manifest = JSON.parse(await readFile(file, 'utf8')) as Manifest

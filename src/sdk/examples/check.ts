@@ -14,7 +14,7 @@ export interface ExampleVerdict {
   readonly files?: readonly { readonly path: string; readonly about: string }[]
 }
 
-interface Checked {
+interface CheckContext {
   /** example directory, including its input */
   readonly dir: string
   /** result directory */
@@ -26,19 +26,19 @@ interface Checked {
 }
 
 /** Runs an example's check.mjs. An unreadable result is reported as a failed check. */
-export async function checkResult(example: string, folders: Checked): Promise<ExampleVerdict> {
+export async function checkResult(example: string, context: CheckContext): Promise<ExampleVerdict> {
   const { check } = (await import(pathToFileURL(join(example, 'check.mjs')).href)) as {
-    check: (folders: Checked) => Promise<ExampleVerdict>
+    check: (context: CheckContext) => Promise<ExampleVerdict>
   }
   try {
-    return await check(folders)
+    return await check(context)
   } catch (error) {
     return { checks: [{ what: `the result can be read: ${String(error)}`, holds: false }] }
   }
 }
 
 /** Fails early on missing engine dependencies. A local cluster would notice only after the data was downloaded. */
-export async function checkParts(chosen: ExampleCase | undefined): Promise<void> {
+export async function checkExampleDependencies(chosen: ExampleCase | undefined): Promise<void> {
   if (chosen === undefined) return
   const { partitioner, assembler } = chosen
   for (const engine of [builtinEngines.partitioner(partitioner), builtinEngines.assembler(assembler)])

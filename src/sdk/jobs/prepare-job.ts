@@ -20,7 +20,7 @@ import type { Frontend } from '../frontend.ts'
 import { approveBuild, requireApproval } from '../approval/approve.ts'
 import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
 import { uploadBlock } from '../client/uploads.ts'
-import { namesFolder } from './block-name.ts'
+import { refersToBlockDir } from './block-name.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -37,7 +37,7 @@ export interface PreparedJob {
 /** Reads and validates the template, blocks and parameters. */
 export async function prepareJob(frontend: Frontend, options: JobOptions): Promise<PreparedJob> {
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
-  const named = options.template === undefined ? undefined : await templateNamed(frontend, options.template, options)
+  const named = options.template === undefined ? undefined : await loadTemplate(frontend, options.template, options)
   // A stored template is untrusted, so its block names never resolve to local directories.
   const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockFolder> =>
     typed === undefined && isStored ? name : await blockOrTag(frontend, typed ?? name, kind)
@@ -71,7 +71,7 @@ function isTemplateFile(name: string): boolean {
 }
 
 /** Loads a template from a file or from the coordinator. */
-async function templateNamed(frontend: Frontend, name: string, { data, runsHere }: JobOptions): Promise<Template> {
+async function loadTemplate(frontend: Frontend, name: string, { data, runsHere }: JobOptions): Promise<Template> {
   if (isTemplateFile(name)) {
     const template = await readTemplate(name)
     await requireApproval(frontend, name, templateCapabilities(name, template))
@@ -93,7 +93,7 @@ const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 /** Resolves a name to a block directory, or else leaves it as the name of a pushed block or built-in engine. */
 export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
-  if (await namesFolder(frontend, name)) {
+  if (await refersToBlockDir(frontend, name)) {
     const folder = await readBlockWithPackages(
       name,
       kind,
@@ -133,12 +133,12 @@ function templateLine(template: Template, params: BlockParams, options: JobOptio
       })
   const isUsed = (kind: 'partitioner' | 'assembler'): boolean =>
     options[kind] === undefined && template[kind] !== 'passthrough'
-  const places = [
+  const locations = [
     ['input of', options.input === undefined ? remote(template.dataSource) : undefined],
     ['result to', options.out === undefined ? remote(template.dataDestination) : undefined]
   ] as const
   const parts = [
-    ...places.flatMap(([what, place]) =>
+    ...locations.flatMap(([what, place]) =>
       place === undefined ? [] : [`${what} ${addressOf(place) ?? place.dataSourceDescriptor}`]
     ),
     ...(isUsed('partitioner') ? [`cut by ${template.partitioner}`] : []),
@@ -189,7 +189,7 @@ export async function uploadJob(
     signal,
     approve: async folder => await approveSharing(frontend, client, folder, signal),
     onBlock: async (kind, sent) =>
-      kind === 'app' ? await sayWhichApp(frontend, client, options.app ?? '', sent) : undefined
+      kind === 'app' ? await reportShadowedApp(frontend, client, options.app ?? '', sent) : undefined
   })
 }
 
@@ -199,7 +199,7 @@ function remote(location: DataLocation | undefined): DataLocation | undefined {
 }
 
 /** A directory takes precedence over a pushed app of the same name. Reports this when the two differ. */
-async function sayWhichApp(
+async function reportShadowedApp(
   frontend: Frontend,
   client: Nightshift,
   typed: string,

@@ -1,5 +1,5 @@
 import type { ApiClient } from '../client/api-client.ts'
-import { sentBlock, sentFiles } from '../client/sent-files.ts'
+import { filterBlockFiles, filterInputFiles } from '../client/sent-files.ts'
 import { uploadFile } from '../client/uploads.ts'
 import type { BlockFolder } from '../../data/blocks/block-folder.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -21,8 +21,8 @@ export async function sendableBlock(
   folder: BlockFolder,
   { frontend, hidden: withHidden = false, trust }: SendOptions
 ): Promise<BlockFolder> {
-  const { sent, leftOut } = await sentBlock(client, folder, { trust, withHidden })
-  warnOfLeftOut(frontend, folder.block.manifest.name, leftOut)
+  const { sent, leftOut } = await filterBlockFiles(client, folder, { trust, withHidden })
+  warnOfExcluded(frontend, folder.block.manifest.name, leftOut)
   const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
   if (secrets !== undefined)
     frontend.say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)
@@ -37,8 +37,8 @@ export async function uploadInput(
 ): Promise<FileRef[]> {
   const source = await openSource(input, { signal })
   try {
-    const { sent, leftOut } = await sentFiles(client, source.files, { input, trust, withHidden })
-    warnOfLeftOut(frontend, 'the input', leftOut)
+    const { sent, leftOut } = await filterInputFiles(client, source.files, { input, trust, withHidden })
+    warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer('uploading the input', total, async counter => {
       const refs: FileRef[] = []
@@ -50,7 +50,7 @@ export async function uploadInput(
   }
 }
 
-function warnOfLeftOut(frontend: Frontend, what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {
+function warnOfExcluded(frontend: Frontend, what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {
   if (leftOut[0] === undefined) return
   frontend.warn(
     `left out ${counted(leftOut.length, 'hidden file')}, such as ${leftOut[0].path}, ` +

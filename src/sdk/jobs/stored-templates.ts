@@ -11,8 +11,8 @@ import { revokeApproval } from '../approval/store.ts'
 export async function createTemplateFile(path: string, template: object): Promise<string> {
   const file = await open(resolveOutput(path), 'wx').catch((error: unknown) => {
     if (error instanceof NightshiftError) throw error
-    const isThere = (error as NodeJS.ErrnoException).code === 'EEXIST'
-    throw new NightshiftError('NS_E_USAGE', isThere ? `${path} exists already` : errorMessage(error), {
+    const alreadyExists = (error as NodeJS.ErrnoException).code === 'EEXIST'
+    throw new NightshiftError('NS_E_USAGE', alreadyExists ? `${path} exists already` : errorMessage(error), {
       remedy: 'choose another file with --out'
     })
   })
@@ -32,11 +32,11 @@ export async function fetchTemplate(client: ApiClient, id: string): Promise<Stor
  * Only template fields are saved. An untrusted coordinator suggests the file name, and could otherwise plant an
  * image.json recipe or a package.json with scripts.
  */
-const IN_FILES = new Set(Object.keys(TemplateSchema.properties))
+const TEMPLATE_FIELDS = new Set(Object.keys(TemplateSchema.properties))
 
 export async function pullTemplate(client: ApiClient, id: string, file: string): Promise<void> {
   const fields = Object.entries(await fetchTemplate(client, id)).filter(
-    ([name, value]) => value !== null && IN_FILES.has(name)
+    ([name, value]) => value !== null && TEMPLATE_FIELDS.has(name)
   )
   // An existing file is not overwritten, so it keeps its approval.
   if (!existsSync(file)) await revokeApproval(file)

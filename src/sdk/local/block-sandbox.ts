@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { type BlockFolder, sandboxFile } from '../../data/blocks/block-folder.ts'
 import { validateParams } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
-import { surroundingsOf } from '../../coordinator/scheduling/task.ts'
+import { platformSettingsOf } from '../../coordinator/scheduling/task.ts'
 import { createContainerExecutor, NO_CONTAINERS } from '../../runtime/containers/owner-settings.ts'
 import { openEmbeddedExecutor } from '../../runtime/executors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
@@ -74,7 +74,7 @@ interface SandboxOptions extends Pick<RunnerOptions, 'images'> {
 }
 
 const MIB = 1024 * 1024
-const FOLDERS: Readonly<Record<BlockKind, { input: Task['input']['directory']; output: Task['output'] }>> = {
+const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directory']; output: Task['output'] }>> = {
   partitioner: { input: 'SOURCE_DIR', output: 'CHUNKS_DIR' },
   app: { input: 'TASK_DIR', output: 'TASK_RESULTS_DIR' },
   assembler: { input: 'TASK_RESULTS_DIR', output: 'OUTPUT_DIR' }
@@ -164,20 +164,24 @@ export async function openBlockRunner(
         entrypoint: given.entrypoint ?? block.manifest.entrypoint,
         bundle,
         bundleKey: block.hash,
-        input: { directory: FOLDERS[kind].input, files: given.input },
-        output: FOLDERS[kind].output,
+        input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
+        output: IO_DIRECTORIES[kind].output,
         env: blockEnvironment({ ...given.chunk, kind }),
         extraInputs: given.extraInputs,
         isWarm: given.isWarm,
         limits,
-        ...(platform === 'docker' ? { container } : surroundingsOf(block, {}))
+        ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
       },
       { signal, imagePart, onLog: given.onLog, collect: given.collect }
     )
   // Ignore Ctrl-Z: the sandbox would keep running with nothing to enforce its limits.
-  const goOn = (): void => frontend.say('cannot suspend while supervising an app: Ctrl-C stops it')
-  process.on('SIGTSTP', goOn)
-  return { image: container?.image, run, close: async () => await close().finally(() => process.off('SIGTSTP', goOn)) }
+  const refuseSuspend = (): void => frontend.say('cannot suspend while supervising an app: Ctrl-C stops it')
+  process.on('SIGTSTP', refuseSuspend)
+  return {
+    image: container?.image,
+    run,
+    close: async () => await close().finally(() => process.off('SIGTSTP', refuseSuspend))
+  }
 }
 
 function testChunk(kind: BlockKind): NonNullable<SandboxRun['chunk']> {
@@ -271,7 +275,7 @@ async function openContainerExecutor(
         ? await library.ensure(container, { signal, onProgress: counter.set })
         : await library.import(counter.count(archive), container, signal)
     )
-    const task = surroundingsOf(block, { [block.hash]: image }).container
+    const task = platformSettingsOf(block, { [block.hash]: image }).container
     return { executor, container: task, imagePart: part => Promise.resolve(library.part(part)), close }
   } catch (error) {
     await close()

@@ -4,19 +4,19 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../data/blocks/block-folder.ts'
 import { likelyCause } from '../../data/blocks/differences.ts'
-import { check, compare, type Opinion, type RunChecker } from '../../data/blocks/result-checker.ts'
+import { check, compare, type ResultCheckerOutcome, type RunChecker } from '../../data/blocks/result-checker.ts'
 import { CHECKER_EXIT, isWarmApp, type Manifest, resultCheckerOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
 import { removeFolder } from '../../fs/remove-tree.ts'
-import { workFolder } from '../../fs/work-folder.ts'
+import { createScratchDirectory } from '../../fs/work-folder.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
 import { fileBytes, openChecked } from '../../fs/read-file.ts'
-import { copyResult, folderBelow } from '../results/result-folder.ts'
+import { copyResult, ensureOutputSubdir } from '../results/result-folder.ts'
 
 /** The outcome of running a block repeatedly on the same input. */
 interface RepeatedRuns {
@@ -28,7 +28,7 @@ interface RepeatedRuns {
 }
 
 /** Delay before the last run, so that timestamps with one-second resolution differ between runs. */
-const CLOCK_MS = 1100
+const CLOCK_TICK_MS = 1100
 
 /**
  * Runs a block `times` times on the same input and checks its declared determinism: identical bytes for `bitwise` and
@@ -45,10 +45,10 @@ export async function runRepeatedly(
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
   if (out !== undefined) {
-    await folderBelow(out, '.')
+    await ensureOutputSubdir(out, '.')
   }
   // Not inside `out`: another user could swap in one of this user's directories and have it removed.
-  const scratch = await workFolder(join(cacheFolder(), 'tried')).catch(
+  const scratch = await createScratchDirectory(join(cacheFolder(), 'tried')).catch(
     // In a container the user may have no home directory.
     async () => await mkdtemp(join(tmpdir(), 'nightshift-tried-'))
   )
@@ -56,7 +56,7 @@ export async function runRepeatedly(
   try {
     let first: SandboxResult | undefined
     for (let i = 0; i < times; i++) {
-      if (i > 0 && i === times - 1) await delay(CLOCK_MS, undefined, { signal })
+      if (i > 0 && i === times - 1) await delay(CLOCK_TICK_MS, undefined, { signal })
       const dir = join(scratch, String(i))
       // the last of several runs is cold, so that warm and cold results are compared
       const isWarm = isWarmApp(manifest) && (i === 0 || i < times - 1)
@@ -126,7 +126,7 @@ async function problemsOf(
   return problems.filter(problem => problem !== undefined)
 }
 
-function problemOf({ verdict, text = '' }: Opinion, script: string, no: string): string | undefined {
+function problemOf({ verdict, text = '' }: ResultCheckerOutcome, script: string, no: string): string | undefined {
   if (verdict === 'yes') return undefined
   if (verdict === 'no') return `${script} ${no}`
   return (
@@ -135,7 +135,7 @@ function problemOf({ verdict, text = '' }: Opinion, script: string, no: string):
   )
 }
 
-const MOST_PROBLEMS = 10
+const MAX_PROBLEMS = 10
 
 /** The files that differ between the first run and any other, each with a probable cause. */
 async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<readonly string[]> {
@@ -151,20 +151,20 @@ async function differencesOf([first, ...others]: readonly KeptRun[]): Promise<re
         a === undefined || b === undefined
           ? 'exists in some runs only: name result files after CHUNK_NUMBER, not random values or the time'
           : 'differs, probably in ' +
-              likelyCause(await beginningOf(first.dir, a), await beginningOf(other.dir, b), Date.now() / 1000)
+              likelyCause(await readPrefix(first.dir, a), await readPrefix(other.dir, b), Date.now() / 1000)
       )
     }
   }
   const problems = [...found].map(([path, problem]) => `${path} ${problem}`)
-  return problems.length <= MOST_PROBLEMS
+  return problems.length <= MAX_PROBLEMS
     ? problems
-    : [...problems.slice(0, MOST_PROBLEMS), `and ${problems.length - MOST_PROBLEMS} more files`]
+    : [...problems.slice(0, MAX_PROBLEMS), `and ${problems.length - MAX_PROBLEMS} more files`]
 }
 
 /** This much of each file is searched for a cause. */
 const SEARCHED_BYTES = 256 * 1024
 
-async function beginningOf(dir: string, file: { readonly path: string }): Promise<Uint8Array> {
+async function readPrefix(dir: string, file: { readonly path: string }): Promise<Uint8Array> {
   const handle = await openChecked(pathIn(dir, file))
   try {
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(SEARCHED_BYTES), 0, SEARCHED_BYTES, 0)

@@ -16,7 +16,7 @@ import { saveBelow } from '../results/result-folder.ts'
 import type { Frontend } from '../frontend.ts'
 
 /** Receives a chunk's name in `--out` and its bytes. */
-type Keep = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
+type ChunkSink = (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
 
 /** A partitioner gets the same timeout as a task. */
 const TIMEOUT_S = 3600
@@ -49,7 +49,7 @@ export async function partitionLocally(
       })
     const params = await validateParams(engine, parseParams(options.param ?? []))
     const made: { path: string; size: number }[] = []
-    const keep: Keep = async (path, data) => {
+    const saveChunk: ChunkSink = async (path, data) => {
       let size = 0
       const measured = async function* (): AsyncIterable<Uint8Array> {
         for await (const part of data) {
@@ -62,25 +62,27 @@ export async function partitionLocally(
     }
     const warnings = new Warnings(text => frontend.say(`warning: ${text}`))
     const context = { signal, warn: warnings.warn }
-    if ('program' in engine) await cutByProgram(frontend, engine, params, files, options, context, keep)
-    else for await (const data of engine.partition(files, params, context)) await keep(`data_${made.length}.bin`, data)
+    if ('program' in engine) await partitionWithProgram(frontend, engine, params, files, options, context, saveChunk)
+    else
+      for await (const data of engine.partition(files, params, context))
+        await saveChunk(`data_${made.length}.bin`, data)
     return { chunks: chunkFiles(made), warnings: warnings.texts }
   } finally {
     await source?.close()
   }
 }
 
-async function cutByProgram(
+async function partitionWithProgram(
   frontend: Frontend,
   engine: ProgramEngine,
   params: Readonly<Record<string, unknown>>,
   files: readonly SourceFile[],
   { input = '', timeout = TIMEOUT_S, allowProcessIsolation }: PartitionOptions,
   context: { readonly signal: AbortSignal; readonly warn: Warn },
-  keep: Keep
+  saveChunk: ChunkSink
 ): Promise<void> {
   await confirmUnsandboxed(frontend, engine.name, allowProcessIsolation === true)
-  const isFolder = (await stat(input).catch(() => undefined))?.isDirectory() === true
+  const isDir = (await stat(input).catch(() => undefined))?.isDirectory() === true
   const executor = await openEmbeddedExecutor('host', { isolation: await detectIsolation(), slots: 1, ready: 0 })
   const io = { executors: new Map([['host', executor]]) }
   try {
@@ -94,14 +96,14 @@ async function cutByProgram(
         files: files.map(({ path, size }) => ({
           path,
           size,
-          content: { hostPath: isFolder ? join(input, path) : input, isNamed: true }
+          content: { hostPath: isDir ? join(input, path) : input, isNamed: true }
         }))
       },
       limits: engineLimits(timeout),
       ...context,
       collect: async ({ path, data }) => {
         // The other files are metadata for the assembler.
-        if (path.endsWith('.bin')) await keep(path, data)
+        if (path.endsWith('.bin')) await saveChunk(path, data)
         else for await (const _ of data) continue
       }
     })

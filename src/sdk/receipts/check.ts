@@ -7,10 +7,10 @@ import { checkRelativePath } from '../../model/paths.ts'
 import type { Signer } from '../../model/services.ts'
 import { type JobReceiptCheck, ReceiptCheck } from '../../verification/rules/check-receipt.ts'
 import type { ChunkLine } from '../../verification/rules/job-receipt.ts'
-import { MOST_LINE_CHARS, type Problems } from '../../verification/rules/sealed-file.ts'
+import { MAX_SEALED_LINE_CHARS, type Problems } from '../../verification/rules/sealed-file.ts'
 import type { WorkerReceiptCheck } from '../../verification/rules/worker-receipt.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { givenLines } from '../../fs/read-text.ts'
+import { readUntrustedLines } from '../../fs/read-text.ts'
 
 export interface CheckedReceiptFile {
   readonly job: JobReceiptCheck | undefined
@@ -28,7 +28,7 @@ export async function checkReceiptFile(
   const check = new ReceiptCheck({ signer, recipe: readJobRecipe, onChunk })
   let recipe = ''
   try {
-    for await (const line of givenLines(file, MOST_LINE_CHARS, 'NS_E_RECEIPT')) {
+    for await (const line of readUntrustedLines(file, MAX_SEALED_LINE_CHARS, 'NS_E_RECEIPT')) {
       if (line.startsWith('"recipe":')) recipe = line.slice('"recipe":'.length, -1)
       if (!check.line(line)) break
     }

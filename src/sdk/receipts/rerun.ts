@@ -16,7 +16,7 @@ import { choosePlatform } from '../../runtime/platform-choice.ts'
 import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
-import { chunkTaskId, type InputFile, ranOf } from '../../model/task.ts'
+import { chunkTaskId, type InputFile, provenanceHashesOf } from '../../model/task.ts'
 import { bypassSource, openSource } from '../../data/sources/input-files.ts'
 import type { ChunkLine, JobStatement } from '../../verification/rules/job-receipt.ts'
 import type { Problems } from '../../verification/rules/sealed-file.ts'
@@ -42,11 +42,11 @@ export interface RerunSources {
 /** A random sample of a receipt's chunks. It depends on the seed, but not on the order in which they are offered. */
 export class ChunkSample {
   readonly seed: string
-  readonly #most: number
+  readonly #maxChunks: number
   #chosen: { readonly line: ChunkLine; readonly order: string }[] = []
 
-  constructor(most: number, seed: string) {
-    this.#most = most
+  constructor(maxChunks: number, seed: string) {
+    this.#maxChunks = maxChunks
     this.seed = seed
   }
 
@@ -55,7 +55,7 @@ export class ChunkSample {
       line,
       order: createHash('sha256').update(`nightshift/rerun/1\0${this.seed}\0${line.chunk}`).digest('hex')
     })
-    if (this.#chosen.length > 2 * this.#most + 64) this.#shrink()
+    if (this.#chosen.length > 2 * this.#maxChunks + 64) this.#shrink()
   }
 
   get lines(): readonly ChunkLine[] {
@@ -64,7 +64,7 @@ export class ChunkSample {
   }
 
   #shrink(): void {
-    this.#chosen = this.#chosen.sort((a, b) => (a.order < b.order ? -1 : 1)).slice(0, this.#most)
+    this.#chosen = this.#chosen.sort((a, b) => (a.order < b.order ? -1 : 1)).slice(0, this.#maxChunks)
   }
 }
 
@@ -94,9 +94,9 @@ export async function rerunChunks(
     )
   const recipe = JSON.parse(recipeText) as JobRecipe
   const { lines } = sample
-  const apps = [...new Set(lines.map(({ app = 0 }) => app))].map(place => ({
-    recipe: specOfApp(recipe, place),
-    lines: lines.filter(({ app = 0 }) => app === place)
+  const apps = [...new Set(lines.map(({ app = 0 }) => app))].map(appIndex => ({
+    recipe: specOfApp(recipe, appIndex),
+    lines: lines.filter(({ app = 0 }) => app === appIndex)
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
@@ -166,9 +166,9 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
     // Jobs for untrusted machines run without hidden files.
     for (const file of read.block.files)
       if (sent.has(file.path) || !(await isHiddenInBlock(read, file))) files.push(file)
-    const other = otherPart({ ...read.block, files }, app)
-    if (other !== undefined)
-      throw new NightshiftError('NS_E_USAGE', `${other} in ${folder} is not the one the job ran`, {
+    const mismatch = findMismatch({ ...read.block, files }, app)
+    if (mismatch !== undefined)
+      throw new NightshiftError('NS_E_USAGE', `${mismatch} in ${folder} is not the one the job ran`, {
         remedy: 'name the directory of the app as it was when the job ran'
       })
     return files.map(file => sandboxFile(file, () => read.open(file)))
@@ -190,7 +190,7 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
  * Returns the first executable part of the local app that differs from the recipe. The receipt is untrusted: by
  * substituting its own program it could reproduce any result.
  */
-function otherPart({ files, manifest }: Block, ran: Block): string | undefined {
+function findMismatch({ files, manifest }: Block, ran: Block): string | undefined {
   const { entrypoint, platform, platform_config: config } = ran.manifest
   if (entrypoint !== manifest.entrypoint) return 'the entrypoint'
   if (platform !== manifest.platform && platform !== choosePlatform(manifest, true, () => undefined))
@@ -284,7 +284,7 @@ async function openRunner(
   const task = taskOf(recipe, statement.chunks)
   const { limits } = task
   const runner = await openBlockRunner(frontend, recipe.app, bundle, { platform, limits, allowProcessIsolation })
-  if (runner.image?.config.sha256 !== ranOf(task).imageDigest) {
+  if (runner.image?.config.sha256 !== provenanceHashesOf(task).imageDigest) {
     await runner.close()
     throw new NightshiftError(
       'NS_E_IMAGE',

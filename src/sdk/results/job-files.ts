@@ -7,12 +7,12 @@ import type { Nightshift } from '../client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
-import { ledByLink } from '../../fs/folder-files.ts'
+import { symlinkRedirectError } from '../../fs/folder-files.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { openNew, replaceFile, saveNamed } from '../../fs/replace-file.ts'
+import { openNew, replaceFile, saveToUserPath } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { downloadFiles, folderBelow, setAside } from './result-folder.ts'
+import { downloadFiles, ensureOutputSubdir, backUpUserFile } from './result-folder.ts'
 import type { Frontend } from '../frontend.ts'
 
 /** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
@@ -20,13 +20,13 @@ export async function saveInput(
   frontend: Frontend,
   client: Nightshift,
   chunk: ChunkView,
-  out = chunkFolder(chunk),
+  out = defaultChunkDir(chunk),
   signal?: AbortSignal
 ): Promise<{ readonly out: string; readonly data: string; readonly params: string }> {
   const data = await downloadInput(frontend, client, chunk, out, signal)
   const params = join(out, 'params.json')
   const text = `${JSON.stringify(chunk.environment.params ?? {}, undefined, 2)}\n`
-  await setOtherAside(frontend, params, hash('sha256', text))
+  await backUpIfDifferent(frontend, params, hash('sha256', text))
   await replaceFile(params, text, { mode: 0o666 })
   return { out, data, params }
 }
@@ -45,7 +45,7 @@ export async function downloadInput(
       `the data of chunk ${chunk} is gone: chunks are deleted when a job completes or is aborted`,
       { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
     )
-  await setOtherAside(frontend, join(await folderBelow(dir, '.'), 'data.bin'), input.sha256)
+  await backUpIfDifferent(frontend, join(await ensureOutputSubdir(dir, '.'), 'data.bin'), input.sha256)
   await downloadFiles(
     frontend,
     client,
@@ -58,21 +58,21 @@ export async function downloadInput(
 }
 
 /** An existing file with different content may be the user's. */
-async function setOtherAside(frontend: Frontend, file: string, sha256: string): Promise<void> {
+async function backUpIfDifferent(frontend: Frontend, file: string, sha256: string): Promise<void> {
   const info = await lstat(file).catch(() => undefined)
-  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await setAside(frontend, file)
+  if (info?.isFile() === true && (await fileSha256(file)) !== sha256) await backUpUserFile(frontend, file)
 }
 
 /** The user did not type this name: as a symlink it must not lead to a directory like `.bashrc.d`. */
 export async function subdirectory(out: string, name: string): Promise<string> {
-  const folder = await folderBelow(out, name)
+  const folder = await ensureOutputSubdir(out, name)
   const isAutoLoaded = await autoLoadedIn(out)
   if ((await lstat(folder)).isSymbolicLink() && (await isAutoLoaded(join(name, 'file'))))
-    throw ledByLink(folder, await realpath(folder))
+    throw symlinkRedirectError(folder, await realpath(folder))
   return folder
 }
 
-export function chunkFolder({ jobId, chunk }: ChunkView): string {
+export function defaultChunkDir({ jobId, chunk }: ChunkView): string {
   return join(`job-${jobId}`, `chunk-${chunk}`)
 }
 
@@ -82,15 +82,15 @@ export async function saveReceipt(
   id: string,
   file: string,
   signal?: AbortSignal,
-  mostMode?: number
+  maxMode?: number
 ): Promise<void> {
   const path = `/v1/computing/jobs/${id}/receipt`
-  if (await isOtherFile(file)) await setAside(frontend, file)
-  await saveNamed(file, async () => await client.stream(path, signal), mostMode)
+  if (await needsBackup(file)) await backUpUserFile(frontend, file)
+  await saveToUserPath(file, async () => await client.stream(path, signal), maxMode)
 }
 
 /** Whether the path needs a backup. Job receipts and symlinks can be replaced without loss. */
-async function isOtherFile(file: string): Promise<boolean> {
+async function needsBackup(file: string): Promise<boolean> {
   const info = await lstat(file).catch(() => undefined)
   if (info === undefined || info.isSymbolicLink()) return false
   const start = sealStart('job')
@@ -98,7 +98,7 @@ async function isOtherFile(file: string): Promise<boolean> {
 }
 
 export async function saveLogs(client: Nightshift, path: string, target: string): Promise<void> {
-  await folderBelow(dirname(target), '.')
+  await ensureOutputSubdir(dirname(target), '.')
   const file = (await openNew(target)).createWriteStream()
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`

@@ -8,18 +8,24 @@ import { RootedDir } from '../../fs/rooted-dir.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import { anySpelling, checkRelativePath, keptName } from '../../model/paths.ts'
+import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { counted } from '../../model/words.ts'
 import type { Frontend, TransferCounter } from '../frontend.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { modeAfter, openNew } from '../../fs/replace-file.ts'
+import { replacementMode, openNew } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { earlierFiles, modifiedMsOf, RESULT_RECORD, type ResultTimes, writeResultRecord } from './result-record.ts'
+import {
+  previousResultFiles,
+  modifiedMsOf,
+  RESULT_RECORD,
+  type ResultTimes,
+  writeResultRecord
+} from './result-record.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { holdsTrusted } from '../approval/protected-files.ts'
+import { containsApprovedPath } from '../approval/protected-files.ts'
 
 /** Unrelated files listed by name in the warning. */
-const MOST_NAMES = 3
+const MAX_LISTED_NAMES = 3
 
 /**
  * Saves a job's output below `dir`.
@@ -59,11 +65,11 @@ export async function saveFiles(
     made,
     async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
   )
-  const others = await otherFiles(dir, files)
+  const others = await unrelatedFiles(dir, files)
   if (others.length > 0)
     frontend.say(
-      `warning: ${dir} also contains unrelated files: ${others.slice(0, MOST_NAMES).join(', ')}` +
-        (others.length > MOST_NAMES ? ` and ${others.length - MOST_NAMES} more` : '')
+      `warning: ${dir} also contains unrelated files: ${others.slice(0, MAX_LISTED_NAMES).join(', ')}` +
+        (others.length > MAX_LISTED_NAMES ? ` and ${others.length - MAX_LISTED_NAMES} more` : '')
     )
   return files
 }
@@ -75,12 +81,12 @@ export async function copyResult(
   files: readonly FileRef[],
   dir: string
 ): Promise<void> {
-  const given = new Map(files.map(({ path }) => [keptName(path), path]))
+  const given = new Map(files.map(({ path }) => [defuseGitPath(path), path]))
   await replaceResult(frontend, dir, 'test', files, async (files, times) => {
     for (const { path } of files) {
-      const isOfUser = !times.has(path) && existsSync(join(dir, path))
+      const isUserFile = !times.has(path) && existsSync(join(dir, path))
       await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
-        if (!isOfUser) times.set(path, await modifiedMsOf(join(dir, path)))
+        if (!isUserFile) times.set(path, await modifiedMsOf(join(dir, path)))
       })
     }
   })
@@ -106,27 +112,27 @@ async function replaceResult(
   dir: string,
   job: string,
   made: readonly FileRef[],
-  bring: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
+  writeFiles: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
 ): Promise<readonly FileRef[]> {
   // A forged record could get other files deleted, and a directory of that name would block later results.
   const files = made
-    .filter(({ path }) => !anySpelling(`/${path}`).includes(anySpelling(`/${RESULT_RECORD}`)))
+    .filter(({ path }) => !foldPathSpelling(`/${path}`).includes(foldPathSpelling(`/${RESULT_RECORD}`)))
     // Check the names as they will be written.
-    .map(file => ({ ...file, path: keptName(checkRelativePath(file.path)) }))
-  await folderBelow(dir, '.')
-  const times = await earlierFiles(dir)
+    .map(file => ({ ...file, path: defuseGitPath(checkRelativePath(file.path)) }))
+  await ensureOutputSubdir(dir, '.')
+  const times = await previousResultFiles(dir)
   const earlier = new Set(times.keys())
-  await checkObeyed(dir, files, earlier)
-  await setOwnFilesAside(frontend, dir, files, earlier)
-  await bring(files, times).catch(async (error: unknown) => {
+  await checkAutoLoaded(dir, files, earlier)
+  await backUpConflicts(frontend, dir, files, earlier)
+  await writeFiles(files, times).catch(async (error: unknown) => {
     // Record the partial result so that it is not mistaken for the user's files. The original error takes precedence.
     await writeResultRecord(dir, job, times).catch(() => undefined)
     throw error
   })
-  const renamed = made.find(({ path }) => keptName(path) !== path)
+  const renamed = made.find(({ path }) => defuseGitPath(path) !== path)
   if (renamed !== undefined)
     frontend.say(
-      `warning: ${renamed.path} is ${join(dir, keptName(renamed.path))}, as git settings can run programs; ` +
+      `warning: ${renamed.path} is ${join(dir, defuseGitPath(renamed.path))}, as git settings can run programs; ` +
         'if you trust them, remove the suffix .off'
     )
   const removed = await removeEarlier(dir, files)
@@ -139,33 +145,33 @@ async function replaceResult(
  * Makes a directory below the output directory, and returns its path.
  * @throws NS_E_PATH_UNSAFE if a symlink below `dir` leads out of it
  */
-export async function folderBelow(dir: string, path: string): Promise<string> {
+export async function ensureOutputSubdir(dir: string, path: string): Promise<string> {
   await new RootedDir(dir).prepare(join(path, 'file'))
   return join(dir, path)
 }
 
 /** Rejects auto-loaded files in a directory that is in use, because the result may be untrusted. */
-async function checkObeyed(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
-  const isObeyedHere = await autoLoadedIn(dir)
+async function checkAutoLoaded(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
+  const isAutoLoaded = await autoLoadedIn(dir)
   // An approval of the previous result would carry over to this one.
-  const hasTrusted = await holdsTrusted(dir)
-  let obeyed: FileRef | undefined
+  const hasTrusted = await containsApprovedPath(dir)
+  let autoLoaded: FileRef | undefined
   for (const file of files)
-    obeyed ??= (hasTrusted || !earlier.has(file.path)) && (await isObeyedHere(file.path)) ? file : undefined
-  if (obeyed === undefined) return
+    autoLoaded ??= (hasTrusted || !earlier.has(file.path)) && (await isAutoLoaded(file.path)) ? file : undefined
+  if (autoLoaded === undefined) return
   // Compare content, because a malicious result could guess every name in the directory.
   const own: Pick<FileRef, 'path'>[] = [...earlier].map(path => ({ path }))
   for (const file of files) {
     const full = join(dir, checkRelativePath(file.path))
-    const there = await lstat(full).catch(() => undefined)
-    if (there === undefined || (there.isFile() && (await fileSha256(full)) === file.sha256)) own.push(file)
+    const existing = await lstat(full).catch(() => undefined)
+    if (existing === undefined || (existing.isFile() && (await fileSha256(full)) === file.sha256)) own.push(file)
   }
-  const others = await otherFiles(dir, own)
+  const others = await unrelatedFiles(dir, own)
   // An interrupted download leaves .part files.
   if (others.every(path => path.endsWith('.part')) && !hasTrusted) return
   throw new NightshiftError(
     'NS_E_USAGE',
-    `the result has ${obeyed.path}, which other programs may auto-load, and ${dir} is in use`,
+    `the result has ${autoLoaded.path}, which other programs may auto-load, and ${dir} is in use`,
     { remedy: 'name an empty directory with --out; a job keeps its result for "nightshift job get"' }
   )
 }
@@ -183,7 +189,7 @@ export async function downloadFiles(
   signal?: AbortSignal,
   results?: ResultTimes
 ): Promise<void> {
-  await folderBelow(dir, '.')
+  await ensureOutputSubdir(dir, '.')
   const times: ResultTimes = results ?? new Map<string, number>()
   if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
   const root = new RootedDir(dir)
@@ -191,50 +197,53 @@ export async function downloadFiles(
   await frontend.transfer(`fetching ${what}`, total, async counter => {
     for (const file of files) {
       const target = await root.prepare(checkRelativePath(file.path))
-      const whole = await downloadBeside(client, file, target, counter, signal)
-      if (whole === undefined) continue
+      const downloaded = await downloadToTemp(client, file, target, counter, signal)
+      if (downloaded === undefined) continue
       // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
       if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
-        await setAside(frontend, join(dir, file.path))
-      const time = await modifiedMsOf(whole)
-      await rename(whole, target)
+        await backUpUserFile(frontend, join(dir, file.path))
+      const time = await modifiedMsOf(downloaded)
+      await rename(downloaded, target)
       times.set(file.path, time)
     }
   })
 }
 
 /** The temporary name of a partial download. The hash comes from the coordinator and is untrusted. */
-export function unfinishedName(target: string, { sha256 }: FileRef): string {
+export function partialDownloadPath(target: string, { sha256 }: FileRef): string {
   // Always 12 hex digits, or it could match a user's file such as film.mp4.part.
   const mark = /^[\da-f]{12}/.exec(sha256)?.[0] ?? '0'.repeat(12)
   return `${target}.${mark}.part`
 }
 
 /** Downloads to a temporary file and returns its path, or undefined if the target already has this content. */
-async function downloadBeside(
+async function downloadToTemp(
   client: Nightshift,
   file: FileRef,
   target: string,
   counter: TransferCounter,
   signal?: AbortSignal
 ): Promise<string | undefined> {
-  const there = await stat(target).catch(() => undefined)
-  if (there !== undefined && !there.isFile())
+  const existing = await stat(target).catch(() => undefined)
+  if (existing !== undefined && !existing.isFile())
     throw new NightshiftError('NS_E_USAGE', `${target} exists and is not a file`, { remedy: 'choose another --out' })
-  if (there !== undefined && (await fileSha256(target)) === file.sha256) {
+  if (existing !== undefined && (await fileSha256(target)) === file.sha256) {
     counter.skip(file.size)
     return undefined
   }
-  const partial = unfinishedName(target, file)
-  const begun = await lstat(partial).catch(() => undefined)
+  const partial = partialDownloadPath(target, file)
+  const partialInfo = await lstat(partial).catch(() => undefined)
   // A hard link, planted by an archive, could point to any of the user's files.
-  const isOwn = begun?.isFile() === true && begun.nlink === 1 && begun.uid === (process.getuid?.() ?? begun.uid)
-  const start = isOwn && begun.size < file.size ? begun.size : 0
+  const isOwn =
+    partialInfo?.isFile() === true &&
+    partialInfo.nlink === 1 &&
+    partialInfo.uid === (process.getuid?.() ?? partialInfo.uid)
+  const start = isOwn && partialInfo.size < file.size ? partialInfo.size : 0
   if (start === 0) await removeFile(partial)
   counter.skip(start)
   // Another user may have swapped in a symlink since the check (TOCTOU).
   const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
-  const handle = await open(partial, flags, modeAfter(there))
+  const handle = await open(partial, flags, replacementMode(existing))
   try {
     // Unlike `write`, `appendFile` handles short writes, as on a full disk.
     if (file.size > 0)
@@ -252,7 +261,7 @@ async function downloadBeside(
 }
 
 /** Backs up the files that a result would overwrite, except unmodified files of the previous result. */
-async function setOwnFilesAside(
+async function backUpConflicts(
   frontend: Frontend,
   dir: string,
   files: readonly FileRef[],
@@ -262,17 +271,17 @@ async function setOwnFilesAside(
   let isRenamed = false
   for (const file of files) {
     const full = await root.prepare(file.path)
-    const there = await stat(full).catch(() => undefined)
-    if (there?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
-    await setAside(frontend, join(dir, file.path))
+    const existing = await stat(full).catch(() => undefined)
+    if (existing?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
+    await backUpUserFile(frontend, join(dir, file.path))
     isRenamed = true
   }
   // A backup name may itself collide with the result.
-  if (isRenamed) await setOwnFilesAside(frontend, dir, files, earlier)
+  if (isRenamed) await backUpConflicts(frontend, dir, files, earlier)
 }
 
 /** Renames a conflicting user file to a backup name, with a warning. */
-export async function setAside(frontend: Frontend, file: string): Promise<void> {
+export async function backUpUserFile(frontend: Frontend, file: string): Promise<void> {
   const name = backupName(file)
   await rename(file, name)
   frontend.say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
@@ -283,7 +292,7 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
   const kept = new Set(files.map(({ path }) => path))
   const root = new RootedDir(dir)
   let removed = 0
-  for (const path of (await earlierFiles(dir)).keys()) {
+  for (const path of (await previousResultFiles(dir)).keys()) {
     const full = join(dir, checkRelativePath(path))
     if (kept.has(path) || !root.contains(root.locate(path))) continue
     await removeFile(full)
@@ -296,7 +305,7 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
 }
 
 /** Lists the entries in a result's directories that are not part of it. */
-async function otherFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
+async function unrelatedFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
   const known = new Set([RESULT_RECORD])
   const folders = new Set(['.'])
   for (const { path } of files) {

@@ -35,7 +35,7 @@ export async function writeResultRecord(dir: string, job: string, times: ResultT
  * Returns the unmodified files of the previous result. A record in an untrusted directory can list any file, but its
  * author cannot know the modification time.
  */
-export async function earlierFiles(dir: string): Promise<ResultTimes> {
+export async function previousResultFiles(dir: string): Promise<ResultTimes> {
   const found: ResultTimes = new Map()
   for (const [path, modifiedMs] of new Map((await readRecord(dir)).map(file => [file.path, file.modifiedMs]))) {
     const full = join(dir, checkRelativePath(path))

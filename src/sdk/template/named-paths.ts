@@ -21,7 +21,7 @@ export function namedPaths(template: CommandTemplate, args: Arguments): readonly
 function masked(value: Value): Value {
   const { text, file } = value
   if (file === undefined) return value
-  return { file, text: text.replaceAll(/[^\w./-]/g, sign => `\0${sign.charCodeAt(0)}_`) }
+  return { file, text: text.replaceAll(/[^\w./-]/g, character => `\0${character.charCodeAt(0)}_`) }
 }
 
 function unmasked(path: string): string {

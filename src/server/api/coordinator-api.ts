@@ -7,18 +7,18 @@ import type { TSchema } from '@sinclair/typebox'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { legacyCoordinatorRoutes } from '../../compat/http/coordinator.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { OWNER, rightEnded } from '../service/people.ts'
+import { OWNER, accessRevokedError } from '../service/people.ts'
 import type { User, Session } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import type { Logger } from '../../util/logger.ts'
-import { PROGRAM_FOLDER } from '../../util/program-files.ts'
-import { describeAll, describeBase, DOCUMENT } from './description.ts'
+import { PACKAGE_ROOT } from '../../util/program-files.ts'
+import { apiDocsRoutes, baseDocsRoutes, OPENAPI_DOCUMENT } from './description.ts'
 import { coordinatorMetrics } from './metrics.ts'
-import { asksForSignature, rateLimits } from './rate-limits.ts'
+import { isSignedUrlRoute, rateLimits } from './rate-limits.ts'
 import { accountRoutes } from './routes/accounts.ts'
 import { blockRoutes } from './routes/blocks.ts'
 import { commandRoutes } from './routes/commands.ts'
-import { type Routes, routesAbout } from './routes/common-schemas.ts'
+import { type Routes, taggedRoutes } from './routes/common-schemas.ts'
 import { contentRoutes } from './routes/content.ts'
 import { dataRoutes } from './routes/data.ts'
 import { imageRoutes } from './routes/images.ts'
@@ -26,17 +26,24 @@ import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
 import { profileRoutes } from './routes/profiles.ts'
 import { ledgerRoutes } from './routes/ledger.ts'
-import { fileLinks, type Signed } from './routes/links.ts'
+import { signedFileUrls, type Signed } from './routes/links.ts'
 import { liveRoutes } from './routes/live.ts'
 import { logRoutes } from './routes/logs.ts'
 import { machineRoutes } from './routes/machines.ts'
 import { mapRoute } from './routes/map.ts'
-import { pageRoutes } from './routes/page.ts'
+import { dashboardRoutes } from './routes/page.ts'
 import { sampleRoutes } from './routes/sample.ts'
-import { type PageAccess, pageSessionRoutes, sessionOf } from './routes/sessions.ts'
+import { type DashboardAccess, dashboardSessionRoutes, sessionOf } from './routes/sessions.ts'
 import { balanceRoute, walletRoutes } from './routes/wallet.ts'
 import { webhookRoutes } from './routes/webhooks.ts'
-import { createServer, credentialOf, isSameToken, needsNoToken, type RemoteAccess, requireOwnName } from './server.ts'
+import {
+  createServer,
+  credentialOf,
+  isSameToken,
+  needsNoToken,
+  type RemoteAccess,
+  requireLocalHostHeader
+} from './server.ts'
 import { tolerantInput, unknownFields } from './tolerant-input.ts'
 import { queueRequests } from './user-queues.ts'
 
@@ -96,37 +103,39 @@ export function createCoordinatorApi(
   server.decorateRequest('ignored', '')
   server.decorateRequest('keyId')
   server.decorateRequest('tokenId')
-  server.register(swagger, { openapi: DOCUMENT })
+  server.register(swagger, { openapi: OPENAPI_DOCUMENT })
   server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
   server.register(rateLimit, rateLimits(service, localToken))
-  server.register(files, { root: join(PROGRAM_FOLDER, 'dist/static/docs'), prefix: '/docs/' })
-  pageRoutes(server, 'coordinator')
-  const page = pageAccess(service)
-  const requireRights = async (request: FastifyRequest): Promise<void> => {
+  server.register(files, { root: join(PACKAGE_ROOT, 'dist/static/docs'), prefix: '/docs/' })
+  dashboardRoutes(server, 'coordinator')
+  const page = dashboardAccess(service)
+  const authorize = async (request: FastifyRequest): Promise<void> => {
     if (needsNoToken(request)) {
       // A signed URL authenticates like a token.
-      if (given === undefined && !asksForSignature(request)) await requireOwnName(request)
+      if (given === undefined && !isSignedUrlRoute(request)) await requireLocalHostHeader(request)
       return
     }
     const session = sessionOf(request, page)
-    if (session !== undefined && given === undefined) await requireOwnName(request)
+    if (session !== undefined && given === undefined) await requireLocalHostHeader(request)
     const { user, keyId, tokenId } =
-      session === undefined ? await whoShows(credentialOf(request), service, localToken) : whoseIs(session, service)
+      session === undefined
+        ? await principalOfCredential(credentialOf(request), service, localToken)
+        : principalOfSession(session, service)
     request.user = user
     request.keyId = keyId
     request.tokenId = tokenId
     if (request.routeOptions.config.isForAdmins === true && request.user.role !== 'admin')
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
   }
-  server.addHook('onRequest', requireRights)
+  server.addHook('onRequest', authorize)
   // Check again: a client can stall its body until after its key is revoked (TOCTOU).
-  server.addHook('preHandler', requireRights)
+  server.addHook('preHandler', authorize)
   // Fail fast; a write would hang until disk space is freed.
   server.addHook('preHandler', async ({ method }) => {
     if (method !== 'GET' && method !== 'HEAD') await service.requireSpace()
   })
   queueRequests(server)
-  endLostRights(server, service, page)
+  abortRevokedRequests(server, service, page)
   server.addHook('preValidation', async request => {
     const { body } = request.routeOptions.schema ?? {}
     // ByteNite clients treat a missing body and an empty one alike.
@@ -139,15 +148,15 @@ export function createCoordinatorApi(
     for (const [base, groups] of Object.entries(ROUTES)) {
       for (const [tag, ...parts] of groups)
         for (const add of parts)
-          routes.register(async scope => add(routesAbout(tag, scope), service), { prefix: `/v1/${base}` })
-      describeBase(routes, base)
+          routes.register(async scope => add(taggedRoutes(tag, scope), service), { prefix: `/v1/${base}` })
+      baseDocsRoutes(routes, base)
     }
-    routes.register(async scope => pageSessionRoutes(routesAbout('account', scope), page), { prefix: '/v1/auth' })
+    routes.register(async scope => dashboardSessionRoutes(taggedRoutes('account', scope), page), { prefix: '/v1/auth' })
     const ownToken = given === undefined ? localToken : undefined
     for (const prefix of ['/v1/computing', '/v1/customer'])
-      routes.register(async scope => mapRoute(routesAbout('jobs', scope), ownToken), { prefix })
+      routes.register(async scope => mapRoute(taggedRoutes('jobs', scope), ownToken), { prefix })
     metricsRoute(routes, service)
-    describeAll(routes)
+    apiDocsRoutes(routes)
   })
   return server
 }
@@ -160,11 +169,11 @@ function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {
   })
 }
 
-function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
+function dashboardAccess({ sessions, people, coordinator }: Service): DashboardAccess {
   return {
     sessions,
     nodeId: coordinator.status().peerId,
-    isStill: ({ userId, keyId }) => people.isStill(people.user(userId), keyId),
+    isStillAuthorized: ({ userId, keyId }) => people.isStillAuthorized(people.user(userId), keyId),
     whoAsks: ({ user, keyId }) => ({ userId: user.id, ...(keyId === undefined ? {} : { keyId }) }),
     userOfKey: apiKey => {
       const { user, keyId } = people.userOfKey({ apiKey })
@@ -174,44 +183,45 @@ function pageAccess({ sessions, people, coordinator }: Service): PageAccess {
 }
 
 /** Interval at which open requests are reauthorized. */
-const LOOK_MS = 2000
+const REAUTHORIZE_MS = 2000
 
 /**
  * Aborts open requests, including those to signed URLs, once their user loses access. Even an idle request holds a
  * slot in the user's queues, so a stolen key could block them long after its revocation.
  */
-function endLostRights(server: FastifyInstance, service: Service, page: PageAccess): void {
+function abortRevokedRequests(server: FastifyInstance, service: Service, page: DashboardAccess): void {
   const { people } = service
-  const links = fileLinks(service)
-  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Asking): void => {
+  const links = signedFileUrls(service)
+  const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Principal): void => {
     const { raw } = reply
     // The client may have disconnected already.
     if (raw.destroyed) return
     const session = sessionOf(request, page)
-    const looking = setInterval(() => {
-      if (people.isStill(user, keyId) && !people.isSignedOut(tokenId) && sessionOf(request, page) === session) return
+    const timer = setInterval(() => {
+      if (people.isStillAuthorized(user, keyId) && !people.isSignedOut(tokenId) && sessionOf(request, page) === session)
+        return
       // An upload would continue for as long as its sender ignores the error response.
       if (raw.headersSent || request.routeOptions.config.isStream === true) raw.destroy()
-      else void reply.header('connection', 'close').send(rightEnded())
-    }, LOOK_MS)
-    raw.once('close', () => clearInterval(looking))
+      else void reply.header('connection', 'close').send(accessRevokedError())
+    }, REAUTHORIZE_MS)
+    raw.once('close', () => clearInterval(timer))
   }
   server.addHook('onRequest', async (request, reply) => {
     if (!needsNoToken(request)) watch(request, reply, request)
   })
   server.addHook('preHandler', async (request, reply) => {
-    if (asksForSignature(request)) watch(request, reply, links.check(request, request.query as Signed))
+    if (isSignedUrlRoute(request)) watch(request, reply, links.check(request, request.query as Signed))
   })
 }
 
-interface Asking {
+interface Principal {
   readonly user: User
   readonly keyId?: string | undefined
   readonly tokenId?: string | undefined
 }
 
 /** A session is valid only as long as the key that created it. */
-function whoseIs({ userId, keyId }: Session, { people }: Service): Asking {
+function principalOfSession({ userId, keyId }: Session, { people }: Service): Principal {
   const user = keyId === undefined ? people.user(userId) : people.userOfKey({ keyId }).user
   if (user.disabled !== true) return { user, keyId }
   throw new NightshiftError('NS_E_UNAUTHORIZED', `${user.id} is disabled`, {
@@ -229,6 +239,6 @@ function requireProxy(server: FastifyInstance, proxy: string): void {
   })
 }
 
-async function whoShows(credential: string, { people }: Service, localToken: string): Promise<Asking> {
+async function principalOfCredential(credential: string, { people }: Service, localToken: string): Promise<Principal> {
   return isSameToken(credential, localToken) ? { user: people.user(OWNER) } : await people.authenticate(credential)
 }

@@ -1,7 +1,7 @@
 import { loadBank } from '../../compat/bank/coordinator.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type CoordinatorOptions, startCoordinator } from '../../node/coordinator-node.ts'
-import { listenOnLastingPort } from '../../node/listen-port.ts'
+import { listenOnStablePort } from '../../node/listen-port.ts'
 import type { Service } from '../service/service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
 import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
@@ -49,7 +49,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
     const api = createCoordinatorApi(node.service, { log, localToken: token })
     const listenAt = async (at: number): Promise<RunningServer> => await listen(api, { port: at, dataDir }, token)
     const { listening: server, taken } =
-      port === undefined ? await listenOnLastingPort(dataDir, listenAt) : { listening: await listenAt(port) }
+      port === undefined ? await listenOnStablePort(dataDir, listenAt) : { listening: await listenAt(port) }
     closers.push(server.close)
     const remote = await listenRemotely(node.service, options)
     if (remote !== undefined) closers.push(remote.close)

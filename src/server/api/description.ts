@@ -2,7 +2,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { VERSION } from '../../util/program-files.ts'
 
 /** Serves the version and the OpenAPI document of one base path. */
-export function describeBase(server: FastifyInstance, base: string): void {
+export function baseDocsRoutes(server: FastifyInstance, base: string): void {
   const open = { schema: { hide: true }, config: { isPublic: true } }
   const [major = 0, minor = 0] = VERSION.split('.').map(Number)
   server.get(`/v1/${base}/info`, open, async () => ({ version: { major, minor, tag: VERSION }, notices: [] }))
@@ -11,7 +11,7 @@ export function describeBase(server: FastifyInstance, base: string): void {
     const paths = Object.entries(document.paths ?? {}).filter(([path]) => path.startsWith(`/v1/${base}/`))
     return { ...document, paths: Object.fromEntries(paths) }
   }
-  server.get(`/v1/${base}/docs/swagger.json`, open, madeOnce(describe))
+  server.get(`/v1/${base}/docs/swagger.json`, open, cachedJson(describe))
   server.get(`/v1/${base}/docs/`, open, async (_, reply) => await reply.redirect('/docs'))
 }
 
@@ -34,19 +34,19 @@ const PAGE = `<!doctype html>
 // Credentials are not persisted: a process that takes over a stopped node's port could read browser storage.
 const PAGE_SCRIPT = `SwaggerUIBundle({ url: '/docs/openapi.json', dom_id: '#page' })`
 
-export function describeAll(server: FastifyInstance): void {
+export function apiDocsRoutes(server: FastifyInstance): void {
   const open = { schema: { hide: true }, config: { isPublic: true } }
   server.get('/docs', open, async (_, reply) => await reply.type('text/html').send(PAGE))
   server.get('/docs/page.js', open, async (_, reply) => await reply.type('text/javascript').send(PAGE_SCRIPT))
   server.get(
     '/docs/openapi.json',
     open,
-    madeOnce(() => server.swagger())
+    cachedJson(() => server.swagger())
   )
 }
 
 /** Caches a constant response, since anonymous clients can request it without limit. */
-function madeOnce(make: () => object): (request: FastifyRequest, reply: FastifyReply) => Promise<FastifyReply> {
+function cachedJson(make: () => object): (request: FastifyRequest, reply: FastifyReply) => Promise<FastifyReply> {
   let answer: Buffer | undefined
   return async (_, reply) => {
     answer ??= Buffer.from(JSON.stringify(make()))
@@ -55,7 +55,7 @@ function madeOnce(make: () => object): (request: FastifyRequest, reply: FastifyR
 }
 
 /** The OpenAPI document, without its paths. */
-export const DOCUMENT = {
+export const OPENAPI_DOCUMENT = {
   openapi: '3.1.0',
   info: {
     title: 'Nightshift',

@@ -33,7 +33,7 @@ export const endpointFile = (dataDir: string): string => join(dataDir, 'api.json
 /** Writes the endpoint file, readable by its owner only. Returns a function that removes it. */
 export async function writeEndpoint(dataDir: string, { url, token, pageUrl }: Endpoint): Promise<() => Promise<void>> {
   const file = endpointFile(dataDir)
-  const text = JSON.stringify({ url, token, pageUrl, pid: process.pid, boot: bootOfMachine(), mark: processMark() })
+  const text = JSON.stringify({ url, token, pageUrl, pid: process.pid, boot: readBootId(), mark: processMark() })
   await replaceFile(file, text)
   return async () => {
     // A newer run of the node may have replaced the file.
@@ -43,7 +43,7 @@ export async function writeEndpoint(dataDir: string, { url, token, pageUrl }: En
 }
 
 /** The only form of URL that a node writes to its endpoint file. */
-const OF_NODE = /^http:\/\/127\.0\.0\.1:\d+$/
+const LOOPBACK_URL = /^http:\/\/127\.0\.0\.1:\d+$/
 
 /**
  * Reads the endpoint from a data directory. Returns undefined if the node never started or has stopped.
@@ -52,7 +52,7 @@ const OF_NODE = /^http:\/\/127\.0\.0\.1:\d+$/
 export async function readEndpoint(dataDir: string): Promise<Endpoint | undefined> {
   const endpoint = await endpointIn(dataDir)
   if (endpoint === undefined) return undefined
-  if (OF_NODE.test(endpoint.url) && !(await isLogin(endpoint))) return endpoint
+  if (LOOPBACK_URL.test(endpoint.url) && !(await isLogin(endpoint))) return endpoint
   // The directory may come from an untrusted archive; the server it names must not be trusted as the user's own.
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${endpointFile(dataDir)} names no node of this machine`, {
     remedy: '--data takes the data directory of a local node; "nightshift login ADDRESS" uses another machine'
@@ -64,7 +64,7 @@ export async function readEndpoint(dataDir: string): Promise<Endpoint | undefine
  * machine's boot id, and without one `hasStopped` would accept any `pid`.
  */
 async function isLogin({ url, pid = 0, boot }: Endpoint): Promise<boolean> {
-  if (pid > 0 && (boot !== undefined || bootOfMachine() === undefined)) return false
+  if (pid > 0 && (boot !== undefined || readBootId() === undefined)) return false
   const login = await readLogin().catch(() => undefined)
   return login !== undefined && new URL(url).port === new URL(login.url).port
 }
@@ -114,7 +114,7 @@ async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
 export function hasStopped({ pid, boot, mark, file, token }: Endpoint): boolean {
   if (pid === undefined) return false
   if (file !== undefined && !tokenIn(file, token)) return true
-  const now = bootOfMachine()
+  const now = readBootId()
   if (boot !== undefined && now !== undefined && boot !== now) return true
   // Another OS user can force PID reuse, even so that this command gets the node's PID.
   if (mark !== undefined) return !isAlive(mark)
@@ -137,7 +137,7 @@ function tokenIn(file: string, token: string): boolean {
 }
 
 /** Undefined if the OS provides no boot id. */
-function bootOfMachine(): string | undefined {
+function readBootId(): string | undefined {
   try {
     return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
   } catch {

@@ -20,11 +20,11 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
 }
 
 /** ByteNite's (gRPC) error codes, by HTTP status. */
-const PUBLISHED_CODES: Readonly<Record<number, number>> = { 400: 3, 401: 16, 403: 7, 404: 5, 413: 11, 429: 8, 500: 13 }
+const GRPC_CODES: Readonly<Record<number, number>> = { 400: 3, 401: 16, 403: 7, 404: 5, 413: 11, 429: 8, 500: 13 }
 
 /** The body of every error response: ByteNite's fields, plus our stable code and remedy in `error`. */
 export function errorBody(error: NightshiftError, status: number): object {
-  return { code: PUBLISHED_CODES[status] ?? 2, message: error.message, details: [], error: errorView(error) }
+  return { code: GRPC_CODES[status] ?? 2, message: error.message, details: [], error: errorView(error) }
 }
 
 export async function sendError(error: NightshiftError, reply: FastifyReply): Promise<void> {
@@ -57,7 +57,7 @@ const CONNECTION_ERRORS: Readonly<Record<string, readonly [status: string, why: 
 const LINGER_MS = 2000
 
 /** Malformed HTTP never reaches Fastify, so the response is written directly to the socket. */
-export function answerBrokenRequest({ code = '' }: Error & { readonly code?: string }, socket: Socket): void {
+export function rejectMalformedRequest({ code = '' }: Error & { readonly code?: string }, socket: Socket): void {
   // A failed or unstarted TLS session cannot carry a response, and would buffer all further input.
   const isOfHttp = code.startsWith('HPE_') || code in CONNECTION_ERRORS
   if (!isOfHttp || socket.destroyed || !socket.writable) {

@@ -3,9 +3,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
 import type { FeedFormat } from './lasting-answer.ts'
-import { Rounds } from './rounds.ts'
-import { jobNews } from './routes/job-shapes.ts'
-import { UntoldJobs } from './untold-jobs.ts'
+import { FeedBroadcaster } from './rounds.ts'
+import { jobUpdateView } from './routes/job-shapes.ts'
+import { PendingJobUpdates } from './untold-jobs.ts'
 
 /** Task messages buffered for a slow reader. */
 const MAX_WAITING = 1000
@@ -15,7 +15,7 @@ const MAX_WAITING_CHARS = 16 * 1024 * 1024
  * Task updates per job and round. The rest follow in later rounds if still running. A job may have hundreds of tasks
  * per second and hundreds of readers.
  */
-const TASKS_A_ROUND = 100
+const MAX_TASKS_PER_ROUND = 100
 
 /** A job or task update, as JSON. */
 interface Message {
@@ -56,22 +56,22 @@ class Backlog {
   readonly #jobs = new Map<string, Message>()
   readonly #tasks = new Map<string, Message>()
   #chars = 0
-  #isLost = false
+  #hasOverflowed = false
 
   get isEmpty(): boolean {
     return this.#chars === 0
   }
 
   add({ messages }: Round): void {
-    this.#isLost ||= this.#chars > MAX_WAITING_CHARS
-    if (this.#isLost) {
+    this.#hasOverflowed ||= this.#chars > MAX_WAITING_CHARS
+    if (this.#hasOverflowed) {
       this.#jobs.clear()
       return
     }
     for (const [key, message] of messages) {
-      const alike = message.event === 'job' ? this.#jobs : this.#tasks
-      this.#drop(alike, key)
-      alike.set(key, message)
+      const bucket = message.event === 'job' ? this.#jobs : this.#tasks
+      this.#drop(bucket, key)
+      bucket.set(key, message)
       this.#chars += message.text.length
     }
     for (const key of this.#tasks.keys()) {
@@ -80,19 +80,19 @@ class Backlog {
     }
   }
 
-  #drop(alike: Map<string, Message>, key: string): void {
-    this.#chars -= alike.get(key)?.text.length ?? 0
-    alike.delete(key)
+  #drop(bucket: Map<string, Message>, key: string): void {
+    this.#chars -= bucket.get(key)?.text.length ?? 0
+    bucket.delete(key)
   }
 
   take(format: FeedFormat): Buffer | undefined {
-    if (this.#isLost) throw new NightshiftError('NS_E_ABORTED', 'the reader of events is too slow for them')
+    if (this.#hasOverflowed) throw new NightshiftError('NS_E_ABORTED', 'the reader of events is too slow for them')
     const taken: Message[] = []
     let chars = 0
-    for (const alike of [this.#jobs, this.#tasks])
-      for (const [key, message] of alike) {
+    for (const bucket of [this.#jobs, this.#tasks])
+      for (const [key, message] of bucket) {
         if (chars > PIECE_CHARS) break
-        this.#drop(alike, key)
+        this.#drop(bucket, key)
         taken.push(message)
         chars += message.text.length
       }
@@ -118,15 +118,15 @@ interface JobReader {
 /** Streams job and task updates to the readers that may see them. */
 export class JobFeed {
   readonly #service: Service
-  readonly #rounds: Rounds<JobReader>
+  readonly #rounds: FeedBroadcaster<JobReader>
   /** last reported task states, by job */
   readonly #tasks = new Map<string, Map<string, RunningTask>>()
-  readonly #untold: UntoldJobs
+  readonly #pending: PendingJobUpdates
 
   constructor(service: Service) {
     this.#service = service
-    this.#untold = new UntoldJobs(service.coordinator.jobs)
-    this.#rounds = new Rounds(service.coordinator.jobs, (changed, readers) => this.#tell(changed, readers))
+    this.#pending = new PendingJobUpdates(service.coordinator.jobs)
+    this.#rounds = new FeedBroadcaster(service.coordinator.jobs, (changed, readers) => this.#publish(changed, readers))
   }
 
   /** Yields updates until the signal aborts. */
@@ -144,13 +144,13 @@ export class JobFeed {
     return this.#rounds.read(reader, signal)
   }
 
-  #tell(ids: readonly string[], readers: readonly JobReader[]): void {
+  #publish(ids: readonly string[], readers: readonly JobReader[]): void {
     const { jobList } = this.#service
     if (readers.length === 0) this.#tasks.clear()
-    const news: (readonly [id: string, messages: Messages])[] = []
-    this.#untold.takeRound(ids, id => {
+    const updates: (readonly [id: string, messages: Messages])[] = []
+    this.#pending.takeRound(ids, id => {
       const messages = this.#messagesOf(id, readers)
-      news.push([id, messages])
+      updates.push([id, messages])
       return messages.reduce((chars, [, { text }]) => chars + text.length, 0)
     })
     const rounds = new Map<string, Round>()
@@ -158,12 +158,12 @@ export class JobFeed {
       const { user } = reader
       const round =
         rounds.get(user.id) ??
-        new Round(new Map(news.flatMap(([id, messages]) => (jobList.isVisible(user, id) ? messages : []))))
+        new Round(new Map(updates.flatMap(([id, messages]) => (jobList.isVisible(user, id) ? messages : []))))
       rounds.set(user.id, round)
       if (round.messages.size === 0) continue
       const { next, backlog } = reader
-      const isPrompt = next === undefined && backlog.isEmpty
-      reader.next = isPrompt && round.isShort ? round : undefined
+      const isCaughtUp = next === undefined && backlog.isEmpty
+      reader.next = isCaughtUp && round.isShort ? round : undefined
       if (next !== undefined) backlog.add(next)
       if (reader.next === undefined) backlog.add(round)
     }
@@ -175,7 +175,7 @@ export class JobFeed {
     if (!jobList.hasStarted(id)) this.#tasks.delete(id)
     const reader = readers.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
     if (reader === undefined) return []
-    return [[id, messageOf('job', jobNews(jobList.get(reader.user, id)))], ...this.#taskMessages(id)]
+    return [[id, messageOf('job', jobUpdateView(jobList.get(reader.user, id)))], ...this.#taskMessages(id)]
   }
 
   #taskMessages(jobId: string): Messages {
@@ -186,16 +186,16 @@ export class JobFeed {
       .filter(([key]) => !now.has(key))
       .map(([key, task]) => [key, { ...task, state: ENDED }] as const)
     const changed = [...now].filter(([key, { state }]) => known.get(key)?.state !== state)
-    const news = [...ended, ...changed]
-    if (news.length > TASKS_A_ROUND) this.#untold.add(jobId)
-    const told = news.slice(0, TASKS_A_ROUND)
-    for (const [key, task] of told) {
+    const updates = [...ended, ...changed]
+    if (updates.length > MAX_TASKS_PER_ROUND) this.#pending.add(jobId)
+    const reported = updates.slice(0, MAX_TASKS_PER_ROUND)
+    for (const [key, task] of reported) {
       if (task.state === ENDED) known.delete(key)
       else known.set(key, task)
     }
     if (known.size === 0) this.#tasks.delete(jobId)
     else this.#tasks.set(jobId, known)
-    return told.map(([key, task]) => [key, messageOf('task', { ...task, jobId })])
+    return reported.map(([key, task]) => [key, messageOf('task', { ...task, jobId })])
   }
 }
 

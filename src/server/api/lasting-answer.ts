@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 
 /** Maximum silence on a streaming response. */
-export const BEAT_MS = 15_000
+export const STREAM_HEARTBEAT_MS = 15_000
 
 /** Server-sent events or NDJSON. `beat` is a heartbeat that readers ignore. */
 const FORMATS = {
@@ -12,7 +12,7 @@ const FORMATS = {
 export type FeedFormat = keyof typeof FORMATS
 
 /** Streams items to the client as they arrive. */
-export async function sendLasting<T>(
+export async function sendStreaming<T>(
   reply: FastifyReply,
   format: FeedFormat,
   items: AsyncIterable<T>,
@@ -20,22 +20,24 @@ export async function sendLasting<T>(
 ): Promise<FastifyReply> {
   const { type, beat } = FORMATS[format]
   // Disable nginx's response buffering.
-  return await reply.headers({ 'content-type': type, 'x-accel-buffering': 'no' }).send(lastingAnswer(items, text, beat))
+  return await reply
+    .headers({ 'content-type': type, 'x-accel-buffering': 'no' })
+    .send(streamingResponse(items, text, beat))
 }
 
 /**
  * Streams items, with a heartbeat at the start and whenever idle. That lets the client detect a dead connection and
  * stops proxies from timing out.
  */
-export function lastingAnswer<T>(
+export function streamingResponse<T>(
   items: AsyncIterable<T>,
   text: (item: T) => string | Uint8Array,
   beat: string
 ): Readable {
-  return Readable.from(withBeats(items, text, beat))
+  return Readable.from(withHeartbeats(items, text, beat))
 }
 
-async function* withBeats<T>(
+async function* withHeartbeats<T>(
   items: AsyncIterable<T>,
   text: (item: T) => string | Uint8Array,
   beat: string
@@ -60,7 +62,7 @@ async function* withBeats<T>(
 async function settlesSoon(promise: Promise<unknown>): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined
   const beat = new Promise<false>(resolve => {
-    timer = setTimeout(resolve, BEAT_MS, false)
+    timer = setTimeout(resolve, STREAM_HEARTBEAT_MS, false)
   })
   try {
     return await Promise.race([promise.then(() => true), beat])

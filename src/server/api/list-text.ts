@@ -6,7 +6,7 @@ const PIECE_CHARS = 64 * 1024
  * and would be held in memory per reader.
  * @param before the other fields, at least one
  */
-export function* listText<T>(
+export function* streamJsonList<T>(
   before: object,
   name: string,
   items: Iterable<T>,

@@ -2,9 +2,9 @@ import type { ChunkWatch } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
-import { jobNews } from './routes/job-shapes.ts'
-import { Rounds } from './rounds.ts'
-import { UntoldJobs } from './untold-jobs.ts'
+import { jobUpdateView } from './routes/job-shapes.ts'
+import { FeedBroadcaster } from './rounds.ts'
+import { PendingJobUpdates } from './untold-jobs.ts'
 
 /** Rounds buffered for a slow reader. Beyond that it is disconnected, and the dashboard reconnects. */
 const MAX_WAITING = 20
@@ -13,7 +13,7 @@ const MAX_WAITING = 20
 const EVENT_CHARS = 64 * 1024
 
 /** A connected dashboard. */
-interface Page {
+interface Subscriber {
   readonly user: User
   /** the job whose chunks it shows */
   readonly job: string | undefined
@@ -29,7 +29,7 @@ interface Page {
 }
 
 /** A delta for existing subscribers, and a snapshot for new ones. */
-interface News {
+interface Update {
   readonly changes: string
   readonly all: () => string
 }
@@ -40,32 +40,35 @@ interface News {
  */
 export class LiveFeed {
   readonly #service: Service
-  readonly #rounds: Rounds<Page>
+  readonly #rounds: FeedBroadcaster<Subscriber>
   /** last published JSON of each machine */
   #machines: ReadonlyMap<string, string> = new Map()
   readonly #chunks = new Map<string, ChunkWatch>()
-  readonly #untold: UntoldJobs
+  readonly #pending: PendingJobUpdates
 
   constructor(service: Service) {
     this.#service = service
-    this.#untold = new UntoldJobs(service.coordinator.jobs)
-    this.#rounds = new Rounds(service.jobList, async (changed, pages) => await this.#tell(changed, pages))
+    this.#pending = new PendingJobUpdates(service.coordinator.jobs)
+    this.#rounds = new FeedBroadcaster(
+      service.jobList,
+      async (changed, subscribers) => await this.#publish(changed, subscribers)
+    )
   }
 
   /** Server-sent events, until the signal aborts. */
   read(user: User, job: string | undefined, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const take = (): Buffer | undefined => {
-      if (page.error !== undefined) throw page.error
-      return page.waiting.shift()
+      if (subscriber.error !== undefined) throw subscriber.error
+      return subscriber.waiting.shift()
     }
-    const page: Page = { user, job, isNew: true, waiting: [], behind: 0, take }
-    return this.#rounds.read(page, signal)
+    const subscriber: Subscriber = { user, job, isNew: true, waiting: [], behind: 0, take }
+    return this.#rounds.read(subscriber, signal)
   }
 
-  async #tell(changed: readonly string[], pages: readonly Page[]): Promise<void> {
-    const chunks = await this.#lookAtChunks(new Set(changed), pages)
-    const machines = this.#lookAtMachines()
-    const jobs = this.#lookAtJobs(changed, pages)
+  async #publish(changed: readonly string[], subscribers: readonly Subscriber[]): Promise<void> {
+    const chunks = await this.#chunkUpdates(new Set(changed), subscribers)
+    const machines = this.#machineUpdates()
+    const jobs = this.#jobUpdates(changed, subscribers)
     const isListNew = changed.some(id => !this.#service.jobList.hasStarted(id))
     const known = new Map<string, readonly Buffer[]>()
     const once = (key: readonly unknown[], make: () => readonly string[]): readonly Buffer[] => {
@@ -74,12 +77,12 @@ export class LiveFeed {
       known.set(name, events)
       return events
     }
-    for (const page of pages) {
-      const { user, job = '', isNew } = page
-      const textOf = (news: News | undefined): string => (isNew ? news?.all() : news?.changes) ?? ''
+    for (const subscriber of subscribers) {
+      const { user, job = '', isNew } = subscriber
+      const textOf = (news: Update | undefined): string => (isNew ? news?.all() : news?.changes) ?? ''
       // Clients choose job ids, so a deleted draft's id may now belong to another user.
       const maySeeChunks = chunks.has(job) && this.#service.jobList.isVisible(user, job)
-      tellPage(page, [
+      enqueueEvents(subscriber, [
         // Carries no id: the removed job may have been another user's.
         ...once(['lists'], () => [eventText('lists', isListNew ? 'true' : '')]),
         ...once(['jobs', user.id], () => jobs(user)),
@@ -91,12 +94,12 @@ export class LiveFeed {
   }
 
   /** Returns a builder of events for the jobs visible to a user: the changed ones, or those in `ids`. */
-  #lookAtJobs(
+  #jobUpdates(
     changed: readonly string[],
-    pages: readonly Page[]
+    subscribers: readonly Subscriber[]
   ): (user: User, ids?: readonly string[]) => readonly string[] {
     const { jobList } = this.#service
-    const known = this.#dueJobs(changed, pages)
+    const known = this.#dueJobs(changed, subscribers)
     const due = [...known.keys()]
     return (user, ids = due) => {
       const events: string[] = []
@@ -109,7 +112,7 @@ export class LiveFeed {
       }
       for (const id of ids) {
         if (!jobList.hasStarted(id) || !jobList.isVisible(user, id)) continue
-        const text = known.get(id) ?? JSON.stringify(jobNews(jobList.get(user, id)))
+        const text = known.get(id) ?? JSON.stringify(jobUpdateView(jobList.get(user, id)))
         known.set(id, text)
         jobs.push(text)
         chars += text.length
@@ -121,20 +124,20 @@ export class LiveFeed {
   }
 
   /** Updates of the changed jobs that fit into this round, by id. */
-  #dueJobs(changed: readonly string[], pages: readonly Page[]): Map<string, string> {
+  #dueJobs(changed: readonly string[], subscribers: readonly Subscriber[]): Map<string, string> {
     const { jobList } = this.#service
     const due = new Map<string, string>()
-    this.#untold.takeRound(changed, id => {
-      const page = pages.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
-      if (page === undefined) return 0
-      const text = JSON.stringify(jobNews(jobList.get(page.user, id)))
+    this.#pending.takeRound(changed, id => {
+      const subscriber = subscribers.find(({ user }) => jobList.hasStarted(id) && jobList.isVisible(user, id))
+      if (subscriber === undefined) return 0
+      const text = JSON.stringify(jobUpdateView(jobList.get(subscriber.user, id)))
       due.set(id, text)
       return text.length
     })
     return due
   }
 
-  #lookAtMachines(): News {
+  #machineUpdates(): Update {
     const before = this.#machines
     this.#machines = new Map(this.#service.coordinator.workers().map(view => [view.peer, JSON.stringify(view)]))
     const changed = [...this.#machines].filter(([peer, text]) => before.get(peer) !== text)
@@ -148,37 +151,40 @@ export class LiveFeed {
   }
 
   /** Chunk updates for every job that is open in a dashboard. */
-  async #lookAtChunks(changed: ReadonlySet<string>, pages: readonly Page[]): Promise<ReadonlyMap<string, News>> {
+  async #chunkUpdates(
+    changed: ReadonlySet<string>,
+    subscribers: readonly Subscriber[]
+  ): Promise<ReadonlyMap<string, Update>> {
     const { jobs } = this.#service.coordinator
-    const opened = new Set(pages.flatMap(({ job }) => (job !== undefined && jobs.has(job) ? job : [])))
+    const opened = new Set(subscribers.flatMap(({ job }) => (job !== undefined && jobs.has(job) ? job : [])))
     for (const job of this.#chunks.keys()) if (!opened.has(job)) this.#chunks.delete(job)
-    const news = new Map<string, News>()
+    const news = new Map<string, Update>()
     for (const job of opened) {
       try {
         const known = this.#chunks.get(job)
         const watch = known ?? jobs.watchChunks(job)
         this.#chunks.set(job, watch)
-        const changes = known === undefined || changed.has(job) ? await watch.look() : []
+        const changes = known === undefined || changed.has(job) ? await watch.poll() : []
         const all = (): string => JSON.stringify({ job, all: Buffer.from(watch.steps).toString('base64') })
         const some = changes?.length === 0 ? '' : JSON.stringify({ job, changes })
         news.set(job, { all, changes: changes === undefined ? all() : some })
       } catch (error) {
         // The job may have been removed. Fail only its subscribers.
         this.#chunks.delete(job)
-        for (const page of pages) if (page.job === job) page.error = error
+        for (const subscriber of subscribers) if (subscriber.job === job) subscriber.error = error
       }
     }
     return news
   }
 }
 
-function tellPage(page: Page, events: readonly Buffer[]): void {
-  page.isNew = false
-  page.behind = page.waiting.length === 0 ? 0 : page.behind + 1
-  if (page.behind > MAX_WAITING)
-    page.error ??= new NightshiftError('NS_E_ABORTED', 'the reader of live events is too slow for them')
-  if (page.error === undefined) page.waiting.push(...events)
-  else page.waiting.length = 0
+function enqueueEvents(subscriber: Subscriber, events: readonly Buffer[]): void {
+  subscriber.isNew = false
+  subscriber.behind = subscriber.waiting.length === 0 ? 0 : subscriber.behind + 1
+  if (subscriber.behind > MAX_WAITING)
+    subscriber.error ??= new NightshiftError('NS_E_ABORTED', 'the reader of live events is too slow for them')
+  if (subscriber.error === undefined) subscriber.waiting.push(...events)
+  else subscriber.waiting.length = 0
 }
 
 const eventText = (event: string, data: string): string => (data === '' ? '' : `event: ${event}\ndata: ${data}\n\n`)

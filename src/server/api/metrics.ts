@@ -3,24 +3,25 @@ import type { CoordinatorAccess } from '../../coordinator/access/coordinator-acc
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
 import type { Logger } from '../../util/logger.ts'
-import { createServer, listenAtHost, requireOwnName } from './server.ts'
+import { createServer, listenAtHost, requireLocalHostHeader } from './server.ts'
 
-let ofProcess: Registry | undefined
+let processRegistry: Registry | undefined
 
 /** Process metrics. Collection cannot be stopped, so all nodes in the process share one registry. */
 export function processMetrics(): Registry {
-  if (ofProcess === undefined) collectDefaultMetrics({ register: (ofProcess = new Registry()), prefix: 'nightshift_' })
-  return ofProcess
+  if (processRegistry === undefined)
+    collectDefaultMetrics({ register: (processRegistry = new Registry()), prefix: 'nightshift_' })
+  return processRegistry
 }
 
 /** One value, or one for each label. */
-type Figure = number | Iterable<readonly [label: string, value: number]>
-type AddFigure = (name: string, help: string, read: () => Figure, label?: string) => void
+type GaugeValue = number | Iterable<readonly [label: string, value: number]>
+type AddGauge = (name: string, help: string, read: () => GaugeValue, label?: string) => void
 
 const registries = new WeakMap<object, Registry>()
 
 /** A node's Prometheus registry, including process metrics. Values are read at scrape time. */
-function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: AddFigure) => void): Registry {
+function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: AddGauge) => void): Registry {
   const known = registries.get(node)
   if (known !== undefined) return known
   const registry = Registry.merge([processMetrics()])
@@ -31,11 +32,11 @@ function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: A
       labelNames: label === undefined ? [] : [label],
       registers: [],
       collect() {
-        const figure = read()
-        if (typeof figure === 'number') this.set(figure)
+        const reading = read()
+        if (typeof reading === 'number') this.set(reading)
         else {
           this.reset()
-          for (const [of, value] of figure) this.set({ [label ?? '']: of }, value)
+          for (const [of, value] of reading) this.set({ [label ?? '']: of }, value)
         }
       }
     })
@@ -85,7 +86,7 @@ export function workerMetrics(node: WorkerNode): Registry {
     add('other_load_percent', 'CPU use of other programs', () => status().seen.otherLoad)
     add('control_frames', 'control frames in and out since it was started', () => node.frames())
     add('traffic_bytes', 'bytes in and out within the days of the quota', () => status().seen.trafficBytes)
-    const suspended = (): Figure => {
+    const suspended = (): GaugeValue => {
       const { reason, state } = status()
       return reason !== undefined && state !== 'reduced' ? [[reason.code, 1]] : []
     }
@@ -106,7 +107,7 @@ export async function serveMetrics(
   log: Logger
 ): Promise<() => Promise<void>> {
   const server = createServer('metrics page', log)
-  server.addHook('onRequest', requireOwnName)
+  server.addHook('onRequest', requireLocalHostHeader)
   server.get(
     '/metrics',
     async (_, reply) => await reply.header('content-type', registry.contentType).send(await registry.metrics())

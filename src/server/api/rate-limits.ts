@@ -4,11 +4,11 @@ import type { FastifyRequest } from 'fastify'
 import { LIMITS } from '../../model/limits.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
-import { fileLinks, type Signed } from './routes/links.ts'
-import { credentialOf, isOpenFile, isSameToken } from './server.ts'
+import { signedFileUrls, type Signed } from './routes/links.ts'
+import { credentialOf, isPublicAsset, isSameToken } from './server.ts'
 
 /** Per user. Requests with the local token are exempt. */
-const REQUESTS_A_MINUTE = LIMITS.requestsPerMinute
+const REQUESTS_PER_MINUTE = LIMITS.requestsPerMinute
 /** A proxy may forward arbitrary text as the client address. */
 const ADDRESS_CHARS = 64
 
@@ -17,14 +17,14 @@ const ADDRESS_CHARS = 64
  * signed URL get their own bucket, which anonymous traffic cannot exhaust.
  */
 export function rateLimits(service: Service, localToken: string): RateLimitPluginOptions {
-  const links = fileLinks(service)
+  const links = signedFileUrls(service)
   /** Identifies the user of a public route. The request has not been validated yet. */
-  const whoseIs = (request: FastifyRequest): string => {
+  const identifyUser = (request: FastifyRequest): string => {
     const { link, apiKey } = (request.body ?? {}) as { readonly link?: unknown; readonly apiKey?: unknown }
     try {
       if (typeof link === 'string') return service.sessions.userOfLink(link) ?? ''
       if (typeof apiKey === 'string') return service.people.userOfKey({ apiKey }).user.id
-      if (!asksForSignature(request)) return ''
+      if (!isSignedUrlRoute(request)) return ''
       const signed = request.query as Signed
       links.check(request, signed)
       return signed.by
@@ -36,11 +36,12 @@ export function rateLimits(service: Service, localToken: string): RateLimitPlugi
   return {
     global: true,
     hook: 'preValidation',
-    max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : REQUESTS_A_MINUTE),
+    max: request => (userOf(request) === undefined ? LIMITS.anonymousRequestsPerMinute : REQUESTS_PER_MINUTE),
     timeWindow: '1 minute',
     // User ids contain no spaces, so keys cannot collide. Cloned, as a sliced string retains the whole header.
-    keyGenerator: request => userOf(request)?.id ?? structuredClone(`${whoseIs(request)} at ${addressOf(request)}`),
-    allowList: request => isOpenFile(request.url) || isSameToken(credentialOf(request), localToken)
+    keyGenerator: request =>
+      userOf(request)?.id ?? structuredClone(`${identifyUser(request)} at ${addressOf(request)}`),
+    allowList: request => isPublicAsset(request.url) || isSameToken(credentialOf(request), localToken)
   }
 }
 
@@ -48,5 +49,5 @@ const userOf = ({ user }: Partial<FastifyRequest>): User | undefined => user
 /** `ip` is undefined once the connection has closed. */
 const addressOf = ({ ip = '' }: Partial<FastifyRequest>): string => ip.slice(0, ADDRESS_CHARS)
 
-export const asksForSignature = ({ routeOptions: { schema } }: FastifyRequest): boolean =>
+export const isSignedUrlRoute = ({ routeOptions: { schema } }: FastifyRequest): boolean =>
   (schema?.querystring as TObject | undefined)?.required?.includes('signature') === true

@@ -6,17 +6,17 @@ import { Server as TlsServer, type TLSSocket } from 'node:tls'
 const TURN_MS = 10
 
 /** Returns false to signal backpressure. */
-type HandOn = () => boolean
+type Deliver = () => boolean
 
-class Turns {
-  readonly #line: HandOn[] = []
+class ReadScheduler {
+  readonly #queue: Deliver[] = []
   /** time used in this turn; undefined before its first read */
   #spentMs: number | undefined
 
   /** Delivers data now, or in a later turn if the budget is spent. */
-  take(handOn: HandOn): boolean {
-    if (this.#hasTime()) return this.#spend(handOn)
-    this.#line.push(handOn)
+  take(handOff: Deliver): boolean {
+    if (this.#hasTime()) return this.#spend(handOff)
+    this.#queue.push(handOff)
     return false
   }
 
@@ -24,45 +24,45 @@ class Turns {
     return (this.#spentMs ?? 0) < TURN_MS
   }
 
-  #spend(handOn: HandOn): boolean {
+  #spend(handOff: Deliver): boolean {
     if (this.#spentMs === undefined) setImmediate(() => this.#beginNext())
     const start = performance.now()
-    const hasRoom = handOn()
+    const hasCapacity = handOff()
     this.#spentMs = (this.#spentMs ?? 0) + performance.now() - start
-    return hasRoom
+    return hasCapacity
   }
 
   #beginNext(): void {
     this.#spentMs = undefined
     while (this.#hasTime()) {
-      const handOn = this.#line.shift()
-      if (handOn === undefined) return
-      this.#spend(handOn)
+      const handOff = this.#queue.shift()
+      if (handOff === undefined) return
+      this.#spend(handOff)
     }
   }
 }
 
-const turns = new Turns()
-const inTurns = new WeakSet<Socket>()
+const scheduler = new ReadScheduler()
+const timeSliced = new WeakSet<Socket>()
 
 /**
  * Time-slices reads from this socket. Node reads up to 2 MB per socket without yielding. As one-byte HTTP chunks or
  * TLS key updates that takes half a second, so an attacker could block the event loop for minutes. Plaintext
  * connections are sliced only when needed, because it adds overhead.
  */
-export function readInTurns(socket: Socket): void {
-  if (inTurns.has(socket) || socket.destroyed) return
-  inTurns.add(socket)
+export function timeSliceReads(socket: Socket): void {
+  if (timeSliced.has(socket) || socket.destroyed) return
+  timeSliced.add(socket)
   const push = socket.push.bind(socket)
   /** Returning false stops reads, but TLS still delivers what it has buffered. */
   const waiting: (Buffer | null)[] = []
-  const handOn = (): boolean => {
-    let hasRoom = false
+  const handOff = (): boolean => {
+    let hasCapacity = false
     // A closed socket's parser may already have been reused for another.
-    for (const piece of waiting.splice(0)) hasRoom = !socket.destroyed && push(piece)
-    return hasRoom
+    for (const piece of waiting.splice(0)) hasCapacity = !socket.destroyed && push(piece)
+    return hasCapacity
   }
-  socket.push = (piece: Buffer | null) => waiting.push(piece) === 1 && turns.take(handOn)
+  socket.push = (piece: Buffer | null) => waiting.push(piece) === 1 && scheduler.take(handOff)
   // Without a data listener, the HTTP parser bypasses the stream.
   socket.on('data', () => undefined)
   // The parser may have paused the socket without the stream knowing.
@@ -73,21 +73,21 @@ export function readInTurns(socket: Socket): void {
  * Time-slices reads on all TLS connections: it cannot be enabled mid-connection, and an attacker may share a user's
  * address. TLS reads a socket natively, bypassing JavaScript, so the socket is wrapped in a plain stream.
  */
-export function encryptInTurns(server: Server): void {
+export function timeSliceTlsReads(server: Server): void {
   if (!(server instanceof TlsServer)) return
   const [encrypt] = server.listeners('connection') as [(this: TlsServer, stream: Duplex) => void]
   server.off('connection', encrypt)
   server.on('connection', (tcp: Socket) => encrypt.call(server, new TcpStream(tcp)))
   server.prependListener('secureConnection', (socket: TLSSocket) => {
     // Node exposes the underlying stream only through this internal.
-    const tcp = (socket as unknown as Encrypting)._handle._parentWrap.stream?.tcp
-    if (tcp !== undefined) for (const name of ENDS) Object.defineProperty(socket, name, { value: tcp[name] })
+    const tcp = (socket as unknown as TlsInternals)._handle._parentWrap.stream?.tcp
+    if (tcp !== undefined) for (const name of ADDRESS_FIELDS) Object.defineProperty(socket, name, { value: tcp[name] })
   })
 }
 
-const ENDS = ['remoteAddress', 'remotePort', 'localAddress', 'localPort'] as const
+const ADDRESS_FIELDS = ['remoteAddress', 'remotePort', 'localAddress', 'localPort'] as const
 
-interface Encrypting {
+interface TlsInternals {
   readonly _handle: { readonly _parentWrap: { readonly stream?: TcpStream } }
 }
 
@@ -99,7 +99,7 @@ class TcpStream extends Duplex {
     super({ allowHalfOpen: false, readableHighWaterMark: 0 })
     this.tcp = tcp
     tcp.allowHalfOpen = true
-    readInTurns(tcp)
+    timeSliceReads(tcp)
     tcp.on('data', (piece: Buffer) => {
       this.push(piece)
       if (this.isPaused()) tcp.pause()

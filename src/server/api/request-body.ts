@@ -4,8 +4,8 @@ import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { decodeText } from '../../util/decode-text.ts'
-import { MOST_LEVELS, MOST_NAME_LENGTH } from '../../util/json-memory.ts'
-import { readInTurns } from './read-turns.ts'
+import { MAX_JSON_DEPTH, MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
+import { timeSliceReads } from './read-turns.ts'
 
 /** Small buffered body fragments are coalesced up to this size. */
 const JOINED_BYTES = 4096
@@ -14,13 +14,13 @@ const JOINED_BYTES = 4096
  * A request that coalesces its unread body. A client can send single bytes, and each buffered fragment has 300 bytes
  * of overhead.
  */
-export class JoiningRequest extends IncomingMessage {
+export class CoalescingRequest extends IncomingMessage {
   #joined = Buffer.alloc(0)
   #used = 0
 
   override push(piece: Uint8Array | null): boolean {
     const mayWait = piece !== null && piece.length < JOINED_BYTES && this.readableLength > 0
-    if (!mayWait || this.#used + piece.length > JOINED_BYTES) this.#handOn()
+    if (!mayWait || this.#used + piece.length > JOINED_BYTES) this.#flush()
     if (!mayWait) return super.push(piece)
     if (this.#used === 0) this.#joined = Buffer.alloc(JOINED_BYTES)
     this.#joined.set(piece, this.#used)
@@ -29,11 +29,11 @@ export class JoiningRequest extends IncomingMessage {
   }
 
   override read(size?: number): unknown {
-    this.#handOn()
+    this.#flush()
     return super.read(size)
   }
 
-  #handOn(): void {
+  #flush(): void {
     if (this.#used === 0) return
     const bytes = this.#joined.subarray(0, this.#used)
     this.#used = 0
@@ -41,53 +41,53 @@ export class JoiningRequest extends IncomingMessage {
   }
 }
 
-const BODY_VALUES = 500_000
+const MAX_BODY_VALUES = 500_000
 /** Objects are copied many times; one with 500,000 keys would take seconds. */
-const OBJECT_NAMES = 20_000
+const MAX_OBJECT_KEYS = 20_000
 
 /**
  * Replaces Fastify's body parsers, which buffer one-byte fragments individually and do not limit the number of arrays
  * and objects. Parsed, those take 40 times their size.
  */
-export function readBodies(server: FastifyInstance): void {
+export function addBodyParsers(server: FastifyInstance): void {
   const parse = server.getDefaultJsonParser('error', 'error')
   server.addContentTypeParser('text/plain', textOf)
   server.addContentTypeParser('application/json', async (request: FastifyRequest, payload: IncomingMessage) => {
     const text = await textOf(request, payload)
-    const names = requireFewValues(text)
+    const names = checkJsonLimits(text)
     const body = await new Promise((resolve, reject) => {
       void parse(request, text, (error, parsed) => (error === null ? resolve(parsed) : reject(error)))
     })
-    if (namesIn(body) === names) return body
+    if (countKeys(body) === names) return body
     // V8 allocates for every occurrence of a key but `memoryOf` counts one, so megabytes would escape the quota.
     throw new NightshiftError('NS_E_USAGE', 'the request body has a duplicate key', { remedy: 'send each field once' })
   })
 }
 
 /** Counts object keys recursively. */
-function namesIn(value: unknown): number {
+function countKeys(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0
   const parts = Object.values(value)
-  return parts.reduce<number>((sum, part) => sum + namesIn(part), Array.isArray(value) ? 0 : parts.length)
+  return parts.reduce<number>((sum, part) => sum + countKeys(part), Array.isArray(value) ? 0 : parts.length)
 }
 
 async function textOf({ headers, routeOptions }: FastifyRequest, payload: IncomingMessage): Promise<string> {
-  const most = routeOptions.bodyLimit
+  const maxBytes = routeOptions.bodyLimit
   const body = new ByteQueue()
   await new Promise<void>((resolve, reject) => {
     const take = (piece: Uint8Array): void => {
       body.append(piece)
-      if (body.length > most) refuse()
+      if (body.length > maxBytes) refuse()
     }
     // Discard the rest of the body, so that the client still receives the error.
     const refuse = (): void => {
       payload.off('data', take).resume()
-      if (payload.socket instanceof Socket) readInTurns(payload.socket)
+      if (payload.socket instanceof Socket) timeSliceReads(payload.socket)
       reject(new NightshiftError('NS_E_TOO_LARGE', 'the request body is too large'))
     }
     payload.once('end', resolve)
     payload.once('error', () => reject(new NightshiftError('NS_E_ABORTED', 'the request was aborted')))
-    if (Number(headers['content-length'] ?? 0) > most) refuse()
+    if (Number(headers['content-length'] ?? 0) > maxBytes) refuse()
     else payload.on('data', take)
   })
   return decodeText(body.takeAll(), 'the request body', 'NS_E_USAGE')
@@ -95,49 +95,49 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
 
 const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x5c, 0x7b, 0x7d]
 /** The bit that distinguishes `{}` from `[]` in ASCII. */
-const OF_OBJECTS = 0x20
+const BRACE_BIT = 0x20
 
 /**
  * Rejects JSON that is too complex to parse and validate quickly.
  * @returns the number of keys in the text, including duplicates
  */
-function requireFewValues(json: string): number {
+function checkJsonLimits(json: string): number {
   let [values, levels, textLength, allNames] = [1, 0, 0, 0]
   /** key count of the open object at each depth */
   const names: number[] = []
   for (let at = 0; at < json.length; at++) {
     const char = json.charCodeAt(at)
-    if (char === COLON && textLength > MOST_NAME_LENGTH)
+    if (char === COLON && textLength > MAX_JSON_KEY_LENGTH)
       throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has a key that is too long', {
-        remedy: `use keys of at most ${MOST_NAME_LENGTH} characters`
+        remedy: `use keys of at most ${MAX_JSON_KEY_LENGTH} characters`
       })
     if (char === QUOTE) {
-      textLength = endOfText(json, at) - at - 1
+      textLength = endOfString(json, at) - at - 1
       at += textLength + 1
     } else if (char === COLON) {
       allNames++
-      if ((names[levels] = (names[levels] ?? 0) + 1) > OBJECT_NAMES)
+      if ((names[levels] = (names[levels] ?? 0) + 1) > MAX_OBJECT_KEYS)
         throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many keys', {
-          remedy: `send at most ${OBJECT_NAMES} in one object, and long tables as a file`
+          remedy: `send at most ${MAX_OBJECT_KEYS} in one object, and long tables as a file`
         })
     } else if (char === COMMA) values++
-    else if ((char | OF_OBJECTS) === CLOSING) levels--
-    else if ((char | OF_OBJECTS) === OPENING) {
+    else if ((char | BRACE_BIT) === CLOSING) levels--
+    else if ((char | BRACE_BIT) === OPENING) {
       values++
       names[++levels] = 0
     }
     // Invalid JSON; the parser stops here too.
     if (levels < 0) break
-    if (values <= BODY_VALUES && levels <= MOST_LEVELS) continue
+    if (values <= MAX_BODY_VALUES && levels <= MAX_JSON_DEPTH) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
-      remedy: `send at most ${BODY_VALUES} values, on ${MOST_LEVELS} levels`
+      remedy: `send at most ${MAX_BODY_VALUES} values, on ${MAX_JSON_DEPTH} levels`
     })
   }
   return allNames
 }
 
 /** Index of the quote that closes the string opened at `start`. */
-function endOfText(json: string, start: number): number {
+function endOfString(json: string, start: number): number {
   for (let end = json.indexOf('"', start + 1); end !== -1; end = json.indexOf('"', end + 1)) {
     let before = end
     while (json.charCodeAt(before - 1) === BACKSLASH) before--

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 /** Interval between rounds. Each reader adds 1 ms, which bounds the cost of many readers. */
 const ROUND_MS = 500
 /** Minimum interval, used when a new reader is waiting. */
-const HASTE_MS = 100
+const MIN_ROUND_MS = 100
 
 export interface Reader {
   /** returns the updates since the last call */
@@ -13,13 +13,13 @@ export interface Reader {
 }
 
 /** Prepares a round's updates for the readers. Called once more after the last reader leaves. */
-type Tell<R> = (changed: readonly string[], readers: readonly R[]) => Promise<void> | void
+type Publish<R> = (changed: readonly string[], readers: readonly R[]) => Promise<void> | void
 
 interface Changes {
   readonly onChange: (listener: (id: string) => void) => () => void
 }
 
-interface Seat {
+interface Subscription {
   wake: () => void
   /** why the feed ended */
   error?: unknown
@@ -29,38 +29,38 @@ interface Seat {
  * Batches job changes into rounds and wakes the readers, which share each round's cost. Subscribes to the coordinator
  * only while there are readers.
  */
-export class Rounds<R extends Reader> {
+export class FeedBroadcaster<R extends Reader> {
   readonly #jobs: Changes
-  readonly #tell: Tell<R>
-  readonly #seats = new Map<R, Seat>()
+  readonly #publish: Publish<R>
+  readonly #subscriptions = new Map<R, Subscription>()
   #isListening = false
   #pause = new AbortController()
 
-  constructor(jobs: Changes, tell: Tell<R>) {
+  constructor(jobs: Changes, publish: Publish<R>) {
     this.#jobs = jobs
-    this.#tell = tell
+    this.#publish = publish
   }
 
   /** Yields updates until the signal aborts. */
   async *read(reader: R, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const seat: Seat = { wake: () => undefined }
-    signal.addEventListener('abort', () => seat.wake())
-    this.#seats.set(reader, seat)
+    const subscription: Subscription = { wake: () => undefined }
+    signal.addEventListener('abort', () => subscription.wake())
+    this.#subscriptions.set(reader, subscription)
     if (reader.isNew === true) this.#pause.abort()
     if (!this.#isListening) void this.#listen()
     try {
       while (!signal.aborted) {
-        if (seat.error !== undefined) throw seat.error
-        const news = reader.take()
-        if (news !== undefined) yield news
+        if (subscription.error !== undefined) throw subscription.error
+        const update = reader.take()
+        if (update !== undefined) yield update
         else
           await new Promise<void>(resolve => {
-            seat.wake = resolve
+            subscription.wake = resolve
           })
       }
     } finally {
-      this.#seats.delete(reader)
-      if (this.#seats.size === 0) this.#pause.abort()
+      this.#subscriptions.delete(reader)
+      if (this.#subscriptions.size === 0) this.#pause.abort()
     }
   }
 
@@ -73,18 +73,18 @@ export class Rounds<R extends Reader> {
         this.#pause = new AbortController()
         const ids = [...changed]
         changed.clear()
-        await this.#tell(ids, [...this.#seats.keys()])
-        for (const seat of this.#seats.values()) seat.wake()
-        if (this.#seats.size === 0) return
-        await delay(HASTE_MS)
-        await delay(ROUND_MS - HASTE_MS + this.#seats.size, undefined, { signal: this.#pause.signal }).catch(
-          () => undefined
-        )
+        await this.#publish(ids, [...this.#subscriptions.keys()])
+        for (const subscription of this.#subscriptions.values()) subscription.wake()
+        if (this.#subscriptions.size === 0) return
+        await delay(MIN_ROUND_MS)
+        await delay(ROUND_MS - MIN_ROUND_MS + this.#subscriptions.size, undefined, {
+          signal: this.#pause.signal
+        }).catch(() => undefined)
       }
     } catch (error) {
-      for (const seat of this.#seats.values()) {
-        seat.error = error
-        seat.wake()
+      for (const subscription of this.#subscriptions.values()) {
+        subscription.error = error
+        subscription.wake()
       }
     } finally {
       stop()

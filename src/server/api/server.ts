@@ -12,34 +12,34 @@ import type { Logger } from '../../util/logger.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 import { ConnectionLimit } from './connection-limit.ts'
 import { writeEndpoint } from './endpoint.ts'
-import { encryptInTurns } from './read-turns.ts'
-import { isTyped, sendPage } from './routes/page.ts'
-import { type PageAccess, sessionOf } from './routes/sessions.ts'
+import { timeSliceTlsReads } from './read-turns.ts'
+import { isBrowserNavigation, sendDashboard } from './routes/page.ts'
+import { type DashboardAccess, sessionOf } from './routes/sessions.ts'
 import {
-  answerInOrder,
-  CountedAnswer,
-  endSilent,
-  endSilentBody,
-  endWithHead,
-  requireFewHeaders,
+  serializePipelined,
+  CountedResponse,
+  closeIdleSocket,
+  setBodyTimeout,
+  discardHeadPayload,
+  limitHeaderCount,
   requireHost
 } from './request-limits.ts'
-import { JoiningRequest, readBodies } from './request-body.ts'
-import { answerBrokenRequest, errorBody, fromHttp, sendError } from './errors.ts'
+import { CoalescingRequest, addBodyParsers } from './request-body.ts'
+import { rejectMalformedRequest, errorBody, fromHttp, sendError } from './errors.ts'
 
 /** Default JSON body limit. Routes that take file lists or content set their own. */
 const BODY_BYTES = LIMITS.bodyBytes
 /** Body limit for streaming routes: a user may have hundreds open, each retaining its body. */
 export const SHORT_BODY_BYTES = 16 * 1024
-const STRANGERS_BODY_BYTES = LIMITS.anonymousBodyBytes
+const ANONYMOUS_BODY_BYTES = LIMITS.anonymousBodyBytes
 const HEADERS_MS = 10_000
 const HTTP_OPTIONS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: HEADERS_MS / 2,
   // `requireHost` checks this instead, with a useful message.
   requireHostHeader: false,
-  IncomingMessage: JoiningRequest,
-  ServerResponse: CountedAnswer
+  IncomingMessage: CoalescingRequest,
+  ServerResponse: CountedResponse
 }
 
 /**
@@ -75,7 +75,7 @@ export async function listen(
   token: string
 ): Promise<RunningServer> {
   const url = await server.listen({ host: '127.0.0.1', port })
-  const page = port === 0 ? undefined : await openPagePort(server)
+  const page = port === 0 ? undefined : await openDashboardPort(server)
   const removeEndpoint = await writeEndpoint(dataDir, { url, token, pageUrl: page?.url })
   return {
     url,
@@ -91,7 +91,7 @@ export async function listen(
  * Opens an ephemeral port for the dashboard. An open tab keeps polling a stopped node's port. Another OS user could
  * listen there, keep the connection or poison the cache, and capture the next sign-in link for that port.
  */
-async function openPagePort({ server }: FastifyInstance): Promise<{ readonly url: string; close: () => void }> {
+async function openDashboardPort({ server }: FastifyInstance): Promise<{ readonly url: string; close: () => void }> {
   const port = createPort({ allowHalfOpen: true, noDelay: true }, socket => server.emit('connection', socket))
   await once(port.unref().listen(0, '127.0.0.1'), 'listening')
   return { url: `http://127.0.0.1:${(port.address() as AddressInfo).port}`, close: () => void port.close() }
@@ -104,7 +104,7 @@ export const listenAtHost = async (server: FastifyInstance, host: string, port: 
 /** Creates a server with request limits and uniform errors. It has no routes and is not listening. */
 export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAccess = {}): FastifyInstance {
   const server = fastify({
-    bodyLimit: STRANGERS_BODY_BYTES,
+    bodyLimit: ANONYMOUS_BODY_BYTES,
     forceCloseConnections: true,
     http: HTTP_OPTIONS,
     // Route schemas limit ids to 256 characters, each up to two UTF-16 code units.
@@ -120,39 +120,39 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
         { remedy: 'fix these fields and retry' }
       ),
     frameworkErrors: (error, _request, reply) => void sendError(fromHttp(error), reply),
-    clientErrorHandler: answerBrokenRequest
+    clientErrorHandler: rejectMalformedRequest
   }) as unknown as FastifyInstance
   server.setValidatorCompiler(validatorCompiler(role))
   // Responses already match their schemas; a schema serializer would only drop unlisted fields.
   server.setSerializerCompiler(() => data => JSON.stringify(data))
-  encryptInTurns(server.server)
+  timeSliceTlsReads(server.server)
   const connections = new ConnectionLimit(server.server)
-  server.server.on('timeout', endSilent)
-  server.addHook('preClose', async () => connections.endStrangers())
-  server.addHook('onRequest', answerInOrder)
-  server.addHook('onRequest', async ({ raw }) => connections.know(raw.socket, undefined))
-  server.addHook('onRequest', endSilentBody)
+  server.server.on('timeout', closeIdleSocket)
+  server.addHook('preClose', async () => connections.closeAnonymous())
+  server.addHook('onRequest', serializePipelined)
+  server.addHook('onRequest', async ({ raw }) => connections.attribute(raw.socket, undefined))
+  server.addHook('onRequest', setBodyTimeout)
   // A caching proxy would otherwise serve one user's response to others.
   server.addHook('onRequest', async ({ url }, reply) => {
-    if (!isOpenFile(url)) void reply.header('cache-control', 'no-store')
+    if (!isPublicAsset(url)) void reply.header('cache-control', 'no-store')
   })
-  server.addHook('onRequest', requireFewHeaders)
+  server.addHook('onRequest', limitHeaderCount)
   server.addHook('onRequest', requireHost)
   // Cloned, as a retained slice (such as a hash) would keep the whole URL in memory.
   server.addHook('onRequest', async request => void (request.params = structuredClone(request.params)))
-  server.addHook('onSend', endWithHead)
+  server.addHook('onSend', discardHeadPayload)
   // Authentication hooks have passed by this point.
   server.addHook('preParsing', async request => {
     if (needsNoToken(request)) return
     const { user } = request as { readonly user?: FastifyRequest['user'] }
-    connections.know(request.raw.socket, user?.id ?? '')
+    connections.attribute(request.raw.socket, user?.id ?? '')
   })
   server.setErrorHandler(async (error, _request, reply) => {
     const known = fromHttp(error)
     if (known.code === 'NS_E_INTERNAL') log.error({ err: error }, 'a request failed')
     await sendError(known, reply)
   })
-  readBodies(server)
+  addBodyParsers(server)
   const routes: Route[] = []
   server.addHook('onRoute', route => {
     if (route.config?.isPublic !== true) route.bodyLimit ??= BODY_BYTES
@@ -161,7 +161,7 @@ export function createServer(role: Role, log: Logger, { tls, proxy }: RemoteAcce
     for (const method of [route.method].flat()) if (method !== 'HEAD') routes.push({ method, url: route.url })
   })
   server.setNotFoundHandler(async (request, reply) => {
-    if (role !== 'metrics page' && isTyped(request)) return await sendPage(reply.status(404), role)
+    if (role !== 'metrics page' && isBrowserNavigation(request)) return await sendDashboard(reply.status(404), role)
     const { method, url } = request
     const error = new NightshiftError('NS_E_USAGE', `a ${role} has no ${method} ${url}`, {
       remedy: routeRemedy(role, url, routes)
@@ -204,10 +204,10 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
 }
 
 /** Whether the URL is a dashboard asset or part of the API documentation. */
-export const isOpenFile = (url: string): boolean => url.startsWith('/docs') || url.startsWith('/assets/')
+export const isPublicAsset = (url: string): boolean => url.startsWith('/docs') || url.startsWith('/assets/')
 
 export const needsNoToken = ({ url, is404, routeOptions }: FastifyRequest): boolean =>
-  routeOptions.config.isPublic === true || is404 || isOpenFile(url)
+  routeOptions.config.isPublic === true || is404 || isPublicAsset(url)
 
 const PARTS: Readonly<Record<string, string>> = { querystring: 'query', params: 'path' }
 
@@ -218,13 +218,13 @@ interface Route {
 
 /** The remedy for a 404: routes under the same prefix, or else all prefixes. */
 function routeRemedy(role: Role, url: string, routes: readonly Route[]): string {
-  const nounOf = (path: string): string => path.split(/[/?]/, 3).join('/')
-  const wanted = nounOf(url)
-  const alike = routes.filter(route => nounOf(route.url) === wanted)
+  const prefixOf = (path: string): string => path.split(/[/?]/, 3).join('/')
+  const wanted = prefixOf(url)
+  const alike = routes.filter(route => prefixOf(route.url) === wanted)
   const there =
     alike.length > 0
       ? alike.map(route => `${route.method} ${route.url}`).join(', ')
-      : [...new Set(routes.map(route => nounOf(route.url)))].join(', ')
+      : [...new Set(routes.map(route => prefixOf(route.url)))].join(', ')
   return role === 'worker'
     ? `name the data directory of a coordinator with --data if you meant one; a worker has ${there}`
     : `there is ${there}`
@@ -241,7 +241,7 @@ export function isSameToken(given: string, expected: string): boolean {
 }
 
 /** Guards tokenless requests against DNS rebinding: the Host header must name this machine. */
-export async function requireOwnName({ headers }: FastifyRequest): Promise<void> {
+export async function requireLocalHostHeader({ headers }: FastifyRequest): Promise<void> {
   const { host = '' } = headers
   const name = host
     .replace(/:\d+$/, '')
@@ -255,14 +255,15 @@ export async function requireOwnName({ headers }: FastifyRequest): Promise<void>
 }
 
 /** Requires the local token or a dashboard session. */
-export function requireLocalToken(server: FastifyInstance, token: string, page: PageAccess): void {
+export function requireLocalToken(server: FastifyInstance, token: string, page: DashboardAccess): void {
   server.addHook('onRequest', async request => {
     if (isSameToken(credentialOf(request), token)) return
     const { isPublic } = request.routeOptions.config
-    const isOpen = isPublic === true || request.url.startsWith('/assets/') || (request.is404 && isTyped(request))
+    const isOpen =
+      isPublic === true || request.url.startsWith('/assets/') || (request.is404 && isBrowserNavigation(request))
     const session = isOpen ? undefined : sessionOf(request, page)
     if (isOpen || session !== undefined) {
-      await requireOwnName(request)
+      await requireLocalHostHeader(request)
       return
     }
     throw new NightshiftError('NS_E_UNAUTHORIZED', 'the request carries no valid token', {
@@ -272,14 +273,14 @@ export function requireLocalToken(server: FastifyInstance, token: string, page: 
 }
 
 /** Raises the default body limit in this scope, for long file lists and parameters. */
-export function takeLongBodies(scope: FastifyInstance): void {
+export function allowLargeBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
     if (route.bodyLimit === BODY_BYTES) route.bodyLimit = LIMITS.largeBodyBytes
   })
 }
 
 /** Leaves request bodies in this scope as streams, regardless of content type. */
-export function keepBodies(scope: FastifyInstance): void {
+export function streamRequestBodies(scope: FastifyInstance): void {
   scope.addHook('onRoute', route => {
     route.config = { ...route.config, isStream: true }
   })
@@ -288,14 +289,14 @@ export function keepBodies(scope: FastifyInstance): void {
 }
 
 /** Aborts if the client disconnects before the request is complete. */
-export function cutOff(request: FastifyRequest): AbortSignal {
+export function uploadAbortSignal(request: FastifyRequest): AbortSignal {
   const aborted = new AbortController()
   request.raw.once('aborted', () => aborted.abort(new NightshiftError('NS_E_ABORTED', 'the upload was aborted')))
   return aborted.signal
 }
 
 /** Aborts once the response's connection is closed. */
-export function readerGone({ raw }: FastifyReply): AbortSignal {
+export function clientDisconnectSignal({ raw }: FastifyReply): AbortSignal {
   const gone = new AbortController()
   const end = (): void => gone.abort(new NightshiftError('NS_E_ABORTED', 'the client disconnected'))
   raw.once('close', end)

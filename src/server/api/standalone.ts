@@ -2,7 +2,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { loadIdentity } from '../../network/identity.ts'
 import { startWorker } from '../../node/worker-node.ts'
-import { privateFolder } from '../../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../../fs/private-folder.ts'
 import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from './coordinator.ts'
 
 const CONNECT_MS = 10_000
@@ -15,7 +15,7 @@ const POLL_MS = 5
 export async function serveStandalone(options: ServedCoordinatorOptions, slots: number): Promise<ServedCoordinator> {
   const { listen, mdns, profile, reach, containers, allowProcessIsolation = false, log } = options
   const dataDir = join(dirname(options.dataDir), 'worker-1')
-  await privateFolder(dataDir)
+  await ensurePrivateDirectory(dataDir)
   const { peerId } = await loadIdentity(dataDir)
   const coordinator = await serveCoordinator({ ...options, own: [peerId], beside: [{ peer: peerId, dataDir }] })
   try {

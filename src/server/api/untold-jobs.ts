@@ -7,7 +7,7 @@ import type { JobAccess } from '../../coordinator/access/jobs.ts'
 const USER_CHARS = 1024 * 1024
 
 /** Changed jobs that a feed has not published yet. */
-export class UntoldJobs {
+export class PendingJobUpdates {
   readonly #jobs: Pick<JobAccess, 'record'>
   readonly #ids = new Set<string>()
 
@@ -23,7 +23,7 @@ export class UntoldJobs {
    * Adds `changed`, then publishes the jobs that fit into this round.
    * @param publish builds a job's update and returns its length; a job that it re-adds waits for a later round
    */
-  takeRound(changed: readonly string[], tell: (id: string) => number): void {
+  takeRound(changed: readonly string[], publish: (id: string) => number): void {
     const charsOf = new Map<string, number>()
     for (const id of changed) this.#ids.add(id)
     for (const id of [...this.#ids]) {
@@ -31,7 +31,7 @@ export class UntoldJobs {
       const chars = charsOf.get(owner) ?? 0
       if (chars > USER_CHARS) continue
       this.#ids.delete(id)
-      charsOf.set(owner, chars + tell(id))
+      charsOf.set(owner, chars + publish(id))
     }
   }
 }

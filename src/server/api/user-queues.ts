@@ -7,60 +7,60 @@ import { LIMITS } from '../../model/limits.ts'
 import { OWNER } from '../service/people.ts'
 
 /** Concurrent requests per user, counted separately for reads and writes. */
-const AT_ONCE = LIMITS.concurrentRequests
+const MAX_CONCURRENT = LIMITS.concurrentRequests
 /** Writes with larger bodies run one at a time, since a body is copied several times. */
 const LONG_BODY_BYTES = 1024 * 1024
 /** Queue length, equal to a user's connection limit. Requests of disconnected clients still count. */
-const MOST_WAITING = LIMITS.queuedRequests
+const MAX_QUEUED = LIMITS.queuedRequests
 
 /**
  * Limits each user's concurrent requests, to bound the memory for bodies and responses. A slow reader holds its permit
  * until it has read everything. Streamed requests and responses hold none.
  */
 export function queueRequests(server: FastifyInstance): void {
-  const [reads, writes, largeWrites] = [new Limiter(AT_ONCE), new Limiter(AT_ONCE), new Limiter(1)]
-  const ends = new WeakMap<FastifyRequest, () => void>()
-  const works = new WeakMap<FastifyRequest, unknown>()
+  const [reads, writes, largeWrites] = [new Limiter(MAX_CONCURRENT), new Limiter(MAX_CONCURRENT), new Limiter(1)]
+  const releases = new WeakMap<FastifyRequest, () => void>()
+  const handlerResults = new WeakMap<FastifyRequest, unknown>()
   server.addHook('onRoute', route => {
     const { handler } = route
     route.handler = function (request, reply) {
       // The permit was released on disconnect, so the handler would run outside the limit.
-      if (ends.has(request) && reply.raw.destroyed) throw clientGone()
-      works.set(request, handler.call(this, request, reply))
-      return works.get(request)
+      if (releases.has(request) && reply.raw.destroyed) throw clientGone()
+      handlerResults.set(request, handler.call(this, request, reply))
+      return handlerResults.get(request)
     }
   })
   server.addHook('preParsing', async (request, { raw }) => {
     const { id } = (request.user as FastifyRequest['user'] | undefined) ?? { id: OWNER }
     if (id === OWNER || request.routeOptions.config.isStream === true) return
     // Reads have their own queue, since a write may wait minutes for an image.
-    const isLong = longestBody(request) > LONG_BODY_BYTES
+    const isLong = maxBodyBytes(request) > LONG_BODY_BYTES
     const limiter = isLong ? largeWrites : request.method === 'GET' ? reads : writes
     const { socket } = request.raw
     const { timeout = 0 } = socket
     // Suspend the idle timeout: the socket is not read while queued.
     if (socket instanceof Socket) socket.setTimeout(0)
-    const end = await placeIn(limiter, id)
+    const end = await acquirePermit(limiter, id)
     if (raw.destroyed) {
       end()
       throw clientGone()
     }
-    ends.set(request, end)
+    releases.set(request, end)
     // A handler keeps running after a disconnect, and retains the body.
-    raw.once('close', () => void Promise.allSettled([works.get(request)]).then(end))
+    raw.once('close', () => void Promise.allSettled([handlerResults.get(request)]).then(end))
     if (socket instanceof Socket) socket.setTimeout(timeout)
   })
   server.addHook('onSend', async (request, _reply, payload) => {
-    if (typeof (payload as Readable | null)?.pipe === 'function') ends.get(request)?.()
+    if (typeof (payload as Readable | null)?.pipe === 'function') releases.get(request)?.()
   })
 }
 
 const clientGone = (): NightshiftError => new NightshiftError('NS_E_ABORTED', 'the client disconnected')
 
 /** Waits for a permit and returns its release function. */
-async function placeIn(limiter: Limiter, user: string): Promise<() => void> {
-  if (limiter.waiting(user) >= MOST_WAITING)
-    throw new NightshiftError('NS_E_TOO_OFTEN', `${MOST_WAITING} requests of this user are already queued`, {
+async function acquirePermit(limiter: Limiter, user: string): Promise<() => void> {
+  if (limiter.waiting(user) >= MAX_QUEUED)
+    throw new NightshiftError('NS_E_TOO_OFTEN', `${MAX_QUEUED} requests of this user are already queued`, {
       remedy: 'retry once earlier requests have completed'
     })
   const release = await limiter.acquire({ scope: user })
@@ -69,7 +69,7 @@ async function placeIn(limiter: Limiter, user: string): Promise<() => void> {
 }
 
 /** Upper bound on the size of the unread body. */
-function longestBody({ headers, routeOptions }: FastifyRequest): number {
+function maxBodyBytes({ headers, routeOptions }: FastifyRequest): number {
   return headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : routeOptions.bodyLimit
 }
 
@@ -77,12 +77,12 @@ function longestBody({ headers, routeOptions }: FastifyRequest): number {
 export class ReadQueues {
   readonly #limiter: Limiter
 
-  constructor(atOnce: number) {
-    this.#limiter = new Limiter(atOnce)
+  constructor(concurrency: number) {
+    this.#limiter = new Limiter(concurrency)
   }
 
   async *of<T>(user: string, items: () => AsyncIterable<T>): AsyncGenerator<T> {
-    const end = await placeIn(this.#limiter, user)
+    const end = await acquirePermit(this.#limiter, user)
     try {
       yield* items()
     } finally {
@@ -91,7 +91,7 @@ export class ReadQueues {
   }
 
   async whole<T>(user: string, read: () => Promise<T>): Promise<T> {
-    const end = await placeIn(this.#limiter, user)
+    const end = await acquirePermit(this.#limiter, user)
     return await read().finally(end)
   }
 }

@@ -11,19 +11,19 @@ import type { Logger } from '../../util/logger.ts'
 import { VERSION } from '../../util/program-files.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { createServer, listen, newLocalToken, requireLocalToken } from './server.ts'
-import { routesAbout } from './routes/common-schemas.ts'
+import { taggedRoutes } from './routes/common-schemas.ts'
 import { ownerRoutes } from './routes/owner.ts'
-import { pageRoutes } from './routes/page.ts'
-import { pageSessionRoutes } from './routes/sessions.ts'
+import { dashboardRoutes } from './routes/page.ts'
+import { dashboardSessionRoutes } from './routes/sessions.ts'
 import { type MetricsAddress, serveMetrics, workerMetrics } from './metrics.ts'
 
 /** Limit for a timed pause. */
-const LONGEST_PAUSE_MS = 366 * 86_400_000
+const MAX_PAUSE_MS = 366 * 86_400_000
 
 const PauseSchema = Type.Object(
   {
     /** default: until resumed */
-    forMs: Type.Optional(Type.Number({ minimum: 1, maximum: LONGEST_PAUSE_MS })),
+    forMs: Type.Optional(Type.Number({ minimum: 1, maximum: MAX_PAUSE_MS })),
     /** stop running tasks and free their memory instead of suspending them */
     release: Type.Boolean({ default: false })
   },
@@ -72,11 +72,11 @@ export function createWorkerApi(node: WorkerNode, log: Logger, token: string): F
     sessions: new Sessions({ clock: systemClock, random: systemRandom }),
     nodeId: node.peerId,
     whoAsks: () => ({ userId: 'owner' }),
-    isStill: () => true
+    isStillAuthorized: () => true
   }
   requireLocalToken(server, token, page)
-  pageRoutes(server, 'worker')
-  server.register(async scope => pageSessionRoutes(routesAbout('account', scope), page), { prefix: '/v1/auth' })
+  dashboardRoutes(server, 'worker')
+  server.register(async scope => dashboardSessionRoutes(taggedRoutes('account', scope), page), { prefix: '/v1/auth' })
   workerRoutes(server, node)
   ownerRoutes(server, node)
   return server

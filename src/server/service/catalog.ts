@@ -7,7 +7,7 @@ import {
   type PushedBlock,
   type RegisteredBlock
 } from '../../coordinator/io/block-registry.ts'
-import { type RequireRight, withEngineNames } from '../../coordinator/io/submit.ts'
+import { type AuthorizationCheck, withEngineNames } from '../../coordinator/io/submit.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -31,7 +31,7 @@ export class Catalog {
   readonly #blocks: BlockRegistry
   readonly #rights: ContentRights
   /** prevents a name's owner from changing between check and use */
-  readonly #oneByOne = pLimit(1)
+  readonly #mutex = pLimit(1)
 
   constructor(store: Store, clock: Clock, blocks: BlockRegistry, rights: ContentRights) {
     this.#store = store
@@ -48,15 +48,16 @@ export class Catalog {
   async push(
     user: User,
     wanted: PushedBlock,
-    requireRight?: RequireRight
+    requireRight?: AuthorizationCheck
   ): Promise<{ readonly hash: string; readonly tag: string }> {
-    const lacking = await this.#rights.firstLacking(user, wanted.files)
+    const lacking = await this.#rights.firstInaccessible(user, wanted.files)
     if (lacking !== undefined) throw blockFileNotUploaded(lacking.path)
     const pushed = { ...wanted, by: user.id === OWNER ? undefined : user.id }
     // This can be slow, so name ownership is checked afterwards.
     const result = await this.#blocks.push({ ...pushed, register: false }, requireRight)
-    if (pushed.register) await this.#oneByOne(async () => await this.#register(user, pushed, result))
-    if (rightsOf(pushed, OWNER).length > 0) await this.#store.batch([BLOCK_PUSHERS.put([result.hash, user.id], true)])
+    if (pushed.register) await this.#mutex(async () => await this.#register(user, pushed, result))
+    if (privilegesOf(pushed, OWNER).length > 0)
+      await this.#store.batch([BLOCK_PUSHERS.put([result.hash, user.id], true)])
     return result
   }
 
@@ -135,17 +136,17 @@ export class Catalog {
     if (name.startsWith('sha256:')) {
       const block = await this.#blocks.find(name)
       const pushers = [user.id, OWNER].map(async id => await BLOCK_PUSHERS.get(this.#store, [block.hash, id]))
-      if (!(await Promise.all(pushers)).includes(true)) requireHarmless(user, name, block)
+      if (!(await Promise.all(pushers)).includes(true)) requireUnprivileged(user, name, block)
       return name
     }
     // A concurrently pushed block has no owner record yet, and would be attributed to the coordinator's owner.
-    const found = await this.#oneByOne(async () => {
+    const found = await this.#mutex(async () => {
       const visible = (await this.list(user)).map(found => ({ ...versionOf(found), active: found.active, found }))
       return resolveTag(name, visible).found
     }).catch((error: unknown) => {
       throw withEngineNames(error, kind)
     })
-    if (![user.id, OWNER].includes(found.owner)) requireHarmless(user, found.tag, found.block)
+    if (![user.id, OWNER].includes(found.owner)) requireUnprivileged(user, found.tag, found.block)
     // Pin by hash: the author could reassign the tag before the job loads it.
     return `sha256:${found.block.hash}`
   }
@@ -167,11 +168,11 @@ export class Catalog {
   }
 
   async setActive(user: User, name: string, isActive: boolean): Promise<void> {
-    await this.#oneByOne(async () => await this.#blocks.setActive((await this.#own(user, name)).tag, isActive))
+    await this.#mutex(async () => await this.#blocks.setActive((await this.#own(user, name)).tag, isActive))
   }
 
   async setPublic(user: User, name: string, isPublic: boolean): Promise<void> {
-    await this.#oneByOne(async () => {
+    await this.#mutex(async () => {
       const { tag, owner, createdAt, block } = await this.#own(user, name)
       const ownership = { owner, isPublic, createdAt, updatedAt: this.#clock.now(), hash: block.hash }
       await this.#store.batch([BLOCK_OWNERS.put(tag, ownership)])
@@ -180,7 +181,7 @@ export class Catalog {
 
   /** Deletes a block. Started jobs keep their copy. */
   async delete(user: User, name: string): Promise<string> {
-    return await this.#oneByOne(async () => {
+    return await this.#mutex(async () => {
       const { tag } = await this.#own(user, name)
       await this.#blocks.remove(tag, [BLOCK_OWNERS.delete(tag)])
       return tag
@@ -197,7 +198,7 @@ export class Catalog {
 }
 
 /** Describes the privileges a block gets from the user who runs it. Only the owner's reach private addresses. */
-function rightsOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readonly string[] {
+function privilegesOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readonly string[] {
   const { platform, platform_config: config } = manifest
   return [
     ...secretsOf({ manifest }).map(id => `read your secret ${id}`),
@@ -208,8 +209,8 @@ function rightsOf({ manifest }: Pick<Block, 'manifest'>, userId: string): readon
 }
 
 /** Applies to blocks pushed by neither this user nor the coordinator's owner. */
-function requireHarmless(user: User, name: string, block: Block): void {
-  const rights = rightsOf(block, user.id)
+function requireUnprivileged(user: User, name: string, block: Block): void {
+  const rights = privilegesOf(block, user.id)
   if (rights.length === 0) return
   throw new NightshiftError('NS_E_FORBIDDEN', `${name} of another user could ${rights.join(' and ')}`, {
     remedy: 'when you trust what it does, push a copy under a name of your own'

@@ -1,5 +1,5 @@
 import type { ContentAccess } from '../../coordinator/access/content.ts'
-import { isAmong } from '../../coordinator/io/content/user-content.ts'
+import { includesHash } from '../../coordinator/io/content/user-content.ts'
 import type { Block } from '../../model/block.ts'
 import type { BlobRef } from '../../model/services.ts'
 import type { User } from './records.ts'
@@ -22,17 +22,17 @@ export class ContentRights {
   }
 
   async has(user: User, sha256: string): Promise<boolean> {
-    return (await this.firstLacking(user, [{ sha256 }])) === undefined
+    return (await this.firstInaccessible(user, [{ sha256 }])) === undefined
   }
 
   /** The first of these files that the user may not access. */
-  async firstLacking<T extends Pick<BlobRef, 'sha256'>>(user: User, files: readonly T[]): Promise<T | undefined> {
+  async firstInaccessible<T extends Pick<BlobRef, 'sha256'>>(user: User, files: readonly T[]): Promise<T | undefined> {
     if (user.role === 'admin') return undefined
     let blocks: readonly { readonly block: Block }[] | undefined
     for (const file of files) {
       if (await this.#content.isOf(user.id, file.sha256)) continue
       blocks ??= await this.#blocksOf(user)
-      if (!blocks.some(({ block }) => isAmong(block.files, file.sha256))) return file
+      if (!blocks.some(({ block }) => includesHash(block.files, file.sha256))) return file
     }
     return undefined
   }

@@ -9,7 +9,7 @@ import type { Coupon, ExchangeRate } from './records.ts'
 
 const ID_CHARS = 8
 /** excludes look-alike characters */
-const LETTERS = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
+const ALPHABET = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
 const MAX_COUPONS = 100_000
 
 /** Coupons of this coordinator, and its exchange rate. */
@@ -18,7 +18,7 @@ export class Coupons {
   readonly #clock: Clock
   readonly #random: Random
   readonly #ledger: LedgerAccess
-  readonly #oneByOne = pLimit(1)
+  readonly #mutex = pLimit(1)
 
   constructor(store: Store, clock: Clock, random: Random, ledger: LedgerAccess) {
     this.#store = store
@@ -33,7 +33,7 @@ export class Coupons {
     if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'the coupon amount must be positive')
     if ((await this.list()).length >= MAX_COUPONS)
       throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_COUPONS} coupons, and more are not allowed`)
-    const letters = [...this.#random.bytes(20)].map(byte => LETTERS[byte % LETTERS.length] ?? '').join('')
+    const letters = [...this.#random.bytes(20)].map(byte => ALPHABET[byte % ALPHABET.length] ?? '').join('')
     const coupon: Coupon = {
       id: letters.slice(0, ID_CHARS),
       hash: hashOf(letters),
@@ -56,7 +56,7 @@ export class Coupons {
    * @throws NS_E_COUPON if the coupon is unknown, expired or used
    */
   async redeem(userId: string, code: string): Promise<Coupon> {
-    return await this.#oneByOne(async () => await this.#redeem(userId, code))
+    return await this.#mutex(async () => await this.#redeem(userId, code))
   }
 
   async #redeem(userId: string, code: string): Promise<Coupon> {

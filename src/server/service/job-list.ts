@@ -1,5 +1,5 @@
 import type { JobAccess, RunningTask } from '../../coordinator/access/jobs.ts'
-import { requireShare, SHARED_BYTES } from '../../coordinator/io/job-room.ts'
+import { requireMemoryShare, SHARED_BYTES } from '../../coordinator/io/job-room.ts'
 import type { JobRecord } from '../../coordinator/job-state.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
@@ -30,7 +30,7 @@ export class JobList {
   /** cached until an order is added or removed */
   #newestFirst: readonly Order[] | undefined
   /** job count at the last reconciliation; undefined if orders have changed since */
-  #matched: number | undefined
+  #reconciledCount: number | undefined
   readonly #orderings: Orderings<Order>
   readonly #listeners = new Set<(id: string) => void>()
 
@@ -38,7 +38,7 @@ export class JobList {
     this.#commands = commands
     if (commands !== undefined)
       jobs.onChange(id => {
-        if (this.hasStarted(id) !== this.#orders.has(id)) this.#matched = undefined
+        if (this.hasStarted(id) !== this.#orders.has(id)) this.#reconciledCount = undefined
       })
     this.#jobs = jobs
     const record = ({ id }: Order): Readonly<JobRecord> | undefined => jobs.record(id)
@@ -60,10 +60,10 @@ export class JobList {
    * @throws NS_E_JOB_UNKNOWN, also for another user's job
    */
   get(user: User, id: string): OrderedJob {
-    if (!this.#orders.has(id)) this.#matchJobs()
-    const full = this.#orders.has(id) ? id : this.#complete(user, id)
+    if (!this.#orders.has(id)) this.#reconcile()
+    const full = this.#orders.has(id) ? id : this.#resolvePrefix(user, id)
     const order = this.#orders.get(full)
-    if (order === undefined || !this.#isThere(order) || !maySee(user, order))
+    if (order === undefined || !this.#exists(order) || !maySee(user, order))
       throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
     return this.#withJob(order)
   }
@@ -92,17 +92,17 @@ export class JobList {
   }
 
   isVisible(user: User, id: string): boolean {
-    if (!this.#orders.has(id)) this.#matchJobs()
+    if (!this.#orders.has(id)) this.#reconcile()
     const order = this.#orders.get(id)
-    return order !== undefined && this.#isThere(order) && maySee(user, order)
+    return order !== undefined && this.#exists(order) && maySee(user, order)
   }
 
   /** A page of the user's jobs, newest first by default. Administrators see all jobs. */
   page(
     user: User,
-    { offset, limit, orderBy, wanted }: JobsWanted
+    { offset, limit, orderBy, wanted }: JobPageQuery
   ): { readonly total: number; readonly ids: readonly string[] } {
-    this.#matchJobs()
+    this.#reconcile()
     const all = (this.#newestFirst ??= [...this.#orders.values()].sort((a, b) => b.createdAt - a.createdAt))
     const { states } = wanted ?? {}
     const text = wanted?.text?.toLowerCase()
@@ -125,7 +125,7 @@ export class JobList {
 
   /** Running tasks of all jobs visible to the user. */
   running(user: User): readonly (RunningTask & { readonly jobId: string })[] {
-    this.#matchJobs()
+    this.#reconcile()
     return [...this.#orders.values()]
       .filter(order => maySee(user, order) && this.#summary(order.id)?.state === 'RUNNING')
       .flatMap(({ id }) => this.runningTasks(id).map(task => ({ jobId: id, ...task })))
@@ -164,7 +164,7 @@ export class JobList {
   }
 
   /** @throws NS_E_TOO_LARGE if the order would exceed its user's quota */
-  requireRoom(order: Order, sharedBytes = SHARED_BYTES): void {
+  checkQuota(order: Order, sharedBytes = SHARED_BYTES): void {
     if (order.user === OWNER) return
     if (JSON.stringify({ ...order, files: [] }).length > MAX_JOB_CHARS) {
       throw new NightshiftError('NS_E_TOO_LARGE', `a job may have ${MAX_JOB_CHARS / 1024 ** 2} MiB besides its files`, {
@@ -188,7 +188,7 @@ export class JobList {
       })
     }
     if (bytes <= MAX_BYTES && bytes + jobBytes <= MAX_JOB_BYTES)
-      return requireShare(bytes + jobBytes, ofOthers, sharedBytes)
+      return requireMemoryShare(bytes + jobBytes, ofOthers, sharedBytes)
     throw new NightshiftError('NS_E_TOO_LARGE', `the jobs of a user may have ${MAX_BYTES / 1024 ** 2} MiB together`, {
       remedy: 'delete some, or send long parameters as a file'
     })
@@ -209,25 +209,25 @@ export class JobList {
   }
 
   /** Creates in-memory orders for jobs that have none, and drops the orders of removed jobs. */
-  #matchJobs(): void {
-    if (this.#matched === this.#jobs.count) return
+  #reconcile(): void {
+    if (this.#reconciledCount === this.#jobs.count) return
     for (const id of this.#jobs.ids()) if (!this.#orders.has(id)) this.put(orderOf(id, this.#jobs.submitted(id)))
     for (const id of this.#commands?.ids() ?? []) {
       const job = this.#orders.has(id) ? undefined : this.#commandJob(id)
       if (job !== undefined) this.put(orderOfCommands(job))
     }
-    for (const order of this.#orders.values()) if (!this.#isThere(order)) this.remove(order.id)
-    this.#matched = this.#jobs.count
+    for (const order of this.#orders.values()) if (!this.#exists(order)) this.remove(order.id)
+    this.#reconciledCount = this.#jobs.count
   }
 
   #noteChange(id: string): void {
     this.#newestFirst = undefined
-    this.#matched = undefined
+    this.#reconciledCount = undefined
     for (const listener of this.#listeners) listener(id)
   }
 
   /** False if the order's job was deleted or has expired. */
-  #isThere(order: Order): boolean {
+  #exists(order: Order): boolean {
     return order.isStarted !== true || this.hasStarted(order.id)
   }
 
@@ -238,7 +238,7 @@ export class JobList {
     return this.#jobs.has(id) ? { order, job: this.#jobs.get(id), entered: this.#jobs.entered(id) } : { order }
   }
 
-  #complete(user: User, start: string): string {
+  #resolvePrefix(user: User, start: string): string {
     const prefix = start.startsWith('j-') ? start : `j-${start}`
     const found = [...this.#orders.values()].filter(order => order.id.startsWith(prefix) && maySee(user, order))
     if (found.length > 1)
@@ -249,7 +249,7 @@ export class JobList {
   }
 }
 
-interface JobsWanted {
+interface JobPageQuery {
   readonly offset: number
   readonly limit: number
   /** see `orderingOf` */

@@ -4,7 +4,7 @@ import type { CoordinatorAccess } from '../../coordinator/access/coordinator-acc
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { JOIN_SECRET_BYTES, writeJoinCode } from '../../network/join-code.ts'
-import type { Joins } from '../../network/joining.ts'
+import type { JoinHandler } from '../../network/joining.ts'
 import type { ServiceKey } from './service-key.ts'
 
 interface JoinContext {
@@ -19,7 +19,7 @@ interface JoinContext {
  * Codes that enrol machines as own workers. A code is reusable until it expires. Its secret is derived from its expiry
  * and the service key, so codes need no storage and survive restarts.
  */
-export class JoinCodes implements Joins {
+export class JoinCodes implements JoinHandler {
   readonly name = hostname()
   readonly #context: JoinContext
 
@@ -31,7 +31,7 @@ export class JoinCodes implements Joins {
     const { clock, coordinator, networkKey } = this.#context
     const endsAt = Math.ceil((clock.now() + lifeMs) / 1000)
     const code = writeJoinCode({
-      addresses: placesOf(coordinator.addresses()),
+      addresses: advertisedAddresses(coordinator.addresses()),
       endsAt,
       secret: this.secretFor(endsAt),
       ...(networkKey === undefined ? {} : { networkKey })
@@ -56,10 +56,10 @@ export class JoinCodes implements Joins {
 }
 
 /** Direct addresses to advertise; loopback only as a last resort. */
-function placesOf(addresses: readonly string[]): readonly string[] {
-  const places = addresses
+function advertisedAddresses(addresses: readonly string[]): readonly string[] {
+  const direct = addresses
     .filter(address => !address.includes('/p2p-circuit'))
     .map(address => address.replace(/\/p2p\/\w+$/, ''))
-  const others = places.filter(address => !/^\/(ip4\/127\.|ip6\/::1\/)/.test(address))
-  return others.length > 0 ? others : places
+  const others = direct.filter(address => !/^\/(ip4\/127\.|ip6\/::1\/)/.test(address))
+  return others.length > 0 ? others : direct
 }

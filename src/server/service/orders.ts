@@ -1,6 +1,6 @@
 import { createHmac } from 'node:crypto'
 import type { JobAccess } from '../../coordinator/access/jobs.ts'
-import { inputNotUploaded, type RequireRight } from '../../coordinator/io/submit.ts'
+import { inputNotUploaded, type AuthorizationCheck } from '../../coordinator/io/submit.ts'
 import { Limiter } from '../../limits/limiter.ts'
 import { kindOf } from '../../model/address.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -11,23 +11,23 @@ import { newJobId } from '../../model/task.ts'
 import { notWritable } from '../../data/sources/http.ts'
 import { compacted, memoryOf } from '../../util/json-memory.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
-import type { People } from './people.ts'
+import type { UserRegistry } from './people.ts'
 import type { User } from './records.ts'
 import type { Catalog } from './catalog.ts'
 import type { ContentRights } from './content-rights.ts'
 import type { JobList } from './job-list.ts'
 import {
-  merged,
+  mergeOrderParams,
   type Order,
   type OrderChange,
   type OrderedJob,
   type Params,
-  partsOf,
+  templateOrderFields,
   submissionOf,
   requireSource
 } from './stored-order.ts'
 import type { ServiceKey } from './service-key.ts'
-import type { Places } from './places.ts'
+import type { LocationResolver } from './places.ts'
 import { ORDERS } from './tables.ts'
 import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
@@ -35,14 +35,14 @@ import type { Uploads } from './uploads.ts'
 interface OrderContext {
   readonly store: Store
   readonly key: ServiceKey
-  readonly people: Pick<People, 'user'>
+  readonly people: Pick<UserRegistry, 'user'>
   readonly jobs: JobAccess
   readonly list: JobList
   readonly templates: Templates
   readonly catalog: Catalog
   readonly rights: ContentRights
   readonly uploads: Uploads
-  readonly places: Places
+  readonly places: LocationResolver
   readonly clock: Clock
   readonly random: Random
 }
@@ -70,11 +70,11 @@ export class Orders {
     for (const order of stored.sort((a, b) => a.createdAt - b.createdAt)) context.list.put(order)
     for (const order of stored) {
       if (context.jobs.has(order.id)) {
-        if (order.isStarted !== true) await orders.#noteStart(order)
+        if (order.isStarted !== true) await orders.#markStarted(order)
         orders.#noteUpload(order)
       } else if (order.isStarted === true) await orders.#forget(order.id)
     }
-    context.jobs.onChange(id => orders.#letUploadGo(id))
+    context.jobs.onChange(id => orders.#releaseUpload(id))
     await context.uploads.keepOnly(id => orders.wantsUpload(id))
     return orders
   }
@@ -91,12 +91,12 @@ export class Orders {
       id = newJobId(this.#context.random),
       startsNow = false,
       requireRight
-    }: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: RequireRight } = {}
+    }: { readonly id?: string; readonly startsNow?: boolean; readonly requireRight?: AuthorizationCheck } = {}
   ): Promise<OrderedJob> {
     if (this.#list.order(id) !== undefined || this.#list.hasStarted(id)) {
-      const there = this.#list.get(user, id)
-      requireOwn(user, there.order)
-      if (there.job !== undefined) return there
+      const existing = this.#list.get(user, id)
+      requireOwn(user, existing.order)
+      if (existing.job !== undefined) return existing
       const changed = await this.change(user, id, wanted, requireRight)
       return startsNow ? await this.run(user, id, {}, requireRight) : changed
     }
@@ -106,11 +106,11 @@ export class Orders {
       })
     const order = await this.#orderOf(user, wanted, id)
     if (startsNow) return await this.#start(order, requireRight)
-    return await this.#withId(order, async () => await this.#save(order))
+    return await this.#withReservedId(order, async () => await this.#save(order))
   }
 
   /** Hashes of the blocks referenced by drafts and templates. */
-  async blocksNamed(): Promise<ReadonlySet<string>> {
+  async referencedBlocks(): Promise<ReadonlySet<string>> {
     const names = [...this.#list.drafts(), ...(await this.#context.templates.all())].flatMap(
       ({ app, partitioner, assembler }) => [app, partitioner, assembler]
     )
@@ -146,14 +146,14 @@ export class Orders {
       partitioner: 'passthrough',
       assembler: 'passthrough',
       app: '',
-      ...(template === undefined ? {} : partsOf(template)),
+      ...(template === undefined ? {} : templateOrderFields(template)),
       ...wanted,
       templateId,
       id,
       user: user.id,
       createdAt: clock.now(),
       name: wanted.name ?? template?.id ?? wanted.app ?? '',
-      params: merged(template?.params, wanted.params),
+      params: mergeOrderParams(template?.params, wanted.params),
       config: { ...template?.config, ...wanted.config }
     }
     requireSource(order)
@@ -167,19 +167,19 @@ export class Orders {
    * Changes a draft. Parameters are replaced per block.
    * @throws NS_E_FORBIDDEN for another user's draft, through which an administrator could exfiltrate their secrets
    */
-  async change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
+  async change(user: User, id: string, change: OrderChange, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
     requireSource(change)
-    const whole = this.#draft(user, id).id
+    const fullId = this.#draft(user, id).id
     return await this.#changes.run(
-      `${user.id} ${whole}`,
-      async () => await this.#change(user, whole, change, requireRight)
+      `${user.id} ${fullId}`,
+      async () => await this.#change(user, fullId, change, requireRight)
     )
   }
 
-  async #change(user: User, id: string, change: OrderChange, requireRight?: RequireRight): Promise<OrderedJob> {
+  async #change(user: User, id: string, change: OrderChange, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
     const order = this.#draft(user, id)
     requireOwn(user, order)
-    const params = merged(order.params, change.params)
+    const params = mergeOrderParams(order.params, change.params)
     if (change.params !== undefined) {
       await this.#context.catalog.checkParams(this.#userOf(order), { ...order, params })
       // The draft may have started or been replaced meanwhile. No retry: the user could make it loop forever.
@@ -190,11 +190,11 @@ export class Orders {
     }
     requireRight?.()
     const changed = { ...order, ...change, params, config: { ...order.config, ...change.config } }
-    return await this.#withId(changed, async () => await this.#save(changed))
+    return await this.#withReservedId(changed, async () => await this.#save(changed))
   }
 
   /** Starts a draft or retries a failed job. Does nothing for a running job. */
-  async run(user: User, id: string, config: Params = {}, requireRight?: RequireRight): Promise<OrderedJob> {
+  async run(user: User, id: string, config: Params = {}, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
     const { order, job } = this.#list.get(user, id)
     if (job === undefined) return await this.#start({ ...order, config: { ...order.config, ...config } }, requireRight)
     return job.state === 'FAILED' ? await this.retry(user, id) : this.#list.get(user, id)
@@ -204,7 +204,7 @@ export class Orders {
    * Reserves the order's id for its user during `work`. Clients choose ids and a start can wait long for an image, so
    * it could otherwise pick up the upload or results of another user's job with that id.
    */
-  async #withId(order: Order, work: () => Promise<OrderedJob>): Promise<OrderedJob> {
+  async #withReservedId(order: Order, work: () => Promise<OrderedJob>): Promise<OrderedJob> {
     const { id, user } = order
     if ([this.#list.order(id), ...this.#busy].some(other => other?.id === id && other.user !== user))
       throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${id}`)
@@ -212,14 +212,14 @@ export class Orders {
     return await work().finally(() => this.#busy.delete(order))
   }
 
-  async #start(order: Order, requireRight?: RequireRight): Promise<OrderedJob> {
-    return await this.#withId(order, async () => await this.#submit(order, requireRight))
+  async #start(order: Order, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
+    return await this.#withReservedId(order, async () => await this.#submit(order, requireRight))
   }
 
-  async #submit(wanted: Order, requireRight?: RequireRight): Promise<OrderedJob> {
+  async #submit(wanted: Order, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
     const { jobs, uploads, places } = this.#context
-    const order = this.#kept(wanted)
-    this.#list.requireRoom(order)
+    const order = this.#toStored(wanted)
+    this.#list.checkQuota(order)
     const { id, user, dataSource } = order
     if (dataSource !== undefined && kindOf(dataSource) === 'file' && (await uploads.size(id)) === 0)
       throw new NightshiftError('NS_E_INPUT_UNREADABLE', 'the file of this job was not uploaded yet', {
@@ -232,11 +232,11 @@ export class Orders {
       if (location !== undefined) await places.open(order, location)
     this.#noteUpload(order)
     await jobs.submit(request, { id, user, requireRight })
-    return await this.#noteStart(order)
+    return await this.#markStarted(order)
   }
 
   /** Removes the upload once the job has chunks, which guarantees that it has its own copy. */
-  #letUploadGo(id: string): void {
+  #releaseUpload(id: string): void {
     const { jobs, uploads } = this.#context
     if (!this.#uploaded.has(id) || jobs.record(id)?.chunkCount === 0) return
     this.#uploaded.delete(id)
@@ -258,7 +258,7 @@ export class Orders {
     const { catalog, rights } = this.#context
     const user = this.#userOf(order)
     const request = submissionOf(order)
-    const lacking = await rights.firstLacking(user, request.source)
+    const lacking = await rights.firstInaccessible(user, request.source)
     if (lacking !== undefined) throw inputNotUploaded(lacking.path)
     return {
       ...request,
@@ -273,25 +273,25 @@ export class Orders {
     user: User,
     id: string,
     { app, ...change }: AssemblyChange & { readonly app?: string } = {},
-    requireRight?: RequireRight
+    requireRight?: AuthorizationCheck
   ): Promise<OrderedJob> {
     const { order } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
     this.#list.refuseCommandJob(order.id)
     if ((app ?? change.assembler ?? change.params) === undefined) await jobs.retry(order.id)
     else {
-      this.#list.requireRoom({ ...order, params: merged(order.params, change.params) })
+      this.#list.checkQuota({ ...order, params: mergeOrderParams(order.params, change.params) })
       const resolved = app === undefined ? undefined : await catalog.resolve(this.#userOf(order), app, 'app')
       await jobs.retry(order.id, resolved, requireRight, change)
       const { assembler } = jobs.submitted(order.id).spec.params
       const params = (change.assembler ?? change.params) === undefined ? order.params : { ...order.params, assembler }
-      await this.#noteStart({ ...order, assembler: change.assembler ?? order.assembler, params })
+      await this.#markStarted({ ...order, assembler: change.assembler ?? order.assembler, params })
     }
     return this.#list.get(user, id)
   }
 
   /** Best effort: the job itself is durable, and the next startup repeats a lost or failed write. */
-  async #noteStart(order: Order): Promise<OrderedJob> {
+  async #markStarted(order: Order): Promise<OrderedJob> {
     const { spec } = this.#context.jobs.submitted(order.id)
     const started: Order = { ...order, isStarted: true, jobBytes: memoryOf(spec) }
     return await this.#save(started).catch(() => this.#list.put(started))
@@ -320,18 +320,18 @@ export class Orders {
   }
 
   /** Seals and compacts an order for storage. Skips the file list, which is long and has no user-defined fields. */
-  #kept({ files, ...order }: Order): Order {
+  #toStored({ files, ...order }: Order): Order {
     return { ...compacted(this.#context.places.sealedIn(order.user, order)), ...(files === undefined ? {} : { files }) }
   }
 
   async #save(wanted: Order): Promise<OrderedJob> {
-    const order = this.#kept(wanted)
-    if (order.isStarted !== true) this.#list.requireRoom(order)
+    const order = this.#toStored(wanted)
+    if (order.isStarted !== true) this.#list.checkQuota(order)
     await this.#context.store.batch([ORDERS.put(order.id, order)])
     if (order.isStarted === true || !this.#context.jobs.has(order.id)) return this.#list.put(order)
     // The job started meanwhile, without this change.
-    await this.#noteStart(this.#list.order(order.id) ?? order)
-    throw hasBegun(order)
+    await this.#markStarted(this.#list.order(order.id) ?? order)
+    throw alreadyStarted(order)
   }
 
   /** Forgets an order whose job never started, or was removed. */
@@ -344,7 +344,7 @@ export class Orders {
   #draft(user: User, id: string): Order {
     const { order, job } = this.#list.get(user, id)
     if (job === undefined) return order
-    throw hasBegun(order)
+    throw alreadyStarted(order)
   }
 }
 
@@ -356,7 +356,7 @@ function requireOwn(user: User, order: Order): void {
   })
 }
 
-const hasBegun = ({ id }: Order): NightshiftError =>
+const alreadyStarted = ({ id }: Order): NightshiftError =>
   new NightshiftError('NS_E_JOB_STATE', `job ${id} runs already, and cannot be changed any more`, {
     remedy: 'create a new job'
   })

@@ -5,7 +5,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import type { ServiceKey } from './service-key.ts'
-import { API_KEYS, ENDED_TOKENS, USERS } from './tables.ts'
+import { API_KEYS, REVOKED_TOKENS, USERS } from './tables.ts'
 import type { User, ApiKey } from './records.ts'
 
 /** The coordinator's owner. The local token authenticates as this user. */
@@ -15,7 +15,7 @@ const KEY_PREFIX = 'ns_'
 const TOKEN_SECONDS = 3600
 const ID_PATTERN = /^[a-z0-9][a-z0-9._-]{0,63}$/
 
-interface PeopleContext {
+interface UserRegistryContext {
   readonly store: Store
   /** bypasses the disk reserve, so that a user cannot block a revocation by filling the disk */
   readonly urgentStore?: Store
@@ -25,26 +25,26 @@ interface PeopleContext {
 }
 
 /** Users, API keys and access tokens. Cached in memory; changes are written to disk first. */
-export class People {
-  readonly #context: PeopleContext
+export class UserRegistry {
+  readonly #context: UserRegistryContext
   readonly #users = new Map<string, User>()
   readonly #keys = new Map<string, ApiKey>()
   readonly #keyIds = new Map<string, string>()
-  readonly #ended = new Map<string, number>()
-  readonly #oneByOne = pLimit(1)
+  readonly #revokedTokens = new Map<string, number>()
+  readonly #mutex = pLimit(1)
   /** users whose last login is being written */
   readonly #signingIn = new Set<string>()
 
-  private constructor(context: PeopleContext) {
+  private constructor(context: UserRegistryContext) {
     this.#context = context
   }
 
-  static async open(context: PeopleContext): Promise<People> {
-    const people = new People(context)
+  static async open(context: UserRegistryContext): Promise<UserRegistry> {
+    const people = new UserRegistry(context)
     const { store, clock } = context
     for await (const user of USERS.values(store)) people.#users.set(user.id, user)
     for await (const key of API_KEYS.values(store)) people.#remember(key)
-    for await (const [id, end] of ENDED_TOKENS.entries(store)) people.#ended.set(id, end)
+    for await (const [id, end] of REVOKED_TOKENS.entries(store)) people.#revokedTokens.set(id, end)
     if (!people.#users.has(OWNER)) {
       const owner: User = { id: OWNER, name: OWNER, email: '', role: 'admin', createdAt: clock.now() }
       await people.#save(owner)
@@ -86,15 +86,15 @@ export class People {
    * @param by the requesting administrator, rechecked because a queued change may have disabled them
    */
   async changeUser(id: string, change: { readonly [K in keyof User]?: User[K] | undefined }, by?: User): Promise<User> {
-    return await this.#oneByOne(async () => {
-      if (by !== undefined && !this.isStill(by, undefined))
+    return await this.#mutex(async () => {
+      if (by !== undefined && !this.isStillAuthorized(by, undefined))
         throw new NightshiftError('NS_E_FORBIDDEN', `${by.id} is no longer an administrator`)
       const before = this.user(id)
       const changed = { ...before, ...change, id } as User
       if (id === OWNER && (changed.role !== 'admin' || changed.disabled === true))
         throw new NightshiftError('NS_E_USAGE', `${OWNER} is the owner of this coordinator and stays its administrator`)
-      const isShutOut = changed.disabled === true && before.disabled !== true
-      await this.#save(changed, isShutOut || (before.role === 'admin' && changed.role !== 'admin'))
+      const isBeingDisabled = changed.disabled === true && before.disabled !== true
+      await this.#save(changed, isBeingDisabled || (before.role === 'admin' && changed.role !== 'admin'))
       return changed
     })
   }
@@ -120,11 +120,11 @@ export class People {
   async createKey(
     userId: string,
     name: string,
-    wantedEnd = Infinity,
+    requestedExpiry = Infinity,
     by = ''
   ): Promise<{ key: string; record: ApiKey }> {
     this.user(userId)
-    const expiresAt = Math.min(wantedEnd, this.#keys.get(by)?.expiresAt ?? Infinity)
+    const expiresAt = Math.min(requestedExpiry, this.#keys.get(by)?.expiresAt ?? Infinity)
     const own = this.keysOf(userId)
     // Expired and revoked keys stay listed until the quota is reached.
     const ended = own.length < LIMITS.apiKeys ? [] : own.filter(({ id }) => this.#valid(id) === undefined)
@@ -213,18 +213,18 @@ export class People {
     const now = clock.now()
     const old: string[] = []
     // Prune only the expired prefix: a user can have several 100,000 entries, and the rest go within an hour.
-    for (const [id, end] of this.#ended) {
+    for (const [id, end] of this.#revokedTokens) {
       if (end >= now) break
-      this.#ended.delete(id)
+      this.#revokedTokens.delete(id)
       old.push(id)
     }
     // Update memory first, since the disk may be full.
-    this.#ended.set(found.id, found.endsAt)
-    await store.batch([ENDED_TOKENS.put(found.id, found.endsAt), ...old.map(id => ENDED_TOKENS.delete(id))])
+    this.#revokedTokens.set(found.id, found.endsAt)
+    await store.batch([REVOKED_TOKENS.put(found.id, found.endsAt), ...old.map(id => REVOKED_TOKENS.delete(id))])
   }
 
   isSignedOut(tokenId: string | undefined): boolean {
-    return tokenId !== undefined && this.#ended.has(tokenId)
+    return tokenId !== undefined && this.#revokedTokens.has(tokenId)
   }
 
   /**
@@ -240,15 +240,15 @@ export class People {
   }
 
   /** Whether the user is still enabled, with the same role and a valid key. */
-  isStill({ id, role }: User, keyId: string | undefined): boolean {
+  isStillAuthorized({ id, role }: User, keyId: string | undefined): boolean {
     const user = this.#users.get(id)
     return user?.role === role && user.disabled !== true && (keyId === undefined || this.#valid(keyId) !== undefined)
   }
 
   /** Returns a check that reauthorizes a request after a wait, whose length the client may control. */
-  rightOf({ user, keyId }: { readonly user: User; readonly keyId: string | undefined }): () => void {
+  accessCheck({ user, keyId }: { readonly user: User; readonly keyId: string | undefined }): () => void {
     return () => {
-      if (!this.isStill(user, keyId)) throw rightEnded()
+      if (!this.isStillAuthorized(user, keyId)) throw accessRevokedError()
     }
   }
 
@@ -271,11 +271,11 @@ export class People {
     }).catch(() => undefined)
     const { jti: id = '', exp = 0, key: keyId } = verified?.payload ?? {}
     const apiKey = this.#valid(keyId)
-    return apiKey === undefined || this.#ended.has(id) ? undefined : { id, endsAt: exp * 1000, key: apiKey }
+    return apiKey === undefined || this.#revokedTokens.has(id) ? undefined : { id, endsAt: exp * 1000, key: apiKey }
   }
 }
 
-export const rightEnded = (): NightshiftError =>
+export const accessRevokedError = (): NightshiftError =>
   new NightshiftError('NS_E_UNAUTHORIZED', 'access expired or was revoked while the request was pending')
 
 const hashOf = (key: string): string => createHash('sha256').update(key).digest('hex')

@@ -1,11 +1,11 @@
 import { win32 } from 'node:path'
-import type { OpenPlace } from '../../coordinator/io/coordinator-io.ts'
+import type { OpenedLocation } from '../../coordinator/io/coordinator-io.ts'
 import { isRemote, kindOf } from '../../model/address.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Submission } from '../../model/job.ts'
 import { pathProblem } from '../../model/paths.ts'
-import { type Login, nameOfPlace, placeOf } from '../../data/sources/locations.ts'
+import { type StorageCredentials, remoteLocationName, resolveRemoteLocation } from '../../data/sources/locations.ts'
 import type { Connections } from '../../data/sources/network-guard.ts'
 import { openRemoteStore } from '../../data/sources/remote-stores.ts'
 import { OWNER } from './people.ts'
@@ -13,7 +13,7 @@ import type { Secrets } from './secrets.ts'
 import type { ServiceKey } from './service-key.ts'
 import type { Uploads } from './uploads.ts'
 
-interface PlacesContext {
+interface ResolverContext {
   readonly secrets: Secrets
   readonly key: ServiceKey
   readonly uploads: Uploads
@@ -21,15 +21,18 @@ interface PlacesContext {
 }
 
 /** Opens data locations with the user's secrets, never with this machine's credentials. */
-export class Places {
-  readonly #context: PlacesContext
+export class LocationResolver {
+  readonly #context: ResolverContext
 
-  constructor(context: PlacesContext) {
+  constructor(context: ResolverContext) {
     this.#context = context
   }
 
   /** @throws NS_E_CONFIG naming what is missing, or NS_E_SECRET */
-  async open({ id, user }: { readonly id: string; readonly user: string }, location: DataLocation): Promise<OpenPlace> {
+  async open(
+    { id, user }: { readonly id: string; readonly user: string },
+    location: DataLocation
+  ): Promise<OpenedLocation> {
     const { uploads, connections } = this.#context
     if (kindOf(location) === 'file') {
       const name = firstText(location.params?.['name'])
@@ -38,17 +41,17 @@ export class Places {
       return { store: uploads.store(id, file), name: 'the upload' }
     }
     const safe = this.sealed(user, location)
-    const place = placeOf(safe, await this.#loginOf(user, safe))
+    const place = resolveRemoteLocation(safe, await this.#loginOf(user, safe))
     // The Google and Azure SDKs would buffer an unbounded response from a member's endpoint.
     const allowsEndpoints = connections.allowsEndpoints && user === OWNER
-    return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: nameOfPlace(place) }
+    return { store: await openRemoteStore(place, { ...connections, allowsEndpoints }), name: remoteLocationName(place) }
   }
 
   /** Prepares a location for storage by encrypting inline credentials, which older clients send. */
   sealed(user: string, location: DataLocation): DataLocation {
     if (!isRemote(location)) return location
     const { accessKey, access_key, username, secretKey, secret_key, password, ...params } = location.params ?? {}
-    requireShortTexts(location)
+    checkValueLengths(location)
     const address = firstText(params['url'])
     const url = URL.canParse(address) ? new URL(address) : undefined
     const name = firstText(accessKey, access_key, username, url?.username)
@@ -72,7 +75,7 @@ export class Places {
     }
   }
 
-  async #loginOf(user: string, location: DataLocation): Promise<Login | undefined> {
+  async #loginOf(user: string, location: DataLocation): Promise<StorageCredentials | undefined> {
     const { secrets, key } = this.#context
     const { params = {} } = location
     const secretId = firstText(params['secretId'], params['secret_id'])
@@ -93,14 +96,16 @@ export class Places {
 }
 
 /** Limit for each string in a location. Signed URLs run to a few thousand characters. */
-const MOST_CHARS = 8192
+const MAX_VALUE_CHARS = 8192
 
 /** Parsing a host or bucket name takes quadratic time. */
-function requireShortTexts({ params: { sealedKey: _, ...params } = {} }: DataLocation): void {
-  if (Object.values(params).some(value => typeof value === 'string' && value.length > MOST_CHARS))
-    throw new NightshiftError('NS_E_TOO_LARGE', `a data location has a value of more than ${MOST_CHARS} characters`, {
-      remedy: 'check its address and its names'
-    })
+function checkValueLengths({ params: { sealedKey: _, ...params } = {} }: DataLocation): void {
+  if (Object.values(params).some(value => typeof value === 'string' && value.length > MAX_VALUE_CHARS))
+    throw new NightshiftError(
+      'NS_E_TOO_LARGE',
+      `a data location has a value of more than ${MAX_VALUE_CHARS} characters`,
+      { remedy: 'check its address and its names' }
+    )
 }
 
 const firstText = (...values: readonly unknown[]): string =>

@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Store } from '../../model/services.ts'
 import type { Variables } from '../../model/task.ts'
-import type { Login } from '../../data/sources/locations.ts'
+import type { StorageCredentials } from '../../data/sources/locations.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import type { ServiceKey } from './service-key.ts'
 import { SECRETS } from './tables.ts'
@@ -38,11 +38,13 @@ export class Secrets {
       throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.secrets} secrets, and more are not allowed`, {
         remedy: 'delete some'
       })
-    const place = [userId, secret.secretType, secret.id]
-    const sealed = this.#key.seal(secretKey, place.join('/'))
+    const recordKey = [userId, secret.secretType, secret.id]
+    const sealed = this.#key.seal(secretKey, recordKey.join('/'))
     const { sessionToken, ...params } = secret.params
-    const token = sessionToken ? { sealedToken: this.#key.seal(sessionToken, `token:${place.join('/')}`) } : {}
-    await this.#store.batch([SECRETS.put(place, { ...secret, params, createdAt: this.#clock.now(), sealed, ...token })])
+    const token = sessionToken ? { sealedToken: this.#key.seal(sessionToken, `token:${recordKey.join('/')}`) } : {}
+    await this.#store.batch([
+      SECRETS.put(recordKey, { ...secret, params, createdAt: this.#clock.now(), sealed, ...token })
+    ])
   }
 
   async list(userId: string, type?: string): Promise<readonly Secret[]> {
@@ -61,17 +63,17 @@ export class Secrets {
    * Decrypts a secret for its user's job.
    * @throws NS_E_SECRET if it is missing or expired
    */
-  async login(userId: string, id: string): Promise<Login> {
-    return this.#open(userId, usualOf(await this.#named(userId, id), id))
+  async login(userId: string, id: string): Promise<StorageCredentials> {
+    return this.#open(userId, preferredSecret(await this.#named(userId, id), id))
   }
 
   /**
    * Like `login`, for an HTTP server, which receives the raw key and may be untrusted. Returns undefined for other
    * secret types, because a job uses one secret id for both source and destination.
    */
-  async webLogin(userId: string, id: string): Promise<Login | undefined> {
+  async webLogin(userId: string, id: string): Promise<StorageCredentials | undefined> {
     const named = await this.#named(userId, id)
-    const secret = named.find(isForWeb) ?? usualOf(named, id)
+    const secret = named.find(isForWeb) ?? preferredSecret(named, id)
     return isForWeb(secret) ? this.#open(userId, secret) : undefined
   }
 
@@ -85,7 +87,7 @@ export class Secrets {
     const named = ids.length === 0 ? [] : await this.#named(userId, ...ids)
     let bytes = 0
     for (const id of new Set(ids)) {
-      const secret = usualOf(named, id)
+      const secret = preferredSecret(named, id)
       const { accessKey, secretKey, params } = this.#open(userId, secret)
       const token = params['sessionToken'] ?? ''
       bytes += Buffer.byteLength(accessKey + secretKey + token)
@@ -111,13 +113,16 @@ export class Secrets {
     return found
   }
 
-  #open(userId: string, { id, sealed, sealedToken, secretType, accessKey, params, expiresAt }: StoredSecret): Login {
+  #open(
+    userId: string,
+    { id, sealed, sealedToken, secretType, accessKey, params, expiresAt }: StoredSecret
+  ): StorageCredentials {
     if ((expiresAt ?? Infinity) <= this.#clock.now())
       throw new NightshiftError('NS_E_SECRET', `the secret ${id} has expired`, { remedy: 'store it again' })
-    const place = [userId, secretType, id].join('/')
+    const recordKey = [userId, secretType, id].join('/')
     const token =
-      sealedToken === undefined ? undefined : { sessionToken: this.#key.open(sealedToken, `token:${place}`) }
-    return { accessKey, secretKey: this.#key.open(sealed, place), params: { ...params, ...token } }
+      sealedToken === undefined ? undefined : { sessionToken: this.#key.open(sealedToken, `token:${recordKey}`) }
+    return { accessKey, secretKey: this.#key.open(sealed, recordKey), params: { ...params, ...token } }
   }
 }
 
@@ -125,7 +130,7 @@ const isForWeb = ({ secretType }: Secret): boolean => secretType === 'http'
 const noSecret = (id: string): NightshiftError => new NightshiftError('NS_E_SECRET', `there is no secret ${id}`)
 
 /** Prefers the non-HTTP secret: source and destination may share an id, and HTTP secrets are looked up by type. */
-function usualOf(secrets: readonly StoredSecret[], id: string): StoredSecret {
+function preferredSecret(secrets: readonly StoredSecret[], id: string): StoredSecret {
   const named = secrets.filter(secret => secret.id === id)
   const secret = named.find(secret => !isForWeb(secret)) ?? named[0]
   if (secret === undefined) throw noSecret(id)

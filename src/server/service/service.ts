@@ -11,8 +11,8 @@ import { Coupons } from './coupons.ts'
 import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
 import { Orders } from './orders.ts'
-import { People } from './people.ts'
-import { Places } from './places.ts'
+import { UserRegistry } from './people.ts'
+import { LocationResolver } from './places.ts'
 import { Secrets } from './secrets.ts'
 import { Sessions } from './sessions.ts'
 import { loadServiceKey, type ServiceKey } from './service-key.ts'
@@ -39,7 +39,7 @@ export interface ServiceParts {
   readonly key: ServiceKey
   readonly secrets: Secrets
   readonly uploads: Uploads
-  readonly places: Places
+  readonly places: LocationResolver
   readonly connections: Connections
   /** store for large or numerous records; respects the disk reserve */
   readonly records: Store
@@ -55,17 +55,17 @@ export async function openServiceParts({
   routers
 }: ServiceOptions): Promise<ServiceParts> {
   const key = await loadServiceKey(dataDir)
-  const records = sparingDisk(store, new DiskReserve(dataDir))
+  const records = withDiskReserve(store, new DiskReserve(dataDir))
   const secrets = new Secrets(records, key, clock)
   const uploads = new Uploads(join(dataDir, 'uploads'))
   const connections = openConnections(allowInnerSources, routers)
-  const places = new Places({ secrets, key, uploads, connections })
+  const places = new LocationResolver({ secrets, key, uploads, connections })
   const requireSpace = async (): Promise<void> => await requireDatabaseSpace(dataDir)
   return { key, secrets, uploads, connections, records, places, requireSpace }
 }
 
 /** Keeps users' writes out of the disk reserve, since a full disk stalls the coordinator. Deletes always pass. */
-function sparingDisk(store: Store, reserve: DiskReserve): Store {
+function withDiskReserve(store: Store, reserve: DiskReserve): Store {
   return {
     get: async key => await store.get(key),
     range: bounds => store.range(bounds),
@@ -82,7 +82,7 @@ function sparingDisk(store: Store, reserve: DiskReserve): Store {
 export interface Service extends ServiceParts {
   readonly coordinator: CoordinatorAccess
   readonly commands: CommandService
-  readonly people: People
+  readonly people: UserRegistry
   readonly sessions: Sessions
   readonly joinCodes: JoinCodes
   readonly templates: Templates
@@ -101,7 +101,7 @@ export async function openService(
   coordinator: CoordinatorAccess,
   commands: CommandService
 ): Promise<Service> {
-  const people = await People.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
+  const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
     key: parts.key,
     clock,

@@ -10,7 +10,7 @@ interface Link {
   readonly endsAt: number
 }
 
-type Whose = Pick<Session, 'userId' | 'keyId'>
+type Principal = Pick<Session, 'userId' | 'keyId'>
 
 /** The secrets of a session, which only its browser has. */
 interface NewSession {
@@ -54,11 +54,11 @@ export class Sessions {
   }
 
   /** Creates the code of a sign-in link. */
-  link(whose: Whose): { readonly code: string; readonly endsAt: number } {
+  link(principal: Principal): { readonly code: string; readonly endsAt: number } {
     const code = this.#secret()
     const endsAt = this.#context.clock.now() + LINK_MS
-    this.#links.set(hashOf(code), { ...whose, endsAt })
-    for (const id of beyond(MAX_LINKS, this.#links, whose)) this.#links.delete(id)
+    this.#links.set(hashOf(code), { ...principal, endsAt })
+    for (const id of excessIds(MAX_LINKS, this.#links, principal)) this.#links.delete(id)
     return { code, endsAt }
   }
 
@@ -95,13 +95,13 @@ export class Sessions {
    * @param isSecure whether the browser uses HTTPS. Otherwise it would send both secrets to whatever takes over a
    * stopped node's port, so the session is not persisted.
    */
-  async begin(whose: Whose, isSecure: boolean): Promise<NewSession> {
+  async begin(principal: Principal, isSecure: boolean): Promise<NewSession> {
     const { clock, store } = this.#context
     const now = clock.now()
     const [cookie, proof] = [this.#secret(), this.#secret()]
-    const session: Session = { ...whose, id: hashOf(cookie), proof: hashOf(proof), endsAt: now + SESSION_MS }
+    const session: Session = { ...principal, id: hashOf(cookie), proof: hashOf(proof), endsAt: now + SESSION_MS }
     const old = [...this.#sessions.values()].filter(({ endsAt }) => endsAt <= now).map(({ id }) => id)
-    old.push(...beyond(MAX_SESSIONS - 1, this.#sessions, whose))
+    old.push(...excessIds(MAX_SESSIONS - 1, this.#sessions, principal))
     const kept = isSecure ? [SESSIONS.put(session.id, session)] : []
     // Update memory first, or hundreds of concurrent sign-ins would each delete the same sessions.
     for (const id of old) this.#sessions.delete(id)
@@ -135,8 +135,8 @@ export class Sessions {
 
 const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('hex')
 
-/** Ids of the user's oldest entries in excess of `most`. */
-function beyond(most: number, all: ReadonlyMap<string, Whose>, { userId }: Whose): readonly string[] {
-  const own = [...all].filter(([, whose]) => whose.userId === userId).map(([id]) => id)
-  return own.slice(0, Math.max(0, own.length - most))
+/** Ids of the user's oldest entries in excess of `maxCount`. */
+function excessIds(maxCount: number, all: ReadonlyMap<string, Principal>, { userId }: Principal): readonly string[] {
+  const own = [...all].filter(([, principal]) => principal.userId === userId).map(([id]) => id)
+  return own.slice(0, Math.max(0, own.length - maxCount))
 }

@@ -56,7 +56,7 @@ export function requireSource({ dataSource }: Pick<OrderChange, 'dataSource'>): 
 }
 
 /** Picks the fields a template may set. Templates can carry arbitrary keys, which must not reach the order. */
-export function partsOf(template: Template): OrderChange {
+export function templateOrderFields(template: Template): OrderChange {
   const { description, app, partitioner, assembler, dataSource, dataDestination } = template
   return {
     description,
@@ -69,7 +69,10 @@ export function partsOf(template: Template): OrderChange {
 }
 
 /** Replaces parameters per block. */
-export function merged(base: Order['params'] | undefined, change: OrderChange['params'] = {}): Order['params'] {
+export function mergeOrderParams(
+  base: Order['params'] | undefined,
+  change: OrderChange['params'] = {}
+): Order['params'] {
   return { partitioner: {}, app: {}, assembler: {}, ...base, ...change }
 }
 
@@ -98,7 +101,13 @@ export function orderOf(id: string, { user, createdAt, spec }: ReturnType<JobAcc
 
 /** A command job as an order, for the job list. */
 export function orderOfCommands({ id, user, createdAt, name, app, partitioner, assembler, priority }: JobView): Order {
-  const pipeline = { app, partitioner, assembler, params: merged(undefined), config: { trust: 'private', priority } }
+  const pipeline = {
+    app,
+    partitioner,
+    assembler,
+    params: mergeOrderParams(undefined),
+    config: { trust: 'private', priority }
+  }
   return { id, user, createdAt, name, description: '', templateId: '', ...pipeline, isStarted: true }
 }
 

@@ -21,7 +21,7 @@ export const USERS = stored('user').collection<User>()
 /** by id */
 export const API_KEYS = stored('api-key').collection<ApiKey>()
 /** expiry times of revoked access tokens, by token id */
-export const ENDED_TOKENS = stored('ended-token').collection<number>()
+export const REVOKED_TOKENS = stored('ended-token').collection<number>()
 /** by cookie hash */
 export const SESSIONS = stored('session').collection<Session>()
 /** by user, type and id */
@@ -42,6 +42,6 @@ export const WEBHOOKS = stored('webhook').collection<StoredWebhook>()
 /** pending deliveries, by webhook and sequence number */
 export const DELIVERIES = stored('delivery').collection<Delivery>()
 /** last state reported to webhooks, by job id */
-export const TOLD_STATES = stored('told-state').collection<string>()
+export const NOTIFIED_STATES = stored('told-state').collection<string>()
 /** by job id */
 export const COMMAND_JOBS = stored('command-job').collection<CommandJobRecord>()

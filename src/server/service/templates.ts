@@ -8,7 +8,7 @@ import type { Clock, Store } from '../../model/services.ts'
 import { compacted, memoryOf } from '../../util/json-memory.ts'
 import type { Orderings } from './sorting.ts'
 import { OWNER } from './people.ts'
-import type { Places } from './places.ts'
+import type { LocationResolver } from './places.ts'
 import { TEMPLATES } from './tables.ts'
 import type { StoredTemplate } from './records.ts'
 
@@ -26,11 +26,11 @@ const MAX_BYTES = 16 * 1024 * 1024
 export class Templates {
   readonly #store: Store
   readonly #clock: Clock
-  readonly #places: Pick<Places, 'sealedIn'>
+  readonly #places: Pick<LocationResolver, 'sealedIn'>
   /** loaded once, so that requests do not each hold a copy of all users' templates */
   #stored: Promise<Map<string, StoredTemplate>> | undefined
 
-  constructor(store: Store, clock: Clock, places: Pick<Places, 'sealedIn'>) {
+  constructor(store: Store, clock: Clock, places: Pick<LocationResolver, 'sealedIn'>) {
     this.#store = store
     this.#clock = clock
     this.#places = places
@@ -74,9 +74,9 @@ export class Templates {
    * the id to run their app, on their machines, with a private job's data.
    * @returns whether it was stored
    */
-  async setOfBlock(userId: string, template: Template, block: string): Promise<boolean> {
-    const meant = (await this.list(userId)).find(({ id }) => id === template.id)
-    if (meant !== undefined && [userId, OWNER].includes(meant.owner) && meant.cameWith !== block) return false
+  async setBundled(userId: string, template: Template, block: string): Promise<boolean> {
+    const resolved = (await this.list(userId)).find(({ id }) => id === template.id)
+    if (resolved !== undefined && [userId, OWNER].includes(resolved.owner) && resolved.cameWith !== block) return false
     await this.set(userId, template, block)
     return true
   }
@@ -104,14 +104,14 @@ export class Templates {
     const all = await this.all()
     const open = all.filter(({ owner, isPublic }) => isPublic && owner !== userId)
     const ofMembers = open.filter(({ owner }) => owner !== OWNER).sort((a, b) => a.publicSince - b.publicSince)
-    const meant = new Map<string, StoredTemplate>()
+    const resolved = new Map<string, StoredTemplate>()
     for (const template of [
       ...all.filter(({ owner }) => owner === userId),
       ...open.filter(({ owner }) => owner === OWNER).map(withoutKeys),
-      ...ofMembers.map(harmless)
+      ...ofMembers.map(sanitized)
     ])
-      if (!meant.has(template.id)) meant.set(template.id, template)
-    return [...meant.values()]
+      if (!resolved.has(template.id)) resolved.set(template.id, template)
+    return [...resolved.values()]
   }
 
   /** @throws NS_E_TEMPLATE_INVALID if the user sees no template with this id */
@@ -144,7 +144,7 @@ function withoutKeys({ dataSource, dataDestination, ...rest }: StoredTemplate): 
 }
 
 /** Also drops custom fields: a numeric key like "3000" makes each copy allocate that many elements. */
-function harmless(template: StoredTemplate): StoredTemplate {
+function sanitized(template: StoredTemplate): StoredTemplate {
   const { id, description, app, partitioner, assembler, params, config } = template
   const { owner, isPublic, publicSince, createdAt, updatedAt } = template
   return {

@@ -8,7 +8,7 @@ import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { RemoteStore } from '../../data/sources/store-types.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { whileOwn } from '../../fs/same-owners.ts'
+import { ownerGuardedPath } from '../../fs/same-owners.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
 /** Resumable uploads of input files for drafts. */
@@ -16,10 +16,10 @@ export class Uploads {
   readonly #dir: () => string
   readonly #reserve: DiskReserve
   /** per job id: a file created after its removal would leak into the next job with that client-chosen id */
-  readonly #turns = new Limiter(1)
+  readonly #locks = new Limiter(1)
 
   constructor(dir: string) {
-    this.#dir = whileOwn(dir)
+    this.#dir = ownerGuardedPath(dir)
     this.#reserve = new DiskReserve(dir)
   }
 
@@ -35,7 +35,7 @@ export class Uploads {
    * @throws NS_E_USAGE for any other offset
    */
   async write(jobId: string, from: number, data: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<number> {
-    const file = await this.#inTurn(jobId, async () => await this.#open(jobId, from))
+    const file = await this.#withLock(jobId, async () => await this.#open(jobId, from))
     let end = from
     const reserve = this.#reserve
     const counted = async function* (): AsyncGenerator<Uint8Array> {
@@ -61,8 +61,8 @@ export class Uploads {
     return await open(this.#file(jobId), from === 0 ? 'w' : 'a', 0o600)
   }
 
-  async #inTurn<T>(jobId: string, work: () => Promise<T>): Promise<T> {
-    return await this.#turns.run(jobId, work)
+  async #withLock<T>(jobId: string, work: () => Promise<T>): Promise<T> {
+    return await this.#locks.run(jobId, work)
   }
 
   /** Exposes the upload as a read-only data source. */
@@ -81,7 +81,7 @@ export class Uploads {
   }
 
   async remove(jobId: string): Promise<void> {
-    await this.#inTurn(jobId, async () => await removeFile(this.#file(jobId)))
+    await this.#withLock(jobId, async () => await removeFile(this.#file(jobId)))
   }
 
   /** Removes the files of jobs that need none any more. */

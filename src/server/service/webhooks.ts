@@ -12,18 +12,18 @@ import { retryAfterMs } from '../../util/http/retry-after.ts'
 import type { Logger } from '../../util/logger.ts'
 import { backoff } from '../../util/backoff.ts'
 import type { ServiceKey } from './service-key.ts'
-import { DELIVERIES, TOLD_STATES, WEBHOOKS } from './tables.ts'
+import { DELIVERIES, NOTIFIED_STATES, WEBHOOKS } from './tables.ts'
 import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
 
 /** Queue limits per webhook. Size is limited too, since a user can make a job's error long. */
 const MAX_WAITING = 1000
 const MAX_WAITING_CHARS = 2 * 1024 * 1024
-const ANSWER_MS = 15_000
+const RESPONSE_TIMEOUT_MS = 15_000
 /** A delivery is dropped after failing for this long. */
-const PATIENCE_MS = 3 * 86_400_000
+const MAX_DELIVERY_AGE_MS = 3 * 86_400_000
 const RETRY = { firstMs: 5_000, mostMs: 6 * 3_600_000 }
 /** Per user, so that one user's slow endpoints do not delay others. */
-const AT_ONCE = 4
+const MAX_IN_FLIGHT = 4
 
 interface WebhooksContext {
   readonly store: Store
@@ -44,10 +44,10 @@ export class Webhooks {
   readonly #context: WebhooksContext
   readonly #hooks = new Map<string, StoredWebhook>()
   readonly #waiting = new Map<string, Delivery>()
-  readonly #told = new Map<string, string>()
+  readonly #lastEvents = new Map<string, string>()
   readonly #ended = new AbortController()
   /** in-flight deliveries, by user */
-  readonly #underWay = new Map<string, number>()
+  readonly #inFlight = new Map<string, number>()
   readonly #sending = new Map<string, Promise<void>>()
   #seq = 0
   #timer: NodeJS.Timeout | undefined
@@ -66,11 +66,11 @@ export class Webhooks {
       webhooks.#seq = Math.max(webhooks.#seq, delivery.seq)
     }
     const gone: string[] = []
-    for await (const [id, event] of TOLD_STATES.entries(store)) {
-      if (jobs.has(id) || context.commands?.has(id) === true) webhooks.#told.set(id, event)
+    for await (const [id, event] of NOTIFIED_STATES.entries(store)) {
+      if (jobs.has(id) || context.commands?.has(id) === true) webhooks.#lastEvents.set(id, event)
       else gone.push(id)
     }
-    if (gone.length > 0) await store.batch(gone.map(id => TOLD_STATES.delete(id)))
+    if (gone.length > 0) await store.batch(gone.map(id => NOTIFIED_STATES.delete(id)))
     webhooks.#watching = webhooks
       .#watch()
       .catch((err: unknown) =>
@@ -87,7 +87,7 @@ export class Webhooks {
   }
 
   list(userId: string): readonly Webhook[] {
-    return [...this.#hooks.values()].filter(hook => hook.userId === userId).map(shown)
+    return [...this.#hooks.values()].filter(hook => hook.userId === userId).map(withoutSecret)
   }
 
   /** Adds a webhook. Its signing secret is shown only here. */
@@ -107,7 +107,7 @@ export class Webhooks {
     const secret = `whsec_${Buffer.from(random.bytes(32)).toString('base64')}`
     const hook: StoredWebhook = { id, userId, url, events, createdAt: clock.now(), sealed: key.seal(secret, id) }
     await this.#save(hook)
-    return { webhook: shown(hook), secret }
+    return { webhook: withoutSecret(hook), secret }
   }
 
   /** Removes a webhook and its pending deliveries. */
@@ -128,7 +128,7 @@ export class Webhooks {
     const hook = this.#find(userId, id)
     const body = JSON.stringify({ type: 'test', timestamp: this.#timestamp(), data: {} })
     const { error } = await this.#post(hook, this.#deliveryOf(hook, body))
-    await this.#noteEnd(hook, error)
+    await this.#recordOutcome(hook, error)
     if (error !== undefined)
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${hook.url} could not be notified: ${error}`, {
         remedy: 'check the address, and that its server answers 2xx'
@@ -161,27 +161,27 @@ export class Webhooks {
     const commandJob = commands?.has(id) === true ? commands.get(id) : undefined
     const exists = commandJob !== undefined || jobs.has(id)
     // Otherwise the map would grow without bound.
-    if (!exists) this.#told.delete(id)
+    if (!exists) this.#lastEvents.delete(id)
     if (this.#hooks.size === 0 || !exists) return
     const { user, createdAt } = commandJob ?? jobs.submitted(id)
     const event = eventOf((commandJob ?? jobs.record(id))?.state)
-    const told = this.#told.get(id)
+    const lastEvent = this.#lastEvents.get(id)
     const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
-    if (event === told || hooks.length === 0) return
+    if (event === lastEvent || hooks.length === 0) return
     const job = commandJob ?? jobs.get(id)
     const body = JSON.stringify({ type: event, timestamp: this.#timestamp(), data: dataOf(job) })
     const deliveries = hooks
       // Skip jobs that ended before the webhook was created.
       .filter(
-        hook => hook.events.includes(event) && (told !== undefined || (job.endedAt ?? createdAt) >= hook.createdAt)
+        hook => hook.events.includes(event) && (lastEvent !== undefined || (job.endedAt ?? createdAt) >= hook.createdAt)
       )
-      .filter(hook => hasRoom(this.#waitingFor(hook.id)))
+      .filter(hook => hasCapacity(this.#waitingFor(hook.id)))
       .map(hook => this.#deliveryOf(hook, body))
     await store.batch([
-      TOLD_STATES.put(id, event),
+      NOTIFIED_STATES.put(id, event),
       ...deliveries.map(delivery => DELIVERIES.put([delivery.webhookId, delivery.seq], delivery))
     ])
-    this.#told.set(id, event)
+    this.#lastEvents.set(id, event)
     for (const delivery of deliveries) this.#waiting.set(delivery.id, delivery)
     if (deliveries.length > 0) this.#sendDue()
   }
@@ -195,23 +195,23 @@ export class Webhooks {
     for (const delivery of this.#waiting.values()) {
       if (this.#sending.has(delivery.id)) continue
       if (delivery.nextAt > now) next = Math.min(next, delivery.nextAt)
-      else this.#sendInTurn(delivery)
+      else this.#trySend(delivery)
     }
     if (next < Infinity) this.#timer = setTimeout(() => this.#sendDue(), next - now).unref()
   }
 
   /** Skips rather than queues when the user is at the limit: a queue entry would outlive its webhook and quotas. */
-  #sendInTurn(delivery: Delivery): void {
+  #trySend(delivery: Delivery): void {
     const userId = this.#hooks.get(delivery.webhookId)?.userId ?? ''
-    const count = (): number => this.#underWay.get(userId) ?? 0
-    if (count() >= AT_ONCE) return
-    this.#underWay.set(userId, count() + 1)
+    const count = (): number => this.#inFlight.get(userId) ?? 0
+    if (count() >= MAX_IN_FLIGHT) return
+    this.#inFlight.set(userId, count() + 1)
     const sending = this.#deliver(delivery)
       .catch((err: unknown) =>
         this.#context.log.error({ err, webhook: delivery.webhookId }, 'failed to store a webhook delivery')
       )
       .finally(() => {
-        this.#underWay.set(userId, count() - 1)
+        this.#inFlight.set(userId, count() - 1)
         this.#sending.delete(delivery.id)
         this.#sendDue()
       })
@@ -228,19 +228,19 @@ export class Webhooks {
     const place = [delivery.webhookId, delivery.seq] as const
     // A delivery created during its webhook's removal would otherwise retry in a busy loop.
     const isRemoved = !this.#hooks.has(delivery.webhookId)
-    if (error === undefined || isRemoved || now - delivery.madeAt > PATIENCE_MS) {
+    if (error === undefined || isRemoved || now - delivery.madeAt > MAX_DELIVERY_AGE_MS) {
       await store.batch([DELIVERIES.delete(place)])
       this.#waiting.delete(delivery.id)
     } else {
       const failures = delivery.failures + 1
-      const delay = Math.max(Math.min(waitMs, PATIENCE_MS), backoff(RETRY, failures, Math.random()))
+      const delay = Math.max(Math.min(waitMs, MAX_DELIVERY_AGE_MS), backoff(RETRY, failures, Math.random()))
       const later = { ...delivery, failures, nextAt: now + delay }
       // Update memory first, so that it backs off behind untried deliveries even if the disk is full.
       this.#waiting.delete(later.id)
       this.#waiting.set(later.id, later)
       await store.batch([DELIVERIES.put(place, later)])
     }
-    if (hook !== undefined) await this.#noteEnd(hook, error)
+    if (hook !== undefined) await this.#recordOutcome(hook, error)
   }
 
   /** On failure, returns the error and the server's Retry-After delay. */
@@ -255,7 +255,7 @@ export class Webhooks {
         body,
         dispatcher: connections.dispatcher,
         redirect: 'manual',
-        signal: deadline(ANSWER_MS, this.#ended.signal),
+        signal: deadline(RESPONSE_TIMEOUT_MS, this.#ended.signal),
         headers: {
           'content-type': 'application/json',
           'webhook-id': id,
@@ -271,7 +271,7 @@ export class Webhooks {
     }
   }
 
-  async #noteEnd(hook: StoredWebhook, lastError: string | undefined): Promise<void> {
+  async #recordOutcome(hook: StoredWebhook, lastError: string | undefined): Promise<void> {
     if (hook.lastError === lastError || !this.#hooks.has(hook.id)) return
     const { lastError: _, ...rest } = hook
     await this.#save({ ...rest, ...(lastError === undefined ? {} : { lastError }) })
@@ -298,7 +298,7 @@ export class Webhooks {
   }
 }
 
-const hasRoom = (waiting: readonly Delivery[]): boolean =>
+const hasCapacity = (waiting: readonly Delivery[]): boolean =>
   waiting.length < MAX_WAITING && waiting.reduce((chars, { body }) => chars + body.length, 0) < MAX_WAITING_CHARS
 
 function eventOf(state: JobState | undefined): WebhookEvent {
@@ -329,6 +329,6 @@ const dataOf = ({ id, name, state, app, chunks, cost, createdAt, endedAt, reason
   error: error ?? null
 })
 
-function shown({ sealed: _, ...webhook }: StoredWebhook): Webhook {
+function withoutSecret({ sealed: _, ...webhook }: StoredWebhook): Webhook {
   return webhook
 }

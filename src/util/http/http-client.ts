@@ -16,7 +16,11 @@ interface ClientOptions extends Omit<Agent.Options, 'connect'> {
  * A `fetch` dispatcher for untrusted servers. A response's memory, time and connections are bounded by its content.
  */
 export function boundedDispatcher({ connect, isRead = hasContent, ...options }: ClientOptions): Dispatcher {
-  return new Agent({ ...options, connect: unpadded(connect) }).compose(packedOnce, headsOnly(isRead), unpacked)
+  return new Agent({ ...options, connect: limitPadding(connect) }).compose(
+    singleGzipOnly,
+    discardUnreadBodies(isRead),
+    inflateGzip
+  )
 }
 
 function hasContent(status: number): boolean {
@@ -24,9 +28,9 @@ function hasContent(status: number): boolean {
 }
 
 /** Allowance for non-content bytes: headers and unparsed input. */
-const SPARE_BYTES = 256 * 1024
+const MAX_OVERHEAD_BYTES = 256 * 1024
 /** Wire bytes allowed per content byte. A one-byte HTTP chunk takes six. */
-const BYTES_FOR_ONE = 8
+const MAX_WIRE_RATIO = 8
 const PADDED = 'the response is padded excessively'
 
 /** The current limit on `bytesRead` for each socket. */
@@ -37,7 +41,7 @@ const socketOf = new WeakMap<object, Socket>()
  * Closes connections with padded responses. undici does not count header whitespace or chunk extensions but retains
  * their buffers, so 16 KiB of headers could pin a gigabyte.
  */
-function unpadded(dial: buildConnector.connector): buildConnector.connector {
+function limitPadding(dial: buildConnector.connector): buildConnector.connector {
   return (target, done) =>
     dial(target, (...result) => {
       if (result[0] === null) watch(result[1])
@@ -46,7 +50,7 @@ function unpadded(dial: buildConnector.connector): buildConnector.connector {
 }
 
 function watch(socket: Socket): void {
-  allowed.set(socket, SPARE_BYTES)
+  allowed.set(socket, MAX_OVERHEAD_BYTES)
   // `on` would start reading before undici listens.
   socket.prependListener('readable', () => {
     if (socket.bytesRead - socket.readableLength > (allowed.get(socket) ?? 0)) socket.destroy(new Error(PADDED))
@@ -58,33 +62,33 @@ subscribe('undici:client:sendHeaders', message => {
   const { request, socket } = message as { readonly request: object; readonly socket: Socket }
   if (!allowed.has(socket)) return
   socketOf.set(request, socket)
-  allowed.set(socket, socket.bytesRead + SPARE_BYTES)
+  allowed.set(socket, socket.bytesRead + MAX_OVERHEAD_BYTES)
 })
 
 subscribe('undici:request:bodyChunkReceived', message => {
   const { request, chunk } = message as { readonly request: object; readonly chunk: Uint8Array }
   const socket = socketOf.get(request)
   if (socket === undefined) return
-  const earned = (allowed.get(socket) ?? 0) + BYTES_FOR_ONE * chunk.length
-  allowed.set(socket, Math.min(earned, socket.bytesRead + SPARE_BYTES))
+  const earned = (allowed.get(socket) ?? 0) + MAX_WIRE_RATIO * chunk.length
+  allowed.set(socket, Math.min(earned, socket.bytesRead + MAX_OVERHEAD_BYTES))
 })
 
 /** The padding limit for Node's HTTP client, which the object storage SDKs use. */
 export function refusePadding(request: ClientRequest): void {
-  let spare = SPARE_BYTES
+  let spare = MAX_OVERHEAD_BYTES
   let reader: ClientRequest | IncomingMessage = request
-  request.prependOnceListener('response', (answer: IncomingMessage) => {
-    reader = answer
+  request.prependOnceListener('response', (response: IncomingMessage) => {
+    reader = response
     // A data listener would start the flow before the SDK reads.
-    const push = answer.push.bind(answer)
-    answer.push = (content: Buffer | null) => {
-      spare += BYTES_FOR_ONE * (content?.length ?? 0)
+    const push = response.push.bind(response)
+    response.push = (content: Buffer | null) => {
+      spare += MAX_WIRE_RATIO * (content?.length ?? 0)
       return push(content)
     }
   })
   // Runs after Node has parsed the data.
   const count = ({ length }: Buffer): void => {
-    spare = Math.min(spare - length, SPARE_BYTES)
+    spare = Math.min(spare - length, MAX_OVERHEAD_BYTES)
     if (spare < 0) reader.destroy(new Error(PADDED))
   }
   request.once('socket', socket => {
@@ -98,14 +102,15 @@ export function refusePadding(request: ClientRequest): void {
  * abort, so a few kilobytes could occupy the thread pool, which the database shares, for years. Other encodings pin
  * too much memory: br 16 MiB, deflate 64, zstd 128.
  */
-const packedOnce: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) =>
-  dispatch(askingForGzip(options), {
+const singleGzipOnly: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) =>
+  dispatch(acceptGzipOnly(options), {
     onRequestStart: (...args) => handler.onRequestStart?.(...args),
     onResponseStart: (controller, status, headers, text) => {
-      const [way = 'gzip', ...more] = String(headers['content-encoding'] ?? '').match(/gzip|deflate|br|zstd/gi) ?? []
+      const [encoding = 'gzip', ...more] =
+        String(headers['content-encoding'] ?? '').match(/gzip|deflate|br|zstd/gi) ?? []
       if (more.length > 0) controller.abort(new Error('the response is compressed more than once'))
-      else if (way.toLowerCase() !== 'gzip')
-        controller.abort(new Error(`the response is compressed with ${way}, which was not requested`))
+      else if (encoding.toLowerCase() !== 'gzip')
+        controller.abort(new Error(`the response is compressed with ${encoding}, which was not requested`))
       else handler.onResponseStart?.(controller, status, headers, text)
     },
     onResponseData: (...args) => handler.onResponseData?.(...args),
@@ -114,7 +119,7 @@ const packedOnce: Dispatcher.DispatcherComposeInterceptor = dispatch => (options
   })
 
 /** Restricts Accept-Encoding to gzip. `fetch` passes its headers as an object. */
-function askingForGzip(options: Dispatcher.DispatchOptions): Dispatcher.DispatchOptions {
+function acceptGzipOnly(options: Dispatcher.DispatchOptions): Dispatcher.DispatchOptions {
   const headers = (options.headers ?? {}) as Record<string, string>
   if (headers['accept-encoding']?.includes('gzip') !== true) return options
   return { ...options, headers: { ...headers, 'accept-encoding': 'gzip' } }
@@ -124,7 +129,7 @@ function askingForGzip(options: Dispatcher.DispatchOptions): Dispatcher.Dispatch
  * Ends a response after its headers if the body will not be read, as for errors and redirects. `fetch` would leak the
  * connection, and after a 421 not even an abort closes that of the retry.
  */
-const headsOnly =
+const discardUnreadBodies =
   (isRead: IsRead): Dispatcher.DispatcherComposeInterceptor =>
   dispatch =>
   (options, handler) => {
@@ -148,7 +153,7 @@ const headsOnly =
   }
 
 /** Inflates gzip here, because `fetch` would read empty blocks indefinitely. */
-const unpacked: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) => {
+const inflateGzip: Dispatcher.DispatcherComposeInterceptor = dispatch => (options, handler) => {
   let rest = handler
   return dispatch(options, {
     onRequestStart: (...args) => handler.onRequestStart?.(...args),
@@ -170,10 +175,10 @@ function gunzipFor(
   const gunzip = createGunzip({ finishFlush: constants.Z_SYNC_FLUSH })
   // Propagate backpressure from the reader through gunzip to the connection.
   const flow = { pause: () => gunzip.pause(), resume: () => gunzip.resume() } as unknown as typeof source
-  let spare = SPARE_BYTES
+  let spare = MAX_OVERHEAD_BYTES
   gunzip
     .on('data', (content: Buffer) => {
-      spare = Math.min(spare + BYTES_FOR_ONE * content.length, SPARE_BYTES)
+      spare = Math.min(spare + MAX_WIRE_RATIO * content.length, MAX_OVERHEAD_BYTES)
       handler.onResponseData?.(flow, content)
     })
     .on('drain', () => source.resume())
@@ -190,11 +195,11 @@ function gunzipFor(
     onResponseStart: (_, status, headers, text) =>
       handler.onResponseStart?.(flow, status, { ...headers, 'content-encoding': 'unpacked' }, text),
     onResponseData: (_, piece) => {
-      const hasRoom = gunzip.write(piece, () => {
+      const canWrite = gunzip.write(piece, () => {
         spare -= piece.length
         if (spare < 0) gunzip.destroy(new Error(PADDED))
       })
-      if (!hasRoom) source.pause()
+      if (!canWrite) source.pause()
     },
     onResponseEnd: () => gunzip.end(),
     onResponseError: (_, error) => gunzip.destroy(error)

@@ -3,19 +3,19 @@ import { isIP } from 'node:net'
 import pLimit from 'p-limit'
 
 /** libuv runs two getaddrinfo calls at a time. One slot stays free for names that the owner configured. */
-const oneByOne = pLimit(1)
+const serialize = pLimit(1)
 /** Maximum wait for the remaining slot. */
 const WAIT_MS = 2000
 /** Needs no thread, but ignores /etc/hosts and other NSS sources. */
 const nameServers = new dns.promises.Resolver({ timeout: 2000, tries: 2 })
 /** Addresses used per IP family. */
-const MOST_ADDRESSES = 8
+const MAX_ADDRESSES = 8
 
 /** Resolves an untrusted name. Truncates the result, since checking thousands of addresses would take seconds. */
-export async function addressesOfName(name: string, options: LookupOptions = {}): Promise<LookupAddress[]> {
+export async function resolveUntrustedName(name: string, options: LookupOptions = {}): Promise<LookupAddress[]> {
   const seen: Record<number, number> = {}
   const found = await allAddresses(name, options)
-  return found.filter(({ family }) => (seen[family] = (seen[family] ?? 0) + 1) <= MOST_ADDRESSES)
+  return found.filter(({ family }) => (seen[family] = (seen[family] ?? 0) + 1) <= MAX_ADDRESSES)
 }
 
 /**
@@ -23,23 +23,23 @@ export async function addressesOfName(name: string, options: LookupOptions = {})
  * hours. A lookup that waits too long queries DNS directly.
  */
 async function allAddresses(name: string, options: LookupOptions): Promise<LookupAddress[]> {
-  const ofSystem = async (): Promise<LookupAddress[]> => await dns.promises.lookup(name, { ...options, all: true })
+  const systemLookup = async (): Promise<LookupAddress[]> => await dns.promises.lookup(name, { ...options, all: true })
   // These need no DNS query.
-  if (name === 'localhost' || isIP(name) !== 0) return await ofSystem()
+  if (name === 'localhost' || isIP(name) !== 0) return await systemLookup()
   return await new Promise((resolve, reject) => {
     let isLate = false
     const timer = setTimeout(() => {
       isLate = true
-      resolve(ofNameServers(name))
+      resolve(queryDns(name))
     }, WAIT_MS)
-    void oneByOne(async () => {
+    void serialize(async () => {
       clearTimeout(timer)
-      if (!isLate) await ofSystem().then(resolve, reject)
+      if (!isLate) await systemLookup().then(resolve, reject)
     })
   })
 }
 
-async function ofNameServers(name: string): Promise<LookupAddress[]> {
+async function queryDns(name: string): Promise<LookupAddress[]> {
   const answers = await Promise.allSettled([nameServers.resolve4(name), nameServers.resolve6(name)])
   const found = answers.flatMap(answer => (answer.status === 'fulfilled' ? answer.value : []))
   if (found.length === 0) throw new Error(`no name server knows ${name}`)

@@ -13,7 +13,7 @@ const HANDSHAKE_MS = 10_000
 /** A read that takes TLS longer than this is expensive. Application data takes a tenth. */
 const COSTLY_MS = 5
 /** Until this time all reads are queued, since other connections may have expensive ones too. */
-let calmAt = 0
+let throttleUntil = 0
 
 interface ConnectorOptions extends Pick<TcpNetConnectOpts, 'lookup' | 'autoSelectFamily'> {
   readonly tunnel?: Tunnel
@@ -23,7 +23,7 @@ interface ConnectorOptions extends Pick<TcpNetConnectOpts, 'lookup' | 'autoSelec
  * The `fetch` connector for untrusted servers.
  * @param signal aborts pending connections, which the signal of `fetch` does not
  */
-export function connectorInTurns(
+export function throttledConnector(
   { tunnel, ...options }: ConnectorOptions,
   signal?: AbortSignal
 ): buildConnector.connector {
@@ -40,7 +40,7 @@ export function connectorInTurns(
     const address = { ...options, host: target.hostname, port: Number(target.port || 443) }
     const socket =
       target.protocol === 'https:'
-        ? connectInTurns(address, httpSocket => dial({ ...target, httpSocket }, end), proxied)
+        ? connectThrottledTls(address, httpSocket => dial({ ...target, httpSocket }, end), proxied)
         : resetAtClose(dial(target, end))
     if (signal?.aborted === true) giveUp()
     else signal?.addEventListener('abort', giveUp)
@@ -59,20 +59,20 @@ export function connectorInTurns(
  * @param secure starts TLS on a stream
  * @param proxied an open tunnel to the address
  */
-export function connectInTurns(
+export function connectThrottledTls(
   address: TcpNetConnectOpts,
   secure: (stream: Duplex) => TLSSocket,
   proxied?: Socket
 ): TLSSocket {
   /** cancels the queued read; later input waits behind it */
-  let leaveLine: (() => void) | undefined
+  let dequeue: (() => void) | undefined
   const tcp = (proxied ?? new Socket({ allowHalfOpen: true })).setNoDelay().pause()
   const stream = new Duplex({
     // TLS may still have data to deliver after both sides have ended.
     autoDestroy: false,
     // Buffered data would be processed outside its time slice.
     readableHighWaterMark: 0,
-    read: () => leaveLine === undefined && tcp.resume(),
+    read: () => dequeue === undefined && tcp.resume(),
     write: (bytes: Buffer, _, done) => tcp.write(bytes, done),
     final: done => tcp.end(done)
   })
@@ -80,26 +80,26 @@ export function connectInTurns(
   const socket = secure(stream)
   // Inherited from the stream, this would keep a socket pooled after the server closed it.
   socket.allowHalfOpen = false
-  let site = address.host ?? ''
+  let subnet = address.host ?? ''
   if (proxied !== undefined) stream.uncork()
   else
     tcp.connect(address, () => {
       // An IPv4 address or an IPv6 /48.
-      site = (tcp.remoteAddress ?? '').split(':', 3).join()
+      subnet = (tcp.remoteAddress ?? '').split(':', 3).join()
       closeByReset(tcp)
       stream.uncork()
     })
   const fail = (error: Error): void => void socket.destroy(error)
-  const late = setTimeout(() => {
+  const timeout = setTimeout(() => {
     // The object storage SDKs retry on this code.
     fail(Object.assign(new Error(`${address.host ?? 'its server'} did not answer in time`), { code: 'ETIMEDOUT' }))
   }, HANDSHAKE_MS).unref()
   const hasHandshake = recordReader()
   let isSecure = false
   const pass = (piece: Buffer): void => {
-    leaveLine = undefined
+    dequeue = undefined
     const [start, cpu] = [performance.now(), isSecure ? undefined : process.cpuUsage()]
-    if (!isSecure && isInDebt(site))
+    if (!isSecure && isInDebt(subnet))
       return fail(new Error('handshakes with its server take too much work: try again in five minutes'))
     try {
       stream.push(piece)
@@ -109,27 +109,27 @@ export function connectInTurns(
     }
     const ms = performance.now() - start
     // Cap by CPU time, so that local load is not charged to the server.
-    if (cpu !== undefined) countStall(site, Math.min(ms, process.cpuUsage(cpu).user / 1000))
+    if (cpu !== undefined) countStall(subnet, Math.min(ms, process.cpuUsage(cpu).user / 1000))
     // Handshakes are queued anyway, and counting them would throttle all downloads.
-    else if (ms > COSTLY_MS) calmAt = start + 2 * ms
+    else if (ms > COSTLY_MS) throttleUntil = start + 2 * ms
     if (tcp.readableEnded) stream.push(null)
   }
   tcp.on('data', (piece: Buffer) => {
     // Renegotiation would bring more certificates.
     if (hasHandshake(piece) && isSecure) return fail(new Error('the server attempted TLS renegotiation'))
-    if (isSecure && performance.now() > calmAt) pass(piece)
-    else leaveLine = inTurn(site, () => pass(piece))
-    if (leaveLine !== undefined || stream.isPaused()) tcp.pause()
+    if (isSecure && performance.now() > throttleUntil) pass(piece)
+    else dequeue = enqueue(subnet, () => pass(piece))
+    if (dequeue !== undefined || stream.isPaused()) tcp.pause()
   })
-  tcp.on('end', () => leaveLine === undefined && stream.push(null)).on('error', fail)
+  tcp.on('end', () => dequeue === undefined && stream.push(null)).on('error', fail)
   // Node has no error listener between requests or after a protocol upgrade.
   socket.on('error', fail).once('secureConnect', () => {
     isSecure = true
-    clearTimeout(late)
+    clearTimeout(timeout)
   })
   socket.once('close', () => {
-    clearTimeout(late)
-    leaveLine?.()
+    clearTimeout(timeout)
+    dequeue?.()
     tcp.destroy()
   })
   // An idle connection must not keep the process alive.
@@ -142,43 +142,43 @@ const STALL_MS = 100
 const STALLS = { perSecond: 10, atOnce: 1000 }
 const stalls = new RateLimiter(STALLS)
 
-function countStall(site: string, ms: number): void {
+function countStall(subnet: string, ms: number): void {
   if (ms <= STALL_MS) return
   const now = performance.now()
-  stalls.of(site, now).take(ms, now)
+  stalls.of(subnet, now).take(ms, now)
 }
 
-function isInDebt(site: string): boolean {
-  return stalls.isExceeded(site, performance.now())
+function isInDebt(subnet: string): boolean {
+  return stalls.isExceeded(subnet, performance.now())
 }
 
 /** Reads are batched up to this long: a busy node has too few event loop turns for one each. */
-const TURN_MS = 20
+const SLICE_MS = 20
 /** Round robin by subnet, so that one server's many connections do not delay others. */
-const line = new Map<string, Set<() => void>>()
+const queue = new Map<string, Set<() => void>>()
 let isServing = false
 
 /** Queues work and returns a function that cancels it. */
-function inTurn(site: string, work: () => void): () => void {
-  const ofSite = line.get(site) ?? new Set()
-  line.set(site, ofSite.add(work))
-  if (!isServing) void serveLine()
-  return () => ofSite.delete(work)
+function enqueue(subnet: string, work: () => void): () => void {
+  const pending = queue.get(subnet) ?? new Set()
+  queue.set(subnet, pending.add(work))
+  if (!isServing) void drainQueue()
+  return () => pending.delete(work)
 }
 
-async function serveLine(): Promise<void> {
+async function drainQueue(): Promise<void> {
   isServing = true
   await setImmediate()
-  while (line.size > 0) {
+  while (queue.size > 0) {
     const start = performance.now()
-    for (const [site, ofSite] of line) {
-      const [work] = ofSite
-      line.delete(site)
+    for (const [subnet, pending] of queue) {
+      const [work] = pending
+      queue.delete(subnet)
       if (work === undefined) continue
-      ofSite.delete(work)
-      line.set(site, ofSite)
+      pending.delete(work)
+      queue.set(subnet, pending)
       work()
-      if (performance.now() - start > TURN_MS) break
+      if (performance.now() - start > SLICE_MS) break
     }
     await rest(performance.now() - start)
   }

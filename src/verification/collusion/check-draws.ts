@@ -1,26 +1,26 @@
 import { attemptsIn, hostOf, resultsDiffer, revealedAttempts } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { heldBack, workersThere } from './credit.ts'
+import { workersAwaitingPay, presentWorkers } from './credit.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
-import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
+import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { COALITION, drawByHost } from './hosts.ts'
-import { noteLeftOut } from './left-out.ts'
-import { isNamed } from '../trust.ts'
+import { recordExcludedShare } from './left-out.ts'
+import { isOwnOrAllowlisted } from '../trust.ts'
 
 // An attacker with its own coordinator can keep honest hosts busy until the draw selects an accomplice. A job cannot
 // wait for every drawn host, so chunks record them, and each skipped host cancels one check.
 
 /** Honest jobs often have one late check, and a second draw helps attackers less than half the hosts being busy. */
-const FREE_PASSES = 1
+const FREE_SKIPS = 1
 
 /**
  * Draws a verifier among all hosts, redrawing until a ready one is selected.
  * @param all candidates; workers in lease backoff are added
  * @param ready candidates that can take the chunk now
  */
-export function drawChecker(
+export function drawVerifier(
   turn: Turn,
   job: Job,
   chunk: Chunk,
@@ -34,14 +34,14 @@ export function drawChecker(
     delete chunk.wasDrawnAmongFew
     return drawByHost(ready, state.chance)
   }
-  noteLeftOut(state, job, chunk)
+  recordExcludedShare(state, job, chunk)
   const readyHosts = new Set(ready.map(hostOf))
   // disputes include busy and unpaid hosts: a coalition may be most of the rest
-  const isAmongAll = resultsDiffer(chunk) && ready.some(({ peer }) => !isNamed(state, peer))
-  let others = [...(isAmongAll ? workersThere(state, job) : all), ...pausedWorkers(state, job)].filter(
+  const isAmongAll = resultsDiffer(chunk) && ready.some(({ peer }) => !isOwnOrAllowlisted(state, peer))
+  let others = [...(isAmongAll ? presentWorkers(state, job) : all), ...pausedWorkers(state, job)].filter(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
-  const lot = [...ready, ...others]
+  const candidates = [...ready, ...others]
   // keep one key per remaining host, since keys are free
   const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
   for (;;) {
@@ -49,8 +49,9 @@ export function drawChecker(
     drawn.set(hostOf(worker), worker.peer)
     if (readyHosts.has(hostOf(worker))) {
       chunk.drawn = [...drawn.values()]
-      const passed = passedOver(state, job, chunk, [hostOf(worker)])
-      if (passed.length > 0 && passed.length > freePassesOf(turn, job, chunk, lot, ready)) chunk.wasDrawnAmongFew = true
+      const skipped = skippedWorkers(state, job, chunk, [hostOf(worker)])
+      if (skipped.length > 0 && skipped.length > freeSkipsOf(turn, job, chunk, candidates, ready))
+        chunk.wasDrawnAmongFew = true
       return worker
     }
     others = others.filter(other => hostOf(other) !== hostOf(worker))
@@ -58,40 +59,40 @@ export function drawChecker(
 }
 
 /** Minimum look-back in chunk durations, as the wait for a drawn host may have ended early. */
-const HELD_UP_TIMES = 2
+const MIN_LOOKBACK_CHUNKS = 2
 
 /**
  * Number of hosts that may be skipped at no cost; unlimited if half the hosts are available. Measured at draw time,
  * because an attacker can keep hosts busy just then.
  */
-function freePassesOf(
+function freeSkipsOf(
   { state, now }: Turn,
   job: Job,
   chunk: Chunk,
-  lot: readonly WorkerView[],
+  candidates: readonly WorkerView[],
   ready: readonly WorkerView[]
 ): number {
   const late = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(({ isCheck }) => isCheck === true)
   const voters = revealedAttempts(chunk)
-  const there = workersThere(state, job)
+  const present = presentWorkers(state, job)
   // count busy and unpaid hosts too: the draw may omit half the hosts, leaving mostly the coalition
-  const able = there.filter(worker => mayRun(job, chunk, worker, Infinity))
-  const hosts = new Set([...voters, ...able, ...lot, ...late].map(hostOf)).size
+  const able = present.filter(worker => mayRun(job, chunk, worker, Infinity))
+  const hosts = new Set([...voters, ...able, ...candidates, ...late].map(hostOf)).size
   const shareOf = (workers: readonly WorkerView[]): number => new Set([...voters, ...workers].map(hostOf)).size / hosts
   const delivering = (since: number): readonly WorkerView[] =>
-    lot.filter(worker => (job.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
+    candidates.filter(worker => (job.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
   if (late.length > 0) {
     // ignore the first two thirds of the wait: earlier runs finish then, even on hosts that become busy
     const since = Math.max(...late.map(({ leasedAt }) => now - (now - leasedAt) / 3))
-    return shareOf(delivering(since)) < 0.5 ? FREE_PASSES : Infinity
+    return shareOf(delivering(since)) < 0.5 ? FREE_SKIPS : Infinity
   }
-  const drawnAt = job.secondWorkers.get(chunk.index)?.at
-  if (drawnAt === undefined) return shareOf(ready) < 0.5 ? FREE_PASSES : Infinity
-  const since = Math.min(drawnAt, now - HELD_UP_TIMES * (usualMsOf(job, there) ?? 0))
+  const drawnAt = job.drawnVerifiers.get(chunk.index)?.at
+  if (drawnAt === undefined) return shareOf(ready) < 0.5 ? FREE_SKIPS : Infinity
+  const since = Math.min(drawnAt, now - MIN_LOOKBACK_CHUNKS * (robustDurationMs(job, present) ?? 0))
   const delivered = delivering(since)
   if (shareOf([...delivered, ...notHeldUp(job, ready, since)]) < 0.5) return 0
   // busy hosts may look idle, so more must deliver than can collude
-  return shareOf(delivered) <= COALITION ? FREE_PASSES : Infinity
+  return shareOf(delivered) <= COALITION ? FREE_SKIPS : Infinity
 }
 
 /** Workers with no run of another job, and none of this job leased by `since`. */
@@ -107,7 +108,7 @@ function notHeldUp(job: Job, workers: readonly WorkerView[], since: number): rea
  * Workers drawn before one of `checkers` that could deliver a result but have not.
  * @param checkers hosts whose checks agree
  */
-export function passedOver(
+export function skippedWorkers(
   state: CoordinatorState,
   job: Job,
   chunk: Chunk,
@@ -118,13 +119,13 @@ export function passedOver(
   // a departed verifier counts as drawn last
   const last = Math.max(0, ...checkers.map(host => (hosts.includes(host) ? hosts.indexOf(host) : hosts.length)))
   const voters = new Set(revealedAttempts(chunk).map(hostOf))
-  const unpaid = new Set(resultsDiffer(chunk) ? heldBack(state, job) : [])
+  const unpaid = new Set(resultsDiffer(chunk) ? workersAwaitingPay(state, job) : [])
   const couldAnswer = (worker: WorkerView): boolean => mayDeliver(job, worker) || unpaid.has(worker)
   return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && couldAnswer(worker))
 }
 
-export function thereOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...workersThere(state, job), ...pausedWorkers(state, job)]
+export function presentOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...presentWorkers(state, job), ...pausedWorkers(state, job)]
 }
 
 /** Workers in lease backoff: they lost their award and will bid again. */
@@ -137,7 +138,7 @@ function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
   if (offer === undefined || offer.suspended !== undefined) return false
   const whyNot = job.explanations.get(peer) ?? []
   // a link too congested for heartbeats also delays the next bid
-  const mayReturn = job.askedAt < (job.expiries.get(peer)?.until ?? -Infinity) + RETURN_MS
+  const mayReturn = job.askedAt < (job.expiries.get(peer)?.until ?? -Infinity) + RECONNECT_GRACE_MS
   const pauses = whyNot.every(({ code }) => code === 'LEASES_EXPIRED' || (code === 'NO_ANSWER' && mayReturn))
   return inFlight.ofJob(job.record.id) > 0 || pauses
 }

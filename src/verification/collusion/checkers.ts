@@ -1,19 +1,19 @@
 import { openAttempts, resultsDiffer } from '../../coordinator/attempt.ts'
-import { affordsTooFew } from '../../billing/coordinator/agreements.ts'
+import { cannotAffordMajority } from '../../billing/coordinator/agreements.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { isAdaptive } from '../policy.ts'
-import { drawChecker, pausedWorkers } from './check-draws.ts'
+import { drawVerifier, pausedWorkers } from './check-draws.ts'
 import { chunkNumericClass, fitsClassOf } from '../comparability.ts'
 import { outOfCredit, wasHandedAround } from './credit.ts'
 import { mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { independentAmong } from './hosts.ts'
-import { leftOut } from './left-out.ts'
+import { excludedWorkers } from './left-out.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { mayBegin } from './newcomers.ts'
 import { isProven, isTrusted } from '../trust.ts'
-import { CHUNK_TIMES, factsOf, hasRunsLeft, patienceFor, worksElsewhere } from './turn-facts.ts'
+import { CHUNK_TIMES, factsOf, hasRunsLeft, verifierTimeoutFor, worksElsewhere } from './turn-facts.ts'
 
 /**
  * Proven participants that act as verifiers. Only trusted ones qualify until half the hosts are proven: a fast
@@ -39,7 +39,7 @@ function trustedOf({ state, now }: Turn, job: Job, workers: readonly WorkerView[
  * The `provenAwards` for which a chunk's checks are reserved. In a dispute, only trusted ones: a coalition may be most
  * of the proven hosts and get honest ones struck.
  */
-export function provenCheckers(
+export function provenVerifiers(
   turn: Turn,
   job: Job,
   chunk: Chunk,
@@ -63,7 +63,7 @@ function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonl
   const all = [
     ...participants(state, job),
     ...outOfCredit(state, job),
-    ...leftOut(state, job),
+    ...excludedWorkers(state, job),
     ...pausedWorkers(state, job)
   ]
   const found = halfOrTrusted(turn, job, there, all.filter(fits))
@@ -80,10 +80,10 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
   return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }
 
-/** True while untrusted workers may not verify at any price. See `affordsTooFew`. */
-export function waitsForMoney(turn: Turn, job: Job, { peer }: WorkerView): boolean {
+/** True while untrusted workers may not verify at any price. See `cannotAffordMajority`. */
+export function checksAwaitFunds(turn: Turn, job: Job, { peer }: WorkerView): boolean {
   if (!isAdaptive(job) || isTrusted(turn.state, peer, turn.now, job.record.user)) return false
-  return (factsOf(turn, job).affordsTooFew ??= affordsTooFew(turn, job))
+  return (factsOf(turn, job).affordsTooFew ??= cannotAffordMajority(turn, job))
 }
 
 /**
@@ -91,7 +91,7 @@ export function waitsForMoney(turn: Turn, job: Job, { peer }: WorkerView): boole
  * that stays idle.
  * @param ofProven draw among proven workers only
  */
-export function isTurnOf(
+export function winsDraw(
   turn: Turn,
   job: Job,
   chunk: Chunk,
@@ -102,27 +102,28 @@ export function isTurnOf(
   const isCheck = isAdaptive(job) && openAttempts(chunk).length > 0
   // also draw for recycled chunks: a host with cheap Sybil keys could pass one between them until it fails
   if (!isCheck && (worker.network === undefined || !wasHandedAround(chunk))) return true
-  if (isCheck && waitsForMoney(turn, job, worker)) return false
-  const before = standingLot(turn, job, chunk)
+  if (isCheck && checksAwaitFunds(turn, job, worker)) return false
+  const before = pendingDraw(turn, job, chunk)
   if (before?.ofProven === ofProven) return before.peer === worker.peer
-  const candidates = ofProven ? provenCheckers(turn, job, chunk, proven) : participants(turn.state, job)
+  const candidates = ofProven ? provenVerifiers(turn, job, chunk, proven) : participants(turn.state, job)
   const able = candidates.filter(
     candidate =>
       mayRun(job, chunk, candidate, turn.now) &&
       takesPart(turn, job, candidate.peer) &&
       mayBegin(turn, job, chunk, candidate, proven)
   )
-  const drawn = drawChecker(turn, job, chunk, [...able, ...passedElsewhere(turn, job, candidates)], able)
+  const drawn = drawVerifier(turn, job, chunk, [...able, ...busyMajority(turn, job, candidates)], able)
   if (drawn === undefined) return true
-  job.secondWorkers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
+  job.drawnVerifiers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   return drawn.peer === worker.peer
 }
 
 /** The chunk's latest draw, while its worker is still awaited. */
-function standingLot(turn: Turn, job: Job, { index }: Chunk) {
-  const lot = job.secondWorkers.get(index)
-  const stands = lot !== undefined && turn.now - lot.at < patienceFor(turn, job) && takesPart(turn, job, lot.peer)
-  return stands ? lot : undefined
+function pendingDraw(turn: Turn, job: Job, { index }: Chunk) {
+  const draw = job.drawnVerifiers.get(index)
+  const stands =
+    draw !== undefined && turn.now - draw.at < verifierTimeoutFor(turn, job) && takesPart(turn, job, draw.peer)
+  return stands ? draw : undefined
 }
 
 /** For a worker that is still bidding, the wait starts when the round ends, which any peer can delay. */
@@ -143,7 +144,7 @@ function takesPart(turn: Turn, job: Job, peer: string): boolean {
  * Busy workers, if they are most hosts. They stay in the draw and cancel a check when drawn; otherwise an idle
  * coalition would win nearly every draw.
  */
-function passedElsewhere(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+function busyMajority(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
   const away = new Set(workers.filter(worker => worksElsewhere(turn, job, worker)))
   const free = workers.filter(worker => !away.has(worker))
   return 2 * independentAmong(free) < independentAmong(workers) ? [...away] : []
@@ -156,16 +157,16 @@ const FOR_PROVEN_MS = 10_000
  * True while the chunk's check is reserved for proven workers. The reservation expires, since they may be few and may
  * stall. It requires a candidate, or the first worker to ask would win.
  */
-export function wantsProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
+export function isReservedForProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
   const { state, now } = turn
   const open = openAttempts(chunk)
   if (open.length === 0) return false
   const since = Math.max(...open.map(({ leasedAt }) => leasedAt))
   const isKept = now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)
-  const lot = standingLot(turn, job, chunk)
+  const draw = pendingDraw(turn, job, chunk)
   // keep a pending draw: attackers could force redraws by outwaiting the reservation or toggling the proven half
-  if (lot !== undefined) return lot.ofProven && (isKept || !isTrusted(state, lot.peer, now, job.record.user))
+  if (draw !== undefined) return draw.ofProven && (isKept || !isTrusted(state, draw.peer, now, job.record.user))
   const mayBeDrawn = (worker: WorkerView): boolean =>
     mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer)
-  return isKept && provenCheckers(turn, job, chunk, proven).some(mayBeDrawn)
+  return isKept && provenVerifiers(turn, job, chunk, proven).some(mayBeDrawn)
 }

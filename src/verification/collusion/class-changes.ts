@@ -8,16 +8,16 @@ import {
   openAttempts,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
-import { type Chunk, chunksAt, type Job, type Lack } from '../../coordinator/job-state.ts'
+import { type Chunk, chunksAt, type Job, type ResultWait } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { once } from '../../util/once.ts'
 import { auditWholeBatch } from '../pipeline/audits.ts'
 import { filesDueMs } from '../pipeline/awaited-files.ts'
-import { doubtWorker } from '../pipeline/strikes.ts'
-import { endAttempt, requeue, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
+import { demoteWorker } from '../pipeline/strikes.ts'
+import { endAttempt, requeue, fallBackToReferenceRun } from '../../coordinator/scheduling/attempts.ts'
 import { chunkNumericClass, comparesByClass, withoutOpen, workerClass } from '../comparability.ts'
 import { fixedReplicas } from '../policy.ts'
-import { hostsThere, workersThere } from './credit.ts'
+import { presentHostCount, presentWorkers } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION } from './hosts.ts'
@@ -55,7 +55,7 @@ function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
   const results = revealedAttempts(chunk)
   for (const attempt of results) {
     const agreeing = results.filter(other => countedValue(other) === countedValue(attempt))
-    if (2 * agreeing.length <= results.length) doubtWorker(turn, { job, chunk, attempt })
+    if (2 * agreeing.length <= results.length) demoteWorker(turn, { job, chunk, attempt })
   }
 }
 
@@ -67,25 +67,25 @@ function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySe
 }
 
 /** Timeout for a missing result in a class, and the initial avoidance period. */
-function patienceMs(job: Job): number {
+function classTimeoutMs(job: Job): number {
   return 2 * filesDueMs(job)
 }
 
 /** Maximum lost runs per result. An attacker could exhaust a chunk's attempts long before the timeout. */
-const MOST_LOST = 8
+const MAX_LOST_RUNS = 8
 
 function lostRuns(chunk: Chunk): number {
   return attemptsIn(chunk, 'FAILED', 'EXPIRED').length
 }
 
-function lackOf({ state, now }: Turn, chunk: Chunk, before: Lack | undefined): Lack {
+function lackOf({ state, now }: Turn, chunk: Chunk, before: ResultWait | undefined): ResultWait {
   const [numericClass, results] = [chunkNumericClass(chunk), resultsOf(chunk).length]
   if (before === undefined || before.numericClass !== numericClass || results > before.results)
     return { numericClass, results, lostBefore: lostRuns(chunk), ms: 0, seenAt: now }
   // do not count the time an audited result waited for its batch
   const moreMs = lacksResult(chunk) ? Math.max(0, now - before.seenAt) : 0
   // the timeout restarts after an outage
-  return { ...before, ms: Math.min(before.ms + moreMs, now - state.heardSince), seenAt: now }
+  return { ...before, ms: Math.min(before.ms + moreMs, now - state.responsiveSince), seenAt: now }
 }
 
 /**
@@ -103,7 +103,9 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
   })
   endAvoidance(job, now)
   // the classes that are avoided may be all that can run a chunk
-  const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.wanting : []).find(({ state }) => state === 'PENDING')
+  const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.needsAttempt : []).find(
+    ({ state }) => state === 'PENDING'
+  )
   if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
     job.avoidedClasses.clear()
   for (const index of job.lacks.keys()) if (!job.active.has(index)) job.lacks.delete(index)
@@ -112,12 +114,13 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
     job.lacks.set(chunk.index, lack)
     if (chunk.state !== 'ACTIVE' || !lacksResult(chunk)) continue
     const begun = chunkNumericClass(chunk) ?? ''
-    const isOverdue = lack.ms > patienceMs(job)
-    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayGoAtOnce(turn, job, chunk)
-    const isWearingOut = lostRuns(chunk) - lack.lostBefore >= MOST_LOST
-    if (!(isOverdue || isAvoided || isWearingOut) || !isLeftToFew(turn, job, chunk)) continue
-    const hasMoved = (isWearingOut || hasOtherClass(idleClasses(), chunk)) && changeClass(turn, job, chunk, classes())
-    if (isOverdue && !hasMoved) runHereInstead(turn, job, chunk)
+    const isOverdue = lack.ms > classTimeoutMs(job)
+    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayMoveImmediately(turn, job, chunk)
+    const isExhaustingAttempts = lostRuns(chunk) - lack.lostBefore >= MAX_LOST_RUNS
+    if (!(isOverdue || isAvoided || isExhaustingAttempts) || !isLeftToFew(turn, job, chunk)) continue
+    const hasMoved =
+      (isExhaustingAttempts || hasOtherClass(idleClasses(), chunk)) && changeClass(turn, job, chunk, classes())
+    if (isOverdue && !hasMoved) fallBackToReferenceRun(turn, job, chunk)
   }
 }
 
@@ -128,7 +131,7 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
 function endAvoidance(job: Job, now: number): void {
   const { avoidance, avoidedClasses, record } = job
   if (record.verified > avoidance.verified) avoidance.inVain = 0
-  if (avoidedClasses.size === 0 || now - avoidance.since <= patienceMs(job) * 2 ** avoidance.inVain) return
+  if (avoidedClasses.size === 0 || now - avoidance.since <= classTimeoutMs(job) * 2 ** avoidance.inVain) return
   avoidedClasses.clear()
   avoidance.inVain++
   avoidance.verified = record.verified
@@ -149,7 +152,7 @@ function lacksResult(chunk: Chunk): boolean {
 }
 
 /** Cutting audits and disputes short would favor accomplices, which respond instantly. */
-function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
+function mayMoveImmediately({ state }: Turn, job: Job, chunk: Chunk): boolean {
   if (!chunk.disputed) return chunk.audit === undefined && resultsOf(chunk).length > 0
   return !chunk.attempts.some(attempt => attemptIsLive(attempt.state)) && !canBeTaken(state, job, chunk)
 }
@@ -157,8 +160,8 @@ function mayGoAtOnce({ state }: Turn, job: Job, chunk: Chunk): boolean {
 /** True if the hosts that run or could run the chunk might all collude. */
 function isLeftToFew({ state }: Turn, job: Job, chunk: Chunk): boolean {
   const running = attemptsIn(chunk, 'LEASED', 'RUNNING')
-  const able = workersThere(state, job).filter(
+  const able = presentWorkers(state, job).filter(
     worker => worker.offer !== undefined && mayRun(job, chunk, worker, Infinity)
   )
-  return new Set([...running, ...able].map(hostOf)).size <= Math.max(1, COALITION * hostsThere(state, job))
+  return new Set([...running, ...able].map(hostOf)).size <= Math.max(1, COALITION * presentHostCount(state, job))
 }

@@ -3,13 +3,13 @@ import { BASE_CREDIT, creditLimit } from '../../billing/ledger/payment-channel.t
 import { chunkPrice } from '../../market/pricing.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive } from '../policy.ts'
-import { BAD_SHARE, MOST_REPLICAS } from '../rules/worker-reputation.ts'
+import { BAD_SHARE, MAX_REPLICAS } from '../rules/worker-reputation.ts'
 import { attemptsIn, hostOf, openAttempts, undelivered } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { awardedWorkers, mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
-import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
+import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { isProven, isTrusted } from '../trust.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
@@ -26,9 +26,9 @@ export function runsOnCredit({ state, now }: Turn, job: Job): number {
   if (!needsCreditForChecks(state, job)) return Infinity
   const { needs, record } = job
   if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
-  const all = workersThere(state, job)
+  const all = presentWorkers(state, job)
   // assume the timeout until measured: estimates can be wrong, and forged results are instant
-  const price = chunkPrice(needs, usualMsOf(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
+  const price = chunkPrice(needs, robustDurationMs(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)
   const credits = all.map(({ peer }) => creditAt(state, peer)).sort((a, b) => Number(a - b))
   return Math.max(1, Number((credits[Math.floor((credits.length - 1) / 2)] ?? 0n) / price))
 }
@@ -37,31 +37,31 @@ export function runsOnCredit({ state, now }: Turn, job: Job): number {
  * Maximum undecided chunks that leave workers enough credit for the checks.
  * @param each see `runsOnCredit`
  */
-export function mostUndecidedOf({ state, now }: Turn, job: Job, each: number): number {
+export function maxUndecidedOf({ state, now }: Turn, job: Job, each: number): number {
   if (each === Infinity) return Infinity
-  const all = workersThere(state, job)
+  const all = presentWorkers(state, job)
   const hosts = independentAmong(all)
   const areNew = 2 * independentAmong(all.filter(({ peer }) => isProven(state, job, peer, now))) < hosts
   // all but the last result of a chunk wait, and half of the credit is to stay free
-  const waiting = areNew ? votesOfNewcomers(job) - 1 : 1
+  const waiting = areNew ? unprovenQuorum(job) - 1 : 1
   return Math.max(1, Math.floor((hosts * each) / (2 * waiting)))
 }
 
 /** A run counts as stalled after this multiple of the typical duration. */
-const HELD_BACK_TIMES = 8
+const STALLED_RUN_FACTOR = 8
 
 /**
- * True if a host may start a chunk beyond `mostUndecidedOf` to provide a timing. No check is late until enough hosts
+ * True if a host may start a chunk beyond `maxUndecidedOf` to provide a timing. No check is late until enough hosts
  * have timings, so stalling the first runs would otherwise stop the job.
  * @param beyond chunks already over the limit
  */
-export function mayShowItsTime({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
+export function mayStartTimingRun({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
   const { durations, hostMs, active } = job
   if (durations.count === 0 || hostMs.has(hostOf(worker)) || worker.inFlight.ofJob(job.record.id) > 0) return false
-  const all = workersThere(state, job)
-  if (beyond > COALITION * independentAmong(all) + 1 || usualMsOf(job, all) !== undefined) return false
+  const all = presentWorkers(state, job)
+  if (beyond > COALITION * independentAmong(all) + 1 || robustDurationMs(job, all) !== undefined) return false
   const runs = chunksAt(job, active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
-  return runs.some(({ leasedAt }) => now - leasedAt > HELD_BACK_TIMES * durations.value)
+  return runs.some(({ leasedAt }) => now - leasedAt > STALLED_RUN_FACTOR * durations.value)
 }
 
 /**
@@ -73,13 +73,13 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   const unpaid = new Set(each === Infinity ? [] : outOfCredit(state, job).map(hostOf))
   if (unpaid.size === 0) return undefined
   const open = chunksAt(job, job.active).flatMap(openAttempts)
-  const runs = new Map(workersThere(state, job).map(worker => [hostOf(worker), 0]))
+  const runs = new Map(presentWorkers(state, job).map(worker => [hostOf(worker), 0]))
   // any larger set contains an honest host
-  const liars = Math.floor(COALITION * runs.size)
+  const colluders = Math.floor(COALITION * runs.size)
   for (const host of open.map(hostOf)) runs.set(host, (runs.get(host) ?? 0) + 1)
   // owners may lend less than is usual
   const ofUnpaid = [...unpaid].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
-  const most = Math.min(each, ofUnpaid[liars] ?? each)
+  const most = Math.min(each, ofUnpaid[colluders] ?? each)
   return new Map([...runs].map(([host, count]) => [host, most - count]))
 }
 
@@ -90,19 +90,19 @@ function creditAt({ ledger }: CoordinatorState, worker: string): bigint {
 }
 
 /** Number of unproven workers that must agree. */
-function votesOfNewcomers({ policy: { epsilon } }: Job): number {
-  return Math.min(MOST_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
+function unprovenQuorum({ policy: { epsilon } }: Job): number {
+  return Math.min(MAX_REPLICAS, Math.max(3, Math.ceil(Math.log(epsilon) / Math.log(BAD_SHARE / (1 - BAD_SHARE)))))
 }
 
 /** Workers that stopped bidding until they are paid. They still count as present. */
 export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) =>
-    why?.code === 'CREDIT_LIMIT' && hasPayToCome(state, peer) ? (state.workers.get(peer) ?? []) : []
+    why?.code === 'CREDIT_LIMIT' && hasPendingPay(state, peer) ? (state.workers.get(peer) ?? []) : []
   )
 }
 
 /** Validates a claim to be awaiting payment; a false one would stall the job forever. */
-export function hasPayToCome(state: CoordinatorState, peer: string): boolean {
+export function hasPendingPay(state: CoordinatorState, peer: string): boolean {
   return state.workers.get(peer)?.undecidedAt !== undefined || hasUndecided(state, peer)
 }
 
@@ -129,18 +129,18 @@ export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterabl
 }
 
 /** Connected workers that wait for their pay, and have no award. */
-export function heldBack(state: CoordinatorState, job: Job): readonly WorkerView[] {
+export function workersAwaitingPay(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
 }
 
 /** Workers that take part, or will once they are paid. */
-export function workersThere(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...new Set([...participants(state, job), ...heldBack(state, job)])]
+export function presentWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
+  return [...new Set([...participants(state, job), ...workersAwaitingPay(state, job)])]
 }
 
 /** Number of present hosts. The coalition bound refers to these, since it may be all the bidders. */
-export function hostsThere(state: CoordinatorState, job: Job): number {
-  return independentAmong(workersThere(state, job))
+export function presentHostCount(state: CoordinatorState, job: Job): number {
+  return independentAmong(presentWorkers(state, job))
 }
 
 /**
@@ -153,7 +153,7 @@ export function fairDrawsOf(
   job: Job,
   runsLeft?: ReadonlyMap<string, number>
 ): (chunk: Chunk) => boolean {
-  const waiting = new Set(isAdaptive(job) ? heldBack(state, job) : [])
+  const waiting = new Set(isAdaptive(job) ? workersAwaitingPay(state, job) : [])
   const isSpent = (worker: WorkerView): boolean => (runsLeft?.get(hostOf(worker)) ?? 1) <= 0
   if (runsLeft !== undefined) for (const worker of participants(state, job).filter(isSpent)) waiting.add(worker)
   if (waiting.size === 0) return () => true
@@ -168,11 +168,11 @@ export function fairDrawsOf(
 }
 
 /** Wasted leases after which a chunk counts as handed around. */
-const MOST_IN_VAIN = 4
+const MAX_WASTED_LEASES = 4
 
 /** One undelivered result suffices, since each extends the next worker's timeout. */
 export function wasHandedAround(chunk: Chunk): boolean {
-  return chunk.epoch - openAttempts(chunk).length >= MOST_IN_VAIN || undelivered(chunk).length > 0
+  return chunk.epoch - openAttempts(chunk).length >= MAX_WASTED_LEASES || undelivered(chunk).length > 0
 }
 
 /**
@@ -192,12 +192,12 @@ export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk
 
 function areLendersLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
-  if (!heldBack(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
-  return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * hostsThere(state, job)
+  if (!workersAwaitingPay(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
+  return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * presentHostCount(state, job)
 }
 
 /** True when no chunk can have its next run before workers are paid. */
 export function waitsForCredit(state: CoordinatorState, job: Job): boolean {
   const isFairDraw = fairDrawsOf(state, job)
-  return job.wanting.size > 0 && !chunksAt(job, job.wanting).some(isFairDraw)
+  return job.needsAttempt.size > 0 && !chunksAt(job, job.needsAttempt).some(isFairDraw)
 }

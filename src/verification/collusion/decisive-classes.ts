@@ -6,7 +6,7 @@ import { byNumericClass, chunkNumericClass, comparesByClass, workerClass } from 
 import { canRunReference } from '../local-checks.ts'
 import { decidesAlone, fixedReplicas } from '../policy.ts'
 import { reachableCredibilityIn } from '../reachable-credibility.ts'
-import { hostsThere, waitingVoters, workersThere } from './credit.ts'
+import { presentHostCount, waitingVoters, presentWorkers } from './credit.ts'
 import { awardedWorkers } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
@@ -15,8 +15,8 @@ import { COALITION, independentAmong } from './hosts.ts'
  * self-declared, so one no larger than a coalition might contain only colluders.
  */
 export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): readonly string[] {
-  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.wanting)])]
-  const most = mostLiars(state, job, independentAmong(awarded))
+  const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.needsAttempt)])]
+  const most = maxColluders(state, job, independentAmong(awarded))
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
@@ -32,7 +32,7 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
   const classes = byNumericClass(job, known)
   const able = [...classes].filter(isDecisive).map(([numericClass]) => numericClass)
   if (able.length > 0 || fixed !== undefined || !comparesByClass(job)) return able
-  // otherwise one more host in the coordinator's class would stall the job; see `needsCheckHere`
+  // otherwise one more host in the coordinator's class would stall the job; see `needsReferenceCheck`
   return [...classes.keys()].filter(numericClass => canRunReference(state, job, numericClass))
 }
 
@@ -45,23 +45,23 @@ export function decisiveClasses(turn: Pick<Turn, 'state' | 'now'>, job: Job): Re
   return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
 }
 
-function mostLiars(state: CoordinatorState, job: Job, hosts = 0): number {
+function maxColluders(state: CoordinatorState, job: Job, hosts = 0): number {
   // count recently seen hosts: a chunk stays in its class, so they could not verify it on return
   const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
-  return COALITION * Math.max(hosts, hostsThere(state, job), expected)
+  return COALITION * Math.max(hosts, presentHostCount(state, job), expected)
 }
 
 /**
  * True if the chunk is in the coordinator's class and that class might contain only colluders. One worker may start
  * chunks there because reference runs verify it; its accomplices must not take that over.
  */
-export function needsCheckHere(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
+export function needsReferenceCheck(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const begun = chunkNumericClass(chunk)
   if (!comparesByClass(job) || !canRunReference(state, job, begun)) return false
-  const alike = workersThere(state, job).filter(worker => workerClass(job, worker) === begun)
+  const alike = presentWorkers(state, job).filter(worker => workerClass(job, worker) === begun)
   // with a trusted worker, more chunks may start than the coordinator could verify
   if (alike.some(({ peer }) => decidesAlone(state, job, peer, now))) return false
-  return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= mostLiars(state, job)
+  return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= maxColluders(state, job)
 }
 
 /** True when a chunk could begin again in one of these classes. */

@@ -1,5 +1,5 @@
 import { attemptsIn, openAttempts } from '../../coordinator/attempt.ts'
-import { affordsTooFew, canAfford } from '../../billing/coordinator/agreements.ts'
+import { cannotAffordMajority, canAfford } from '../../billing/coordinator/agreements.ts'
 import { releaseUnused } from '../../billing/coordinator/settlement.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import { obstacles } from '../../coordinator/scheduling/placement.ts'
@@ -8,13 +8,13 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { chunkNumericClass } from '../comparability.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive } from '../policy.ts'
-import { needsCreditForChecks, outOfCredit, workersThere } from './credit.ts'
+import { needsCreditForChecks, outOfCredit, presentWorkers } from './credit.ts'
 import { attemptsWanted, awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { lease } from '../../coordinator/scheduling/leases.ts'
 import { drawByHost } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { mayCheck } from './checkers.ts'
-import { patienceFor } from './turn-facts.ts'
+import { verifierTimeoutFor } from './turn-facts.ts'
 
 // Unpaid workers can deadlock on each other's checks. So each offers one run beyond its credit limit. The coordinator
 // spends these on one chunk at a time: any worker can be drawn for it, and its pay frees them for the next.
@@ -29,7 +29,7 @@ interface Waiting {
  * @param jobs running or stalled jobs
  */
 export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
-  const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedThem(turn, job) && hasMoney(turn, job))
+  const waiting = jobs.filter(job => !hostsAreMissing(job) && mayNeedExtraRuns(turn, job) && hasFunds(turn, job))
   if (waiting.length === 0) return
   const moving = jobs.filter(job => job.record.state === 'RUNNING' || waiting.includes(job))
   const { job, chunk } = withExtraRuns(turn, moving) ?? oldestStuck(turn, waiting) ?? {}
@@ -43,14 +43,14 @@ export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
 }
 
 /** Can be true without extra-run offers: bidders are capped at typical credit once any worker awaits payment. */
-function mayNeedThem({ state }: Turn, job: Job): boolean {
+function mayNeedExtraRuns({ state }: Turn, job: Job): boolean {
   return job.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
 }
 
-function hasMoney(turn: Turn, job: Job): boolean {
+function hasFunds(turn: Turn, job: Job): boolean {
   const awards = [...job.extraAwards.values(), ...job.awards.values()]
   const isEnough = (): boolean =>
-    awards.some(award => canAfford(turn, job, award)) && !(isAdaptive(job) && affordsTooFew(turn, job))
+    awards.some(award => canAfford(turn, job, award)) && !(isAdaptive(job) && cannotAffordMajority(turn, job))
   return isEnough() || (releaseUnused(turn, job) && isEnough())
 }
 
@@ -59,7 +59,10 @@ function withExtraRuns({ state }: Turn, jobs: readonly Job[]): Waiting | undefin
   for (const job of jobs)
     for (const chunk of chunksAt(job, job.active)) {
       if (chunk.state !== 'ACTIVE' || !openAttempts(chunk).some(({ isExtra }) => isExtra)) continue
-      if (attemptsWanted(chunk) === 0 || workersThere(state, job).some(worker => mayRun(job, chunk, worker, Infinity)))
+      if (
+        attemptsWanted(chunk) === 0 ||
+        presentWorkers(state, job).some(worker => mayRun(job, chunk, worker, Infinity))
+      )
         return { job, chunk }
     }
   return undefined
@@ -67,7 +70,7 @@ function withExtraRuns({ state }: Turn, jobs: readonly Job[]): Waiting | undefin
 
 function oldestStuck(turn: Turn, jobs: readonly Job[]): Waiting | undefined {
   for (const job of jobs) {
-    const begun = chunksAt(job, job.wanting).filter(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED').length > 0)
+    const begun = chunksAt(job, job.needsAttempt).filter(chunk => attemptsIn(chunk, 'COMMITTED', 'REVEALED').length > 0)
     const chunk = begun.sort((a, b) => a.index - b.index).find(chunk => isStuck(turn, job, chunk))
     if (chunk !== undefined) return { job, chunk }
   }
@@ -87,11 +90,11 @@ function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
 /** Draws among all hosts and waits for the winner, whose last extra run may be unpaid: a redraw favors attackers. */
 function drawn(turn: Turn, job: Job, chunk: Chunk): WorkerView | undefined {
   const { state, now } = turn
-  const able = workersThere(state, job).filter(worker => mayRun(job, chunk, worker, now))
-  const before = job.secondWorkers.get(chunk.index)
-  const waitedFor = able.find(({ peer }) => peer === before?.peer && now - before.at < patienceFor(turn, job))
+  const able = presentWorkers(state, job).filter(worker => mayRun(job, chunk, worker, now))
+  const before = job.drawnVerifiers.get(chunk.index)
+  const waitedFor = able.find(({ peer }) => peer === before?.peer && now - before.at < verifierTimeoutFor(turn, job))
   if (waitedFor !== undefined) return waitedFor
   const worker = drawByHost(able, state.chance)
-  if (worker !== undefined) job.secondWorkers.set(chunk.index, { peer: worker.peer, at: now, ofProven: false })
+  if (worker !== undefined) job.drawnVerifiers.set(chunk.index, { peer: worker.peer, at: now, ofProven: false })
   return worker
 }

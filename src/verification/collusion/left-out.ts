@@ -1,11 +1,11 @@
 import { mismatches } from '../../market/pricing.ts'
 import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
-import { countedValue, hostOf, mostAgreeing, revealedAttempts } from '../../coordinator/attempt.ts'
+import { countedValue, hostOf, largestAgreement, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import { isAdaptive } from '../policy.ts'
-import { hasPayToCome, workersThere } from './credit.ts'
-import { usualMsOf } from '../../coordinator/scheduling/estimates.ts'
+import { hasPendingPay, presentWorkers } from './credit.ts'
+import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { reputationOf } from '../trust.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
@@ -15,7 +15,7 @@ import { COALITION, independentAmong } from './hosts.ts'
 /** An attacker can exhaust these on all honest workers. */
 const QUOTAS: readonly (ReasonCode | undefined)[] = ['TRAFFIC_QUOTA', 'DISK_QUOTA']
 /** Temporary failures that only honest workers report, and that attackers can induce. */
-const TROUBLES: readonly (ReasonCode | undefined)[] = [
+const TEMPORARY_FAILURES: readonly (ReasonCode | undefined)[] = [
   'COORDINATOR_UNFAIR',
   'IMAGE_UNAVAILABLE',
   'PRICE_SCRIPT_FAILED',
@@ -23,13 +23,13 @@ const TROUBLES: readonly (ReasonCode | undefined)[] = [
 ]
 
 /** Capable workers that are excluded by reputation, price, credit, quota or a temporary failure. */
-export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[] {
+export function excludedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return [...job.explanations].flatMap(([peer, [why]]) => {
     const worker = state.workers.get(peer)
     // one that has rejected the coordinator for its debts makes no offer
-    if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPayToCome(state, peer) ? [] : [worker]
+    if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPendingPay(state, peer) ? [] : [worker]
     const isAtQuota = QUOTAS.includes(why?.code)
-    const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TROUBLES.includes(why?.code)
+    const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TEMPORARY_FAILURES.includes(why?.code)
     // require a past result, or peers could stall a job just by connecting
     const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
     if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
@@ -41,54 +41,54 @@ export function leftOut(state: CoordinatorState, job: Job): readonly WorkerView[
 
 /**
  * Typical duration of a check. Counts excluded hosts, up to the number of participants (beyond that, see
- * `restsOnFew`): fast colluders could otherwise make honest verifiers look late.
- * @param there see `workersThere`
+ * `excludesTooManyHosts`): fast colluders could otherwise make honest verifiers look late.
+ * @param there see `presentWorkers`
  */
 export function usualCheckMs(state: CoordinatorState, job: Job, there: readonly WorkerView[]): number | undefined {
-  const out = [...new Map(leftOut(state, job).map(worker => [hostOf(worker), worker])).values()]
-  return usualMsOf(job, [...there, ...out.slice(0, independentAmong(there))])
+  const out = [...new Map(excludedWorkers(state, job).map(worker => [hostOf(worker), worker])).values()]
+  return robustDurationMs(job, [...there, ...out.slice(0, independentAmong(there))])
 }
 
 /** Maximum share of hosts excluded from a draw. In a dispute, honest hosts must remain the majority. */
-const MOST_LEFT_OUT = { agreed: 1 / 2, contested: 1 / 4 } as const
+const MAX_EXCLUDED_SHARE = { agreed: 1 / 2, contested: 1 / 4 } as const
 
 /** True if too many hosts are excluded and the agreeing hosts might all collude. */
-export function restsOnFew(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+export function excludesTooManyHosts(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const isAgreed = new Set(revealedAttempts(chunk).map(countedValue)).size === 1
-  return shareLeftOut(state, job, chunk) > MOST_LEFT_OUT[isAgreed ? 'agreed' : 'contested']
+  return excludedShare(state, job, chunk) > MAX_EXCLUDED_SHARE[isAgreed ? 'agreed' : 'contested']
 }
 
 /**
  * Number of checks that count as one. With half the hosts excluded, a coalition wins 60 % of draws, but three in a row
  * under 30 %. A coalition alone is too small to trigger this cost.
  */
-export function checksForOne(state: CoordinatorState, job: Job, chunk: Chunk): number {
-  return shareLeftOut(state, job, chunk) > COALITION ? 3 : 1
+export function checkDiscount(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  return excludedShare(state, job, chunk) > COALITION ? 3 : 1
 }
 
 /**
  * Records the excluded share when a chunk gets its numeric class or a verifier. It is kept because attackers could
  * delay their checks until the hosts return.
  */
-export function noteLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): void {
+export function recordExcludedShare(state: CoordinatorState, job: Job, chunk: Chunk): void {
   if (!isAdaptive(job)) return
   const { share } = hostsOf(state, job, chunk, 0)
-  if (share > (chunk.leftOutShare ?? MOST_LEFT_OUT.contested)) chunk.leftOutShare = share
+  if (share > (chunk.leftOutShare ?? MAX_EXCLUDED_SHARE.contested)) chunk.leftOutShare = share
 }
 
 /** Share of hosts that are or were excluded; 0 once more hosts agree than can collude. */
-function shareLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): number {
+function excludedShare(state: CoordinatorState, job: Job, chunk: Chunk): number {
   if (!isAdaptive(job) || revealedAttempts(chunk).length === 0) return 0
   const { hosts, share } = hostsOf(state, job, chunk, hostsExpected(job))
-  return mostAgreeing(chunk) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
+  return largestAgreement(chunk) > COALITION * hosts ? 0 : Math.max(share, chunk.leftOutShare ?? 0)
 }
 
 /** Host count and currently excluded share; zeros if none is or was excluded. */
 function hostsOf(state: CoordinatorState, job: Job, chunk: Chunk, expected: number) {
-  const out = new Set(leftOut(state, job))
+  const out = new Set(excludedWorkers(state, job))
   if (out.size + expected === 0 && chunk.leftOutShare === undefined) return { hosts: 0, share: 0 }
   // overpriced workers count as participants while a round polls them
-  const taking = workersThere(state, job).filter(worker => !out.has(worker))
+  const taking = presentWorkers(state, job).filter(worker => !out.has(worker))
   const there = new Set([...taking, ...revealedAttempts(chunk)].map(hostOf))
   const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
   return { hosts, share: (hosts - there.size) / hosts }
@@ -101,7 +101,7 @@ function hostsExpected({ record, round, missingSince }: Job): number {
   return choosesWorkers && (round !== undefined || missingSince !== undefined) ? (record.mostHosts ?? 0) : 0
 }
 
-export const MANY_LEFT_OUT: Reason = reason(
+export const TOO_MANY_EXCLUDED: Reason = reason(
   'NO_MATCHING_WORKER',
   'many workers are unproven, too expensive, out of credit or quota, or failing, and the others may collude: ' +
     'submit with --trust open, a higher --max-price or --replicas, ' +

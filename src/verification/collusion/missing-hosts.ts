@@ -1,12 +1,12 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { Job } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { isAdaptive } from '../policy.ts'
-import { workersThere } from './credit.ts'
+import { presentWorkers } from './credit.ts'
 import { COALITION, independentAmong } from './hosts.ts'
-import { leftOut } from './left-out.ts'
-import { isNamed } from '../trust.ts'
+import { excludedWorkers } from './left-out.ts'
+import { isOwnOrAllowlisted } from '../trust.ts'
 
 // A coalition reconnects first after a coordinator outage, and may alone keep its awards during a slowdown. One second
 // of verifying itself can forge a whole job. So while half the hosts are missing, untrusted workers verify nothing
@@ -21,36 +21,39 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const { state, now } = turn
   const { record } = job
   if (!isAdaptive(job)) return
-  const taking = workersThere(state, job)
-  const there = [...taking, ...leftOut(state, job)]
-  const hosts = hostsOfStrangers(state, there)
-  const expected = hostsOfStrangers(state, [...there, ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])])
+  const taking = presentWorkers(state, job)
+  const present = [...taking, ...excludedWorkers(state, job)]
+  const hosts = untrustedHostCount(state, present)
+  const expected = untrustedHostCount(state, [
+    ...present,
+    ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])
+  ])
   if (job.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
   // the grace period starts when the first host reconnects
-  const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.heardSince)
-  const isTimeUp = Math.abs(now - since) >= RETURN_MS
-  const most = isTimeUp ? hosts : Math.max(expected, record.mostHosts ?? 0)
-  if (most !== (record.mostHosts ?? 0)) {
-    record.mostHosts = most
+  const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.responsiveSince)
+  const isTimeUp = Math.abs(now - since) >= RECONNECT_GRACE_MS
+  const peak = isTimeUp ? hosts : Math.max(expected, record.mostHosts ?? 0)
+  if (peak !== (record.mostHosts ?? 0)) {
+    record.mostHosts = peak
     turn.saveJob(job)
   }
-  const out = there.length === taking.length ? 0 : hosts - hostsOfStrangers(state, taking)
+  const out = present.length === taking.length ? 0 : hosts - untrustedHostCount(state, taking)
   if (out > COALITION * hosts && record.leftManyOut !== true) {
     record.leftManyOut = true
     turn.saveJob(job)
   }
   // it would never start if only own workers remain
-  const areOwnAlone = hosts === 0 && there.length > 0
-  const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < AGAIN_AFTER_MS
+  const areOwnAlone = hosts === 0 && present.length > 0
+  const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < PAUSE_COOLDOWN_MS
   // no pause in pools too small for two hosts to collude
-  if (hosts <= (isTooSoon ? COALITION : 1 / 2) * most && COALITION * most >= 2 && !areOwnAlone) {
+  if (hosts <= (isTooSoon ? COALITION : 1 / 2) * peak && COALITION * peak >= 2 && !areOwnAlone) {
     job.missingSince = since
     job.missedAt = now
   } else delete job.missingSince
   // excluded hosts cannot verify any numeric class
-  const counted = (hostsAreMissing(job) ? most : expected) - out
+  const counted = (hostsAreMissing(job) ? peak : expected) - out
   const { lately } = job
-  if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RETURN_MS)
+  if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RECONNECT_GRACE_MS)
     job.lately = { hosts: counted, at: now }
 }
 
@@ -58,16 +61,18 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
  * Cooldown after a pause, which half the hosts could otherwise repeat by reconnecting. During it, a pause requires
  * that the remaining hosts might all collude, as after an outage.
  */
-const AGAIN_AFTER_MS = 600_000
+const PAUSE_COOLDOWN_MS = 600_000
 
-function hostsOfStrangers(state: CoordinatorState, workers: readonly WorkerView[]): number {
-  return independentAmong(workers.filter(({ peer }) => !isNamed(state, peer)))
+function untrustedHostCount(state: CoordinatorState, workers: readonly WorkerView[]): number {
+  return independentAmong(workers.filter(({ peer }) => !isOwnOrAllowlisted(state, peer)))
 }
 
 /** A job started during or soon after an outage expects the host count of its user's last job on that platform. */
 export function expectHosts({ state, now }: Turn, { record, needs }: Job): void {
   const isLongHere = ({ peer, connected, connectedAt = now }: WorkerView): boolean =>
-    connected && !isNamed(state, peer) && now - Math.max(connectedAt, state.heardSince) >= RETURN_MS
+    connected &&
+    !isOwnOrAllowlisted(state, peer) &&
+    now - Math.max(connectedAt, state.responsiveSince) >= RECONNECT_GRACE_MS
   if ([...state.workers.values()].some(isLongHere)) return
   const [last] = [...state.jobs.values()]
     .filter(other => other.needs.platform === needs.platform && other.record.user === record.user)
@@ -82,5 +87,5 @@ export function hostsAreMissing({ missingSince }: Job): boolean {
 
 export const HOSTS_MISSING: Reason = reason(
   'TOO_FEW_WORKERS',
-  `half of its workers are missing, and the others may collude: they check no results for ${RETURN_MS / 1000} s`
+  `half of its workers are missing, and the others may collude: they check no results for ${RECONNECT_GRACE_MS / 1000} s`
 )

@@ -1,5 +1,5 @@
-import { isNewcomer } from '../policy.ts'
-import { STRANGER_SHARE } from '../rules/worker-reputation.ts'
+import { isOnProbation } from '../policy.ts'
+import { UNPROVEN_SHARE } from '../rules/worker-reputation.ts'
 import { hostOf, revealedAttempts } from '../../coordinator/attempt.ts'
 import { canAfford } from '../../billing/coordinator/agreements.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
@@ -9,7 +9,7 @@ import { comparesByClass, workerClass } from '../comparability.ts'
 import { decisiveClasses } from './decisive-classes.ts'
 import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { independentAmong } from './hosts.ts'
-import { factsOf, newcomerOf } from './turn-facts.ts'
+import { factsOf, unprovenStarterOf } from './turn-facts.ts'
 
 /**
  * False if starting this chunk would exceed the limits for unproven workers. A disposable key has nothing to lose, so
@@ -23,26 +23,26 @@ export function mayBegin(
   worker: WorkerView,
   proven: () => readonly WorkerView[]
 ): boolean {
-  if (!wouldBegin(chunk) || !isNewcomer(turn, job, worker)) return true
+  if (!wouldBegin(chunk) || !isOnProbation(turn, job, worker)) return true
   if (!mayBeginAnother(turn, job, worker)) return false
   const couldTake = (other: WorkerView): boolean => {
     const award = job.awards.get(other.peer)
     return mayRun(job, chunk, other, Infinity) && (award === undefined || canAfford(turn, job, award))
   }
-  return !strangersHaveTheirShare(turn, job, proven()) || !beginners(turn, job, proven()).some(couldTake)
+  return !isUnprovenShareUsed(turn, job, proven()) || !eligibleStarters(turn, job, proven()).some(couldTake)
 }
 
 export function wouldBegin(chunk: Chunk): boolean {
-  return revealedAttempts(chunk).length === 0 && newcomerOf(chunk) === undefined
+  return revealedAttempts(chunk).length === 0 && unprovenStarterOf(chunk) === undefined
 }
 
 /** Undecided chunks that a host's unproven workers may have started, plus one per pass. */
-const MOST_BEGUN = 3
+const MAX_STARTED_PER_HOST = 3
 
 /** Workers that forge results are always idle and would otherwise start nearly all chunks. */
 export function mayBeginAnother(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { begun, passes } = factsOf(turn, job)
-  return (begun.get(hostOf(worker)) ?? 0) < MOST_BEGUN + (passes.get(hostOf(worker)) ?? 0)
+  return (begun.get(hostOf(worker)) ?? 0) < MAX_STARTED_PER_HOST + (passes.get(hostOf(worker)) ?? 0)
 }
 
 /** Call before leasing the chunk to an unproven worker. */
@@ -54,17 +54,17 @@ export function countBegun(turn: Turn, job: Job, chunk: Chunk, worker: WorkerVie
 }
 
 /** True if half the hosts are proven and unproven workers have used their share. */
-export function strangersHaveTheirShare(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
+export function isUnprovenShareUsed(turn: Turn, job: Job, proven: readonly WorkerView[]): boolean {
   return (
-    job.record.strangers >= Math.max(1, STRANGER_SHARE * job.record.chunkCount) &&
+    job.record.strangers >= Math.max(1, UNPROVEN_SHARE * job.record.chunkCount) &&
     (factsOf(turn, job).isHalfProven ??=
-      2 * independentAmong(beginners(turn, job, proven)) >=
-      independentAmong(beginners(turn, job, awardedWorkers(turn.state, job))))
+      2 * independentAmong(eligibleStarters(turn, job, proven)) >=
+      independentAmong(eligibleStarters(turn, job, awardedWorkers(turn.state, job))))
   )
 }
 
 /** Workers whose numeric class may start chunks. Chunks reserved for others would wait forever. */
-function beginners(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+function eligibleStarters(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
   if (!comparesByClass(job)) return workers
   const classes = (factsOf(turn, job).classes ??= decisiveClasses(turn, job))
   return workers.filter(worker => classes.has(workerClass(job, worker)))

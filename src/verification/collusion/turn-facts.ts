@@ -2,16 +2,16 @@ import { type Attempt, hostOf, openAttempts } from '../../coordinator/attempt.ts
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { isNewcomer } from '../policy.ts'
+import { isOnProbation } from '../policy.ts'
 import {
   fairDrawsOf,
   handedAroundOf,
-  hostsThere,
-  mostUndecidedOf,
+  presentHostCount,
+  maxUndecidedOf,
   needsCreditForChecks,
   runsLeftOf,
   runsOnCredit,
-  workersThere
+  presentWorkers
 } from './credit.ts'
 import { awardedWorkers, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
@@ -25,7 +25,7 @@ interface Facts {
   readonly begun: Map<string, number>
   /** passes of unproven workers for this app class, by host */
   readonly passes: ReadonlyMap<string, number>
-  /** see `mostUndecidedOf` */
+  /** see `maxUndecidedOf` */
   readonly mostUndecided: number
   /** see `runsLeftOf` */
   readonly runsLeft: Map<string, number> | undefined
@@ -33,7 +33,7 @@ interface Facts {
   readonly isFairDraw: (chunk: Chunk) => boolean
   /** see `handedAroundOf` */
   readonly isHandedAround: (chunk: Chunk) => boolean
-  /** see `patienceFor` */
+  /** see `verifierTimeoutFor` */
   readonly patienceMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
@@ -41,7 +41,7 @@ interface Facts {
   readonly checkers: Map<string | undefined, readonly WorkerView[]>
   /** see `affordsTooFew`; unset until it is asked for */
   affordsTooFew?: boolean
-  /** see `strangersHaveTheirShare`; unset until it is asked for */
+  /** see `isUnprovenShareUsed`; unset until it is asked for */
   isHalfProven?: boolean
   /** see `beginners`; unset until it is asked for */
   classes?: ReadonlySet<string>
@@ -65,11 +65,11 @@ function newFacts(turn: Turn, job: Job): Facts {
   return {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
-    mostUndecided: mostUndecidedOf(turn, job, each),
+    mostUndecided: maxUndecidedOf(turn, job, each),
     runsLeft,
     isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
     isHandedAround: handedAroundOf(turn.state, job),
-    patienceMs: isFree ? patienceOf(turn, job) : longestPatienceOf(job),
+    patienceMs: isFree ? computeVerifierTimeout(turn, job) : maxVerifierTimeout(job),
     areEnoughFree: isFree,
     checkers: new Map()
   }
@@ -86,13 +86,13 @@ export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
   left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
 }
 
-export function newcomerOf(chunk: Chunk): Attempt | undefined {
+export function unprovenStarterOf(chunk: Chunk): Attempt | undefined {
   return openAttempts(chunk).find(({ ofNewcomer, isCheck }) => ofNewcomer === true && isCheck !== true)
 }
 
 function passesByHost(turn: Turn, job: Job): ReadonlyMap<string, number> {
   const hosts = new Map<string, number>()
-  for (const worker of awardedWorkers(turn.state, job).filter(awarded => isNewcomer(turn, job, awarded)))
+  for (const worker of awardedWorkers(turn.state, job).filter(awarded => isOnProbation(turn, job, awarded)))
     hosts.set(hostOf(worker), (hosts.get(hostOf(worker)) ?? 0) + passesFor(turn.state, job, worker.peer, turn.now))
   return hosts
 }
@@ -100,7 +100,7 @@ function passesByHost(turn: Turn, job: Job): ReadonlyMap<string, number> {
 function begunByHost(job: Job): Map<string, number> {
   const hosts = new Map<string, number>()
   for (const chunk of chunksAt(job, job.active)) {
-    const first = newcomerOf(chunk)
+    const first = unprovenStarterOf(chunk)
     if (first === undefined) continue
     const host = hostOf(first)
     hosts.set(host, (hosts.get(host) ?? 0) + 1)
@@ -119,30 +119,30 @@ export function worksElsewhere({ state, now }: Turn, { record }: Job, worker: Wo
 function areEnoughFree(turn: Turn, job: Job): boolean {
   const workers = participants(turn.state, job)
   const free = workers.filter(worker => !worksElsewhere(turn, job, worker))
-  return independentAmong(free) > COALITION * hostsThere(turn.state, job)
+  return independentAmong(free) > COALITION * presentHostCount(turn.state, job)
 }
 
 /** Chunk durations to wait for a drawn worker before redrawing. */
 export const CHUNK_TIMES = 2
-const LEAST_MS = 200
+const MIN_WAIT_MS = 200
 /** The wait until more hosts have timings than can collude, since forged results are instant. */
 const UNKNOWN_MS = 3_600_000
 
 /** How long a chunk waits for the worker that was drawn for it, milliseconds. */
-export function patienceFor(turn: Turn, job: Job): number {
+export function verifierTimeoutFor(turn: Turn, job: Job): number {
   return factsOf(turn, job).patienceMs
 }
 
-export function longestPatienceOf({ record }: Job): number {
+export function maxVerifierTimeout({ record }: Job): number {
   return Math.min(UNKNOWN_MS, record.spec.config.taskTimeout * 1000)
 }
 
-function patienceOf({ state }: Turn, job: Job): number {
-  const { wanting } = job
-  const all = workersThere(state, job)
+function computeVerifierTimeout({ state }: Turn, job: Job): number {
+  const { needsAttempt: wanting } = job
+  const all = presentWorkers(state, job)
   const hosts = Math.max(1, independentAmong(all))
   const usualMs = usualCheckMs(state, job, all)
-  if (usualMs === undefined) return longestPatienceOf(job)
+  if (usualMs === undefined) return maxVerifierTimeout(job)
   // other chunks queue for the same worker
-  return Math.max(LEAST_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
+  return Math.max(MIN_WAIT_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
 }

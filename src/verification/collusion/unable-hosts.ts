@@ -1,27 +1,27 @@
 import type { Reason } from '../../model/reasons.ts'
 import { attemptsIn, countedValue, hostOf, revealedAttempts } from '../../coordinator/attempt.ts'
 import { isAdaptive } from '../policy.ts'
-import { thereOrPaused } from './check-draws.ts'
+import { presentOrPaused } from './check-draws.ts'
 import { isComparable, withoutOpen, workerClass } from '../comparability.ts'
-import { workersThere } from './credit.ts'
+import { presentWorkers } from './credit.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import type { Chunk, Found, Job } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
+import type { Chunk, AttemptContext, Job } from '../../coordinator/job-state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 
 // If honest hosts fail on a chunk or lack the capacity, nothing contradicts a forged result. So these hosts count
 // against its results; otherwise the draw would repeat until it selects an accomplice.
 
 /** Maximum hosts recorded per chunk. Later ones must not evict the first. */
-const MOST_UNABLE = 256
+const MAX_UNABLE_HOSTS = 256
 
 /** A worker failed on a chunk or declined it, and does not get it again. */
-export function noteUnable({ job, chunk, attempt }: Found): void {
+export function noteUnable({ job, chunk, attempt }: AttemptContext): void {
   const { unable = [] } = chunk
   const host = hostOf(attempt)
-  if (!isAdaptive(job) || unable.length >= MOST_UNABLE || unable.some(other => other.host === host)) return
+  if (!isAdaptive(job) || unable.length >= MAX_UNABLE_HOSTS || unable.some(other => other.host === host)) return
   chunk.unable = [...unable, { host, wasCheck: attempt.isCheck === true }]
 }
 
@@ -29,7 +29,7 @@ export function noteUnable({ job, chunk, attempt }: Found): void {
  * Records a run without a result, even if the chunk was not the cause. An attacker can predict such failures, or
  * induce them by saturating the verifier's link, disk or kernel memory during its audits.
  */
-export function noteMissed({ job, chunk, attempt }: Found, { code }: Reason): void {
+export function noteMissed({ job, chunk, attempt }: AttemptContext, { code }: Reason): void {
   const { missed = [] } = chunk
   const [host, wasCheck] = [hostOf(attempt), attempt.isCheck === true]
   // unpaid workers are awaited instead; see credit.ts
@@ -37,7 +37,7 @@ export function noteMissed({ job, chunk, attempt }: Found, { code }: Reason): vo
   // a failure also excludes the host from later draws; app failures on trusted workers are counted separately
   const counts = attempt.state === 'FAILED' ? !attempt.trusted || attempt.retryAtMs !== undefined : wasCheck
   if (!isAdaptive(job) || waitsForPay || !counts) return
-  if (missed.length >= MOST_UNABLE || missed.some(other => other.host === host && other.wasCheck)) return
+  if (missed.length >= MAX_UNABLE_HOSTS || missed.some(other => other.host === host && other.wasCheck)) return
   chunk.missed = [...missed.filter(other => other.host !== host), { host, wasCheck }]
 }
 
@@ -55,7 +55,7 @@ export function failedChecks({ unable = [] }: Chunk): number {
 }
 
 /** Number of failed reference runs. */
-export function failuresHere({ self }: CoordinatorState, chunk: Chunk): number {
+export function referenceFailures({ self }: CoordinatorState, chunk: Chunk): number {
   return attemptsIn(chunk, 'FAILED').filter(({ worker }) => worker === self).length
 }
 
@@ -66,19 +66,19 @@ const CHECKS_OF_TRUSTED = 3
  * Checks cancelled until more hosts agree than can collude: one per failed check, or all if the unable hosts must
  * include an honest one.
  */
-export function checksTakenAway(state: CoordinatorState, job: Job, chunk: Chunk, value: string): number {
+export function cancelledChecks(state: CoordinatorState, job: Job, chunk: Chunk, value: string): number {
   const { unable = [], failedAtTrusted = false } = chunk
   if (unable.length === 0 && !failedAtTrusted) return 0
-  const liars = mostLiars(state, job, chunk)
-  if (revealedAttempts(chunk).filter(voter => countedValue(voter) === value).length > liars) return 0
-  return unable.length > liars ? Infinity : failedChecks(chunk) + (failedAtTrusted ? CHECKS_OF_TRUSTED : 0)
+  const colluders = maxColluders(state, job, chunk)
+  if (revealedAttempts(chunk).filter(voter => countedValue(voter) === value).length > colluders) return 0
+  return unable.length > colluders ? Infinity : failedChecks(chunk) + (failedAtTrusted ? CHECKS_OF_TRUSTED : 0)
 }
 
 /** True if so many hosts cannot run the chunk that the rest might all collude. */
 export function areMostUnable(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const hosts = hostsFor(state, job, chunk)
   const unable = chunk.unable?.filter(({ host }) => hosts.has(host)).length ?? 0
-  return unable > 0 && hosts.size - unable <= mostLiars(state, job, chunk)
+  return unable > 0 && hosts.size - unable <= maxColluders(state, job, chunk)
 }
 
 /**
@@ -91,10 +91,10 @@ export function mayBeSabotage({ state, now }: Turn, job: Job, chunk: Chunk): boo
   const attempts = attemptsIn(chunk, 'FAILED')
   // a retryable failure says nothing about the chunk
   const failed = new Set(attempts.filter(({ retryAtMs }) => retryAtMs === undefined).map(hostOf))
-  const others = thereOrPaused(state, job)
+  const others = presentOrPaused(state, job)
   // failing hosts may have left to shrink the count
   const hosts = new Set([...others, ...revealedAttempts(chunk), ...attempts].map(hostOf))
-  if (failed.size > Math.max(COALITION * hosts.size, mostLiars(state, job, chunk))) return false
+  if (failed.size > Math.max(COALITION * hosts.size, maxColluders(state, job, chunk))) return false
   // they can claim an otherwise empty numeric class, so consider a restart in another
   const anew = withoutOpen(chunk)
   const mayTake = (worker: WorkerView): boolean =>
@@ -103,8 +103,8 @@ export function mayBeSabotage({ state, now }: Turn, job: Job, chunk: Chunk): boo
 }
 
 /** End of the grace period after an outage. Attackers reconnect first, and not every job tracks its host count. */
-export function hostsBackAt({ heardSince }: CoordinatorState, { record }: Job): number {
-  return record.createdAt < heardSince ? heardSince + RETURN_MS : -Infinity
+export function hostsBackAt({ responsiveSince }: CoordinatorState, { record }: Job): number {
+  return record.createdAt < responsiveSince ? responsiveSince + RECONNECT_GRACE_MS : -Infinity
 }
 
 /** A coalition wins this many consecutive draws less than 1 % of the time. */
@@ -113,14 +113,16 @@ const ENOUGH_FAILED = 4
 /** True where more checks failed than there are results, and too many to be those of a coalition. */
 export function isRefuted(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const failed = failedChecks(chunk)
-  return failed > revealedAttempts(chunk).length && (failed >= ENOUGH_FAILED || failed > mostLiars(state, job, chunk))
+  return (
+    failed > revealedAttempts(chunk).length && (failed >= ENOUGH_FAILED || failed > maxColluders(state, job, chunk))
+  )
 }
 
 /** Uses the peak host count, since attackers reconnect first after an outage. */
-function mostLiars(state: CoordinatorState, job: Job, chunk: Chunk): number {
+function maxColluders(state: CoordinatorState, job: Job, chunk: Chunk): number {
   return COALITION * Math.max(hostsFor(state, job, chunk).size, job.record.mostHosts ?? 0)
 }
 
 function hostsFor(state: CoordinatorState, job: Job, chunk: Chunk): ReadonlySet<string> {
-  return new Set([...workersThere(state, job), ...revealedAttempts(chunk)].map(hostOf))
+  return new Set([...presentWorkers(state, job), ...revealedAttempts(chunk)].map(hostOf))
 }

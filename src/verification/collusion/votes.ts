@@ -2,60 +2,69 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { isAdaptive } from '../policy.ts'
 import type { WeighedVote } from '../rules/credibility.ts'
-import { BAD_SHARE, MOST_REPLICAS, STRANGER_SHARE } from '../rules/worker-reputation.ts'
+import { BAD_SHARE, MAX_REPLICAS, UNPROVEN_SHARE } from '../rules/worker-reputation.ts'
 import {
   type Attempt,
   countedValue,
   hostOf,
-  mostAgreeing,
+  largestAgreement,
   openAttempts,
   resultsDiffer,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
-import { passedOver, pausedWorkers, thereOrPaused } from './check-draws.ts'
-import { heldBack, workersThere } from './credit.ts'
-import { ableClasses, hasOtherClass, needsCheckHere } from './decisive-classes.ts'
+import { skippedWorkers, pausedWorkers, presentOrPaused } from './check-draws.ts'
+import { workersAwaitingPay, presentWorkers } from './credit.ts'
+import { ableClasses, hasOtherClass, needsReferenceCheck } from './decisive-classes.ts'
 import { mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
-import { checksForOne, leftOut, restsOnFew } from './left-out.ts'
+import { checkDiscount, excludedWorkers, excludesTooManyHosts } from './left-out.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { isProven, weighedVote } from '../trust.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS, type WorkerView } from '../../coordinator/state.ts'
-import { checksTakenAway, failuresHere, withMissed } from './unable-hosts.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../coordinator/state.ts'
+import { cancelledChecks, referenceFailures, withMissed } from './unable-hosts.ts'
 
 // Quorum rules for results that only untrusted workers vouch for.
 
 /** Independent workers that must agree where none of them is proven. */
-export const NEWCOMERS = 3
+export const UNPROVEN_QUORUM = 3
 
 /**
  * True if enough independent workers agree, regardless of credibility. In a 30 % coalition, two members share one
  * chunk in eleven and three share one in forty, so a third must agree if available, unless both are proven. One must
  * have been drawn after a reveal: until then, even a committed worker can abandon the chunk if no accomplice joins.
  */
-export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+export function hasIndependentQuorum(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  value: string,
+  now: number
+): boolean {
   const voters = revealedAttempts(chunk)
-  if (voters.length < 2 || (needsCheckHere(state, job, chunk, now) && failuresHere(state, chunk) === 0)) return false
+  if (voters.length < 2 || (needsReferenceCheck(state, job, chunk, now) && referenceFailures(state, chunk) === 0))
+    return false
   // waived near the run limit, which would fail the chunk
-  if (!hasHadItsRuns(chunk) && restsOnFew(state, job, chunk)) return false
-  const lost = hasHadItsRuns(chunk) ? 0 : checksTakenAway(state, job, withMissed(chunk), value)
+  if (!hasClearMajorityAtLimit(chunk) && excludesTooManyHosts(state, job, chunk)) return false
+  const lost = hasClearMajorityAtLimit(chunk) ? 0 : cancelledChecks(state, job, withMissed(chunk), value)
   if (lost === Infinity) return false
-  const unheard = unheardOn(state, job, chunk, value)
-  const checks = Math.floor((checksOf(chunk, value).length - unheard.length - lost) / checksForOne(state, job, chunk))
+  const skipped = skippedFor(state, job, chunk, value)
+  const checks = Math.floor((checksOf(chunk, value).length - skipped.length - lost) / checkDiscount(state, job, chunk))
   const areProven = voters.every(
     voter => countedValue(voter) === value && isProven(state, job, voter.worker, now, voter.network)
   )
   if (checks > 0 && areProven) return true
   // voters may have left to shrink the host count
-  const hosts = new Set([...workersThere(state, job).map(hostOf), ...voters.map(hostOf)])
+  const hosts = new Set([...presentWorkers(state, job).map(hostOf), ...voters.map(hostOf)])
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
-  const byLot = hasManyTries(job, voters) ? checksByLot(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first) : 0
-  const needed = Math.max(checksOfNewcomers(job, hosts.size), byLot)
+  const forEpsilon = hasManyTries(job, voters)
+    ? checksForEpsilon(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first)
+    : 0
+  const needed = Math.max(minChecksForUnproven(job, hosts.size), forEpsilon)
   // waived near the run limit: each key that gets itself penalized undoes the checks so far
   const isChecked =
-    ((checks >= needed || voters.length >= MOST_CONTESTED) && isBeyondLuck(state, job, chunk, value, checks)) ||
-    (voters.length >= NEWCOMERS && areFewLeft(state, job, chunk, value, now))
+    ((checks >= needed || voters.length >= MAX_CONTESTED_RUNS) && isBeyondLuck(state, job, chunk, value, checks)) ||
+    (voters.length >= UNPROVEN_QUORUM && areFewLeft(state, job, chunk, value, now))
   if (isChecked && outvotes(state, job, chunk, value, now)) return true
   // wait for a live run only without a majority; otherwise it could block the decision
   const hasMajority = 2 * voters.filter(voter => countedValue(voter) === value).length > voters.length
@@ -63,7 +72,7 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
   // a proven attacker can pick a class where only an unproven worker contradicts it, and get other classes avoided
   if (!hasMajority && hasOtherClass(ableClasses({ state, now }, job), chunk)) return false
   const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
-  return !unheard.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
+  return !skipped.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
 }
 
 /**
@@ -72,18 +81,18 @@ export function areEnough(state: CoordinatorState, job: Job, chunk: Chunk, value
  * departed hosts would not verify either.
  */
 function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
-  if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return false
+  if (spansRecentOutage(state, chunk, now) || hostsAreMissing(job)) return false
   const voters = revealedAttempts(chunk)
-  const there = thereOrPaused(state, job)
-  const liars = mostLiars(state, job, [...there, ...voters])
+  const there = presentOrPaused(state, job)
+  const colluders = maxColluders(state, job, [...there, ...voters])
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
-  return agreeing.size > liars && new Set(left.map(hostOf)).size <= liars
+  return agreeing.size > colluders && new Set(left.map(hostOf)).size <= colluders
 }
 
 /** Maximum coalition size among participating and excluded hosts. */
-function mostLiars(state: CoordinatorState, job: Job, takingPart: readonly (WorkerView | Attempt)[]): number {
-  const all = [...takingPart, ...leftOut(state, job)]
+function maxColluders(state: CoordinatorState, job: Job, takingPart: readonly (WorkerView | Attempt)[]): number {
+  const all = [...takingPart, ...excludedWorkers(state, job)]
   // fixed-replica jobs keep no host count, and attackers can get outvoted hosts suspended
   const earlier = isAdaptive(job) ? [] : job.hostMs.keys()
   return COALITION * Math.max(new Set([...all.map(hostOf), ...earlier]).size, job.record.mostHosts ?? 0)
@@ -102,13 +111,14 @@ export function isBeyondLuck(
   job: Job,
   chunk: Chunk,
   value: string,
-  checks = checksOf(chunk, value).length - unheardOn(state, job, chunk, value).length
+  checks = checksOf(chunk, value).length - skippedFor(state, job, chunk, value).length
 ): boolean {
   const voters = revealedAttempts(chunk)
   const agreeing = voters.filter(voter => countedValue(voter) === value)
   const differing = voters.length - agreeing.length
-  if (differing === 0 || checks - differing >= CHECKS_AHEAD || hasHadItsRuns(chunk, voters.length)) return true
-  return new Set(agreeing.map(hostOf)).size > mostLiars(state, job, [...thereOrPaused(state, job), ...voters])
+  if (differing === 0 || checks - differing >= CHECKS_AHEAD || hasClearMajorityAtLimit(chunk, voters.length))
+    return true
+  return new Set(agreeing.map(hostOf)).size > maxColluders(state, job, [...presentOrPaused(state, job), ...voters])
 }
 
 function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
@@ -120,19 +130,19 @@ function checksOf(chunk: Chunk, value: string): readonly Attempt[] {
  * Waived if half the hosts are delivering, as some are always busy and honest jobs would take twice as long; but never
  * in a dispute, where an idle coalition could build any lead and get honest hosts struck.
  */
-function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
+function skippedFor(state: CoordinatorState, job: Job, chunk: Chunk, value: string): readonly string[] {
   // waived near the run limit, which would fail the chunk
-  if (chunk.drawn === undefined || hasHadItsRuns(chunk)) return []
+  if (chunk.drawn === undefined || hasClearMajorityAtLimit(chunk)) return []
   const voters = revealedAttempts(chunk)
   // after an outage, skipped workers look as if they had left
   if (hostsAreMissing(job)) return chunk.drawn.filter(peer => !voters.some(({ worker }) => worker === peer))
-  const passed = passedOver(state, job, chunk, checksOf(chunk, value).map(hostOf))
+  const passed = skippedWorkers(state, job, chunk, checksOf(chunk, value).map(hostOf))
   if (passed.length === 0) return []
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
   const paused = pausedWorkers(state, job)
-  const all = [...workersThere(state, job), ...paused, ...passed, ...voters]
+  const all = [...presentWorkers(state, job), ...paused, ...passed, ...voters]
   const peers = passed.map(({ peer }) => peer)
-  if (resultsDiffer(chunk)) return agreeing.size > mostLiars(state, job, all) ? [] : peers
+  if (resultsDiffer(chunk)) return agreeing.size > maxColluders(state, job, all) ? [] : peers
   const hosts = new Set(all.map(hostOf))
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
   // hosts in lease backoff cannot be drawn, whatever they delivered
@@ -146,25 +156,25 @@ function unheardOn(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
 export function lacksChecks(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   if (chunk.state !== 'ACTIVE' || (chunk.drawn?.length ?? 0) < 2) return false
   const values = new Set(revealedAttempts(chunk).map(countedValue))
-  return [...values].some(value => unheardOn(state, job, chunk, value).length > 0)
+  return [...values].some(value => skippedFor(state, job, chunk, value).length > 0)
 }
 
-const MOST_ARE_SILENT = reason(
+const MAJORITY_SILENT = reason(
   'LEASES_EXPIRED',
   'most of its workers took leases and delivered nothing, and the others may collude: start more, ' +
     'trust one with "coordinator --trust <peer>", or remove those with "nightshift node dismiss PEER"'
 )
 
 export function whyChecksWait(state: CoordinatorState, job: Job): Reason | undefined {
-  return chunksAt(job, job.active).some(chunk => lacksChecks(state, job, chunk)) ? MOST_ARE_SILENT : undefined
+  return chunksAt(job, job.active).some(chunk => lacksChecks(state, job, chunk)) ? MAJORITY_SILENT : undefined
 }
 
 /**
  * Requires a second check where three hosts can collude: one chunk in forty exceeds the error budget, and a disposable
  * key is never penalized.
  */
-function checksOfNewcomers({ policy }: Job, hosts: number): number {
-  return policy.epsilon < COALITION ** NEWCOMERS && COALITION * hosts >= NEWCOMERS ? 2 : 1
+function minChecksForUnproven({ policy }: Job, hosts: number): number {
+  return policy.epsilon < COALITION ** UNPROVEN_QUORUM && COALITION * hosts >= UNPROVEN_QUORUM ? 2 : 1
 }
 
 /**
@@ -172,21 +182,21 @@ function checksOfNewcomers({ policy }: Job, hosts: number): number {
  * the job. Where keys count as hosts, as in a local cluster, more checks add nothing.
  */
 function hasManyTries({ record }: Job, workers: readonly { network?: string }[], begun = record.strangers): boolean {
-  return begun > STRANGER_SHARE * record.chunkCount && workers.some(({ network }) => network !== undefined)
+  return begun > UNPROVEN_SHARE * record.chunkCount && workers.some(({ network }) => network !== undefined)
 }
 
 /** A coalition wins this many consecutive draws less than 1 % of the time. */
-const MOST_CHECKS = 4
+const MAX_CHECKS = 4
 
 /**
  * Checks needed until the probability that all go to accomplices is at most epsilon.
  * @param first coalition members that already had the chunk
  */
-function checksByLot({ policy }: Job, hosts: number, first: number): number {
-  const liars = Math.floor(COALITION * hosts)
+function checksForEpsilon({ policy }: Job, hosts: number, first: number): number {
+  const colluders = Math.floor(COALITION * hosts)
   let checks = 0
-  for (let chance = 1; chance > policy.epsilon && checks < MOST_CHECKS; checks++)
-    chance *= (liars - first - checks) / Math.max(1, hosts - first - checks)
+  for (let chance = 1; chance > policy.epsilon && checks < MAX_CHECKS; checks++)
+    chance *= (colluders - first - checks) / Math.max(1, hosts - first - checks)
   return checks
 }
 
@@ -198,7 +208,7 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
   const voters = revealedAttempts(chunk)
   const agreeing = voters.filter(voter => countedValue(voter) === value).length
   const lead = agreeing - (voters.length - agreeing)
-  return agreeing >= NEWCOMERS && lead >= (othersMayCome(state, job, chunk, now) ? NEWCOMERS : 2)
+  return agreeing >= UNPROVEN_QUORUM && lead >= (othersMayCome(state, job, chunk, now) ? UNPROVEN_QUORUM : 2)
 }
 
 /**
@@ -206,7 +216,7 @@ export function outvotes(state: CoordinatorState, job: Job, chunk: Chunk, value:
  * otherwise exploit such a gap.
  */
 export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
-  if (wasBreak(state, chunk, now) || hostsAreMissing(job)) return true
+  if (spansRecentOutage(state, chunk, now) || hostsAreMissing(job)) return true
   // An open round alone is not enough: a voter can keep one open forever. A polled worker that left counts as missing
   // only when the round ends.
   const mayTake = (worker: WorkerView): boolean =>
@@ -219,12 +229,12 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
  * Dissenters do not count.
  */
 function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...heldBack(state, job)] : []
+  const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...workersAwaitingPay(state, job)] : []
   if (!paused.some(worker => mayStillAnswer(job, chunk, worker))) return false
   if (paused.some(worker => job.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
   const voters = revealedAttempts(chunk)
-  const hosts = new Set([...workersThere(state, job), ...voters, ...paused].map(hostOf))
-  return mostAgreeing(chunk) <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
+  const hosts = new Set([...presentWorkers(state, job), ...voters, ...paused].map(hostOf))
+  return largestAgreement(chunk) <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
 }
 
 function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined): boolean {
@@ -233,18 +243,20 @@ function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined):
 }
 
 /** True during the reconnection grace period, for a chunk started before a coordinator outage. */
-export function wasBreak({ heardSince }: CoordinatorState, chunk: Chunk, now: number): boolean {
-  return now < heardSince + RETURN_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < heardSince)
+export function spansRecentOutage({ responsiveSince }: CoordinatorState, chunk: Chunk, now: number): boolean {
+  return (
+    now < responsiveSince + RECONNECT_GRACE_MS && openAttempts(chunk).some(({ leasedAt }) => leasedAt < responsiveSince)
+  )
 }
 
 /** Expected replicas of an unproven worker's chunk, given this pool. */
 export function votersAmong(state: CoordinatorState, job: Job, workers: readonly WorkerView[], now: number): number {
   if (workers.some(({ peer }) => isProven(state, job, peer, now))) return 2
   const hosts = independentAmong(workers)
-  const usual = 2 + checksOfNewcomers(job, hosts)
+  const usual = 2 + minChecksForUnproven(job, hosts)
   const begun = (hosts * job.policy.establishedAfter) / usual
-  const byLot = hasManyTries(job, workers, begun) ? 2 + checksByLot(job, hosts, 2) : 0
-  return Math.min(Math.max(usual, byLot), Math.max(2, hosts))
+  const forEpsilon = hasManyTries(job, workers, begun) ? 2 + checksForEpsilon(job, hosts, 2) : 0
+  return Math.min(Math.max(usual, forEpsilon), Math.max(2, hosts))
 }
 
 /** Outvoted workers weigh as unproven; otherwise a few with long records could outweigh everyone. */
@@ -256,10 +268,10 @@ export function weighVotes(state: CoordinatorState, job: Job, voters: readonly A
 }
 
 /** Maximum results in a dispute that only votes can settle. All are kept in memory with their file lists. */
-export const MOST_DIFFERING = 2 * MOST_REPLICAS
+export const MAX_DIFFERING_RESULTS = 2 * MAX_REPLICAS
 
 /** Runs after which a clear majority suffices. The draw may keep selecting the same few attackers. */
-const MOST_CONTESTED = 5 * MOST_REPLICAS
+const MAX_CONTESTED_RUNS = 5 * MAX_REPLICAS
 
 /** A coalition could reach a simple majority if many hosts are too expensive or busy to be drawn. */
 const CLEAR_MAJORITY = 0.9
@@ -268,22 +280,22 @@ const CLEAR_MAJORITY = 0.9
  * True once enough runs agree to stop waiting for absent hosts. Not in a dispute that skipped most drawn hosts: a
  * coalition may be nearly all the rest.
  */
-function hasHadItsRuns(chunk: Chunk, runs = chunk.quorum): boolean {
-  if (runs < MOST_CONTESTED) return false
+function hasClearMajorityAtLimit(chunk: Chunk, runs = chunk.quorum): boolean {
+  if (runs < MAX_CONTESTED_RUNS) return false
   const results = revealedAttempts(chunk).length
   if (resultsDiffer(chunk) && (chunk.drawn?.length ?? 0) > 2 * results) return false
-  return mostAgreeing(chunk) >= CLEAR_MAJORITY * results
+  return largestAgreement(chunk) >= CLEAR_MAJORITY * results
 }
 
 /** Run limit without a clear majority: enough to outvote a whole coalition among 300 hosts. */
-const MOST_DIVIDED = 6 * MOST_CONTESTED
+const MAX_DISPUTE_RUNS = 6 * MAX_CONTESTED_RUNS
 
-export function mostRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
-  if (chunk.disputed && mostAgreeing(chunk) >= NEWCOMERS) return MOST_DIVIDED
-  if (lacksChecks(state, job, chunk)) return MOST_CONTESTED
+export function maxRunsOf(state: CoordinatorState, job: Job, chunk: Chunk): number {
+  if (chunk.disputed && largestAgreement(chunk) >= UNPROVEN_QUORUM) return MAX_DISPUTE_RUNS
+  if (lacksChecks(state, job, chunk)) return MAX_CONTESTED_RUNS
   const hasFailed = (chunk.unable ?? chunk.missed) !== undefined || chunk.failedAtTrusted === true
-  if (!chunk.disputed && (hasFailed || checksForOne(state, job, chunk) > 1)) return MOST_CONTESTED
+  if (!chunk.disputed && (hasFailed || checkDiscount(state, job, chunk) > 1)) return MAX_CONTESTED_RUNS
   // the two extra checks must not fail a chunk that had speculative copies
-  if (!chunk.disputed) return MOST_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
-  return MOST_DIFFERING
+  if (!chunk.disputed) return MAX_REPLICAS + (hasManyTries(job, revealedAttempts(chunk)) ? 2 : 0)
+  return MAX_DIFFERING_RESULTS
 }

@@ -2,34 +2,34 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../model/states.ts'
 import { UNVERIFIABLE } from '../admission.ts'
 import { isAdaptive } from '../policy.ts'
-import { hostName, wasCaughtIn, withPass, withSuccess } from '../rules/worker-reputation.ts'
+import { hostName, isPenalizedFor, withPass, withSuccess } from '../rules/worker-reputation.ts'
 import {
   agreedFiles,
   attemptsIn,
-  become,
+  transitionAttempt,
   isOfHost,
   isReferenceRun,
   type RevealedAttempt,
   undelivered
 } from '../../coordinator/attempt.ts'
 import type { ResultsChecked, ResultsStored } from '../../coordinator/events.ts'
-import { owePay, oweWorker, setPay } from '../../billing/coordinator/settlement.ts'
+import { queuePayment, oweWorker, setPay } from '../../billing/coordinator/settlement.ts'
 import {
   endAttempt,
-  endUnneeded,
+  recallSuperseded,
   requeue,
   retryLater,
-  runHereInstead,
+  fallBackToReferenceRun,
   setChunkState,
-  tellAccepted
+  notifyAccepted
 } from '../../coordinator/scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { earnLeases, LEASES_FOR_RESULT } from '../../coordinator/scheduling/leases-in-vain.ts'
+import { earnLeases, LEASES_PER_RESULT } from '../../coordinator/scheduling/leases-in-vain.ts'
 import { accuserIn, reputationOf } from '../trust.ts'
-import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
+import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../coordinator/state.ts'
 import { RESULTS } from '../../coordinator/tables.ts'
-import { earnLogRoom } from '../../coordinator/task-logs.ts'
+import { earnLogQuota } from '../../coordinator/task-logs.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere } from './awaited-files.ts'
@@ -38,7 +38,7 @@ import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './second-looks.ts'
-import { chargeHost, doubtWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
+import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -75,7 +75,7 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
       noteBatchMoved(job, plan.attempt, false)
       return false
     case 'recall':
-      for (const attempt of plan.attempts) endUnneeded(turn, { job, chunk, attempt })
+      for (const attempt of plan.attempts) recallSuperseded(turn, { job, chunk, attempt })
       return true
     case 'run-again':
       chunk.quorum++
@@ -123,7 +123,7 @@ function acceptValue(turn: Turn, job: Job, chunk: Chunk, plan: PlanOf<'accept'>)
   chunk.risk = plan.risk
   setChunkState(job, chunk, 'VERIFIED')
   for (const attempt of attemptsIn(chunk, 'REVEALED')) verify({ job, chunk, attempt }, chunk.audit !== undefined)
-  job.wanting.delete(chunk.index)
+  job.needsAttempt.delete(chunk.index)
   turn.saveChunk(job, chunk)
   fetchResult(turn, job, chunk)
 }
@@ -139,8 +139,8 @@ function noteComparison(turn: Turn, { record }: Job, { comparisons, disagreement
   })
 }
 
-function verify(found: Found<RevealedAttempt>, isAudited: boolean): void {
-  become<RevealedAttempt>(found.attempt, idOf(found), { state: 'VERIFIED' })
+function verify(found: AttemptContext<RevealedAttempt>, isAudited: boolean): void {
+  transitionAttempt<RevealedAttempt>(found.attempt, idOf(found), { state: 'VERIFIED' })
   noteBatchMoved(found.job, found.attempt, isAudited)
 }
 
@@ -177,7 +177,7 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
     const why = reason('RESULT_UNAVAILABLE', 'its result files could not be fetched')
     if (unavailableAt.includes(attempt.worker)) retryLater(turn, found, 'EXPIRED', why)
     // not asked this time; if left VERIFIED it would never be compared again
-    else become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
+    else transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
   }
   requeue(turn, job, chunk)
   // a result revealed meanwhile may suffice, and nothing else would trigger a review
@@ -195,10 +195,10 @@ export function dropUnchecked(
     if (!values.includes(attempt.result.value) || !unavailableAt.includes(attempt.worker)) continue
     const why = reason('RESULT_UNAVAILABLE', 'the files of its result could not be fetched to be checked')
     retryLater(turn, { job, chunk, attempt }, 'EXPIRED', why)
-    doubtWorker(turn, { job, chunk, attempt })
+    demoteWorker(turn, { job, chunk, attempt })
     // it may be the last possible verifier, with unlimited keys
     const isAgain = undelivered(chunk).filter(other => isOfHost(other, attempt.network)).length > 1
-    if (isAgain && isAdaptive(job) && chunk.state === 'ACTIVE') runHereInstead(turn, job, chunk)
+    if (isAgain && isAdaptive(job) && chunk.state === 'ACTIVE') fallBackToReferenceRun(turn, job, chunk)
   }
   requeue(turn, job, chunk)
 }
@@ -211,7 +211,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const { record } = job
   applyPlan(turn, job, chunk, decideLateResults(turn.state, job, chunk, turn.now))
   if (chunk.state !== 'VERIFIED') return
-  for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) endUnneeded(turn, { job, chunk, attempt })
+  for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) recallSuperseded(turn, { job, chunk, attempt })
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
   turn.write(RESULTS.put([record.id, chunk.index], files))
@@ -226,11 +226,11 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   if (job.recentDone.length > 50) job.recentDone.shift()
   turn.saveChunk(job, chunk)
   awaitLateResults(turn, job, chunk)
-  owePay(turn, job, chunk)
+  queuePayment(turn, job, chunk)
 }
 
 /** Updates the reputation of a worker whose result was accepted, and notifies it. */
-function creditWorker(turn: Turn, found: Found): void {
+function creditWorker(turn: Turn, found: AttemptContext): void {
   const { job, chunk, attempt } = found
   if (attempt.worker === turn.state.self) return
   const reputation = reputationOf(turn.state, attempt.worker)
@@ -239,11 +239,11 @@ function creditWorker(turn: Turn, found: Found): void {
   const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
   // owner's jobs only: a member could rehabilitate a penalized host instantly with trivial chunks
   const counts = isPass && job.record.user === turn.state.config.user
-  if (counts && host !== undefined && wasCaughtIn(host, job.appClass, turn.now, accuserIn(turn.state, job)))
+  if (counts && host !== undefined && isPenalizedFor(host, job.appClass, turn.now, accuserIn(turn.state, job)))
     turn.saveReputation(withPass(host, job.appClass, turn.now))
-  earnLeases(job, attempt.worker, LEASES_FOR_RESULT)
-  earnLogRoom(found)
-  tellAccepted(turn, found)
+  earnLeases(job, attempt.worker, LEASES_PER_RESULT)
+  earnLogQuota(found)
+  notifyAccepted(turn, found)
 }
 
 /** False if the job accepts a single unverified result, which must not earn reputation. */
@@ -274,7 +274,7 @@ function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: 
 function reopen(turn: Turn, job: Job, chunk: Chunk): void {
   revokeResult(turn, job, chunk)
   for (const attempt of attemptsIn(chunk, 'VERIFIED'))
-    become<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
+    transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
   chunk.disputed = true
   requeue(turn, job, chunk)
   noteDispute(turn, job, chunk, 'a late result differs from the decided one')
@@ -315,7 +315,7 @@ function awaitLateResults(turn: Turn, job: Job, chunk: Chunk): void {
   for (const attempt of attemptsIn(chunk, 'COMMITTED')) {
     const found = { job, chunk, attempt }
     if (!comparesBytes(job)) {
-      endUnneeded(turn, found)
+      recallSuperseded(turn, found)
       continue
     }
     leaveOpenBatch(found)
@@ -333,8 +333,8 @@ export function dropOverdueResults(turn: Turn, job: Job): void {
 }
 
 /** After a coordinator outage, workers get time to reconnect. */
-function dueBy({ heardSince }: CoordinatorState, { storedAt = 0 }: Chunk): number {
-  return storedAt < heardSince ? heardSince + RETURN_MS : storedAt + LATE_MS
+function dueBy({ responsiveSince }: CoordinatorState, { storedAt = 0 }: Chunk): number {
+  return storedAt < responsiveSince ? responsiveSince + RECONNECT_GRACE_MS : storedAt + LATE_MS
 }
 
 /** The job ends: results that have not come by now do not count. */

@@ -1,4 +1,4 @@
-import { isFull, pendingChunks } from '../../coordinator/scheduling/work-left.ts'
+import { isAtParallelLimit, pendingChunks } from '../../coordinator/scheduling/work-left.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { fromHex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
@@ -12,7 +12,7 @@ import {
   drawnNumber,
   isAuditedThoughTrusted,
   isTrustedAudit,
-  lotOf
+  auditSecretOf
 } from '../rules/audit-draw.ts'
 import { auditRate } from '../rules/worker-reputation.ts'
 import {
@@ -28,7 +28,7 @@ import {
 import { requeue } from '../../coordinator/scheduling/attempts.ts'
 import { chunkNumericClass, comparesBytes, isVerifiable } from '../comparability.ts'
 import { isProven, passesFor, reputationLevelOf } from '../trust.ts'
-import { type Batch, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import { type Batch, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
@@ -38,16 +38,16 @@ import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 // workers to rerun. If these match, the whole batch is accepted.
 
 /** A result that waits for its batch to be closed, or to pass its audits. */
-type Member = Found<CommittedAttempt | RevealedAttempt>
+type Member = AttemptContext<CommittedAttempt | RevealedAttempt>
 
-export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: Found): void {
+export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
   const batch = job.openBatches.get(attempt.worker) ?? { since: turn.now, members: new Map<number, number>() }
   batch.members.set(chunk.index, attempt.epoch)
   job.openBatches.set(attempt.worker, batch)
 }
 
 /** A replicated result is compared directly, so it leaves its batch. */
-export function leaveOpenBatch({ job, chunk, attempt }: Found): void {
+export function leaveOpenBatch({ job, chunk, attempt }: AttemptContext): void {
   const batch = job.openBatches.get(attempt.worker)
   if (batch?.members.get(chunk.index) !== attempt.epoch) return
   batch.members.delete(chunk.index)
@@ -70,7 +70,7 @@ export function closeBatches(turn: Turn, job: Job): void {
   // with `parallel`, batched results block further chunks. Close only when idle: each batch costs an audit
   const isAtRest =
     job.openBatches.size > 0 &&
-    isFull(job) &&
+    isAtParallelLimit(job) &&
     chunksAt(job, job.active).every(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING').length === 0)
   for (const [worker, { since, members }] of job.openBatches) {
     const isLast = isAtRest || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
@@ -92,7 +92,7 @@ function worksOn(turn: Turn, job: Job, worker: string): boolean {
 /** Draws which results of a batch are audited, and asks for all of them. */
 function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Member[]): void {
   const committed = members.filter(
-    (member): member is Found<CommittedAttempt> =>
+    (member): member is AttemptContext<CommittedAttempt> =>
       member.attempt.state === 'COMMITTED' && member.attempt.reveal.askedAt === undefined
   )
   if (committed.length === 0) return
@@ -116,7 +116,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     commitment.batch = { id, place }
     const drawnBy = secret?.has(place) === true ? secretSeed : drawn.has(place) ? seed : undefined
     if (drawnBy !== undefined)
-      commitment.auditBy = isTrustedAudit(lotOf(drawnBy, idOf(found)), hashOf(attempt)) ? 'trusted' : 'any'
+      commitment.auditBy = isTrustedAudit(auditSecretOf(drawnBy, idOf(found)), hashOf(attempt)) ? 'trusted' : 'any'
     attempt.reveal = { askedAt: turn.now, lost: 0 }
     turn.askReveal(worker, id, { ...idOf(found), commitment: commitment.hash }, { drawFollows: true })
     turn.saveChunk(job, chunk)
@@ -158,7 +158,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
     if (members.some(({ attempt }) => attempt.state === 'COMMITTED')) continue
     const drawn = members.filter(({ attempt }) => attempt.commitment?.auditBy !== undefined)
     if (drawn.length === 0 && batch.passed > 0) {
-      if (batch.heldSince === undefined && waitsInLine(turn, job, batch, members.length)) continue
+      if (batch.heldSince === undefined && awaitsEarlierAudits(turn, job, batch, members.length)) continue
       const since = (batch.heldSince ??= turn.now)
       const open = contradictedIn(turn, job)
       const names = [batch.worker, ...members.map(({ attempt }) => hostOf(attempt))]
@@ -179,20 +179,20 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
 }
 
 /** Results of a host that may be accepted while its earlier audit in another job is open. */
-const MOST_OVERTAKING = 20
+const MAX_OVERTAKING_RESULTS = 20
 
 /**
  * True while a passed batch waits for its host's earlier audits in this user's other jobs of the app. Accomplices
  * respond instantly, so short jobs they audit would otherwise finish before any fraud is detected.
  */
-function waitsInLine({ state, now }: Turn, job: Job, { line }: Batch, results: number): boolean {
+function awaitsEarlierAudits({ state, now }: Turn, job: Job, { line }: Batch, results: number): boolean {
   if (line === undefined || now - (line.passedAt ??= now) >= filesDueMs(job)) return false
   const earlier: NonNullable<Batch['line']>[] = []
   for (const other of state.openJobs) {
     if (other === job || other.appClass !== job.appClass || other.record.user !== job.record.user) continue
     for (const { line: its } of other.record.state === 'RUNNING' ? other.batches.values() : []) {
       if (its?.host !== line.host || its.place > line.place || its.passedAt !== undefined) continue
-      if (its.overtakenBy + results > MOST_OVERTAKING) return true
+      if (its.overtakenBy + results > MAX_OVERTAKING_RESULTS) return true
       earlier.push(its)
     }
   }
@@ -233,7 +233,7 @@ function contradicts(state: CoordinatorState, other: RevealedAttempt, audited: R
 }
 
 /** Normal delay for an honest worker's large files. */
-const QUIET_MS = 60_000
+const GRACE_MS = 60_000
 const HELD_UP = reason(
   'RESULT_UNAVAILABLE',
   'results wait until an audit of their host is decided, which needs its files or another run: ' +
@@ -241,7 +241,7 @@ const HELD_UP = reason(
 )
 
 export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
-  const hasWaited = ({ line, heldSince }: Batch): boolean => now - (line?.passedAt ?? heldSince ?? now) >= QUIET_MS
+  const hasWaited = ({ line, heldSince }: Batch): boolean => now - (line?.passedAt ?? heldSince ?? now) >= GRACE_MS
   return [...job.batches.values()].some(hasWaited) ? HELD_UP : undefined
 }
 
@@ -249,13 +249,13 @@ export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
 const SLOW_BYTES_PER_MS = 100
 
 /** One audited result per worker whose files are overdue for the result checker. */
-export function withheldResults({ state, now }: Turn, job: Job): readonly Found[] {
-  const withheld = new Map<string, Found>()
+export function withheldResults({ state, now }: Turn, job: Job): readonly AttemptContext[] {
+  const withheld = new Map<string, AttemptContext>()
   for (const chunk of chunksAt(job, job.resultChecksDue.keys())) {
     const results = revealedAttempts(chunk)
     // use the smallest result, since sizes are self-reported
     const bytes = Math.min(...results.map(({ result }) => result.files?.reduce((sum, { size }) => sum + size, 0) ?? 0))
-    const since = now - QUIET_MS - bytes / SLOW_BYTES_PER_MS
+    const since = now - GRACE_MS - bytes / SLOW_BYTES_PER_MS
     if (readyForFilesSince(state, now) > since) continue
     for (const attempt of results)
       if (isAudited(attempt) && owesFiles(state, attempt, since)) withheld.set(attempt.worker, { job, chunk, attempt })
@@ -283,7 +283,8 @@ export function auditWholeBatch(job: Job, { commitment }: Attempt): void {
 
 /** Replaces audits that ended without a verdict with the next member in draw order. */
 function drawNext(job: Job, members: readonly Member[]): Member {
-  const numberOf = (member: Member): number => drawnNumber(lotOf(job.record.seed, idOf(member)), hashOf(member.attempt))
+  const numberOf = (member: Member): number =>
+    drawnNumber(auditSecretOf(job.record.seed, idOf(member)), hashOf(member.attempt))
   const [next] = [...members].sort((a, b) => numberOf(a) - numberOf(b)) as [Member]
   if (next.attempt.commitment !== undefined) next.attempt.commitment.auditBy = 'any'
   return next
@@ -345,7 +346,7 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
  * Draws 1 % of trusted workers' results for a reference run, if one is possible: they can be faulty or compromised.
  * Drawn only after the reveal, or the worker could detect an audit and withhold just that result.
  */
-export function drawTrustedResult(turn: Turn, found: Found): void {
+export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
   const { job, chunk, attempt } = found
   if (
     !attempt.trusted ||
@@ -355,7 +356,7 @@ export function drawTrustedResult(turn: Turn, found: Found): void {
     !comparesBytes(job) ||
     !isVerifiable(job) ||
     !canRunReference(turn.state, job, chunkNumericClass(chunk)) ||
-    !isAuditedThoughTrusted(lotOf(job.record.seed, idOf(found)), hashOf(attempt))
+    !isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), hashOf(attempt))
   )
     return
   attempt.commitment.auditBy = 'trusted'
@@ -369,7 +370,7 @@ function saveBatch(turn: Turn, job: Job, id: string, batch: StoredBatch): void {
 }
 
 /** Restores a stored batch; undefined if its draw was already disclosed. */
-export function untoldBatch(id: string, { worker, draw, told }: StoredBatch): Batch | undefined {
+export function undisclosedBatch(id: string, { worker, draw, told }: StoredBatch): Batch | undefined {
   return told === true ? undefined : { id, worker, draw, members: new Map(), passed: 0, dirty: true }
 }
 
@@ -387,17 +388,17 @@ export function restoreBatches(job: Job): void {
 
 function endBatch(turn: Turn, job: Job, batch: Batch): void {
   job.batches.delete(batch.id)
-  tellDraw(turn, job, batch)
+  discloseDraw(turn, job, batch)
 }
 
 /** Discloses a decided batch's secrets, so that the worker can verify the draw. */
-export function tellDraw(turn: Turn, job: Job, { id, worker, draw }: Batch): void {
+export function discloseDraw(turn: Turn, job: Job, { id, worker, draw }: Batch): void {
   const { record } = job
   turn.send(worker, {
     draw: {
       jobId: record.id,
       merkleRoot: Uint8Array.from(merkleRoot(draw.results.map(([, , commitment]) => fromHex(commitment)))),
-      lots: draw.results.map(([chunk, epoch]) => lotOf(record.seed, { jobId: record.id, chunk, epoch })),
+      lots: draw.results.map(([chunk, epoch]) => auditSecretOf(record.seed, { jobId: record.id, chunk, epoch })),
       drawn: [...draw.drawn]
     }
   })

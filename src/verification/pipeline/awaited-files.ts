@@ -21,7 +21,7 @@ import { isAdaptive, plannedReplicas } from '../policy.ts'
 // work or the job's end.
 
 /** Concurrent fetches per host for a result checker. Each may take gigabytes. */
-const AT_A_TIME = 4
+const MAX_FETCHES_PER_HOST = 4
 
 /** Fetches the files of a result from workers that gave it. */
 export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonly RevealedAttempt[]): void {
@@ -56,13 +56,20 @@ function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFi
  * True if a value's files are local; otherwise requests them.
  * @param before results queued ahead of this one, by host
  */
-export function bringFiles(turn: Turn, job: Job, chunk: Chunk, value: string, before: Map<string, number>): boolean {
+export function ensureResultFiles(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  value: string,
+  before: Map<string, number>
+): boolean {
   const holders = holdersOf(chunk, value)
   if (holders.some(holder => hasFilesHere(turn.state, holder))) return true
   for (const holder of holders) {
     const count = before.get(hostOf(holder)) ?? 0
     before.set(hostOf(holder), count + 1)
-    if (awaitedOf(turn, holder).state === 'wanted' && count < AT_A_TIME) askForFiles(turn, job, chunk, [holder])
+    if (awaitedOf(turn, holder).state === 'wanted' && count < MAX_FETCHES_PER_HOST)
+      askForFiles(turn, job, chunk, [holder])
   }
   return false
 }
@@ -91,7 +98,7 @@ export function onResultsHeld({ awaitedFiles }: CoordinatorState, job: Job, held
   }
 }
 
-const NO_ROOM = reason(
+const NO_DISK_SPACE = reason(
   'COORDINATOR_FULL',
   'an untrusted result is too large to be checked now, as a host gets half of the free disk of the coordinator ' +
     'at most: free some space there, or trust the worker with "coordinator --trust <peer>"'
@@ -102,7 +109,9 @@ export function whyFilesAreHeld(state: CoordinatorState, job: Job): Reason | und
   const asked = chunksAt(job, job.resultChecksDue.keys())
     .flatMap(revealedAttempts)
     .filter(attempt => isAsked(state, attempt))
-  return asked.length > 0 && asked.every(({ result }) => state.awaitedFiles.get(result)?.isHeld) ? NO_ROOM : undefined
+  return asked.length > 0 && asked.every(({ result }) => state.awaitedFiles.get(result)?.isHeld)
+    ? NO_DISK_SPACE
+    : undefined
 }
 
 /** Files may take as long as a task may run, and a minute more. */
@@ -111,32 +120,32 @@ export function filesDueMs({ record }: Job): number {
 }
 
 /** Timeouts restart after a coordinator outage or a full disk. */
-export function readyForFilesSince({ isFull, heardSince, fullUntil = 0 }: CoordinatorState, now: number): number {
-  return isFull === true ? now : Math.max(heardSince, fullUntil)
+export function readyForFilesSince({ isFull, responsiveSince, fullUntil = 0 }: CoordinatorState, now: number): number {
+  return isFull === true ? now : Math.max(responsiveSince, fullUntil)
 }
 
 /** Timeout multiplier for each further host with these files, which may really be large. */
-const PATIENCE = 4
+const TIMEOUT_FACTOR = 4
 
 /** Results whose files timed out while another worker is idle. */
 export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle: readonly string[]): ResultsStored[] {
-  const leastMs = filesDueMs(job)
+  const baseMs = filesDueMs(job)
   const readySince = readyForFilesSince(state, now)
   const isOver = ({ result }: RevealedAttempt, ms: number): boolean => {
     const awaited = state.awaitedFiles.get(result)
     return awaited?.state === 'asked' && now - Math.max(awaited.since, readySince) > ms
   }
-  const late = revealedAttempts(chunk).filter(attempt => isOver(attempt, leastMs))
+  const late = revealedAttempts(chunk).filter(attempt => isOver(attempt, baseMs))
   return [...new Set(late.map(({ result }) => result.value))].flatMap(value => {
     // one that gave the value later was not asked for its files, and may well have them
     const all = holdersOf(chunk, value)
     const holders = all.filter(holder => isAsked(state, holder))
     const unavailableAt = holders.map(({ worker }) => worker)
-    const mostMs = leastMs * PATIENCE ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
+    const timeoutMs = baseMs * TIMEOUT_FACTOR ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
     const isOverdue =
       !holders.some(({ trusted }) => trusted) &&
       !all.some(holder => hasFilesHere(state, holder)) &&
-      holders.some(holder => isOver(holder, mostMs)) &&
+      holders.some(holder => isOver(holder, timeoutMs)) &&
       idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state, job, chunk, holders, peer))
     const about = { jobId: job.record.id, chunk: chunk.index, value }
     return isOverdue ? [{ kind: 'results-stored', ...about, stored: false, unavailableAt }] : []

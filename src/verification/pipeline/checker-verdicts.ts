@@ -20,9 +20,9 @@ export function checksEachResult({ record }: Job): boolean {
  * an untrusted result, it is probed with the trusted one to assign blame.
  */
 export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
-  const questions = questionsOf(job, chunk)
-  const open = questions.find(values => verdictOn(chunk, values) === undefined)
-  if (open !== undefined || !questions.some(values => verdictOn(chunk, values) === 'failed')) return open
+  const checks = requiredChecks(job, chunk)
+  const open = checks.find(values => verdictOn(chunk, values) === undefined)
+  if (open !== undefined || !checks.some(values => verdictOn(chunk, values) === 'failed')) return open
   const probe = probeOf(job, chunk)
   return probe === undefined || verdictOn(chunk, probe) !== undefined ? undefined : probe
 }
@@ -40,7 +40,7 @@ export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): st
   const isEqual =
     reference !== undefined &&
     needsCheck(job, attempt, reference) &&
-    verdictOn(chunk, questionOn(job, attempt, reference)) === 'yes'
+    verdictOn(chunk, checkInputs(job, attempt, reference)) === 'yes'
   return isEqual ? reference.result.value : undefined
 }
 
@@ -62,13 +62,13 @@ function verdictOn(chunk: Chunk, values: readonly string[]): Verdict | undefined
   return chunk.verdicts?.[verdictKey(values)]
 }
 
-function questionsOf(job: Job, chunk: Chunk): readonly (readonly string[])[] {
+function requiredChecks(job: Job, chunk: Chunk): readonly (readonly string[])[] {
   if (!hasResultChecker(job)) return []
   const all = revealedAttempts(chunk)
   const reference = checksEachResult(job) ? all.find(({ trusted }) => trusted) : referenceOf(job, chunk)
   const others = all.filter(attempt => needsCheck(job, attempt, reference))
   if (checksEachResult(job)) return others.map(({ result }) => [result.value])
-  return reference === undefined ? [] : others.map(attempt => questionOn(job, attempt, reference))
+  return reference === undefined ? [] : others.map(attempt => checkInputs(job, attempt, reference))
 }
 
 /** A trusted result is checked only against a reference run, where a mere byte difference would count as wrong. */
@@ -81,7 +81,7 @@ function outranks(job: Job, attempt: RevealedAttempt): boolean {
   return isReferenceRun(attempt) && !checksEachResult(job)
 }
 
-function questionOn(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
+function checkInputs(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
   return checksEachResult(job) ? [result.value] : [reference.result.value, result.value]
 }
 

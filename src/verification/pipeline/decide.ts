@@ -25,7 +25,7 @@ import { chunkNumericClass, comparesBytes, isVerifiable, provedNondeterministic 
 import { attemptsWanted } from '../../coordinator/scheduling/eligibility.ts'
 import { passesFor, weighedVote } from '../trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../coordinator/job-state.ts'
-import { type CoordinatorState, RETURN_MS } from '../../coordinator/state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../coordinator/state.ts'
 import {
   checksEachResult,
   equalValue,
@@ -35,14 +35,14 @@ import {
   verdictAbout
 } from './checker-verdicts.ts'
 import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
-import { failuresHere } from '../collusion/unable-hosts.ts'
+import { referenceFailures } from '../collusion/unable-hosts.ts'
 import {
-  areEnough,
+  hasIndependentQuorum,
   isBeyondLuck,
   lacksChecks,
-  MOST_DIFFERING,
-  mostRunsOf,
-  NEWCOMERS,
+  MAX_DIFFERING_RESULTS,
+  maxRunsOf,
+  UNPROVEN_QUORUM,
   othersMayCome,
   outvotes,
   weighVotes
@@ -107,7 +107,7 @@ export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now
   if (!chunk.disputed || !needsAnotherRun(chunk, decision.missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
   const shown = attemptsIn(chunk, 'REVEALED').length
-  return shown < MOST_DIFFERING
+  return shown < MAX_DIFFERING_RESULTS
     ? { kind: 'run-again' }
     : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
 }
@@ -127,7 +127,7 @@ function revealIsDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
  * result checker decides, which is not called again for a late result.
  */
 export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
-  const isChecked = hasResultChecker(job) && !believesUnchecked(state, job)
+  const isChecked = hasResultChecker(job) && !acceptsUnchecked(state, job)
   return attemptsIn(chunk, 'REVEALED').some(({ worker }) => worker === state.self) || isChecked
 }
 
@@ -135,14 +135,14 @@ export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): 
  * True if the job accepts any single result and the comparator cannot run here. A speculative copy's second result
  * would otherwise wait forever to be compared.
  */
-function believesUnchecked(state: CoordinatorState, job: Job): boolean {
+function acceptsUnchecked(state: CoordinatorState, job: Job): boolean {
   return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
 }
 
 /** Requests or applies result checker verdicts, which precede voting. */
 function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
   if (nextResultCheck(job, chunk) !== undefined) {
-    if (!believesUnchecked(state, job)) return { kind: 'check-results' }
+    if (!acceptsUnchecked(state, job)) return { kind: 'check-results' }
     const shown = revealedAttempts(chunk)
     const kept = shown.find(({ trusted }) => trusted) ?? shown.at(-1)
     return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
@@ -169,15 +169,15 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
 }
 
 function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
-  if (checksEachResult(job)) return goByChecker(job, chunk)
+  if (checksEachResult(job)) return decideByChecker(job, chunk)
   // a reference run overrides even a trusted worker
   const reference = referenceResult(state, chunk)
   if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
-  return isAdaptive(job) ? goByCredibility(state, job, chunk, now) : goByQuorum(state, job, chunk, now)
+  return isAdaptive(job) ? decideByCredibility(state, job, chunk, now) : decideByReplicas(state, job, chunk, now)
 }
 
 /** One result that the app's checker finds right is enough. */
-function goByChecker(job: Job, chunk: Chunk): Decision {
+function decideByChecker(job: Job, chunk: Chunk): Decision {
   const voters = revealedAttempts(chunk)
   const right =
     voters.find(attempt => attempt.trusted) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
@@ -186,7 +186,7 @@ function goByChecker(job: Job, chunk: Chunk): Decision {
 }
 
 /** A value counts once the workers that gave it are credible together. Results that differ are a dispute first. */
-function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+function decideByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const voters = revealedAttempts(chunk)
   const votes = votesOf(voters)
   const values = new Set(votes.map(({ value }) => value)).size
@@ -200,7 +200,7 @@ function goByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: n
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
   const best = mostCredible(weighVotes(state, job, voters, now))
   if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
-  return areEnough(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
+  return hasIndependentQuorum(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
     ? { kind: 'agreed', value: best.value }
     : { kind: 'wait', missing: 1 }
 }
@@ -217,7 +217,7 @@ export function isAuditedHere(chunk: Chunk): boolean {
  * Votes settle a dispute only if no reference run can. Two may collude, so more must agree if available, and never
  * fewer than the requested replicas: attackers reveal first and need no credit, so honest workers may be absent.
  */
-function goByQuorum(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+function decideByReplicas(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   const votes = votesOf(revealedAttempts(chunk))
   const hasTrusted = votes.some(vote => vote.trusted)
@@ -225,7 +225,7 @@ function goByQuorum(state: CoordinatorState, job: Job, chunk: Chunk, now: number
   // others reported an app failure, so an untrusted result cannot decide
   if (chunk.audit === 'trusted' && !hasTrusted) return { kind: 'wait', missing: 0 }
   if (!chunk.disputed || hasReference || hasTrusted) return decideByQuorum(votes, chunk.quorum)
-  return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? NEWCOMERS : 1, fixedReplicas(job))
+  return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? UNPROVEN_QUORUM : 1, fixedReplicas(job))
 }
 
 function votesOf(attempts: readonly Attempt[]): Vote[] {
@@ -246,13 +246,13 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
   if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
-  const isWide = chunk.quorum >= mostRunsOf(state, job, chunk)
+  const isAtRunLimit = chunk.quorum >= maxRunsOf(state, job, chunk)
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
   // otherwise each review of a queued reference run would raise the quorum, until the run limit waives checks
   if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
-  const isWorthTrying = mayRunReference(state, job) && failuresHere(state, chunk) === 0
-  if (hasReference && (isWide || isWorthTrying)) return { kind: 'run-reference' }
-  if (!isWide) return { kind: 'run-again' }
+  const isWorthTrying = mayRunReference(state, job) && referenceFailures(state, chunk) === 0
+  if (hasReference && (isAtRunLimit || isWorthTrying)) return { kind: 'run-reference' }
+  if (!isAtRunLimit) return { kind: 'run-again' }
   return {
     kind: 'fail',
     code: 'NO_AGREEMENT',
@@ -331,7 +331,7 @@ function faultOf(
 }
 
 /** Credibility required for a strike, regardless of the job's confidence. */
-const ENOUGH_TO_STRIKE = 0.989999
+const MIN_STRIKE_CREDIBILITY = 0.989999
 
 /** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
 function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
@@ -339,9 +339,9 @@ function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
   if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
   // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
-  if (!isAdaptive(job)) return now >= state.heardSince + RETURN_MS
+  if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
   const best = mostCredible(weighVotes(state, job, voters, now))
-  return best?.value === value && best.credibility >= ENOUGH_TO_STRIKE
+  return best?.value === value && best.credibility >= MIN_STRIKE_CREDIBILITY
 }
 
 function without(attempts: readonly RevealedAttempt[], wrong: readonly WrongResult[]): readonly RevealedAttempt[] {
@@ -404,14 +404,14 @@ export function riskOf(
 }
 
 /** Comparisons before disagreements say anything about the app. */
-const LEAST_COMPARISONS = 20
+const MIN_COMPARISONS = 20
 /** Share of comparisons that may disagree before the app is the likelier culprit. */
-const MOST_DISAGREEMENTS = 0.05
+const MAX_DISAGREEMENT_RATE = 0.05
 
 /**
  * True when workers differ so often from each other and from the reference run that results may depend on the machine.
  * They are not struck then. Malicious workers can cause this too, so it proves nothing about the app.
  */
 export function workersOftenDiffer({ checks }: Pick<JobRecord, 'checks'>): boolean {
-  return checks.comparisons >= LEAST_COMPARISONS && checks.disagreements > MOST_DISAGREEMENTS * checks.comparisons
+  return checks.comparisons >= MIN_COMPARISONS && checks.disagreements > MAX_DISAGREEMENT_RATE * checks.comparisons
 }

@@ -14,30 +14,30 @@ import {
   noteNodeFailure,
   requeue,
   retryLater,
-  runHereInstead
+  fallBackToReferenceRun
 } from '../../coordinator/scheduling/attempts.ts'
 import { chunkNumericClass } from '../comparability.ts'
 import { canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
 import { passesFor } from '../trust.ts'
-import { explain } from '../../coordinator/scheduling/explanations.ts'
-import { type Chunk, chunksAt, type Found, type Job } from '../../coordinator/job-state.ts'
+import { recordExclusionReason } from '../../coordinator/scheduling/explanations.ts'
+import { type Chunk, chunksAt, type AttemptContext, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { doubtPaidResults } from './paid-results.ts'
-import { doubtWorker, giveUpChunk, restsOnRecord } from './strikes.ts'
+import { demoteWorker, giveUpChunk, reliesOnReputation } from './strikes.ts'
 import {
   areMostUnable,
   failedChecks,
-  failuresHere,
+  referenceFailures,
   hostsBackAt,
   isRefuted,
   mayBeSabotage,
   noteUnable,
   withMissed
 } from '../collusion/unable-hosts.ts'
-import { othersMayCome, wasBreak } from '../collusion/votes.ts'
+import { othersMayCome, spansRecentOutage } from '../collusion/votes.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -59,7 +59,7 @@ export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick
  * A task ended without a result. Failures of the app count against the chunk, those of the node against the worker,
  * those of the transport against neither.
  */
-export function onFailed(turn: Turn, found: Found, failure: Failure): void {
+export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): void {
   const { job, chunk, attempt } = found
   if (failure.usage !== undefined) attempt.usage = failure.usage
   blame(turn, found, failure)
@@ -74,9 +74,9 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   // the reason often ends with the last line already
   const detail = failure.reason.text.includes(tail) ? failure.reason.text : `${failure.reason.text}: ${tail}`
   const isAppsFault = failsInApp(chunk)
-  const endsNodes = failsNodes(chunk)
-  const isWornOut = failures >= maxAttempts(job, chunk)
-  const isHopeless = isAppsFault || endsNodes || isWornOut
+  const crashesNodes = failsNodes(chunk)
+  const isExhausted = failures >= maxAttempts(job, chunk)
+  const isHopeless = isAppsFault || crashesNodes || isExhausted
   const isBelieved = attempt.trusted && failure.failureClass === 'app'
   const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
   if ((isBelieved || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
@@ -84,29 +84,29 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
   const isInDoubt = chunk.failedAtTrusted === true
   if (isInDoubt && askOthers(turn, found)) return
   // a trusted worker that never got the input does not confirm untrusted reports
-  const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isWornOut
+  const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isExhausted
   if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
-    if (!isWornOut && othersMayTry(turn.state, job, chunk)) return
-    if (runHereInstead(turn, job, chunk)) return
-    if (othersMayTell(turn, job, chunk)) return
-    if (!isWornOut && mayBeSabotage(turn, job, chunk)) {
+    if (!isExhausted && othersMayTry(turn.state, job, chunk)) return
+    if (fallBackToReferenceRun(turn, job, chunk)) return
+    if (othersCanArbitrate(turn, job, chunk)) return
+    if (!isExhausted && mayBeSabotage(turn, job, chunk)) {
       // skip the backoff once another failure would count, so that a broken app is reported quickly
       if (failure.failureClass !== 'transport') chunk.retryAtMs = Math.max(turn.now, hostsBackAt(turn.state, job))
       return
     }
   }
   if (isHopeless && !isBelieved && !isInDoubt && awaitsAudit(turn, found))
-    return failEndlessChunk(turn, job, chunk, failure.reason.code)
+    return failExhaustedChunk(turn, job, chunk, failure.reason.code)
   // otherwise forging results would be risk-free wherever the app fails
-  const areMadeUp = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
-  if (areMadeUp && chunk.state === 'ACTIVE')
-    for (const shown of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt: shown })
+  const areForged = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
+  if (areForged && chunk.state === 'ACTIVE')
+    for (const shown of attemptsIn(chunk, 'REVEALED')) demoteWorker(turn, { job, chunk, attempt: shown })
   if (isAppsFault || isBelieved || isInDoubt) {
     giveUpChunk(turn, job, chunk, failure.reason.code, detail)
-  } else if (endsNodes) {
+  } else if (crashesNodes) {
     const text = `it ended the sandbox on workers of three different operators: ${detail}`
     giveUpChunk(turn, job, chunk, failure.reason.code, text)
-  } else if (isWornOut) {
+  } else if (isExhausted) {
     const text = `${failures} attempts ended without a result; the last: ${detail}`
     giveUpChunk(turn, job, chunk, failure.reason.code, text)
   }
@@ -115,7 +115,7 @@ export function onFailed(turn: Turn, found: Found, failure: Failure): void {
 /** Fails chunks that awaited one more host's confirmation when no host is left. Returns true if any failed. */
 export function failDesertedChunks(turn: Turn, job: Job): boolean {
   const before = job.record.failed
-  for (const chunk of chunksAt(job, job.wanting)) {
+  for (const chunk of chunksAt(job, job.needsAttempt)) {
     if (chunk.state !== 'PENDING' || !(failsInApp(chunk) || failsNodes(chunk))) continue
     if (canBeTaken(turn.state, job, chunk) || mayBeSabotage(turn, job, chunk)) continue
     const last = attemptsIn(chunk, 'FAILED').findLast(({ retryAtMs }) => retryAtMs === undefined)
@@ -133,7 +133,7 @@ function failsNodes({ nodeFailures }: Chunk): boolean {
 }
 
 /** True while audits of a proven host are undelivered. Failing the chunk would let its other results stand. */
-function awaitsAudit(turn: Turn, found: Found): boolean {
+function awaitsAudit(turn: Turn, found: AttemptContext): boolean {
   const { job, chunk, attempt } = found
   const { state } = turn
   if (attempt.worker === state.self || failedChecks(withMissed(chunk)) === failedChecks(chunk)) return false
@@ -152,46 +152,50 @@ export function doubtUnaudited(turn: Turn, job: Job): void {
   }
   const results = chunksAt(job, job.active)
     .flatMap(inDoubt)
-    .filter(shown => restsOnRecord(turn, job, shown))
+    .filter(shown => reliesOnReputation(turn, job, shown))
   for (const host of new Set(results.map(hostOf))) doubtPaidResults(turn, job, host)
 }
 
 /** Maximum attempts per chunk, including blameless ones. */
-const MOST_ATTEMPTS = 100
+const MAX_CHUNK_ATTEMPTS = 100
 
 /** Fails a chunk after too many attempts. A result that none could confirm counts as forged. */
-export function failEndlessChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
-  // among hundreds of hosts a dispute needs more results than that, see `mostRunsOf`
+export function failExhaustedChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode): void {
+  // among hundreds of hosts a dispute needs more results than that, see `maxRunsOf`
   const votes = resultsDiffer(chunk) ? revealedAttempts(chunk).length : 0
-  if (chunk.attempts.length - votes < MOST_ATTEMPTS || runHereInstead(turn, job, chunk)) return
+  if (chunk.attempts.length - votes < MAX_CHUNK_ATTEMPTS || fallBackToReferenceRun(turn, job, chunk)) return
   if (chunk.state === 'ACTIVE' && isRefuted(turn.state, job, withMissed(chunk)))
-    for (const attempt of attemptsIn(chunk, 'REVEALED')) doubtWorker(turn, { job, chunk, attempt })
+    for (const attempt of attemptsIn(chunk, 'REVEALED')) demoteWorker(turn, { job, chunk, attempt })
   giveUpChunk(turn, job, chunk, code, `${chunk.epoch} attempts ended without a result`)
 }
 
 /** False if only a trusted machine failed, and it may be too slow, too small or unsuitable for the app. */
-function failsAnywhere({ state, now }: Turn, { job, chunk, attempt }: Found, { reason: { code } }: Failure): boolean {
+function failsAnywhere(
+  { state, now }: Turn,
+  { job, chunk, attempt }: AttemptContext,
+  { reason: { code } }: Failure
+): boolean {
   if (failedChecks(chunk) > 0) return true
   return code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED' && passesFor(state, job, attempt.worker, now) > 0
 }
 
-function hasProvenResult(turn: Turn, { job, chunk }: Found): boolean {
-  return chunk.state === 'ACTIVE' && attemptsIn(chunk, 'REVEALED').some(shown => restsOnRecord(turn, job, shown))
+function hasProvenResult(turn: Turn, { job, chunk }: AttemptContext): boolean {
+  return chunk.state === 'ACTIVE' && attemptsIn(chunk, 'REVEALED').some(shown => reliesOnReputation(turn, job, shown))
 }
 
 /**
  * Runs the chunk on more hosts before penalizing one, since apps can be flaky on trusted machines too. Returns false
  * if enough have failed or none is left.
  */
-function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
+function askOthers(turn: Turn, { job, chunk, attempt }: AttemptContext): boolean {
   const { state } = turn
-  const here = failuresHere(state, chunk)
-  if (here === 0 && runHereInstead(turn, job, chunk)) return true
+  const here = referenceFailures(state, chunk)
+  if (here === 0 && fallBackToReferenceRun(turn, job, chunk)) return true
   // a dispute would only trigger another reference run
   if (here > (chunk.disputed ? 0 : 1)) return false
   // after an outage, a reference run precedes the workers' return; if none returns, a second one decides
-  const areAway = attempt.worker === state.self && wasBreak(state, chunk, turn.now)
-  if (isRefuted(state, job, chunk) || !(areAway || othersMayTell(turn, job, chunk))) return false
+  const areAway = attempt.worker === state.self && spansRecentOutage(state, chunk, turn.now)
+  if (isRefuted(state, job, chunk) || !(areAway || othersCanArbitrate(turn, job, chunk))) return false
   if (attempt.worker === state.self) chunk.audit = 'any'
   chunk.quorum = Math.max(chunk.quorum, attemptsIn(chunk, 'REVEALED').length + 1)
   requeue(turn, job, chunk)
@@ -199,7 +203,7 @@ function askOthers(turn: Turn, { job, chunk, attempt }: Found): boolean {
 }
 
 /** True if the chunk has a result and other hosts can still arbitrate between it and the failure reports. */
-function othersMayTell({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
+function othersCanArbitrate({ state, now }: Turn, job: Job, chunk: Chunk): boolean {
   // count only checks: accomplices could use up the attempts before enough checks fail to expose a forgery
   const failed = attemptsIn(chunk, 'FAILED').filter(({ isCheck }) => isCheck === true || !isAdaptive(job))
   if (failed.length >= maxAttempts(job, chunk) || attemptsIn(chunk, 'REVEALED').length === 0) return false
@@ -221,12 +225,12 @@ function othersMayTry(state: CoordinatorState, job: Job, chunk: Chunk): boolean 
   )
 }
 
-function blame(turn: Turn, { job, chunk, attempt }: Found, { failureClass, reason }: Failure): void {
+function blame(turn: Turn, { job, chunk, attempt }: AttemptContext, { failureClass, reason }: Failure): void {
   const { worker } = attempt
   if (reason.code === 'IMAGE_UNAVAILABLE' || reason.code === 'IMAGE_REFUSED') {
     // it gets no more chunks of the job until it bids again
     job.awards.delete(worker)
-    explain(turn.state, job, worker, [reason])
+    recordExclusionReason(turn.state, job, worker, [reason])
   }
   if (failureClass !== 'transport') exclude(chunk, worker)
   if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })

@@ -3,7 +3,7 @@ import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { attemptIsOpen } from '../../model/states.ts'
-import { noteLeftOut } from '../collusion/left-out.ts'
+import { recordExcludedShare } from '../collusion/left-out.ts'
 import { countBegun } from '../collusion/newcomers.ts'
 import { countRun } from '../collusion/turn-facts.ts'
 import { comparesByClass, comparesBytes } from '../comparability.ts'
@@ -20,8 +20,8 @@ export function prepareVerification(
   if (policy === 'probation') countBegun(turn, job, chunk, worker)
   if (isAdaptive(job) && isUntouched(chunk)) chunk.quorum = policy === 'probation' ? 2 : 1
   if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
-  if (comparesByClass(job) || revealedAttempts(chunk).length > 0) noteLeftOut(turn.state, job, chunk)
-  job.secondWorkers.delete(chunk.index)
+  if (comparesByClass(job) || revealedAttempts(chunk).length > 0) recordExcludedShare(turn.state, job, chunk)
+  job.drawnVerifiers.delete(chunk.index)
   countRun(turn, job, worker)
 }
 

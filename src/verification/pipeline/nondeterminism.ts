@@ -14,7 +14,7 @@ export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
   for (const worker of job.awards.keys())
     if (!decidesAlone(turn.state, job, worker, turn.now)) job.awards.delete(worker)
   job.extraAwards.clear()
-  job.secondWorkers.clear()
+  job.drawnVerifiers.clear()
   // its bids would become awards
   delete job.round
 }

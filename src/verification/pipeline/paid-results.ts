@@ -1,8 +1,8 @@
 import { reason } from '../../model/reasons.ts'
-import { LEAST_AUDIT_RATE } from '../rules/worker-reputation.ts'
-import { type Attempt, attemptsIn, become, type EndedAttempt, isPaid } from '../../coordinator/attempt.ts'
-import { requeue, restarted, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
-import { isNamed } from '../trust.ts'
+import { MIN_AUDIT_RATE } from '../rules/worker-reputation.ts'
+import { type Attempt, attemptsIn, transitionAttempt, type EndedAttempt, isPaid } from '../../coordinator/attempt.ts'
+import { requeue, resetChunk, fallBackToReferenceRun } from '../../coordinator/scheduling/attempts.ts'
+import { isOwnOrAllowlisted } from '../trust.ts'
 import { type Chunk, idOf, type Job } from '../../coordinator/job-state.ts'
 import { RESULTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
@@ -13,7 +13,7 @@ import { weighSupport } from './second-looks.ts'
 // chunks are not in memory, so an effect loads them first.
 
 /** Maximum chunks read per effect. */
-const READ_AT_ONCE = 256
+const READ_BATCH_SIZE = 256
 
 /**
  * Queues a penalized worker's paid results for review before the job can end.
@@ -24,7 +24,8 @@ export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
   const paid = job.paidChunks.get(worker)
   if (paid === undefined) return
   // review all of a trusted peer's results: it can forge any number during its first audit
-  for (const index of isNamed(turn.state, worker) ? paid : paid.slice(-mostDoubted(job))) job.doubtedChunks.add(index)
+  for (const index of isOwnOrAllowlisted(turn.state, worker) ? paid : paid.slice(-reviewWindow(job)))
+    job.doubtedChunks.add(index)
   record.doubted = [...new Set([...(record.doubted ?? []), worker])]
   turn.saveJob(job)
 }
@@ -33,8 +34,8 @@ export function doubtPaidResults(turn: Turn, job: Job, worker: string): void {
  * Review window, which bounds the cost of one honest error. An attacker passes about 1 / (audit rate) wrong results
  * before detection, which is within the error budget of any longer history.
  */
-function mostDoubted({ policy }: Job): number {
-  return Math.round(1 / (LEAST_AUDIT_RATE * policy.epsilon))
+function reviewWindow({ policy }: Job): number {
+  return Math.round(1 / (MIN_AUDIT_RATE * policy.epsilon))
 }
 
 /** Loads the next chunks to review, unless a read is in flight. */
@@ -46,7 +47,7 @@ export function readDoubtedChunks(turn: Turn, job: Job): void {
     return
   }
   job.isReadingDoubted = true
-  turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_AT_ONCE) })
+  turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_BATCH_SIZE) })
 }
 
 /** Keeps paid results that `weighSupport` still accepts, and restarts the other chunks. */
@@ -65,8 +66,8 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
     // another key of a penalized host may still be proven, and must not be paid again for an unreplicated result
-    if (isAlone && !isDoubted(supporters[0]?.worker)) beginAgain(turn, job, chunk, [])
-    else if (isAlone || !isEnough) beginAgain(turn, job, chunk, believed)
+    if (isAlone && !isDoubted(supporters[0]?.worker)) restartPaidChunk(turn, job, chunk, [])
+    else if (isAlone || !isEnough) restartPaidChunk(turn, job, chunk, believed)
     else {
       record.risk += risk
       chunk.risk = risk
@@ -76,9 +77,9 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
 }
 
 /** @param believed attempts whose workers may rerun the chunk; the others' hosts may not */
-function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Attempt[]): void {
+function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, believed: readonly Attempt[]): void {
   const { record } = job
-  const chunk = { ...restarted(job, stored), attempts: stored.attempts, excluded: stored.excluded }
+  const chunk = { ...resetChunk(job, stored), attempts: stored.attempts, excluded: stored.excluded }
   job.chunks[chunk.index] = chunk
   const supporters = attemptsIn(chunk, 'SETTLED')
   turn.write(RESULTS.delete([record.id, chunk.index]))
@@ -86,7 +87,7 @@ function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Atte
   const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {
     const mayRetry = believed.includes(attempt) ? { retryAtMs: turn.now } : {}
-    become<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), {
+    transitionAttempt<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), {
       state: 'REVOKED',
       reason: why,
       isPaid: true,
@@ -97,5 +98,5 @@ function beginAgain(turn: Turn, job: Job, stored: Chunk, believed: readonly Atte
   record.decided--
   record.checks.revoked++
   // otherwise hosts could get penalized in turn and be paid repeatedly for the same chunk
-  if (!isSecondTime || !runHereInstead(turn, job, chunk)) requeue(turn, job, chunk)
+  if (!isSecondTime || !fallBackToReferenceRun(turn, job, chunk)) requeue(turn, job, chunk)
 }

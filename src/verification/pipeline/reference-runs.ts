@@ -9,11 +9,11 @@ import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../coo
 import type { ReferenceOutcome } from '../../coordinator/events.ts'
 import { endAttempt, findAttempt, requeue } from '../../coordinator/scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../comparability.ts'
-import { hostsThere, outOfCredit } from '../collusion/credit.ts'
+import { presentHostCount, outOfCredit } from '../collusion/credit.ts'
 import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { mayCheck } from '../collusion/checkers.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
-import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { reviewChunk } from './apply.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
@@ -38,7 +38,7 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
     if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
   if (runsHere(turn.state, job)) runNextChunk(turn, job)
   else if (isAdaptive(job)) {
-    standIn(turn, job)
+    runMissingChecks(turn, job)
     runOverdueCheck(turn, job, active)
   }
 }
@@ -46,7 +46,7 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
 /** Runs the next requeued or fresh chunk. */
 function runNextChunk(turn: Turn, job: Job): void {
   if (!mayRunReference(turn.state, job)) return
-  for (const index of job.wanting) {
+  for (const index of job.needsAttempt) {
     const chunk = job.chunks[index]
     if (chunk === undefined || (chunk.retryAtMs ?? 0) > turn.now) continue
     startReferenceRun(turn, job, chunk)
@@ -62,11 +62,11 @@ function runNextChunk(turn: Turn, job: Job): void {
 const LOOK_AHEAD = 16
 
 /** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
-function standIn(turn: Turn, job: Job): void {
+function runMissingChecks(turn: Turn, job: Job): void {
   if (job.round !== undefined || (job.awards.size === 0 && outOfCredit(turn.state, job).length === 0)) return
   const workers = awardedWorkers(turn.state, job)
   let looked = 0
-  for (const index of job.wanting) {
+  for (const index of job.needsAttempt) {
     const chunk = job.chunks[index]
     if (++looked > LOOK_AHEAD) return
     // do not overtake a running worker: it would go unpaid
@@ -98,12 +98,12 @@ function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
     if (chunk.state !== 'ACTIVE' || now - (chunk.attempts[0]?.leasedAt ?? now) < OVERDUE.leastMs) continue
     const done = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
     if (done.length === 0 || done.length >= chunk.quorum) continue
-    hosts ??= hostsThere(state, job)
+    hosts ??= presentHostCount(state, job)
     if (hosts === 0 || done.length <= COALITION * hosts) continue
     // a running verifier gets the full task timeout
     const runMs = openAttempts(chunk).length > done.length ? job.record.spec.config.taskTimeout * 1000 : 0
     const first = done[0] as Attempt
-    const since = Math.max(lackedSince.get(first) ?? now, state.heardSince)
+    const since = Math.max(lackedSince.get(first) ?? now, state.responsiveSince)
     lackedSince.set(first, since)
     const hasWaited = ({ leasedAt, commitment }: Attempt): boolean =>
       now - since > Math.max(OVERDUE.leastMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
@@ -158,7 +158,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
     if (referenceResult(turn.state, chunk) !== undefined) giveUpRepeat(turn, found, outcome.reason)
     else if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
     else if (isTooLarge && !hasResultChecker(job)) leaveToWorkers(turn, found, outcome.reason)
-    else if (isTooLarge && mayBeginAgain(found)) dropDispute(turn, found)
+    else if (isTooLarge && mayRestart(found)) dropDispute(turn, found)
     else onFailed(turn, found, outcome)
     return
   }
@@ -171,7 +171,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
 }
 
 /** A failed repeat run shows nothing, so the first run decides the chunk. */
-function giveUpRepeat(turn: Turn, found: Found, why: Reason): void {
+function giveUpRepeat(turn: Turn, found: AttemptContext, why: Reason): void {
   endAttempt(turn, found, 'FAILED', why)
   reviewChunk(turn, found.job, found.chunk)
 }
@@ -183,16 +183,16 @@ function lackedMemory({ state }: Turn, job: Job, why: Reason): boolean {
 }
 
 /** Bounds the runs of a chunk that keeps restarting; its app may be non-deterministic. */
-const MOST_RUNS = 64
+const MAX_RECALLED_RUNS = 64
 
 /** Not in adaptive jobs, where a restart would let a proven attacker escape its audit. */
-function mayBeginAgain({ job, chunk }: Found): boolean {
+function mayRestart({ job, chunk }: AttemptContext): boolean {
   const isDisputed = chunk.state === 'ACTIVE' && chunk.disputed
-  return isDisputed && !isAdaptive(job) && attemptsIn(chunk, 'RECALLED').length < MOST_RUNS
+  return isDisputed && !isAdaptive(job) && attemptsIn(chunk, 'RECALLED').length < MAX_RECALLED_RUNS
 }
 
 /** A result checker compares all results with one, so votes cannot end a dispute. The chunk has new runs instead. */
-function dropDispute(turn: Turn, { job, chunk }: Found): void {
+function dropDispute(turn: Turn, { job, chunk }: AttemptContext): void {
   const why = reason('MEMORY_EXCEEDED', 'the coordinator has too little memory to tell which result is right')
   chunk.disputed = false
   for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
@@ -200,7 +200,7 @@ function dropDispute(turn: Turn, { job, chunk }: Found): void {
 }
 
 /** Disables reference runs for the job. Otherwise each wrong result would fail a chunk and penalize nobody. */
-function leaveToWorkers(turn: Turn, found: Found, why: Reason): void {
+function leaveToWorkers(turn: Turn, found: AttemptContext, why: Reason): void {
   const { job } = found
   job.isTooLargeHere = true
   endAttempt(turn, found, 'RECALLED', why)
@@ -215,7 +215,7 @@ function leaveToWorkers(turn: Turn, found: Found, why: Reason): void {
 }
 
 /** The coordinator could not run a chunk to check a trusted peer, whose result therefore stands. */
-function giveUpAudit(turn: Turn, found: Found, why: Reason): void {
+function giveUpAudit(turn: Turn, found: AttemptContext, why: Reason): void {
   const { job, chunk } = found
   delete chunk.audit
   endAttempt(turn, found, 'FAILED', why)

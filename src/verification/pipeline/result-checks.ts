@@ -3,18 +3,18 @@ import { reason } from '../../model/reasons.ts'
 import { jobEnded } from '../../model/states.ts'
 import { agreedFiles, holdersOf } from '../../coordinator/attempt.ts'
 import type { ResultsChecked } from '../../coordinator/events.ts'
-import { failChunk, runHereInstead } from '../../coordinator/scheduling/attempts.ts'
+import { failChunk, fallBackToReferenceRun } from '../../coordinator/scheduling/attempts.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { mayCheckResult } from '../local-checks.ts'
 import { dropUnchecked, reviewChunk } from './apply.ts'
-import { bringFiles } from './awaited-files.ts'
+import { ensureResultFiles } from './awaited-files.ts'
 import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
 
 /** Retry delay if the result checker could not run. */
-const TRY_AGAIN_MS = 5_000
+const RETRY_MS = 5_000
 /** Maximum checks per chunk. */
-const MOST_VERDICTS = 64
+const MAX_VERDICTS = 64
 
 /** Starts pending result checks whose files are local, up to the concurrency limit. */
 export function startResultChecks(turn: Turn, job: Job): void {
@@ -32,7 +32,7 @@ export function startResultChecks(turn: Turn, job: Job): void {
       if (chunk !== undefined) reviewChunk(turn, job, chunk)
       continue
     }
-    const missing = values.filter(value => !bringFiles(turn, job, chunk, value, awaited))
+    const missing = values.filter(value => !ensureResultFiles(turn, job, chunk, value, awaited))
     if (missing.length > 0 || !mayCheckResult(turn.state, job)) continue
     turn.state.resultChecks.add(key)
     const results = values.map(value => resultToCheck(chunk, value))
@@ -52,16 +52,16 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   const chunk = job.chunks[index]
   // finished chunks are only partly in memory, so their stored record must not be overwritten
   if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
-  delete job.resultCheckTrouble
+  delete job.resultCheckFailure
   const about = { job: job.record.id, chunk: index }
   if (unavailableAt.length > 0) {
     dropUnchecked(turn, job, chunk, checked)
   } else if (verdict === undefined) {
-    job.resultChecksDue.set(index, turn.now + TRY_AGAIN_MS)
-    job.resultCheckTrouble = reason(
+    job.resultChecksDue.set(index, turn.now + RETRY_MS)
+    job.resultCheckFailure = reason(
       'SANDBOX_UNAVAILABLE',
       `the app's result checker cannot be run on this coordinator: ` +
-        `${text}; it is tried again every ${TRY_AGAIN_MS / 1000} s`
+        `${text}; it is tried again every ${RETRY_MS / 1000} s`
     )
     turn.warn(`results could not be checked: ${text}`, about)
     return
@@ -70,8 +70,8 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
     turn.saveChunk(job, chunk)
     if (verdict === 'failed') turn.warn(`the app's result checker gave no answer: ${text}`, about)
     // untrusted workers could otherwise cause unlimited checks
-    if (Object.keys(chunk.verdicts).length > MOST_VERDICTS && !runHereInstead(turn, job, chunk)) {
-      const why = `its results were checked ${MOST_VERDICTS} times, and no more than that is done for one chunk`
+    if (Object.keys(chunk.verdicts).length > MAX_VERDICTS && !fallBackToReferenceRun(turn, job, chunk)) {
+      const why = `its results were checked ${MAX_VERDICTS} times, and no more than that is done for one chunk`
       failChunk(turn, job, chunk, 'NO_AGREEMENT', why)
       return
     }

@@ -3,16 +3,22 @@ import type { Commit } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
 import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt, hostOf } from '../../coordinator/attempt.ts'
-import { endUnneeded, findAttempt, freePlace, requeue, tellAccepted } from '../../coordinator/scheduling/attempts.ts'
+import {
+  recallSuperseded,
+  findAttempt,
+  releaseAttemptSlot,
+  requeue,
+  notifyAccepted
+} from '../../coordinator/scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
 import { isAdaptive } from '../policy.ts'
 import { reputationLevelOf } from '../trust.ts'
-import { type Chunk, type Found, idOf, isStored, type Job } from '../../coordinator/job-state.ts'
+import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
-const ON_THE_WAY_MS = 1000
+const IN_FLIGHT_MS = 1000
 
 /** Handles a worker's commitment to a result. */
 export function onCommit(turn: Turn, worker: string, commit: Commit): void {
@@ -28,7 +34,7 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
     if (chunk.state === 'VERIFIED' && !comparesBytes(job)) {
       // the result checker will not run again, so recall now, before acknowledging
-      endUnneeded(turn, found)
+      recallSuperseded(turn, found)
       return
     }
     noteCommit(turn, found, hex(commit.commitment))
@@ -36,7 +42,7 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   } else if (
     attempt.state === 'COMMITTED' &&
     attempt.reveal.askedAt !== undefined &&
-    turn.now - attempt.reveal.askedAt > ON_THE_WAY_MS &&
+    turn.now - attempt.reveal.askedAt > IN_FLIGHT_MS &&
     attempt.reveal.isComing !== true
   ) {
     // a repeated commit means that the reveal request was lost
@@ -44,12 +50,12 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   }
   turn.send(worker, { commitAck: { attempt: idOf(found) } })
   // the verdict was lost
-  if (attempt.state === 'VERIFIED' && isStored(chunk)) tellAccepted(turn, found)
+  if (attempt.state === 'VERIFIED' && isStored(chunk)) notifyAccepted(turn, found)
   askForReveals(turn, job, chunk)
 }
 
 /** Records the commitment and frees the worker's slot. */
-export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAttempt {
+export function noteCommit(turn: Turn, found: AttemptContext, hash: string): CommittedAttempt {
   const { job, attempt } = found
   job.expiries.delete(attempt.worker)
   const slotFreeAt = noteSlotFree(turn, attempt.worker)
@@ -58,7 +64,7 @@ export function noteCommit(turn: Turn, found: Found, hash: string): CommittedAtt
     at: turn.now,
     ...(slotFreeAt === undefined ? {} : { slotFreeAt })
   })
-  freePlace(turn, found)
+  releaseAttemptSlot(turn, found)
   job.deliveredAt.set(hostOf(attempt), turn.now)
   return committed
 }
@@ -106,7 +112,7 @@ function waitsForBatch(job: Job, chunk: Chunk, attempt: Attempt): boolean {
 }
 
 /** Adds the result to its worker's audit batch, or replicates it if the worker is no longer established. */
-function keepForBatch(turn: Turn, found: Found): void {
+function keepForBatch(turn: Turn, found: AttemptContext): void {
   const { job, chunk, attempt } = found
   if (reputationLevelOf(turn.state, job, attempt.worker, turn.now) === 'established') {
     addToOpenBatch(turn, found)
@@ -117,7 +123,7 @@ function keepForBatch(turn: Turn, found: Found): void {
 }
 
 /** Sends or repeats a reveal request. */
-export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
+export function askForReveal(turn: Turn, found: AttemptContext<CommittedAttempt>): void {
   const { worker, commitment, reveal } = found.attempt
   reveal.since ??= reveal.askedAt ?? turn.now
   reveal.askedAt = turn.now
@@ -125,13 +131,13 @@ export function askForReveal(turn: Turn, found: Found<CommittedAttempt>): void {
 }
 
 /** Maximum attempts per reveal request. */
-const MOST_REVEALS = 1024
+const MAX_REVEALS_PER_REQUEST = 1024
 
 /** Sends the reveal requests of this turn, one per worker and batch, bound to its commitments by their Merkle root. */
 export function sendRevealRequests(turn: Turn): void {
   for (const { worker, drawFollows, items: all } of turn.reveals.values()) {
-    for (let from = 0; from < all.length; from += MOST_REVEALS) {
-      const items = all.slice(from, from + MOST_REVEALS)
+    for (let from = 0; from < all.length; from += MAX_REVEALS_PER_REQUEST) {
+      const items = all.slice(from, from + MAX_REVEALS_PER_REQUEST)
       turn.send(worker, {
         revealRequest: {
           merkleRoot: Uint8Array.from(merkleRoot(items.map(item => fromHex(item.commitment)))),

@@ -1,4 +1,4 @@
-import { withLease } from '../../market/estimate.ts'
+import { updateRoundTrip } from '../../market/estimate.ts'
 import { fileListProblem, resultHash } from '../../model/files.ts'
 import { comparePaths } from '../../model/paths.ts'
 import { reason } from '../../model/reasons.ts'
@@ -10,16 +10,16 @@ import {
   attemptsIn,
   type CommittedAttempt,
   firstResults,
-  forgetChecks,
+  demoteChecks,
   hostOf,
-  mayShowAtOnce,
+  mayRevealDirectly,
   revealAttempt,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
 import { findAttempt, retryLater } from '../../coordinator/scheduling/attempts.ts'
 import { calibrate } from '../../coordinator/scheduling/estimates.ts'
 import { appLimits, attestationOf } from '../../coordinator/scheduling/task.ts'
-import { chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import { chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { reviewChunk } from './apply.ts'
 import { drawTrustedResult } from './audits.ts'
@@ -29,7 +29,7 @@ import { rejectAndStrike } from './strikes.ts'
 
 /** Validates a reveal against its commitment, then reviews the chunk. */
 export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
-  const found = findCommitted(turn, worker, reveal.attempt) ?? takeAtOnce(turn, worker, reveal.attempt)
+  const found = findCommitted(turn, worker, reveal.attempt) ?? commitImplicitly(turn, worker, reveal.attempt)
   if (found?.attempt.reveal.askedAt === undefined) return
   const { job, chunk, attempt } = found
   const files = reveal.files.map(file => ({
@@ -48,9 +48,9 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   }
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
   // redraw: an attacker could learn whether an accomplice was drawn, and reveal a forgery only then
-  if (revealedAttempts(chunk).length === 0) job.secondWorkers.delete(chunk.index)
+  if (revealedAttempts(chunk).length === 0) job.drawnVerifiers.delete(chunk.index)
   // it could also collect checks with a decoy result that it later withdraws
-  if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) forgetChecks(chunk)
+  if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) demoteChecks(chunk)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
   drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
@@ -59,31 +59,39 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
 }
 
 /** Accepts a trusted worker's reveal without a prior commitment. */
-function takeAtOnce(turn: Turn, worker: string, id: AttemptId | undefined): Found<CommittedAttempt> | undefined {
+function commitImplicitly(
+  turn: Turn,
+  worker: string,
+  id: AttemptId | undefined
+): AttemptContext<CommittedAttempt> | undefined {
   const found = findAttempt(turn.state, worker, id)
-  if (found === undefined || !mayShowAtOnce(found.attempt)) return undefined
+  if (found === undefined || !mayRevealDirectly(found.attempt)) return undefined
   const attempt = noteCommit(turn, found, '')
   attempt.reveal = { askedAt: turn.now, lost: 0 }
   return { ...found, attempt }
 }
 
-function findCommitted(turn: Turn, worker: string, id: AttemptId | undefined): Found<CommittedAttempt> | undefined {
+function findCommitted(
+  turn: Turn,
+  worker: string,
+  id: AttemptId | undefined
+): AttemptContext<CommittedAttempt> | undefined {
   const found = findAttempt(turn.state, worker, id)
   return found?.attempt.state === 'COMMITTED' ? { ...found, attempt: found.attempt } : undefined
 }
 
 function revealProblem(
   { state }: Turn,
-  found: Found<CommittedAttempt>,
+  found: AttemptContext<CommittedAttempt>,
   reveal: Reveal,
   value: string
 ): string | undefined {
   const { exitCode, resultHash: shown, nonce, attestation } = reveal
   const { commitment, worker, trusted, showsAtOnce } = found.attempt
   if (exitCode !== 0) return `it revealed the result of a run that ended with code ${exitCode}`
-  const isNamed = value === hex(shown)
-  if (commitment.hash === '') return isNamed ? undefined : 'its files are not those of the result it named'
-  if (!isNamed || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
+  const matchesHash = value === hex(shown)
+  if (commitment.hash === '') return matchesHash ? undefined : 'its files are not those of the result it named'
+  if (!matchesHash || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
     return 'what it revealed is not what it had committed to'
   // immediate reveals are unsigned, and may arrive after a commitment that was sent as a fallback
   if (showsAtOnce === true && trusted) return undefined
@@ -96,7 +104,7 @@ function revealProblem(
  * Updates timing statistics. The coordinator measures lease to commit; the reported run time only separates out the
  * overhead.
  */
-function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reportedMs: number): void {
+function measure(turn: Turn, { job, attempt }: AttemptContext<CommittedAttempt>, reportedMs: number): void {
   const { leasedAt, ahead, commitment } = attempt
   const took = commitment.at - leasedAt
   const ranMs = Math.min(took, reportedMs)
@@ -110,7 +118,7 @@ function measure(turn: Turn, { job, attempt }: Found<CommittedAttempt>, reported
   worker.overheadMs = worker.overheadMs * 0.9 + overhead * 0.1
   const { slotFreeAt, at: committedAt } = commitment
   if (slotFreeAt !== undefined)
-    worker.roundTripMs = withLease(worker.roundTripMs, { leasedAt, slotFreeAt, committedAt, ranMs })
+    worker.roundTripMs = updateRoundTrip(worker.roundTripMs, { leasedAt, slotFreeAt, committedAt, ranMs })
 }
 
 /** A reveal is not overdue while its content is being transferred. */
@@ -120,15 +128,15 @@ export function onRevealComing(turn: Turn, worker: string, id: AttemptId): void 
 }
 
 /** Failed transfers of a reveal before its attempt expires. */
-const MOST_LOST = 3
+const MAX_LOST_REVEALS = 3
 
 /** The content of a result did not come. It is asked for again a few times; then its files count as unavailable. */
 export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
   const found = findCommitted(turn, worker, id)
   if (found === undefined) return
   const lost = found.attempt.reveal.lost + 1
-  if (lost >= MOST_LOST) {
-    const text = `the list of its result files could not be fetched ${MOST_LOST} times`
+  if (lost >= MAX_LOST_REVEALS) {
+    const text = `the list of its result files could not be fetched ${MAX_LOST_REVEALS} times`
     retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
     return
   }
@@ -138,25 +146,25 @@ export function onRevealLost(turn: Turn, worker: string, id: AttemptId): void {
 }
 
 /** Retry interval for reveal requests. */
-const ASK_AGAIN_MS = 10_000
+const REVEAL_RETRY_MS = 10_000
 /** Total reveal timeout. Repeated commits and reconnects trigger new requests, but do not extend it. */
-const MOST_REVEAL_MS = 60_000
+const REVEAL_TIMEOUT_MS = 60_000
 
 /**
  * Retries overdue reveal requests, then expires them. No strike: a man in the middle can drop requests while passing
  * heartbeats.
  */
-export function chaseReveals(turn: Turn, job: Job): void {
+export function retryOverdueReveals(turn: Turn, job: Job): void {
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of attemptsIn(chunk, 'COMMITTED')) {
       const found = { job, chunk, attempt }
       const { askedAt, isComing, since = askedAt } = attempt.reveal
       if (askedAt === undefined || since === undefined || isComing === true) continue
       if (turn.state.workers.get(attempt.worker)?.connected !== true) continue
-      if (turn.now - since >= MOST_REVEAL_MS) {
-        const text = `it did not reveal its result within ${MOST_REVEAL_MS / 1000} s`
+      if (turn.now - since >= REVEAL_TIMEOUT_MS) {
+        const text = `it did not reveal its result within ${REVEAL_TIMEOUT_MS / 1000} s`
         retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
-      } else if (turn.now - askedAt >= ASK_AGAIN_MS) askForReveal(turn, found)
+      } else if (turn.now - askedAt >= REVEAL_RETRY_MS) askForReveal(turn, found)
     }
     // an awaited attempt may have ended without a result, or its worker been banned
     if (chunk.disputed || awaitsReveals(turn.state, job, chunk)) reviewChunk(turn, job, chunk)

@@ -1,11 +1,11 @@
 import { reason } from '../../model/reasons.ts'
 import { CERTAIN } from '../rules/credibility.ts'
 import type { Evidence } from '../rules/evidence.ts'
-import { agreedFiles, attemptsIn, become, type RevealedAttempt } from '../../coordinator/attempt.ts'
+import { agreedFiles, attemptsIn, transitionAttempt, type RevealedAttempt } from '../../coordinator/attempt.ts'
 import { removeUnpaid } from '../../billing/coordinator/settlement.ts'
 import { endAttempt, exclude, requeue, setChunkState } from '../../coordinator/scheduling/attempts.ts'
 import { isProven, isStruck } from '../trust.ts'
-import { type Chunk, chunksAt, type Found, idOf, type Job } from '../../coordinator/job-state.ts'
+import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { RESULTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
@@ -60,7 +60,7 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
     const found = { job, chunk, attempt }
     // earlier draws no longer count: attackers keep only the results whose draws were lucky
     delete attempt.isCheck
-    if (believed.includes(attempt)) become<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
+    if (believed.includes(attempt)) transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
     else revokeAttempt(turn, found, evidence)
   }
   if (believed.length === 0) return
@@ -70,7 +70,7 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
   requeue(turn, job, chunk)
 }
 
-function revokeAttempt(turn: Turn, found: Found, evidence: Evidence | undefined): void {
+function revokeAttempt(turn: Turn, found: AttemptContext, evidence: Evidence | undefined): void {
   const { job, chunk, attempt } = found
   job.record.checks.revoked++
   exclude(chunk, attempt.worker)

@@ -13,7 +13,7 @@ import {
   isStruckFor,
   passesOf,
   type WorkerReputation,
-  withCatch,
+  withHostPenalty,
   withoutPasses,
   withStrike
 } from '../rules/worker-reputation.ts'
@@ -26,15 +26,15 @@ import {
   type RevealedAttempt,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
-import { endAttempt, endUnneeded, exclude, failChunk, requeue } from '../../coordinator/scheduling/attempts.ts'
+import { endAttempt, recallSuperseded, exclude, failChunk, requeue } from '../../coordinator/scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
 import { accuserIn, isProven, isTrusted, reputationOf } from '../trust.ts'
-import { type Chunk, chunksAt, type Found, type Job } from '../../coordinator/job-state.ts'
+import { type Chunk, chunksAt, type AttemptContext, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState, Incident } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { attemptsWanted, awardedWorkers, canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
-import { noLeaseLeft, payForRefused } from '../../coordinator/scheduling/leases-in-vain.ts'
+import { leaseQuotaObstacle, chargeRejectedResult } from '../../coordinator/scheduling/leases-in-vain.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
@@ -42,12 +42,17 @@ import { reviewOnce, reviewResults, supportOf } from './second-looks.ts'
 import { outvotes } from '../collusion/votes.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
-export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, accepted: string, fault: Blame): void {
+export function rejectWrongResult(
+  turn: Turn,
+  found: AttemptContext<RevealedAttempt>,
+  accepted: string,
+  fault: Blame
+): void {
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
   // without a signed witness there is no evidence to give the worker
   if (fault === 'none' || ((fault === 'worker' || fault === 'unclear') && !hasWitness(found, accepted))) {
-    endUnneeded(turn, found)
-    if (fault !== 'none') doubtWorker(turn, found)
+    recallSuperseded(turn, found)
+    if (fault !== 'none') demoteWorker(turn, found)
     return
   }
   const text = `its result ${short(found.attempt.result.value)} differs from the accepted ${short(accepted)}`
@@ -68,11 +73,11 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
   }
   // otherwise an attacker that cannot be struck would make every chunk run five times
   if (fault === 'unclear' && !isAdaptive(found.job) && outvotes(turn.state, found.job, found.chunk, accepted, turn.now))
-    payForRefused(turn, found.job, found.attempt, 'no')
+    chargeRejectedResult(turn, found.job, found.attempt, 'no')
   const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : 'WRONG_RESULT'
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
-  doubtWorker(turn, found)
+  demoteWorker(turn, found)
   if (verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed') chargeHost(turn, found, 'failed')
 }
 
@@ -80,23 +85,27 @@ export function rejectWrongResult(turn: Turn, found: Found<RevealedAttempt>, acc
  * Charges a rejected result to the host's lease allowance, and recalls its chunks if that is exhausted. With Sybil
  * keys and instant results it could take most chunks, each needing a serial check here.
  */
-export function chargeHost(turn: Turn, { job, chunk: decided, attempt }: Found, verdict: 'no' | 'failed'): void {
-  if (payForRefused(turn, job, attempt, verdict)) return
+export function chargeHost(
+  turn: Turn,
+  { job, chunk: decided, attempt }: AttemptContext,
+  verdict: 'no' | 'failed'
+): void {
+  if (chargeRejectedResult(turn, job, attempt, verdict)) return
   const { state, now } = turn
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
   turn.saveReputation(withoutPasses(reputationOf(state, attempt.worker), job.appClass))
   for (const worker of awardedWorkers(state, job))
-    if (noLeaseLeft(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
+    if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
   // spare keys with accepted results: they may be honest neighbors
-  const isMeant = (other: Attempt): boolean =>
+  const shouldRecall = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
   // an attacker knows which results will be contradicted, and must not shed them without penalty
   const isChecked = (other: Attempt): boolean =>
-    (other.result !== undefined || other.commitment?.batch !== undefined) && restsOnRecord(turn, job, other)
+    (other.result !== undefined || other.commitment?.batch !== undefined) && reliesOnReputation(turn, job, other)
   const checked = others.flatMap(openAttempts).filter(other => other.state !== 'VERIFIED' && isChecked(other))
-  for (const other of new Map(checked.filter(isMeant).map(other => [other.worker, other])).values())
-    doubtWorker(turn, { job, chunk: decided, attempt: other })
-  recallUndecided(turn, job, others, isMeant, HOST_REFUSED[verdict])
+  for (const other of new Map(checked.filter(shouldRecall).map(other => [other.worker, other])).values())
+    demoteWorker(turn, { job, chunk: decided, attempt: other })
+  recallUndecided(turn, job, others, shouldRecall, HOST_REFUSED[verdict])
 }
 
 const HOST_REFUSED = {
@@ -109,9 +118,9 @@ const HOST_REFUSED = {
  * withholding files or getting the app or comparator blamed. Results that rely on it are verified again, and correct
  * ones are paid.
  */
-export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found): void {
+export function demoteWorker(turn: Turn, { job, chunk: audited, attempt }: AttemptContext): void {
   const { worker } = attempt
-  if (!restsOnRecord(turn, job, attempt)) return
+  if (!reliesOnReputation(turn, job, attempt)) return
   const { state, now } = turn
   const hosts = provenHostsOf(turn, job, worker)
   const reputation = reputationOf(state, worker)
@@ -119,7 +128,7 @@ export function doubtWorker(turn: Turn, { job, chunk: audited, attempt }: Found)
   const jobs = passesOf(reputation, job.appClass, now) === 0 ? [job] : jobsLike(state, job)
   turn.saveReputation(withoutPasses(reputation, job.appClass))
   for (const each of jobs) {
-    doubtHost(turn, each, { worker, hosts }, accuserIn(state, job), each === job ? audited.index : undefined)
+    penalizeHost(turn, each, { worker, hosts }, accuserIn(state, job), each === job ? audited.index : undefined)
     for (const chunk of chunksAt(each, [...each.unpaid, ...each.active]))
       reviewOnce(turn, each, chunk, supportOf(chunk, worker))
     doubtPaidResults(turn, each, worker)
@@ -135,7 +144,7 @@ export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode
   const votes = countsOf(results.map(countedValue))
   const most = Math.max(...votes.values())
   for (const attempt of results)
-    if (votes.get(countedValue(attempt)) !== most) doubtWorker(turn, { job, chunk, attempt })
+    if (votes.get(countedValue(attempt)) !== most) demoteWorker(turn, { job, chunk, attempt })
   failChunk(turn, job, chunk, code, message)
 }
 
@@ -148,7 +157,7 @@ function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readon
 }
 
 /** True if the worker is proven, or was at lease time: an attacker can shed its passes in another job. */
-export function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
+export function reliesOnReputation({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
   if (!isAdaptive(job) || attempt.trusted) return false
   const { worker, network, ofNewcomer, commitment } = attempt
   return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)
@@ -157,7 +166,7 @@ export function restsOnRecord({ state, now }: Turn, job: Job, attempt: Attempt):
 /** Hosts where the worker has runs that rely on its reputation. Call before clearing its passes. */
 function provenHostsOf(turn: Turn, job: Job, worker: string): ReadonlySet<string> {
   const own = chunksAt(job, job.active).flatMap(({ attempts }) => attempts.filter(attempt => attempt.worker === worker))
-  return new Set(own.filter(attempt => restsOnRecord(turn, job, attempt)).flatMap(({ network }) => network ?? []))
+  return new Set(own.filter(attempt => reliesOnReputation(turn, job, attempt)).flatMap(({ network }) => network ?? []))
 }
 
 /**
@@ -165,7 +174,7 @@ function provenHostsOf(turn: Turn, job: Job, worker: string): ReadonlySet<string
  * Otherwise each key could cheat until some results pass, then stop.
  * @param caughtAt the chunk currently being decided, if in this job
  */
-function doubtHost(
+function penalizeHost(
   turn: Turn,
   job: Job,
   { worker, hosts = [] }: { readonly worker: string; readonly hosts: Iterable<string> | undefined },
@@ -173,7 +182,7 @@ function doubtHost(
   caughtAt: number | undefined
 ): void {
   for (const host of hosts) {
-    turn.saveReputation(withCatch(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
+    turn.saveReputation(withHostPenalty(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
       const other = attemptsIn(chunk, 'VERIFIED').find(({ network }) => network === host)
       if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === caughtAt)
@@ -196,7 +205,7 @@ const BLAMELESS = {
 
 export function rejectAndStrike(
   turn: Turn,
-  found: Found,
+  found: AttemptContext,
   code: 'WRONG_RESULT' | 'BAD_REVEAL',
   text: string,
   evidence?: Evidence
@@ -205,8 +214,8 @@ export function rejectAndStrike(
   exclude(chunk, attempt.worker)
   job.record.strikes++
   // a checker judges a single result, so there may be no witness
-  const isCheckersWord = code === 'WRONG_RESULT' && checksEachResult(job) && evidence === undefined
-  endAttempt(turn, found, 'REJECTED', reason(isCheckersWord ? 'RESULT_CHECKER_REJECTED' : code, text), { evidence })
+  const isCheckerVerdict = code === 'WRONG_RESULT' && checksEachResult(job) && evidence === undefined
+  endAttempt(turn, found, 'REJECTED', reason(isCheckerVerdict ? 'RESULT_CHECKER_REJECTED' : code, text), { evidence })
   strike(turn, {
     at: turn.now,
     worker: attempt.worker,
@@ -231,14 +240,17 @@ export function strike(turn: Turn, incident: Incident): void {
   turn.saveReputation(reputation)
   turn.saveIncident(incident)
   turn.warn(`worker struck: ${incident.reason.text}`, { worker, job: jobId, chunk, account: peerAccount(worker) })
-  const isNews = (reputation.struckBy?.times ?? 1) === 1
+  const isFirstAccusation = (reputation.struckBy?.times ?? 1) === 1
   for (const job of turn.state.openJobs) {
-    if ((!isNews && accuserIn(turn.state, job) !== accuser) || isTrusted(turn.state, worker, turn.now, job.record.user))
+    if (
+      (!isFirstAccusation && accuserIn(turn.state, job) !== accuser) ||
+      isTrusted(turn.state, worker, turn.now, job.record.user)
+    )
       continue
     distrustLeases(turn, job, worker)
     if (!isAdaptive(job)) continue
     if (isStruckFor(reputation, turn.now, job.record.user))
-      doubtHost(
+      penalizeHost(
         turn,
         job,
         { worker, hosts: hosts.get(job.appClass) },
@@ -249,7 +261,10 @@ export function strike(turn: Turn, incident: Incident): void {
   }
   // a job that has failed may be retried
   for (const job of turn.state.jobs.values())
-    if (isStruckFor(reputation, turn.now, job.record.user) && (isNews || accuserIn(turn.state, job) === accuser))
+    if (
+      isStruckFor(reputation, turn.now, job.record.user) &&
+      (isFirstAccusation || accuserIn(turn.state, job) === accuser)
+    )
       for (const name of [worker, ...(hosts.get(job.appClass) ?? [])]) doubtPaidResults(turn, job, name)
   recallWhereBanned(turn, reputation)
 }
@@ -293,13 +308,13 @@ export function recallUndecided(
   turn: Turn,
   job: Job,
   chunks: readonly Chunk[],
-  isMeant: (attempt: Attempt) => boolean,
+  shouldRecall: (attempt: Attempt) => boolean,
   why: Reason
 ): void {
   for (const chunk of chunks) {
     for (const attempt of chunk.attempts) {
       const isUndecided = attemptIsLive(attempt.state) || attempt.state === 'REVEALED'
-      if (!isMeant(attempt) || !isUndecided) continue
+      if (!shouldRecall(attempt) || !isUndecided) continue
       endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
       if (chunk.disputed && isLeftToWorkers(turn.state, job, chunk)) chunk.disputed = false
       requeue(turn, job, chunk)
@@ -320,13 +335,13 @@ function short(hash: string): string {
 }
 
 /** Results with this value whose workers signed for it. Own machines do not. */
-function witnessesOf({ chunk }: Found, accepted: string): readonly RevealedAttempt[] {
+function witnessesOf({ chunk }: AttemptContext, accepted: string): readonly RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED').filter(
     ({ result }) => result.value === accepted && result.attestation !== ''
   )
 }
 
-function hasWitness(found: Found, accepted: string): boolean {
+function hasWitness(found: AttemptContext, accepted: string): boolean {
   return found.attempt.own === true || checksEachResult(found.job) || witnessesOf(found, accepted).length > 0
 }
 
@@ -334,7 +349,7 @@ function hasWitness(found: Found, accepted: string): boolean {
  * Publicly verifiable evidence for a rejection: a signed attestation of the accepted value, preferably the
  * coordinator's.
  */
-function evidenceAgainst(turn: Turn, found: Found<RevealedAttempt>, accepted: string): Evidence | undefined {
+function evidenceAgainst(turn: Turn, found: AttemptContext<RevealedAttempt>, accepted: string): Evidence | undefined {
   const { self } = turn.state
   const witnesses = witnessesOf(found, accepted)
   const witness =

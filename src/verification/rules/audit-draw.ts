@@ -12,23 +12,23 @@ export const AUDITED_BY_TRUSTED = 0.2
 export const TRUSTED_AUDIT_RATE = 0.01
 
 /**
- * The coordinator's 32-byte audit secret for one attempt (`lot` on the wire). The lease commits to its hash, and it is
+ * The coordinator's 32-byte audit secret for one attempt (`secret` on the wire). The lease commits to its hash, and it is
  * disclosed once the batch is decided. It reveals nothing about later attempts.
  */
-export function lotOf(jobSeed: string, { jobId, chunk, epoch }: AttemptId): Uint8Array<ArrayBuffer> {
+export function auditSecretOf(jobSeed: string, { jobId, chunk, epoch }: AttemptId): Uint8Array<ArrayBuffer> {
   return sha256('lot', `${jobSeed}\0${jobId}\0${chunk}\0${epoch}`)
 }
 
-export function lotHash(lot: Uint8Array): Uint8Array<ArrayBuffer> {
-  return sha256('lot-hash', lot)
+export function lotHash(secret: Uint8Array): Uint8Array<ArrayBuffer> {
+  return sha256('lot-hash', secret)
 }
 
 /**
  * A result's rank in the draw; the lowest are audited. It depends only on the coordinator's secret and the worker's
  * commitment, each fixed before the other was known, so neither side can bias it.
  */
-export function drawnNumber(lot: Uint8Array, commitment: Uint8Array): number {
-  return number('draw', lot, commitment)
+export function drawnNumber(secret: Uint8Array, commitment: Uint8Array): number {
+  return number('draw', secret, commitment)
 }
 
 /** Indexes of the results to audit. */
@@ -91,18 +91,18 @@ export function redrawProblem(
 
 function numbersOf(jobSeed: string, jobId: string, results: readonly BatchResult[]): readonly number[] {
   return results.map(([chunk, epoch, commitment]) =>
-    drawnNumber(lotOf(jobSeed, { jobId, chunk, epoch }), fromHex(commitment))
+    drawnNumber(auditSecretOf(jobSeed, { jobId, chunk, epoch }), fromHex(commitment))
   )
 }
 
 /** True when a trusted worker does the audit of this result. */
-export function isTrustedAudit(lot: Uint8Array, commitment: Uint8Array): boolean {
-  return number('trusted', lot, commitment) < AUDITED_BY_TRUSTED * ALL
+export function isTrustedAudit(secret: Uint8Array, commitment: Uint8Array): boolean {
+  return number('trusted', secret, commitment) < AUDITED_BY_TRUSTED * DRAW_RANGE
 }
 
 /** True when this result is audited although its worker is trusted. */
-export function isAuditedThoughTrusted(lot: Uint8Array, commitment: Uint8Array): boolean {
-  return number('of-trusted', lot, commitment) < TRUSTED_AUDIT_RATE * ALL
+export function isAuditedThoughTrusted(secret: Uint8Array, commitment: Uint8Array): boolean {
+  return number('of-trusted', secret, commitment) < TRUSTED_AUDIT_RATE * DRAW_RANGE
 }
 
 /** A result of a batch, as its worker knows it. */
@@ -119,28 +119,28 @@ export interface BatchMember {
  */
 export function drawProblem(
   members: readonly BatchMember[],
-  lots: readonly Uint8Array[],
+  secrets: readonly Uint8Array[],
   drawn: readonly number[],
   rates: { readonly least: number; readonly most: number }
 ): string | undefined {
-  if (lots.length !== members.length) return `it discloses ${lots.length} secrets for ${members.length} results`
+  if (secrets.length !== members.length) return `it discloses ${secrets.length} secrets for ${members.length} results`
   const forged = members.findIndex(
-    (member, place) => Buffer.compare(lotHash(lots[place] as Uint8Array), member.lotHash) !== 0
+    (member, place) => Buffer.compare(lotHash(secrets[place] as Uint8Array), member.lotHash) !== 0
   )
   if (forged >= 0) return `the secret of result ${forged} does not match its lease`
   const [least, most] = [auditsOf(rates.least, members.length), auditsOf(rates.most, members.length)]
   if (drawn.length < least || drawn.length > most)
     return `${drawn.length} of ${members.length} results were audited, ${least} to ${most} may be`
   return misdrawn(
-    members.map(({ commitment }, place) => drawnNumber(lots[place] as Uint8Array, commitment)),
+    members.map(({ commitment }, place) => drawnNumber(secrets[place] as Uint8Array, commitment)),
     drawn
   )
 }
 
-const ALL = 2 ** 48
+const DRAW_RANGE = 2 ** 48
 
-function number(what: string, lot: Uint8Array, commitment: Uint8Array): number {
-  return Buffer.from(sha256(what, lot, commitment)).readUIntBE(0, 6)
+function number(what: string, secret: Uint8Array, commitment: Uint8Array): number {
+  return Buffer.from(sha256(what, secret, commitment)).readUIntBE(0, 6)
 }
 
 function sha256(what: string, ...parts: readonly (string | Uint8Array)[]): Uint8Array<ArrayBuffer> {

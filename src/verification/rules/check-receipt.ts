@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { TypeCompiler } from '@sinclair/typebox/compiler'
 import type { Determinism } from '../../model/block.ts'
 import type { Signer } from '../../model/services.ts'
-import type { Ran } from '../../model/task.ts'
+import type { ProvenanceHashes } from '../../model/task.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
 import { BatchesCheck } from './check-batches.ts'
 import { attestationIsValid } from './commitment.ts'
@@ -77,7 +77,7 @@ const isChunk = TypeCompiler.Compile(ChunkLineSchema)
 const isOutput = TypeCompiler.Compile(OutputLineSchema)
 
 /** What the tasks of one app of a job ran, as its recipe says. */
-export interface RecipeApp extends Ran {
+export interface RecipeApp extends ProvenanceHashes {
   /** `name@version` */
   readonly name: string
   readonly specHash: string
@@ -120,13 +120,13 @@ export class JobReceiptCheck {
 
   part(part: SealedPart): void {
     if (part.kind === 'statement') this.#text = part.text
-    else if (part.kind === 'signature') this.#signed(part.text)
+    else if (part.kind === 'signature') this.#checkSignature(part.text)
     else if (part.kind === 'recipe') this.#recipe(part.text)
     else if (part.kind === 'line') this.#line(part.text)
     else if (part.kind === 'end') this.#end()
   }
 
-  #signed(signature: string): void {
+  #checkSignature(signature: string): void {
     const { problems } = this
     const value = parsed(isStatement, upgradeStatement(this.#text))
     if (typeof value === 'string') {
@@ -167,7 +167,7 @@ export class JobReceiptCheck {
 
   #line(text: string): void {
     const { statement } = this
-    const { where, kind, index } = placeOf(this.#tree.size, statement)
+    const { where, kind, index } = subjectOf(this.#tree.size, statement)
     const opened = openLine(text)
     if (opened === undefined) {
       this.problems.add(where, 'its line is malformed: its end, or its check, was changed')
@@ -215,8 +215,8 @@ export class JobReceiptCheck {
       problems.add(where, 'it is decided, but lacks its result, the workers that gave it, or how it was verified')
       return
     }
-    for (const by of line.by) this.#attested(where, line, by, by.resultHash ?? resultHash, statement)
-    this.#alike(where, line)
+    for (const by of line.by) this.#checkAttestation(where, line, by, by.resultHash ?? resultHash, statement)
+    this.#checkEquivalence(where, line)
     if (verified.groups > line.by.length)
       problems.add(
         where,
@@ -228,7 +228,7 @@ export class JobReceiptCheck {
   }
 
   /** Right results may differ only where the app has a result checker. */
-  #alike(where: string, { resultHash, verified, by, app }: ChunkLine): void {
+  #checkEquivalence(where: string, { resultHash, verified, by, app }: ChunkLine): void {
     const determinism = this.apps[app ?? 0]?.determinism
     const others = by.filter(one => one.resultHash !== undefined)
     if (others.some(one => one.resultHash === resultHash))
@@ -241,7 +241,7 @@ export class JobReceiptCheck {
       this.problems.add(where, `verified.how says checked, and the app is ${determinism ?? 'unknown'}`)
   }
 
-  #attested(
+  #checkAttestation(
     where: string,
     { inputHash, chunk, app, verified }: ChunkLine,
     by: ChunkLine['by'][number],
@@ -338,7 +338,7 @@ export class JobReceiptCheck {
 }
 
 /** The subject of a line: batches come first, then chunks, then outputs. */
-function placeOf(
+function subjectOf(
   number: number,
   { batches, chunks }: Pick<JobStatement, 'batches' | 'chunks'> = { batches: 0, chunks: Infinity }
 ): { readonly where: string; readonly kind: 'batch' | 'chunk' | 'output'; readonly index: number } {

@@ -1,6 +1,6 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { Signer } from '../../model/services.ts'
-import type { AttemptId, Ran } from '../../model/task.ts'
+import type { AttemptId, ProvenanceHashes } from '../../model/task.ts'
 import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 
 const TAG = 'nightshift/commitment/1\0'
@@ -38,7 +38,7 @@ export function opensCommitment(
 }
 
 /** What one run of a chunk was given. Hashes are hex SHA-256. */
-export interface Work extends Ran {
+export interface Work extends ProvenanceHashes {
   readonly inputHash: string
   /** of the task specification all chunks of the job share */
   readonly specHash: string

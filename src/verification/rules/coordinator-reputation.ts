@@ -1,7 +1,7 @@
 import { type Reason, reason } from '../../model/reasons.ts'
 
 /** How a coordinator treated a worker. Counts of results, and of batches where draws are counted. */
-export interface Deeds {
+export interface ConductCounts {
   /** accepted as right */
   readonly accepted: number
   /** covered by a receipt */
@@ -23,7 +23,7 @@ export interface Deeds {
 }
 
 /** A worker's local record of a coordinator. */
-export interface CoordinatorReputation extends Deeds {
+export interface CoordinatorReputation extends ConductCounts {
   /** time of the last change */
   readonly at: number
 }
@@ -31,13 +31,13 @@ export interface CoordinatorReputation extends Deeds {
 /** Counts decay, so that a coordinator can recover. */
 const HALF_LIFE_MS = 7 * 24 * 3600 * 1000
 /** A coordinator with fewer faults is never rejected: they may be bad luck. */
-export const LEAST_FAULTS = 3
+export const MIN_FAULTS = 3
 /** A coordinator is unfair above this share of faults among all results that ended. */
 export const UNFAIR_SHARE = 0.2
 /** A forged draw is never accidental: one suffices, for one half-life. */
 const FORGED = 0.5
 
-const NO_DEEDS: Deeds = {
+const ZERO_COUNTS: ConductCounts = {
   accepted: 0,
   paid: 0,
   unpaid: 0,
@@ -50,11 +50,11 @@ const NO_DEEDS: Deeds = {
 }
 
 export function newCoordinatorReputation(): CoordinatorReputation {
-  return { ...NO_DEEDS, at: 0 }
+  return { ...ZERO_COUNTS, at: 0 }
 }
 
 /** The reputation with decay applied. */
-export function faded(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
+export function decayedReputation(reputation: CoordinatorReputation, now: number): CoordinatorReputation {
   const fade = 0.5 ** (Math.max(0, now - reputation.at) / HALF_LIFE_MS)
   // unrolled: called eight times per chunk, where a loop cost 3 % of worker CPU
   return {
@@ -71,45 +71,45 @@ export function faded(reputation: CoordinatorReputation, now: number): Coordinat
   }
 }
 
-export function withDeed(
+export function withConduct(
   reputation: CoordinatorReputation,
-  deed: keyof Deeds,
+  kind: keyof ConductCounts,
   now: number,
   weight = 1
 ): CoordinatorReputation {
-  const before = faded(reputation, now)
-  return { ...before, [deed]: before[deed] + weight }
+  const before = decayedReputation(reputation, now)
+  return { ...before, [kind]: before[kind] + weight }
 }
 
 /**
  * Weighted fault count. Missing draws weigh less, as messages get lost. Rejections with evidence do not count, or one
  * user's non-deterministic app would discredit an honest coordinator; the credit limit bounds their cost.
  */
-export function faultsOf({ unpaid, late, unexplained, missingDraws }: Deeds): number {
+export function faultsOf({ unpaid, late, unexplained, missingDraws }: ConductCounts): number {
   return unpaid + late + unexplained + missingDraws / 4
 }
 
 /** Why a worker refuses a coordinator as unfair, if it does. */
 export function unfairness(reputation: CoordinatorReputation, now: number): Reason | undefined {
-  const deeds = faded(reputation, now)
-  if (deeds.forged >= FORGED)
+  const counts = decayedReputation(reputation, now)
+  if (counts.forged >= FORGED)
     return reason(
       'COORDINATOR_UNFAIR',
-      `it audited results that did not draw it, or asked for others than were committed to${figures(deeds)}`
+      `it audited results that did not draw it, or asked for others than were committed to${formatCounts(counts)}`
     )
-  const faults = faultsOf(deeds)
-  if (faults < LEAST_FAULTS || faults <= UNFAIR_SHARE * (faults + Math.max(deeds.paid, deeds.accepted)))
+  const faults = faultsOf(counts)
+  if (faults < MIN_FAULTS || faults <= UNFAIR_SHARE * (faults + Math.max(counts.paid, counts.accepted)))
     return undefined
-  return reason('COORDINATOR_UNFAIR', `it left too much work unpaid without a verifiable reason${figures(deeds)}`)
+  return reason('COORDINATOR_UNFAIR', `it left too much work unpaid without a verifiable reason${formatCounts(counts)}`)
 }
 
-function figures(deeds: Deeds): string {
+function formatCounts(counts: ConductCounts): string {
   const round = (count: number): number => Math.round(count * 10) / 10
   return (
-    `: accepted ${round(deeds.accepted)}, paid ${round(deeds.paid)}, ` +
-    `accepted and never paid ${round(deeds.unpaid)}, taken back late ${round(deeds.late)}, ` +
-    `refused without evidence ${round(deeds.unexplained)}, with evidence ${round(deeds.contested)}, ` +
-    `forged ${round(deeds.forged)}, draws shown ${round(deeds.fairDraws)}, ` +
-    `not shown ${round(deeds.missingDraws)}; each counts half after a week`
+    `: accepted ${round(counts.accepted)}, paid ${round(counts.paid)}, ` +
+    `accepted and never paid ${round(counts.unpaid)}, taken back late ${round(counts.late)}, ` +
+    `refused without evidence ${round(counts.unexplained)}, with evidence ${round(counts.contested)}, ` +
+    `forged ${round(counts.forged)}, draws shown ${round(counts.fairDraws)}, ` +
+    `not shown ${round(counts.missingDraws)}; each counts half after a week`
   )
 }

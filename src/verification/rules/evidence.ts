@@ -54,7 +54,7 @@ export type Evidence = Readonly<Static<typeof EvidenceSchema>>
 export function readEvidence(value: unknown): Evidence {
   if (Value.Check(EvidenceSchema, value)) return value
   const error = Value.Errors(EvidenceSchema, value).First()
-  throw worthless(`${error?.path ?? ''} ${error?.message ?? 'is malformed'}`.trim())
+  throw invalidEvidence(`${error?.path ?? ''} ${error?.message ?? 'is malformed'}`.trim())
 }
 
 /** Makes evidence of two attestations of the same work. */
@@ -89,14 +89,14 @@ function side({ worker, epoch, resultHash, exitCode }: Attestation, signature: s
  */
 export function checkEvidence(evidence: Evidence, signer: Pick<Signer, 'verify'>): void {
   const { accused, witness } = evidence
-  if (accused.worker === witness.worker) throw worthless('both results are of one peer')
-  if (accused.resultHash === witness.resultHash) throw worthless('the results do not differ')
+  if (accused.worker === witness.worker) throw invalidEvidence('both results are of one peer')
+  if (accused.resultHash === witness.resultHash) throw invalidEvidence('the results do not differ')
   for (const [who, one] of [
     ['accused', accused],
     ['witness', witness]
   ] as const) {
     if (!attestationIsValid(attestationOf(evidence, one), one.signature, signer))
-      throw worthless(`the ${who}, ${one.worker}, has not signed this`)
+      throw invalidEvidence(`the ${who}, ${one.worker}, has not signed this`)
   }
 }
 
@@ -105,7 +105,7 @@ function attestationOf(evidence: Evidence, { worker, epoch, resultHash, exitCode
   return { ...work, worker, epoch, resultHash, exitCode }
 }
 
-function worthless(why: string): NightshiftError {
+function invalidEvidence(why: string): NightshiftError {
   return new NightshiftError('NS_E_PROTOCOL', `invalid evidence: ${why}`)
 }
 

@@ -68,11 +68,11 @@ export type JobStatement = Static<typeof JobStatementSchema>
  * - checked: by the app's own checker
  * - single: one result was enough for the job, or the most credible one in a dispute
  */
-const WAYS = ['trusted', 'audited', 'batch', 'agreed', 'checked', 'single'] as const
-export type Way = (typeof WAYS)[number]
+const VERIFICATION_METHODS = ['trusted', 'audited', 'batch', 'agreed', 'checked', 'single'] as const
+export type VerificationMethod = (typeof VERIFICATION_METHODS)[number]
 
 /** Bound for the file. Real batches have `BATCH_SIZE` results at most. */
-const MOST_IN_BATCH = 4096
+const MAX_BATCH_RESULTS = 4096
 
 /** A batch of one worker's results, so that its draw can be repeated. */
 export const BatchLineSchema = Type.Object(
@@ -82,9 +82,9 @@ export const BatchLineSchema = Type.Object(
     /** verified passes that it had for the app when the batch was closed */
     passes: Count,
     /** indexes of the audited results */
-    drawn: Type.Array(Count, { minItems: 1, maxItems: MOST_IN_BATCH }),
+    drawn: Type.Array(Count, { minItems: 1, maxItems: MAX_BATCH_RESULTS }),
     /** chunk, epoch and commitment */
-    results: Type.Array(Type.Tuple([Count, Count, Sha256]), { minItems: 1, maxItems: MOST_IN_BATCH }),
+    results: Type.Array(Type.Tuple([Count, Count, Sha256]), { minItems: 1, maxItems: MAX_BATCH_RESULTS }),
     check: Type.String()
   },
   closed
@@ -102,7 +102,7 @@ export const ChunkLineSchema = Type.Object(
     verified: Type.Optional(
       Type.Object(
         {
-          how: Type.Union(WAYS.map(way => Type.Literal(way))),
+          how: Type.Union(VERIFICATION_METHODS.map(way => Type.Literal(way))),
           /** independent workers with this result */
           groups: Count,
           /** chance that it is wrong, millionths */

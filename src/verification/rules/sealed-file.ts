@@ -7,7 +7,7 @@ import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 /** Whose receipt it is. */
 type SealKind = 'job' | 'worker'
 
-export const MOST_LINE_CHARS = 16 * 1024 * 1024
+export const MAX_SEALED_LINE_CHARS = 16 * 1024 * 1024
 
 const LINE_DOMAIN = 'nightshift/sealed-line/1\0'
 const CHECK = /^(\{.*),"check":"([0-9a-f]{16})"\}$/s
@@ -169,7 +169,7 @@ export function parsed<T extends TSchema>(schema: TypeCheck<T>, text: string): S
 }
 
 /** Further problems are only counted. */
-const NAMED = 100
+const MAX_LISTED_PROBLEMS = 100
 
 interface Problem {
   /** part of the file: `chunk 7`, `output 3`, `statement`, … */
@@ -183,7 +183,7 @@ export class Problems {
   count = 0
 
   add(where: string, what: string): void {
-    if (this.count++ < NAMED) this.named.push({ where, what })
+    if (this.count++ < MAX_LISTED_PROBLEMS) this.named.push({ where, what })
   }
 
   /** Adds a problem unless two values are the same. */

@@ -71,7 +71,7 @@ export function passesOf(reputation: WorkerReputation, app: string, now: number)
 
 /** Records an accepted but unverified result, which shows reliability but not correctness. */
 export function withSuccess(reputation: WorkerReputation): WorkerReputation {
-  return remember({ ...reputation, passes: reputation.passes + 1, failedJobs: [] }, true)
+  return withOutcome({ ...reputation, passes: reputation.passes + 1, failedJobs: [] }, true)
 }
 
 /** A verified result for an app. */
@@ -106,7 +106,7 @@ export function isHostName(name: string): boolean {
 }
 
 /** Penalizes a host whose key failed an audit, resetting its passes for the app. */
-export function withCatch(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
+export function withHostPenalty(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
   // one batch may fail many audits
   const isSameApp = hasRecordOf(host, app, at) && host.struckBy?.user === accuser && strikesInWindow(host, at) > 0
   return withPasses(isSameApp ? host : { ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
@@ -122,7 +122,7 @@ function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean 
  * each would be a fresh start.
  * @param accuser of the job in question
  */
-export function wasCaughtIn(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {
+export function isPenalizedFor(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {
   return hasRecordOf(host, app, now) || isBanned(host, now, accuser)
 }
 
@@ -130,8 +130,8 @@ export function wasCaughtIn(host: WorkerReputation, app: string, now: number, ac
  * Cap on the passes of any key at a host. Between penalties an attacker lands up to one wrong result per four passes,
  * and finished jobs keep them. So after a penalty, twenty results earn one pass.
  */
-export function mostPassesAt(host: WorkerReputation | undefined, app: string, now: number, accuser?: string): number {
-  if (host === undefined || !wasCaughtIn(host, app, now, accuser)) return Infinity
+export function maxPassesAt(host: WorkerReputation | undefined, app: string, now: number, accuser?: string): number {
+  if (host === undefined || !isPenalizedFor(host, app, now, accuser)) return Infinity
   return Math.floor(passesOf(host, app, now) / RESULTS_PER_PASS)
 }
 
@@ -154,10 +154,10 @@ export function withStrike(reputation: WorkerReputation, at: number, accuser?: s
   // members share one strike, or two could ban every worker for all users. Hosts are only audited more, not banned
   const areMembers = isMember(accuser) && isMember(struckBy?.user) && !isHostName(reputation.peer)
   if (struckBy === undefined || strikes.length === 0 || (times === 0 && !areMembers))
-    return remember({ ...rest, ...by, passes: 0, apps: {}, strikes: [...strikes, at] }, false)
+    return withOutcome({ ...rest, ...by, passes: 0, apps: {}, strikes: [...strikes, at] }, false)
   const others = [...alsoBy, struckBy].filter(({ user }) => user !== accuser).slice(-REMEMBERED_MEMBERS)
   const unproven = times === 0 ? { passes: 0, apps: {} } : {}
-  return remember({ ...rest, ...by, ...unproven, ...(others.length === 0 ? {} : { alsoBy: others }) }, false)
+  return withOutcome({ ...rest, ...by, ...unproven, ...(others.length === 0 ? {} : { alsoBy: others }) }, false)
 }
 
 function isMember(accuser: string | undefined): boolean {
@@ -173,7 +173,7 @@ export function withNodeFailure(reputation: WorkerReputation, jobId: string, at:
   const failedJobs = reputation.failedJobs.includes(jobId)
     ? reputation.failedJobs
     : [...reputation.failedJobs, jobId].slice(-CIRCUIT_JOBS)
-  return remember({ ...reputation, failedJobs, nodeFailedAt: at }, false)
+  return withOutcome({ ...reputation, failedJobs, nodeFailedAt: at }, false)
 }
 
 export function strikesInWindow(reputation: WorkerReputation, now: number): number {
@@ -208,7 +208,7 @@ export function failureChance(reputation: WorkerReputation): number {
   return 1 - (reputation.successes + 1) / (reputation.attempts + 2)
 }
 
-function remember(reputation: WorkerReputation, success: boolean): WorkerReputation {
+function withOutcome(reputation: WorkerReputation, success: boolean): WorkerReputation {
   const fade = reputation.attempts >= REMEMBERED_ATTEMPTS ? 1 - 1 / REMEMBERED_ATTEMPTS : 1
   return {
     ...reputation,
@@ -223,12 +223,12 @@ export type ReputationLevel = 'trusted' | 'established' | 'probation' | 'banned'
 /** Assumed share of malicious workers among untrusted ones (F0). */
 export const BAD_SHARE = 0.2
 /** Maximum replicas of a chunk. Beyond that a reference run decides, or the chunk fails. */
-export const MOST_REPLICAS = 7
+export const MAX_REPLICAS = 7
 /** Bounds of an established worker's audit rate. */
-export const LEAST_AUDIT_RATE = 0.05
-export const MOST_AUDIT_RATE = 0.25
+export const MIN_AUDIT_RATE = 0.05
+export const MAX_AUDIT_RATE = 0.25
 /** Share of a job that workers on probation may have once half of the pool is established. */
-export const STRANGER_SHARE = 0.1
+export const UNPROVEN_SHARE = 0.1
 
 /** Parameters derived from a job's confidence. */
 export interface Policy {
@@ -271,8 +271,8 @@ export function badChance(passes: number): number {
 
 /** Share of an established worker's results that is audited: `clamp(0.25·K1/k, 0.05, 0.25)` after k passes. */
 export function auditRate(passes: number, policy: Policy): number {
-  const rate = (MOST_AUDIT_RATE * policy.establishedAfter) / Math.max(1, passes)
-  return Math.min(MOST_AUDIT_RATE, Math.max(LEAST_AUDIT_RATE, rate))
+  const rate = (MAX_AUDIT_RATE * policy.establishedAfter) / Math.max(1, passes)
+  return Math.min(MAX_AUDIT_RATE, Math.max(MIN_AUDIT_RATE, rate))
 }
 
 /**

@@ -4,8 +4,8 @@ import type { Draw, HeartbeatAck, RevealRequest } from '../../protocol/control.t
 import { fromHex, hex } from '../../util/hex.ts'
 import { coordinatorPolicy } from '../../worker/coordinator-policy.ts'
 import { drawProblem } from '../rules/audit-draw.ts'
-import { type Deeds, unfairness, withDeed } from '../rules/coordinator-reputation.ts'
-import { LEAST_AUDIT_RATE, MOST_AUDIT_RATE } from '../rules/worker-reputation.ts'
+import { type ConductCounts, unfairness, withConduct } from '../rules/coordinator-reputation.ts'
+import { MIN_AUDIT_RATE, MAX_AUDIT_RATE } from '../rules/worker-reputation.ts'
 import type { FinishedAttempt, WorkerAttempt } from '../../worker/attempts.ts'
 import { saveRecord } from '../../billing/worker/coordinator-records.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from '../../worker/state.ts'
@@ -20,10 +20,10 @@ export function unfairTo(state: WorkerState, coordinator: string, now: number): 
 }
 
 /** Adds to a coordinator's reputation, and warns the owner when the coordinator becomes unfair by it. */
-export function noteDeed(turn: WorkerTurn, coordinator: string, deed: keyof Deeds, weight = 1): void {
+export function recordConduct(turn: WorkerTurn, coordinator: string, kind: keyof ConductCounts, weight = 1): void {
   const before = unfairTo(turn.state, coordinator, turn.now)
   const { reputation } = recordOf(turn.state, coordinator)
-  saveRecord(turn, coordinator, { reputation: withDeed(reputation, deed, turn.now, weight) })
+  saveRecord(turn, coordinator, { reputation: withConduct(reputation, kind, turn.now, weight) })
   const why = unfairTo(turn.state, coordinator, turn.now)
   if (why !== undefined && before === undefined)
     turn.warn(`no new work for this coordinator: ${why.text}`, { coordinator, code: why.code })
@@ -36,10 +36,10 @@ export function noteDeed(turn: WorkerTurn, coordinator: string, deed: keyof Deed
 export function noteFault(
   turn: WorkerTurn,
   { coordinator, member }: Pick<WorkerAttempt, 'coordinator' | 'member'>,
-  deed: keyof Deeds,
+  kind: keyof ConductCounts,
   weight = 1
 ): void {
-  if (member === undefined) noteDeed(turn, coordinator, deed, weight)
+  if (member === undefined) recordConduct(turn, coordinator, kind, weight)
 }
 
 /** The worker kept a result for a day, and the coordinator neither decided nor paid it. */
@@ -49,7 +49,7 @@ export function noteNeverDecided(turn: WorkerTurn, attempt: FinishedAttempt): vo
 }
 
 /** Recall codes meaning that the attempt timed out or is unknown. */
-const UNHEARD: readonly (string | undefined)[] = [
+const MESSAGE_LOSS_CODES: readonly (string | undefined)[] = [
   'LEASE_EXPIRED',
   'LEASE_LOST',
   'STALE_EPOCH',
@@ -83,14 +83,14 @@ export function noteRecall(turn: WorkerTurn, attempt: WorkerAttempt, code: strin
   if (state === 'ACCEPTED') return noteFault(turn, attempt, 'unpaid')
   if (state !== 'REVEALED' && !(state === 'COMMITTED' && attempt.acknowledged)) return
   const weight = state === 'REVEALED' ? 1 : 0.5
-  if (mayBeUnheard(turn, attempt, code)) noteFault(turn, attempt, 'late', EXCUSED)
+  if (mayBeMessageLoss(turn, attempt, code)) noteFault(turn, attempt, 'late', EXCUSED)
   else noteFault(turn, attempt, 'late', weight)
 }
 
 /** True if message loss could explain the recall, as with an unacknowledged immediate reveal. */
-function mayBeUnheard(turn: WorkerTurn, attempt: FinishedAttempt, code: string | undefined): boolean {
+function mayBeMessageLoss(turn: WorkerTurn, attempt: FinishedAttempt, code: string | undefined): boolean {
   if (code === 'LEASE_EXPIRED') return !wasRenewed(turn, attempt)
-  return UNHEARD.includes(code) || !attempt.acknowledged
+  return MESSAGE_LOSS_CODES.includes(code) || !attempt.acknowledged
 }
 
 /** True while an acknowledged heartbeat proves that the lease has not expired. */
@@ -109,7 +109,7 @@ export function noteRenewal(turn: WorkerTurn, view: CoordinatorView, { sentAtMs,
 }
 
 /** Maximum results across batches awaiting a draw. One result can be in any number of batches. */
-const MOST_DUE_RESULTS = 65_536
+const MAX_DUE_RESULTS = 65_536
 
 /** Deadline for disclosing a draw. */
 const DRAW_DUE_MS = 24 * 3600 * 1000
@@ -132,7 +132,7 @@ export function expectDraw(
   let due = 0
   for (const draw of dueDraws.values()) due += draw.members.length
   for (const [key, draw] of dueDraws) {
-    if (due <= MOST_DUE_RESULTS) return
+    if (due <= MAX_DUE_RESULTS) return
     due -= draw.members.length
     dueDraws.delete(key)
   }
@@ -144,9 +144,9 @@ export function onDraw(turn: WorkerTurn, coordinator: string, { merkleRoot, lots
   const due = turn.state.dueDraws.get(key)
   if (due === undefined) return
   turn.state.dueDraws.delete(key)
-  const problem = drawProblem(due.members, lots, drawn, { least: LEAST_AUDIT_RATE, most: MOST_AUDIT_RATE })
+  const problem = drawProblem(due.members, lots, drawn, { least: MIN_AUDIT_RATE, most: MAX_AUDIT_RATE })
   if (problem !== undefined) turn.warn(`a forged draw: ${problem}`, { coordinator, job: jobId })
-  noteDeed(turn, coordinator, problem === undefined ? 'fairDraws' : 'forged')
+  recordConduct(turn, coordinator, problem === undefined ? 'fairDraws' : 'forged')
 }
 
 export function forgetMissedDraws(turn: WorkerTurn): void {

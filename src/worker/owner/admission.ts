@@ -1,11 +1,11 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
-import { CoreTime } from './core-time.ts'
-import { BothGates, PartTime } from './part-time.ts'
+import { CpuThrottle } from './core-time.ts'
+import { BothGates, DutyCycleGate } from './part-time.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
-export interface Admitted {
+export interface AdmissionLimits {
   readonly tasks: number
   /** default: unlimited */
   readonly cores?: number
@@ -22,9 +22,9 @@ export interface Admitted {
 }
 
 /** A task suspended for this long in total is evicted, so that its chunk can be reassigned. */
-const MOST_SUSPENDED_MS = 60_000
+const MAX_SUSPENDED_MS = 60_000
 /** These pauses only free the CPU, so downloads continue: a multi-gigabyte image would have to start over. */
-const CONTENT_COMES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
+const CPU_ONLY_PAUSES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
 /**
  * Downloads continue past these quotas, or a large image could never arrive. For untrusted peers see `giveUpContent`.
  */
@@ -32,7 +32,7 @@ const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 /** A task still missing content after this long is late and no longer blocks others. */
 export const LATE_MS = 2000
 /** Floating-point tolerance for sums of cores and slots. */
-const ROUNDING = 1e-6
+const EPSILON = 1e-6
 
 /** Platforms without a cgroup CPU limit. */
 const RUNNERS: readonly string[] = ['python-wasm', 'wasm']
@@ -53,7 +53,7 @@ interface Needs {
 interface Entry extends RunGate {
   /** undefined while its content is downloading */
   readonly needs: Needs | undefined
-  readonly cameAtMs: number
+  readonly enteredAtMs: number
   isOpen: boolean
   /** its gate has been open at some point */
   begun: boolean
@@ -62,7 +62,7 @@ interface Entry extends RunGate {
   /** its sandbox has reported CPU time, which confirms `hadSlot` */
   hasRun: boolean
   /** preempted by an older task rather than by the owner */
-  isDisplaced: boolean
+  isPreempted: boolean
   /** total time of its earlier suspensions */
   suspendedMs: number
   suspendedSinceMs: number | undefined
@@ -76,7 +76,7 @@ interface Entry extends RunGate {
 }
 
 /** How long a task occupied a slot and waited for it, measured independently of the sandbox. */
-export interface Held {
+export interface SlotOccupancy {
   readonly slotMs: number
   readonly waitedMs: number
   /** its share of the slot time left idle while its content downloaded; default 0 */
@@ -84,7 +84,7 @@ export interface Held {
 }
 
 /** An admitted task's handle: a gate that suspends it and a signal that evicts it. */
-export interface Pass {
+export interface AdmissionPermit {
   readonly gate: RunGate
   /** current core limit */
   readonly cores: () => number
@@ -96,7 +96,7 @@ export interface Pass {
   /** evicts the task unless it has had a slot */
   readonly withdraw: (why: Reason) => void
   /** read immediately after `leave` */
-  readonly held: () => Held
+  readonly held: () => SlotOccupancy
   leave: () => void
 }
 
@@ -106,12 +106,12 @@ export interface Pass {
  */
 export class Admission {
   readonly #slots: number
-  readonly #mostSuspendedMs: number
+  readonly #maxSuspendedMs: number
   readonly #entries = new Set<Entry>()
-  readonly #partTime = new PartTime()
-  readonly #runnerTime = new CoreTime(() => this.#runnerCores * this.runShare)
-  readonly #containerTime = new CoreTime(() => this.#lentCores)
-  #admitted: Admitted
+  readonly #dutyCycle = new DutyCycleGate()
+  readonly #runnerThrottle = new CpuThrottle(() => this.#runnerCores * this.runShare)
+  readonly #containerThrottle = new CpuThrottle(() => this.#offeredCores)
+  #limits: AdmissionLimits
   #inSlots: readonly Entry[] = []
   /** downloading tasks that idle slots are waiting for, and the slot fraction charged to each */
   #awaited: readonly Entry[] = []
@@ -122,16 +122,16 @@ export class Admission {
    * @param slots concurrency of each platform's sandboxes, which do their own scheduling while all slots are allowed
    * and only one platform is in use
    */
-  constructor(slots: number, admitted: Admitted, mostSuspendedMs = MOST_SUSPENDED_MS) {
+  constructor(slots: number, admitted: AdmissionLimits, maxSuspendedMs = MAX_SUSPENDED_MS) {
     this.#slots = slots
-    this.#admitted = admitted
-    this.#mostSuspendedMs = mostSuspendedMs
-    this.#partTime.share = admitted.runShare ?? 1
+    this.#limits = admitted
+    this.#maxSuspendedMs = maxSuspendedMs
+    this.#dutyCycle.share = admitted.runShare ?? 1
   }
 
   /** Current duty cycle. */
   get runShare(): number {
-    return this.#partTime.share
+    return this.#dutyCycle.share
   }
 
   get slots(): number {
@@ -141,15 +141,15 @@ export class Admission {
   /** Offered memory that other tasks leave for warm processes, busy or idle. */
   get warmMemoryMiB(): number {
     const others = [...this.#entries].filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
-    return this.#admitted.suspended ? 0 : this.#admitted.memoryMiB - memoryOf(others)
+    return this.#limits.suspended ? 0 : this.#limits.memoryMiB - memoryOf(others)
   }
 
   /** @param signal also aborts the task, without an eviction reason */
-  enter(needs: Needs, signal?: AbortSignal): Pass {
+  enter(needs: Needs, signal?: AbortSignal): AdmissionPermit {
     const entry = this.#add(needs, signal)
     this.#decide()
-    const gate = new BothGates(entry, this.#partTime)
-    const time = RUNNERS.includes(needs.platform) ? this.#runnerTime : this.#containerTime
+    const gate = new BothGates(entry, this.#dutyCycle)
+    const time = RUNNERS.includes(needs.platform) ? this.#runnerThrottle : this.#containerThrottle
     const meter = time.meter()
     return {
       // host programs are the owner's and report no CPU time
@@ -162,7 +162,7 @@ export class Admission {
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
       withdraw: why => this.#withdraw(entry, why),
-      held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.cameAtMs - entry.slotMs }),
+      held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.enteredAtMs - entry.slotMs }),
       leave: () => {
         entry.close()
         if (this.#entries.delete(entry)) this.#decide()
@@ -176,10 +176,10 @@ export class Admission {
    */
   prepare(
     signal?: AbortSignal
-  ): Pick<Pass, 'givesUp' | 'why' | 'withdraw' | 'leave'> & { readonly idleMs: () => number } {
+  ): Pick<AdmissionPermit, 'givesUp' | 'why' | 'withdraw' | 'leave'> & { readonly idleMs: () => number } {
     const entry = this.#add(undefined, signal)
     this.#countSlotTime()
-    this.#setOpen(entry, this.#takesContent)
+    this.#setOpen(entry, this.#allowsDownloads)
     return {
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
@@ -201,12 +201,12 @@ export class Admission {
     signal?.addEventListener('abort', follow)
     const entry: Entry = {
       needs,
-      cameAtMs: performance.now(),
+      enteredAtMs: performance.now(),
       isOpen: true,
       begun: false,
       hadSlot: false,
       hasRun: false,
-      isDisplaced: false,
+      isPreempted: false,
       suspendedMs: 0,
       suspendedSinceMs: undefined,
       slotMs: 0,
@@ -227,9 +227,9 @@ export class Admission {
     return entry
   }
 
-  set(admitted: Admitted): void {
-    this.#admitted = admitted
-    this.#partTime.share = admitted.runShare ?? 1
+  set(admitted: AdmissionLimits): void {
+    this.#limits = admitted
+    this.#dutyCycle.share = admitted.runShare ?? 1
     this.#decide(true)
   }
 
@@ -248,9 +248,9 @@ export class Admission {
     for (const entry of this.#awaited) entry.slotMs += (now - this.#countedAtMs) * this.#idlePart
     this.#countedAtMs = now
     const all = [...this.#entries]
-    const empty = Math.min(this.#slots, this.#admitted.tasks) - all.filter(({ needs }) => needs !== undefined).length
+    const empty = Math.min(this.#slots, this.#limits.tasks) - all.filter(({ needs }) => needs !== undefined).length
     this.#awaited =
-      empty > 0 ? all.filter(({ needs, cameAtMs }) => needs === undefined && now - cameAtMs < LATE_MS) : []
+      empty > 0 ? all.filter(({ needs, enteredAtMs }) => needs === undefined && now - enteredAtMs < LATE_MS) : []
     this.#idlePart = Math.min(1, empty / this.#awaited.length)
     const open = all
       .filter(({ needs, isOpen }) => needs !== undefined && isOpen)
@@ -275,18 +275,18 @@ export class Admission {
 
   #setGates(isByOwner: boolean): void {
     const all = [...this.#entries]
-    if (this.#admitted.suspended) {
-      for (const entry of all) this.#setOpen(entry, entry.needs === undefined && this.#takesContent)
+    if (this.#limits.suspended) {
+      for (const entry of all) this.#setOpen(entry, entry.needs === undefined && this.#allowsDownloads)
       return
     }
-    const running = this.#isLimited() ? this.#chosen(all) : undefined
+    const running = this.#isLimited() ? this.#selectRunnable(all) : undefined
     for (const entry of all) {
-      const isLent = entry.needs === undefined || this.#isLent(entry.needs)
+      const isLent = entry.needs === undefined || this.#isWithinLimits(entry.needs)
       const fits = running?.has(entry) ?? isLent
-      if (entry.isOpen || fits) entry.isDisplaced = entry.begun && !fits && !isByOwner
+      if (entry.isOpen || fits) entry.isPreempted = entry.begun && !fits && !isByOwner
       this.#setOpen(entry, fits)
       // it would otherwise hold its queue position until the owner raises the limits
-      if (!isLent && !entry.begun) this.#giveUp(entry)
+      if (!isLent && !entry.begun) this.#evict(entry)
     }
   }
 
@@ -294,7 +294,7 @@ export class Admission {
    * Unstarted tasks never preempt slot holders: suspended tasks keep their memory, so a coordinator could fill the
    * memory limit once per slot. New tasks must also fit in age order, so that large ones do not starve.
    */
-  #chosen(all: readonly Entry[]): ReadonlySet<Entry> {
+  #selectRunnable(all: readonly Entry[]): ReadonlySet<Entry> {
     const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
     const holders = all.filter(({ hadSlot }) => hadSlot)
     const going = this.#fitting(holders)
@@ -306,17 +306,17 @@ export class Admission {
    * @param keptMiB memory held by suspended tasks, unavailable to new ones
    */
   #fitting(entries: readonly Entry[], keptMiB = 0): Entry[] {
-    const { tasks, memoryMiB } = this.#admitted
+    const { tasks, memoryMiB } = this.#limits
     let [taken, memory, cores] = [0, 0, 0]
     return entries.filter(({ needs, hadSlot }) => {
       if (needs === undefined) return true
       const own = this.#coresOf(needs)
       const freeMiB = memoryMiB - memory - (hadSlot ? 0 : keptMiB)
       const isLeft =
-        taken + this.#slotsOf(needs) <= tasks + ROUNDING &&
+        taken + this.#slotsOf(needs) <= tasks + EPSILON &&
         needs.memoryMiB <= freeMiB &&
-        cores + own <= this.#lentCores + ROUNDING
-      if (!this.#isLent(needs) || !isLeft) return false
+        cores + own <= this.#offeredCores + EPSILON
+      if (!this.#isWithinLimits(needs) || !isLeft) return false
       taken += this.#slotsOf(needs)
       memory += needs.memoryMiB
       cores += own
@@ -324,37 +324,37 @@ export class Admission {
     })
   }
 
-  #isLent(needs: Needs): boolean {
-    const { memoryMiB, gpus = true } = this.#admitted
+  #isWithinLimits(needs: Needs): boolean {
+    const { memoryMiB, gpus = true } = this.#limits
     return needs.memoryMiB <= memoryMiB && (gpus || needs.hasGpus !== true)
   }
 
   /** False if only one platform is in use and all its slots fit the limits. */
   #isLimited(): boolean {
     const all = [...this.#entries].flatMap(({ needs }) => needs ?? [])
-    const { tasks, memoryMiB } = this.#admitted
+    const { tasks, memoryMiB } = this.#limits
     return (
       tasks < this.#slots ||
       all.some(({ slots }) => slots !== undefined) ||
       new Set(all.map(({ platform }) => platform)).size > 1 ||
       all.some(needs => needs.memoryMiB * this.#slots > memoryMiB) ||
-      all.some(needs => this.#coresOf(needs) * this.#slots > this.#lentCores + ROUNDING)
+      all.some(needs => this.#coresOf(needs) * this.#slots > this.#offeredCores + EPSILON)
     )
   }
 
-  get #takesContent(): boolean {
-    const { suspended, release, reason } = this.#admitted
-    return !suspended || (!release && CONTENT_COMES.includes(reason?.code))
+  get #allowsDownloads(): boolean {
+    const { suspended, release, reason } = this.#limits
+    return !suspended || (!release && CPU_ONLY_PAUSES.includes(reason?.code))
   }
 
   /** At least one: fractions of a core are enforced by the duty cycle. */
-  get #lentCores(): number {
-    return Math.max(1, this.#admitted.cores ?? Infinity)
+  get #offeredCores(): number {
+    return Math.max(1, this.#limits.cores ?? Infinity)
   }
 
   /** Cores left to runners by tasks of other platforms. */
   get #runnerCores(): number {
-    let cores = this.#lentCores
+    let cores = this.#offeredCores
     if (cores === Infinity) return cores
     for (const { needs, isOpen } of this.#entries)
       if (isOpen && needs !== undefined && !RUNNERS.includes(needs.platform)) cores -= this.#coresOf(needs)
@@ -362,18 +362,18 @@ export class Admission {
   }
 
   #slotsOf({ slots = 1 }: Needs): number {
-    return Math.min(slots, Math.max(1, this.#admitted.tasks))
+    return Math.min(slots, Math.max(1, this.#limits.tasks))
   }
 
   #coresOf({ cores, slots = 1 }: Needs): number {
-    return Math.min(this.#lentCores, cores ?? (this.#lentCores * slots) / this.#admitted.tasks)
+    return Math.min(this.#offeredCores, cores ?? (this.#offeredCores * slots) / this.#limits.tasks)
   }
 
   #setOpen(entry: Entry, isOpen: boolean): void {
     entry.begun ||= isOpen
     // an unstarted task waiting behind others is queued, not suspended
-    this.#setSuspended(entry, !isOpen && (entry.begun || this.#admitted.suspended))
-    if (!isOpen && this.#admitted.release) this.#giveUp(entry)
+    this.#setSuspended(entry, !isOpen && (entry.begun || this.#limits.suspended))
+    if (!isOpen && this.#limits.release) this.#evict(entry)
     if (entry.isOpen === isOpen) return
     entry.isOpen = isOpen
     for (const listener of [...entry.listeners]) listener()
@@ -385,7 +385,7 @@ export class Admission {
     if (isSuspended) {
       entry.suspendedSinceMs = now
       if (entry.needs?.slots === undefined)
-        entry.timer = setTimeout(() => this.#giveUp(entry), this.#mostSuspendedMs - entry.suspendedMs)
+        entry.timer = setTimeout(() => this.#evict(entry), this.#maxSuspendedMs - entry.suspendedMs)
     } else {
       // pauses during a download do not accumulate
       if (entry.needs !== undefined) entry.suspendedMs += now - (entry.suspendedSinceMs ?? now)
@@ -397,12 +397,12 @@ export class Admission {
   #withdraw(entry: Entry, why: Reason): void {
     if (entry.hadSlot || (entry.needs === undefined && QUOTAS.includes(why.code))) return
     entry.why ??= why
-    this.#giveUp(entry)
+    this.#evict(entry)
   }
 
-  #giveUp(entry: Entry): void {
-    if (entry.isDisplaced) entry.why ??= reason('BUSY', 'preempted by an older task for too long')
-    entry.why ??= this.#admitted.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
+  #evict(entry: Entry): void {
+    if (entry.isPreempted) entry.why ??= reason('BUSY', 'preempted by an older task for too long')
+    entry.why ??= this.#limits.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }
 }
@@ -412,7 +412,7 @@ function memoryOf(entries: readonly Entry[]): number {
 }
 
 /** Resolves when the gate is open. Rejects with the signal's reason if that aborts first. */
-export async function opened(gate: RunGate, signal: AbortSignal): Promise<void> {
+export async function waitForGate(gate: RunGate, signal: AbortSignal): Promise<void> {
   while (!gate.isOpen) {
     signal.throwIfAborted()
     await new Promise<void>(resolve => {

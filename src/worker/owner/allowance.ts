@@ -1,7 +1,7 @@
 import type { MachineLoad } from '../../model/machine-load.ts'
 import type { OwnerRules } from '../../model/owner-rules.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
-import { LEAST_MEMORY_MIB } from '../../model/task.ts'
+import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
 import { scheduleAt } from './settings.ts'
 
 /** What the owner's rules currently allow, and why it is limited. */
@@ -89,7 +89,7 @@ export function allowanceOf(
     )
   if (seen.onBattery && rules.onBattery === 'pause') return stop(reason('ON_BATTERY', 'runs on battery'))
   if (inUse && rules.whenInUse === 'pause')
-    return stop(reason('MACHINE_IN_USE', `the machine is in use${usedBecause(rules, seen)}`))
+    return stop(reason('MACHINE_IN_USE', `the machine is in use${inUseDetail(rules, seen)}`))
   const threshold = pauseThreshold(rules, before)
   if (seen.otherLoad > threshold) {
     return stop(
@@ -127,15 +127,15 @@ export function allowanceOf(
       ...limited,
       reason: reason(
         'MACHINE_IN_USE',
-        `the machine is in use${usedBecause(rules, seen)}: ` +
-          (cores < 1 ? lessThanOne(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`)
+        `the machine is in use${inUseDetail(rules, seen)}: ` +
+          (cores < 1 ? fractionalCoreText(cores, capacity) : `${limited.tasks} of ${capacity.tasks} tasks at a time`)
       )
     }
-  if (cores < 1) return { ...limited, reason: reason('SLOWED', lessThanOne(cores, capacity)) }
+  if (cores < 1) return { ...limited, reason: reason('SLOWED', fractionalCoreText(cores, capacity)) }
   return limited
 }
 
-function lessThanOne(cores: number, capacity: Capacity): string {
+function fractionalCoreText(cores: number, capacity: Capacity): string {
   return (
     `${Number(cores.toFixed(2))} of ${Number(capacity.cores.toFixed(2))} cores may be used, ` +
     'so tasks run, but slowly'
@@ -143,15 +143,15 @@ function lessThanOne(cores: number, capacity: Capacity): string {
 }
 
 /** Upper bound on concurrent tasks, even at the minimum memory per task. */
-export function lentSlots({ tasks, memoryMiB }: Allowance): number {
-  return Math.min(tasks, Math.ceil(memoryMiB / LEAST_MEMORY_MIB))
+export function offeredSlots({ tasks, memoryMiB }: Allowance): number {
+  return Math.min(tasks, Math.ceil(memoryMiB / MIN_APP_MEMORY_MIB))
 }
 
 function isInUse(rules: OwnerRules, seen: Conditions): boolean {
   return seen.inputIdleMs === undefined ? seen.otherLoad > rules.inUseAbove : seen.inputIdleMs < rules.idleAfter * 1000
 }
 
-function usedBecause(rules: OwnerRules, seen: Conditions): string {
+function inUseDetail(rules: OwnerRules, seen: Conditions): string {
   if (seen.inputIdleMs === undefined)
     return (
       ` (other programs take ${Math.round(seen.otherLoad)} % of the CPU, ` +
@@ -161,11 +161,11 @@ function usedBecause(rules: OwnerRules, seen: Conditions): string {
 }
 
 /** Hysteresis: after a pause for load, work resumes below this fraction of the threshold. */
-const CALM_SHARE = 0.8
+const RESUME_FRACTION = 0.8
 
 function pauseThreshold(rules: OwnerRules, before: Allowance | undefined): number {
   if (rules.pauseAbove === null) return Infinity
-  return before?.reason?.code === 'OTHER_LOAD' ? rules.pauseAbove * CALM_SHARE : rules.pauseAbove
+  return before?.reason?.code === 'OTHER_LOAD' ? rules.pauseAbove * RESUME_FRACTION : rules.pauseAbove
 }
 
 const GIB = 1024 ** 3
@@ -173,14 +173,14 @@ const GIB = 1024 ** 3
  * Hard traffic limit, as a multiple of the quota. Running tasks need headroom to deliver results, but networked apps
  * and repeated fetches must be bounded.
  */
-const MOST_TRAFFIC = 1.1
+const HARD_TRAFFIC_FACTOR = 1.1
 
 /**
  * Whether the hard traffic limit is reached, so that untrusted peers are served no content. The allowance cannot tell,
  * as it reports only the first blocking rule.
  */
 export function hasNoTrafficLeft({ owner }: { readonly owner: Pick<OwnerState, 'rules' | 'seen'> }): boolean {
-  return owner.seen.trafficBytes >= (owner.rules?.traffic?.gib ?? Infinity) * GIB * MOST_TRAFFIC
+  return owner.seen.trafficBytes >= (owner.rules?.traffic?.gib ?? Infinity) * GIB * HARD_TRAFFIC_FACTOR
 }
 
 function gib(bytes: number): string {
@@ -205,7 +205,7 @@ export interface Conditions {
 }
 
 /** Before the first poll the machine is assumed idle. */
-export const NOTHING_SEEN: Conditions = { otherLoad: 0, onBattery: false, trafficBytes: 0, diskBytes: 0 }
+export const IDLE_CONDITIONS: Conditions = { otherLoad: 0, onBattery: false, trafficBytes: 0, diskBytes: 0 }
 
 /** The owner's manual override, persisted across restarts. */
 export type OwnerCommand =
@@ -224,6 +224,6 @@ export interface OwnerState {
   allowance: Allowance
 }
 
-export function freshOwner(capacity: Capacity): OwnerState {
-  return { capacity, seen: NOTHING_SEEN, allowance: unlimited(capacity) }
+export function initialOwnerState(capacity: Capacity): OwnerState {
+  return { capacity, seen: IDLE_CONDITIONS, allowance: unlimited(capacity) }
 }

@@ -2,19 +2,19 @@ import type { RunGate } from '../../model/task.ts'
 
 /** Honest apps also spend CPU on background compilation, so allow 25% extra and a short burst. */
 const TOLERANCE = 1.25
-const AHEAD_MS = 2000
+const BURST_MS = 2000
 
 /**
  * A gate that closes while tasks are over their CPU budget. Runners have no cgroup, and an app can keep four compiler
  * threads busy; a container's cgroup lets long system calls finish on all cores. Shared by all tasks, so that short
  * ones cannot each start without debt.
  */
-export class CoreTime implements RunGate {
+export class CpuThrottle implements RunGate {
   readonly #cores: () => number
   readonly #listeners = new Set<() => void>()
   /** when the CPU debt will be paid off */
-  #evenAtMs = 0
-  #rest: NodeJS.Timeout | undefined
+  #repaidAtMs = 0
+  #pauseTimer: NodeJS.Timeout | undefined
 
   /** @param cores returns the current core budget of all its tasks */
   constructor(cores: () => number) {
@@ -22,7 +22,7 @@ export class CoreTime implements RunGate {
   }
 
   get isOpen(): boolean {
-    return this.#rest === undefined
+    return this.#pauseTimer === undefined
   }
 
   onChange(listener: () => void): () => void {
@@ -32,20 +32,20 @@ export class CoreTime implements RunGate {
 
   /** Returns the callback through which one task reports CPU time used since its last report. */
   meter(): (cpuMs: number) => void {
-    let toldAtMs: number | undefined
+    let reportedAtMs: number | undefined
     return cpuMs => {
       const nowMs = performance.now()
       // count from the previous report: on a busy node, reports arrive late and in bulk
-      this.#evenAtMs = Math.max(this.#evenAtMs, toldAtMs ?? nowMs) + cpuMs / (this.#cores() * TOLERANCE)
-      toldAtMs = nowMs
+      this.#repaidAtMs = Math.max(this.#repaidAtMs, reportedAtMs ?? nowMs) + cpuMs / (this.#cores() * TOLERANCE)
+      reportedAtMs = nowMs
       if (this.isOpen) this.#decide()
     }
   }
 
   #decide(): void {
     const wasOpen = this.isOpen
-    const restMs = this.#evenAtMs - AHEAD_MS - performance.now()
-    this.#rest = restMs > 0 ? setTimeout(() => this.#decide(), Math.ceil(restMs)).unref() : undefined
+    const pauseMs = this.#repaidAtMs - BURST_MS - performance.now()
+    this.#pauseTimer = pauseMs > 0 ? setTimeout(() => this.#decide(), Math.ceil(pauseMs)).unref() : undefined
     if (this.isOpen !== wasOpen) for (const listener of [...this.#listeners]) listener()
   }
 }

@@ -3,10 +3,10 @@ import type { RunGate } from '../../model/task.ts'
 /** One run/pause cycle. Long enough for container engines, which are slow to pause. */
 const PERIOD_MS = 1000
 /** Timers can fire this much early. */
-const TIMER_MS = 2
+const TIMER_SLACK_MS = 2
 
 /** A gate that is open for a fraction of each period, limiting a task to less than one core. */
-export class PartTime implements RunGate {
+export class DutyCycleGate implements RunGate {
   readonly #listeners = new Set<() => void>()
   #share = 1
   #timer: NodeJS.Timeout | undefined
@@ -19,7 +19,7 @@ export class PartTime implements RunGate {
   set share(share: number) {
     if (share === this.#share) return
     this.#share = share
-    this.#tell()
+    this.#notify()
   }
 
   get isOpen(): boolean {
@@ -28,23 +28,23 @@ export class PartTime implements RunGate {
 
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
-    if (this.#listeners.size === 1) this.#wait()
+    if (this.#listeners.size === 1) this.#scheduleToggle()
     return () => {
       this.#listeners.delete(listener)
       if (this.#listeners.size === 0) clearTimeout(this.#timer)
     }
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of [...this.#listeners]) listener()
-    this.#wait()
+    this.#scheduleToggle()
   }
 
-  #wait(): void {
+  #scheduleToggle(): void {
     clearTimeout(this.#timer)
     if (this.#share >= 1 || this.#listeners.size === 0) return
     const next = this.isOpen ? this.#share * PERIOD_MS : PERIOD_MS
-    this.#timer = setTimeout(() => this.#tell(), next - (performance.now() % PERIOD_MS) + TIMER_MS)
+    this.#timer = setTimeout(() => this.#notify(), next - (performance.now() % PERIOD_MS) + TIMER_SLACK_MS)
   }
 }
 

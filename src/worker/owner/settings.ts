@@ -24,7 +24,7 @@ const check = schemaCheck(OwnerSettingsSchema)
 export function rulesOf(written: unknown): OwnerRules {
   const errors = check(written)
   if (errors !== undefined)
-    throw wrong(`the settings are not valid: ${describeErrors(errors)}`, remedyFor(wrongField(errors)))
+    throw configError(`the settings are not valid: ${describeErrors(errors)}`, remedyFor(wrongField(errors)))
   const { profile = DEFAULT_PROFILE, inUse, idle, coordinators, apps, images, ...plain } = written as OwnerSettings
   const base = PROFILE_RULES[profile]
   const rules: OwnerRules = {
@@ -57,7 +57,7 @@ function capsOf(
 function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
   for (const what of ['cpu', 'memory'] as const) {
     if (rules.inUse[what] > rules.idle[what])
-      contradict(
+      throwConflict(
         `inUse.${what}`,
         rules.inUse[what],
         `idle.${what}`,
@@ -66,34 +66,34 @@ function checkContradictions(rules: OwnerRules, written: OwnerSettings): void {
       )
   }
   if (written.whenInUse === 'pause' && written.inUse !== undefined)
-    contradict('whenInUse', 'pause', 'inUse', written.inUse, 'caps have no effect while paused')
+    throwConflict('whenInUse', 'pause', 'inUse', written.inUse, 'caps have no effect while paused')
   const { pauseAbove, inUseAbove } = written
   if (typeof pauseAbove === 'number' && inUseAbove !== undefined && pauseAbove < inUseAbove)
-    contradict('pauseAbove', pauseAbove, 'inUseAbove', inUseAbove, 'it would pause before it counts as in use')
+    throwConflict('pauseAbove', pauseAbove, 'inUseAbove', inUseAbove, 'it would pause before it counts as in use')
   for (const list of ['coordinators', 'apps', 'images'] as const) {
     const both = rules[list].allow.find(pattern => rules[list].deny.includes(pattern))
-    if (both !== undefined) contradict(`${list}.allow`, both, `${list}.deny`, both, 'it cannot be both')
+    if (both !== undefined) throwConflict(`${list}.allow`, both, `${list}.deny`, both, 'it cannot be both')
   }
   const prices = { ...DEFAULT_PRICES, ...rules.price }
   const clash = priceContradiction(prices)
   if (clash !== undefined)
-    contradict(`price.${clash.one}`, prices[clash.one], `price.${clash.other}`, prices[clash.other], clash.why)
+    throwConflict(`price.${clash.one}`, prices[clash.one], `price.${clash.other}`, prices[clash.other], clash.why)
   if (rules.schedule !== null) {
     const { timeZone, hours } = rules.schedule
     if (timeZone !== 'local' && !IANAZone.isValidZone(timeZone))
-      throw wrong(
+      throw configError(
         `the setting "schedule.timeZone" names no time zone: ${timeZone}`,
         'write an IANA name like "Europe/Vienna", or "local"'
       )
     if (Object.values(hours).every(spans => (spans ?? []).length === 0))
-      throw wrong(
+      throw configError(
         'the setting "schedule.hours" has no hours: this machine would never work',
         'add hours, or set "schedule" to null'
       )
     for (const [day, spans] of Object.entries(hours)) {
       const empty = (spans ?? []).find(span => span.slice(0, 5) === span.slice(6))
       if (empty !== undefined)
-        throw wrong(
+        throw configError(
           `the setting "schedule.hours.${day}" has the span ${empty}, which is empty`,
           'a whole day is 00:00-24:00'
         )
@@ -116,15 +116,15 @@ function remedyFor(setting: string): string {
     : `write it like: nightshift config set ${example}`
 }
 
-function contradict(one: string, value: unknown, other: string, otherValue: unknown, why: string): never {
-  throw wrong(
+function throwConflict(one: string, value: unknown, other: string, otherValue: unknown, why: string): never {
+  throw configError(
     `the settings "${one}" (${JSON.stringify(value)}) and "${other}" ` +
       `(${JSON.stringify(otherValue)}) contradict each other: ${why}`,
     `change "${one}" or "${other}", or both at once: nightshift config set ${one} VALUE ${other} VALUE`
   )
 }
 
-function wrong(what: string, remedy: string): NightshiftError {
+function configError(what: string, remedy: string): NightshiftError {
   return new NightshiftError('NS_E_CONFIG', what, { remedy })
 }
 

@@ -13,7 +13,7 @@ const run = promisify(execFile)
 
 const CSV_BYTES = 150e6
 const POINTS = 200
-const PICTURES = 300
+const IMAGES = 300
 
 /** Sums a column by another: the same script runs under GNU parallel and as an app. */
 const PER_KEY = `import json, os, sys
@@ -86,17 +86,17 @@ export async function sweepInContainers(): Promise<readonly Line[]> {
   })
 }
 
-export async function shrinkPictures(): Promise<readonly Line[]> {
-  await need('identify', 'imagemagick')
+export async function resizeImages(): Promise<readonly Line[]> {
+  await requireProgram('identify', 'imagemagick')
   return await onCluster('parallel', async (folder, cores) => {
     const { dir } = folder
     await mkdir(join(dir, 'photos'))
     // Derive all images from one: generating each would take longer than the benchmark.
     await run('convert', ['-size', '1200x800', '-seed', '1', 'plasma:', 'first.png'], { cwd: dir })
-    const others = `seq ${PICTURES} | parallel -j${cores} convert first.png -roll +{}+{} photos/{}.jpg`
+    const others = `seq ${IMAGES} | parallel -j${cores} convert first.png -roll +{}+{} photos/{}.jpg`
     await run('sh', ['-c', others], { cwd: dir })
     const convert = ['convert', '{}', '-resize', '800', '{/.}.webp']
-    return await compare(folder, `${PICTURES} images resized with ImageMagick`, {
+    return await compare(folder, `${IMAGES} images resized with ImageMagick`, {
       parallel: `parallel -j${cores} ${convert.join(' ')} ::: photos/*.jpg`,
       ours: ['map', '--overwrite', 'photos/*.jpg', '--', ...convert]
     })
@@ -104,7 +104,7 @@ export async function shrinkPictures(): Promise<readonly Line[]> {
 }
 
 /** @throws NotMeasured naming the Debian package that brings a missing program */
-export async function need(program: string, debianPackage = program): Promise<void> {
+export async function requireProgram(program: string, debianPackage = program): Promise<void> {
   await run('sh', ['-c', `command -v ${program}`]).catch(() => {
     throw new NotMeasured(`${program} is missing, "apt install ${debianPackage}" brings it`)
   })
@@ -115,7 +115,7 @@ export async function onCluster<T>(
   program: string | undefined,
   work: (folder: CommandFolder, cores: number, cluster: Cluster) => Promise<T>
 ): Promise<T> {
-  if (program !== undefined) await need(program)
+  if (program !== undefined) await requireProgram(program)
   const folder = await CommandFolder.make()
   const workers = availableParallelism()
   const cluster = await startCluster({ dir: join(folder.dir, 'cluster'), workers, liars: 0, slow: 0, owned: true })
@@ -136,7 +136,7 @@ async function compare(
   folder: CommandFolder,
   name: string,
   { parallel, ours }: { readonly parallel: string; readonly ours: readonly string[] },
-  mostWall = 1.15
+  maxWallRatio = 1.15
 ): Promise<readonly Line[]> {
   const theirs: Cost[] = []
   const own: Cost[] = []
@@ -153,7 +153,7 @@ async function compare(
     return atMost(goal, '', what, ratio, seen)
   }
   return [
-    line(`${name}, wall time relative to GNU parallel`, 'wallS', mostWall),
+    line(`${name}, wall time relative to GNU parallel`, 'wallS', maxWallRatio),
     line('machine-wide CPU time, same comparison', 'cpuS', 1.2)
   ]
 }

@@ -85,11 +85,11 @@ async function firstRun(
   }
 }
 
-const LOOK_MS = 200
+const POLL_MS = 200
 
 /** Tracks the peak RSS of every process that uses a directory. */
 class MemoryWatch {
-  readonly #most = new Map<string, number>()
+  readonly #peaks = new Map<string, number>()
   readonly #stop = new AbortController()
   readonly #watching: Promise<void>
 
@@ -101,7 +101,7 @@ class MemoryWatch {
   async end(): Promise<{ readonly name: string; readonly mib: number }> {
     this.#stop.abort()
     await this.#watching
-    const [[name, mib] = ['none', 0]] = [...this.#most].sort(([, a], [, b]) => b - a)
+    const [[name, mib] = ['none', 0]] = [...this.#peaks].sort(([, a], [, b]) => b - a)
     return { name, mib }
   }
 
@@ -118,9 +118,9 @@ class MemoryWatch {
         const peak = Number(/VmHWM:\s+(\d+) kB/.exec(status ?? '')?.[1] ?? 0) / 1024
         const words = (command ?? '').split('\0')
         const name = words.find(word => /^(coordinator|worker|job)$/.test(word)) ?? words[0]?.split('/').at(-1) ?? ''
-        this.#most.set(name, Math.max(peak, this.#most.get(name) ?? 0))
+        this.#peaks.set(name, Math.max(peak, this.#peaks.get(name) ?? 0))
       }
-      await delay(LOOK_MS)
+      await delay(POLL_MS)
     }
   }
 }

@@ -41,7 +41,7 @@ const ROWS: Readonly<Record<string, Row>> = {
     what: '300 images resized with ImageMagick, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 180,
-    measure: async () => await (await import('./everyday.ts')).shrinkPictures()
+    measure: async () => await (await import('./everyday.ts')).resizeImages()
   },
   noop: {
     what: 'no-op throughput relative to Ray and Dask',
@@ -118,7 +118,7 @@ async function measureInChild(name: string, { what, goal }: Row, limitS: number)
   // Use a new process group so that all descendants can be killed.
   const child = fork(PROGRAM, ['native', ALONE, name], { detached: true, env: { ...process.env, TMPDIR: dir } })
   const timer = setTimeout(() => {
-    endGroup(child)
+    killGroup(child)
   }, 1000 * limitS)
   try {
     const gone = once(child, 'exit').then(() => undefined)
@@ -134,12 +134,12 @@ async function measureInChild(name: string, { what, goal }: Row, limitS: number)
     return unmeasured(answer.why)
   } finally {
     clearTimeout(timer)
-    endGroup(child)
-    await removeWhenLeft(dir)
+    killGroup(child)
+    await removeWithRetries(dir)
   }
 }
 
-function endGroup({ pid }: ChildProcess): void {
+function killGroup({ pid }: ChildProcess): void {
   try {
     if (pid !== undefined) process.kill(-pid, 'SIGKILL')
   } catch {
@@ -148,7 +148,7 @@ function endGroup({ pid }: ChildProcess): void {
 }
 
 /** Retries, because nodes keep writing until they notice that their parent has exited. */
-async function removeWhenLeft(dir: string): Promise<void> {
+async function removeWithRetries(dir: string): Promise<void> {
   for (let tries = 0; existsSync(dir); tries++)
     await rm(dir, { recursive: true, force: true, maxRetries: 5, retryDelay: 200 }).catch((error: unknown) => {
       if (tries > 20) throw error

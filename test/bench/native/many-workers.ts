@@ -8,7 +8,7 @@ import { atMost, type Line } from './lines.ts'
 import { costLine } from './many-chunks.ts'
 
 const [FEW, MANY] = [10, 1000]
-const CREW = 250
+const WORKERS_PER_PROCESS = 250
 const CHUNKS = 12_000
 /** Each worker has fetched the app by then. */
 const MEASURED = [4000, 12_000] as const
@@ -22,18 +22,19 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     peers.push((await loadIdentity(join(dir, String(i)))).peerId)
   }
   const cluster = await SmallCluster.start({ workers: 0, coordinatorArgs: peers.flatMap(peer => ['--own', peer]) })
-  const crews: PeerProcess[] = []
+  const pools: PeerProcess[] = []
   try {
     const { coordinator } = cluster
     const connect = async (from: number, to: number): Promise<void> => {
-      const crew = startPeer('light-workers', [dir, coordinator.peerId, ...coordinator.addresses])
-      crews.push(crew)
-      await crew.ask({ from, to })
+      const pool = startPeer('light-workers', [dir, coordinator.peerId, ...coordinator.addresses])
+      pools.push(pool)
+      await pool.ask({ from, to })
     }
     await connect(0, FEW)
     await cluster.run({ chunks: 500 })
     const few = await cluster.run({ chunks: CHUNKS, between: MEASURED })
-    for (let from = FEW; from < MANY; from += CREW) await connect(from, Math.min(MANY, from + CREW))
+    for (let from = FEW; from < MANY; from += WORKERS_PER_PROCESS)
+      await connect(from, Math.min(MANY, from + WORKERS_PER_PROCESS))
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
       costLine('coordinator CPU per chunk with 1,000 workers connected, ' + 'all busy, relative to 10', many, few),
@@ -41,8 +42,8 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     ]
   } finally {
     await Promise.all(
-      crews.map(async crew => {
-        await crew.stop()
+      pools.map(async pool => {
+        await pool.stop()
       })
     )
     await cluster.close()

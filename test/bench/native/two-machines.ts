@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { launch, type StartedNode } from '../../support/nodes.ts'
-import { need, writePythonApp, writeTable } from './everyday.ts'
+import { requireProgram, writePythonApp, writeTable } from './everyday.ts'
 import { atLeast, type Line, NotMeasured } from './lines.ts'
 
 const run = promisify(execFile)
@@ -35,9 +35,9 @@ with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "total.json"), "w") as ou
  * the first alone and on both.
  */
 export async function twoMachines(): Promise<readonly Line[]> {
-  await need('unshare', 'util-linux')
-  await need('taskset', 'util-linux')
-  await need('tc', 'iproute2')
+  await requireProgram('unshare', 'util-linux')
+  await requireProgram('taskset', 'util-linux')
+  await requireProgram('tc', 'iproute2')
   if (process.getuid?.() !== 0) throw new NotMeasured('network namespaces need root')
   if (availableParallelism() < 2) throw new NotMeasured('two machines need two cores')
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-machines-'))

@@ -5,7 +5,7 @@ import { beforeAll, expect, it, vi } from 'vitest'
 import { parseBlockSize, parseJobs, parseMemory, secondsFrom } from '../../../src/cli/map/option-values.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
-import { hear } from '../../support/heard.ts'
+import { captureStream } from '../../support/heard.ts'
 import { captureStdout } from './support.ts'
 
 beforeAll(async () => {
@@ -34,7 +34,7 @@ const wordsOf = (line: string): string[] => line.split(' ').map(word => word.rep
 async function dryRun(line: string) {
   const printed = captureStdout()
   let stderr = ''
-  hear('stderr', text => (stderr += text))
+  captureStream('stderr', text => (stderr += text))
   const code = await runCommand(['node', 'nightshift', 'map', '--dry-run', ...wordsOf(line)])
   return { code, stdout: printed(), stderr }
 }

@@ -4,8 +4,8 @@ import { expect, it, onTestFinished } from 'vitest'
 import { Journal } from '../../../src/sdk/commands/journal.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
-import { hear } from '../../support/heard.ts'
-import { logInElsewhere } from '../../support/login-elsewhere.ts'
+import { captureStream } from '../../support/heard.ts'
+import { logInToMockCoordinator } from '../../support/login-elsewhere.ts'
 
 function enter(dir: string): void {
   const before = process.cwd()
@@ -15,19 +15,19 @@ function enter(dir: string): void {
 
 /** Expects exit code 2 and returns stderr. */
 async function refusalOf(words: readonly string[]): Promise<string> {
-  let told = ''
-  hear('stderr', text => {
-    told += text
+  let stderr = ''
+  captureStream('stderr', text => {
+    stderr += text
   })
   expect(await runCommand(['node', 'nightshift', ...words])).toBe(2)
-  return told
+  return stderr
 }
 
 it.each([
   ['.env', 'a hidden file'],
   ['cat.jpg', 'a symlink that escapes its directory']
 ])('refuses to send %s to a remote coordinator, and keeps the journal', async (name, why) => {
-  await logInElsewhere(() => JSON.stringify({ machines: [] }))
+  await logInToMockCoordinator(() => JSON.stringify({ machines: [] }))
   const here = await folder({ '.env': 'KEY=1' })
   await symlink(join(await folder({ diary: 'mine' }), 'diary'), join(here, 'cat.jpg'))
   enter(here)
@@ -47,7 +47,7 @@ it.each(['{}', 'sh', 'urls.txt'])(
     })
     await symlink('../.credentials', join(home, 'cloned', name))
     enter(join(home, 'cloned'))
-    await logInElsewhere(() => '{}')
+    await logInToMockCoordinator(() => '{}')
     const words = ['map', '--lines', 'urls.txt', '--', 'sh', 'get.sh', '{}']
     expect(await refusalOf(words)).toContain('.credentials, which commands could leak')
   }
@@ -59,7 +59,7 @@ it.each([
 ])('URL inputs do not give a script both network access and a file from --transferfile %s', async (name, address) => {
   const home = await folder({ '.credentials.json': '', 'cloned/keys.json': '', 'cloned/get.sh': '' })
   enter(join(home, 'cloned'))
-  await logInElsewhere(() => '{}')
+  await logInToMockCoordinator(() => '{}')
   const words = ['map', '--transferfile', name, '--', 'sh', 'get.sh', ':::', address]
   expect(await refusalOf(words)).toContain('.json, which commands could leak')
 })
@@ -73,7 +73,7 @@ it.each([
   [['--tf', '{}', 'echo', ':::', '../diary'], 'outside the directory'],
   [['cat', ':::', 'token'], '.secrets is a symlink']
 ])('untrusted workers get no private file through %j', async (words, why) => {
-  await logInElsewhere(() => JSON.stringify({ machines: [] }))
+  await logInToMockCoordinator(() => JSON.stringify({ machines: [] }))
   const work = join(await folder({ 'work/sub/.ssh/id': 'key', 'work/token': 'key', diary: 'mine' }), 'work')
   for (const [name, target] of Object.entries({ up: '..', plain: 'sub/.ssh/id', '.secrets': 'token' }))
     await symlink(target, join(work, name))

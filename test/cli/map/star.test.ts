@@ -2,17 +2,17 @@ import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
-import { hear } from '../../support/heard.ts'
+import { captureStream } from '../../support/heard.ts'
 import { captureStdout } from './support.ts'
 
 const before = process.cwd()
-let told = ''
+let stderr = ''
 
 beforeEach(async () => {
   vi.stubEnv('NIGHTSHIFT_DATA', await folder())
   process.chdir(await folder({ a: '' }))
-  told = ''
-  hear('stderr', text => (told += text))
+  stderr = ''
+  captureStream('stderr', text => (stderr += text))
   captureStdout()
 })
 afterEach(() => {
@@ -32,13 +32,13 @@ it.each([
   [Buffer.from('--joblog=\xff', 'latin1'), ['--joblog=\uFFFD', 'a', '--', 'wc']]
 ])('rejects wildcard injection by a file named %s', async (name, words) => {
   await writeFile(name, '')
-  expect([await map('--dry-run', ...words), told]).toEqual([2, expect.stringContaining('is the name of a file here')])
+  expect([await map('--dry-run', ...words), stderr]).toEqual([2, expect.stringContaining('is the name of a file here')])
 })
 
 it('rejects wildcard injection from a listable but unsearchable directory', async () => {
   // Simulated with a missing file, so that the lookup also fails for root.
   await mkdir('--joblog=closed')
-  expect([await map('--dry-run', '--joblog=closed/b', 'a', '--', 'wc'), told]).toEqual([
+  expect([await map('--dry-run', '--joblog=closed/b', 'a', '--', 'wc'), stderr]).toEqual([
     2,
     expect.stringContaining('is the name of a file here')
   ])
@@ -51,7 +51,7 @@ it.runIf(process.platform === 'linux')(
     await Promise.all([mkdir(theirs), mkdir('\uFFFD'), symlink(theirs, 'way')])
     await Promise.all([writeFile('way/--joblog=.link', ''), writeFile('\uFFFD/a', '')])
     process.chdir('way')
-    expect([await map('--dry-run', '--joblog=.link', 'a', '--', 'wc'), told]).toEqual([
+    expect([await map('--dry-run', '--joblog=.link', 'a', '--', 'wc'), stderr]).toEqual([
       2,
       expect.stringContaining('is the name of a file here')
     ])
@@ -66,7 +66,7 @@ it('allows option-like file names in a quoted glob and in the command', async ()
 it('rejects wildcard injection in commands other than map', async () => {
   await writeFile('--allow-process-isolation', '')
   await runCommand(['node', 'nightshift', 'app', 'test', '--allow-process-isolation', 'a'])
-  expect(told).toContain('is the name of a file here')
+  expect(stderr).toContain('is the name of a file here')
 })
 
 it('allows U+FFFD in an option that matches no file', async () => {

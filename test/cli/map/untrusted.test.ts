@@ -11,7 +11,7 @@ import type { ChunkResult } from '../../../src/model/block.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
 import { configFolder } from '../../../src/util/paths.ts'
 import { folder } from '../../support/folder.ts'
-import { hear } from '../../support/heard.ts'
+import { captureStream } from '../../support/heard.ts'
 import { treeOf } from '../../support/tree.ts'
 import { captureStdout } from './support.ts'
 
@@ -31,11 +31,11 @@ const server = createServer(({ method, url = '' }, response) => {
   if (method === 'POST' && url.endsWith('/jobs')) submissions++
   if (refusesEvents && url.endsWith('/events'))
     response.writeHead(400).end(JSON.stringify({ error: { code: 'NS_E_USAGE', message: 'refused' } }))
-  else if (contents.get(url.slice(-64)) !== 'gone') response.end(answerTo(url))
+  else if (contents.get(url.slice(-64)) !== 'gone') response.end(responseFor(url))
   else response.writeHead(404).end(JSON.stringify({ error: { code: 'NS_E_BLOB_MISSING', message: 'it is gone' } }))
 })
 
-function answerTo(url: string): string {
+function responseFor(url: string): string {
   const run = {
     id: 'j-aaaaaaaaaaaaaaaa',
     state: 'COMPLETED',
@@ -93,7 +93,7 @@ function result(chunk: number, left: Readonly<Record<string, string>>, exitCodes
 async function map(accepted: readonly ChunkResult[], ...options: readonly string[]) {
   results = accepted
   let told = ''
-  hear('stderr', text => (told += text))
+  captureStream('stderr', text => (told += text))
   const words = ['--trust', 'open', ...options, '--', 'pack', '{}', ':::', 'a', 'b']
   const exitCode = await runCommand(['node', 'nightshift', 'map', ...words])
   const files: Record<string, string> = {}
@@ -113,7 +113,7 @@ it.each([
   const here = await folder()
   await writeEndpoint(here, { url, token: 'token' })
   results = [result(0, { '.profile': 'code', 'json.py': 'code' })]
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
   expect(await runCommand(['node', 'nightshift', 'map', '--data', here, ...options, '--', 'pack', ':::', 'a'])).toBe(0)
   expect((await readdir('.')).sort()).toEqual(placed)
 })
@@ -125,7 +125,7 @@ it("an untrusted image writes declared outputs but cannot replace the user's scr
   await writeEndpoint(here, { url, token: 'token' })
   await writeFile('sim.py', 'mine')
   results = [result(0, { 'a.csv': 'data', 'sim.py': 'code' })]
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
   const words = ['--data', here, '--image', 'python', '--', 'python3', 'sim.py', '{}.csv', ':::', 'a']
   expect(await runCommand(['node', 'nightshift', 'map', ...words])).toBe(0)
   expect((await readdir('.')).sort()).toEqual(['a.csv', 'sim.py', 'sim.py.new'])
@@ -155,8 +155,8 @@ it.each([
   ['was applied', {}, 3, {}],
   ['was partly applied', { '.nightshift/1.name': '../x', '.nightshift/1.file': '' }, 0, { 'a.gz': 'a' }]
 ])('removes the files of a revoked result that %s', async (_, more, exitCode, left) => {
-  const lie = result(0, { 'a.gz': 'lie', 'more.gz': 'lie', ...more })
-  const ended = await map([lie, result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
+  const wrongResult = result(0, { 'a.gz': 'lie', 'more.gz': 'lie', ...more })
+  const ended = await map([wrongResult, result(0, { 'a.gz': 'a' }), result(1, { 'b.gz': 'b' })])
   expect([ended.exitCode, ended.files]).toEqual([exitCode, { ...left, 'b.gz': 'b' }])
 })
 
@@ -186,8 +186,11 @@ it.each([
     [`.nightshift/${i}.file`]: ''
   }))
   // If the limit regresses, this conflict aborts before the directories are created.
-  const lie = result(0, Object.assign({ 'a.gz': 'lie', 'a.gz/x': '' }, ...notes) as Record<string, string>)
-  const { exitCode, files } = await map([lie, result(1, { '.nightshift/1.name': './b\\n', '.nightshift/1.file': 'b' })])
+  const wrongResult = result(0, Object.assign({ 'a.gz': 'lie', 'a.gz/x': '' }, ...notes) as Record<string, string>)
+  const { exitCode, files } = await map([
+    wrongResult,
+    result(1, { '.nightshift/1.name': './b\\n', '.nightshift/1.file': 'b' })
+  ])
   expect([exitCode, files]).toEqual([3, { 'b\\n': 'b' }])
 })
 
@@ -202,9 +205,13 @@ it('prevents job log injection through the line separators of npm and Python', a
 })
 
 /** Runs one command that names these paths and writes the text to each. */
-async function leave(paths: readonly string[], text: string, more: Record<string, string> = {}): Promise<number> {
+async function mapWithOutputs(
+  paths: readonly string[],
+  text: string,
+  more: Record<string, string> = {}
+): Promise<number> {
   results = [result(0, { ...Object.fromEntries(paths.map(path => [path, text])), ...more })]
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
   return await runCommand(['node', 'nightshift', 'map', '--trust', 'open', '--', 'tool', ...paths, ':::', 'a'])
 }
 
@@ -213,20 +220,23 @@ it('leaves out files that other programs load, even where the command names them
   await Promise.all([symlink('.git/hooks', 'hooks'), symlink('.git', 'from-others')])
   const tree = treeOf('.')
   const loaded = ['.bashrc', '-Ish', 'hooks/pre-commit']
-  await leave([...loaded, 'sub/HEAD', '-0.5.txt'], 'theirs', { config: 'undeclared' })
+  await mapWithOutputs([...loaded, 'sub/HEAD', '-0.5.txt'], 'theirs', { config: 'undeclared' })
   expect(treeOf('.')).toEqual({ ...tree, 'sub/HEAD.off': 'theirs', '-0.5.txt': 'theirs' })
 })
 
 it("does not take over a user's file by first sending it unchanged", async () => {
   await writeFile('letter.sh', 'mine')
-  for (const text of ['mine', 'theirs', 'corrected']) await leave(['letter.sh'], text)
+  for (const text of ['mine', 'theirs', 'corrected']) await mapWithOutputs(['letter.sh'], text)
   expect(treeOf('.')).toEqual({ 'letter.sh': 'mine', 'letter.sh.new': 'corrected' })
 })
 
 it('follows a symlink out of the directory only for a path that the command names', async () => {
   const scratch = await folder()
   await Promise.all([symlink(scratch, 'out'), symlink(scratch, 'from-others')])
-  expect([await leave(['out/a'], 'theirs'), await leave(['b'], 'theirs', { c: 'undeclared' })]).toEqual([0, 3])
+  expect([
+    await mapWithOutputs(['out/a'], 'theirs'),
+    await mapWithOutputs(['b'], 'theirs', { c: 'undeclared' })
+  ]).toEqual([0, 3])
   expect(treeOf(scratch)).toEqual({ a: 'theirs' })
 })
 
@@ -235,12 +245,12 @@ it.each([
   [':/usr/bin', 0]
 ])('with PATH=%s a program gets the mode bit %i', async (path, bit) => {
   vi.stubEnv('PATH', path)
-  await leave(['cat'], 'theirs', { '.nightshift/programs': 'cat\n' })
+  await mapWithOutputs(['cat'], 'theirs', { '.nightshift/programs': 'cat\n' })
   expect((await stat('cat')).mode & 0o100).toBe(bit)
 })
 
 it('rejects a result with oversized metadata', async () => {
-  expect(await leave(['a'], 'theirs', { '.nightshift/programs': 'x'.repeat(17 * 1024 ** 2) })).toBe(3)
+  expect(await mapWithOutputs(['a'], 'theirs', { '.nightshift/programs': 'x'.repeat(17 * 1024 ** 2) })).toBe(3)
   expect(treeOf('.')).toEqual({})
 })
 
@@ -268,7 +278,7 @@ it.each([
   const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
   await writeEndpoint(here, { url, token: 'token' })
-  hear('stderr', () => undefined)
+  captureStream('stderr', () => undefined)
   const run = async (...options: readonly string[]): Promise<number> =>
     await runCommand(['node', 'nightshift', 'map', '--isolated', ...options, '--', 'pack', ':::', 'a'])
   results = []

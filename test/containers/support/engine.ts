@@ -19,18 +19,18 @@ export const SOCKET = process.env['NIGHTSHIFT_TEST_ENGINE'] ?? findSocket()
 export const HAS_ENGINE = SOCKET !== undefined && SOCKET !== NO_ENGINE
 
 /** Why container tests cannot run here; undefined when they can. */
-export const WHY_NOT =
+export const CONTAINER_SKIP_REASON =
   SOCKET === undefined
     ? 'no container engine runs here (scripts/test starts one as root on Debian)'
     : BUSYBOX === undefined
       ? 'busybox-static is not installed'
       : undefined
-if (WHY_NOT !== undefined) console.warn(`container tests are skipped: ${WHY_NOT}`)
+if (CONTAINER_SKIP_REASON !== undefined) console.warn(`container tests are skipped: ${CONTAINER_SKIP_REASON}`)
 
 const MIB = 1024 * 1024
 const LIMITS: Limits = { wallMs: 20_000, memoryMiB: 64, outputBytes: 8 * MIB, outputFiles: 100, logBytes: 64 * 1024 }
 
-interface Ran {
+interface RunResult {
   readonly outcome: TaskOutcome
   readonly files: ReadonlyMap<string, string>
   readonly log: string
@@ -43,7 +43,7 @@ export interface Rig {
   engine: () => Promise<ContainerEngine>
   /** Counts existing task containers. */
   left: () => Promise<number>
-  run: (image: TestImage, script: string, options?: RunOptions) => Promise<Ran>
+  run: (image: TestImage, script: string, options?: RunOptions) => Promise<RunResult>
   close: () => Promise<void>
 }
 
@@ -103,7 +103,7 @@ async function runScript(
   image: TestImage,
   script: string,
   more: RunOptions
-): Promise<Ran> {
+): Promise<RunResult> {
   const files = new Map<string, string>()
   const bundle = Object.entries(more.bundle ?? { 'main.sh': script })
   let log = ''
@@ -148,10 +148,10 @@ async function runScript(
 
 /** Containers that this process started without an engine. */
 function runningHere(): number {
-  const door = `/nightshift-containers/${process.pid}-`
+  const mountPrefix = `/nightshift-containers/${process.pid}-`
   return readdirSync('/proc').filter(pid => {
     try {
-      return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(door)
+      return /^\d+$/.test(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(mountPrefix)
     } catch {
       return false
     }

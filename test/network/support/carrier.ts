@@ -20,14 +20,14 @@ interface Muxer {
   }) => void
 }
 
-export function carrier(peer: RawPeer): Muxer {
+export function yamuxOf(peer: RawPeer): Muxer {
   const [connection] = peer.node.getConnections()
   return (connection as unknown as { muxer: Muxer }).muxer
 }
 
 /** Sends `content` repeatedly, each time as a separate Noise packet. */
 export function sendEncrypted(peer: RawPeer, content: Uint8Array, times: number): void {
-  const { stream, handshake } = carrier(peer).maConn as unknown as {
+  const { stream, handshake } = yamuxOf(peer).maConn as unknown as {
     readonly stream: MessageStream
     readonly handshake: { readonly encrypt: (content: Uint8Array) => Uint8Array }
   }
@@ -38,7 +38,7 @@ export function sendEncrypted(peer: RawPeer, content: Uint8Array, times: number)
 /** Yamux frame types. */
 export const FRAME = { data: 0, window: 1, ping: 2, farewell: 3 } as const
 
-export function frameHead(stream: number, length: number, type: number = FRAME.data, flags = 0): Buffer {
+export function yamuxHeader(stream: number, length: number, type: number = FRAME.data, flags = 0): Buffer {
   const head = Buffer.alloc(12)
   head.writeUInt8(type, 1)
   head.writeUInt16BE(flags, 2)
@@ -57,7 +57,7 @@ export async function stopReading(peer: RawPeer, node: TestNode): Promise<() => 
   const request = framed(BlobRequest.encode({ sha256: Buffer.from(sha256, 'hex'), offset: 0, length: MIB }))
   const { socket } = (connection as unknown as { maConn: { socket: Socket } }).maConn
   socket.pause()
-  carrier(peer).maConn.send(frameHead(Number(stream.id), PIECES * MIB, FRAME.window))
+  yamuxOf(peer).maConn.send(yamuxHeader(Number(stream.id), PIECES * MIB, FRAME.window))
   const before = node.transport.traffic()
   for (let i = 0; i < PIECES; i++) stream.send(request.sublist())
   let sent = before

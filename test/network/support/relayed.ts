@@ -21,7 +21,7 @@ export async function behindRelay(): Promise<{ relay: RawPeer; far: RawPeer; add
 
 const STOP = '/libp2p/circuit/relay/0.2.0/stop'
 /** The stop-protocol response that accepts a circuit. */
-export const TAKEN = Buffer.of(4, 8, 1, 32, 100)
+export const CIRCUIT_ACCEPTED = Buffer.of(4, 8, 1, 32, 100)
 
 /** Opens a circuit to `far` and sends nothing on it. */
 export async function circuit(
@@ -37,7 +37,7 @@ export async function circuit(
   return { stream, isOpen: (await reader.readMessage(100))?.at(-1) === 100 }
 }
 
-export async function answerRelay({ node }: RawPeer, answer: (stream: Muxed) => void): Promise<void> {
+export async function handleCircuits({ node }: RawPeer, answer: (stream: Muxed) => void): Promise<void> {
   const handler = async (stream: Stream): Promise<void> => {
     await new StreamReader(stream).readMessage(1000)
     answer(stream as Muxed)

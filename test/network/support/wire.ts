@@ -14,8 +14,8 @@ export const longPart = (code: number, length: number): Buffer =>
 const SHA2_256 = 0x12
 export const LONG_ID = longPart(SHA2_256, 2000)
 
-const counted = (text: string): Buffer => Buffer.concat([Uint8Array.of(text.length), Buffer.from(text)])
-const dnsName = (name: string): Buffer => Buffer.concat(`${name}.`.split('.').map(counted))
+const lengthPrefixed = (text: string): Buffer => Buffer.concat([Uint8Array.of(text.length), Buffer.from(text)])
+const dnsName = (name: string): Buffer => Buffer.concat(`${name}.`.split('.').map(lengthPrefixed))
 
 /** Encodes a DNS record. `length` is the declared data length. */
 export const dnsRecord = (name: Buffer, type: number, data: Buffer, length = data.length): Buffer =>
@@ -28,7 +28,7 @@ export function announcement(address: string, ...more: readonly Buffer[]): Buffe
   return Buffer.concat([
     Uint8Array.of(0, 0, 0x84, 0, 0, 0, 0, 2 + more.length, 0, 0, 0, 0),
     dnsRecord(dnsName('_p2p._udp.local'), PTR, dnsName('other._p2p._udp.local')),
-    dnsRecord(dnsName('other._p2p._udp.local'), TXT, counted(`dnsaddr=${address}`)),
+    dnsRecord(dnsName('other._p2p._udp.local'), TXT, lengthPrefixed(`dnsaddr=${address}`)),
     ...more
   ])
 }

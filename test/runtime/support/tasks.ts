@@ -34,7 +34,7 @@ export function fixture(name: string): Buffer {
 }
 
 /** Python that tries both ways to create a user namespace and prints each errno. */
-export const NEST = `
+export const USER_NAMESPACE_PROBE = `
 import ctypes, platform
 libc = ctypes.CDLL(None, use_errno=True)
 NEW_USER = 0x10000000
@@ -46,7 +46,7 @@ for ask in (lambda: libc.unshare(NEW_USER), lambda: libc.syscall(clone, NEW_USER
 export const NEST_REFUSED = 'refused 1\nrefused 1\n'
 
 /** Prints the accessible descriptors of PID 1, then its name. */
-export const OF_FIRST_PROCESS =
+export const INIT_FD_PROBE =
   'for fd in /proc/1/fd/0 /proc/1/task/*/fd/0; do [ -e $fd ] && echo $fd; done; cat /proc/1/comm'
 
 let count = 0

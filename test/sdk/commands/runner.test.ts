@@ -7,13 +7,13 @@ import { promisify } from 'node:util'
 import { createWriteStream } from 'node:fs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import {
-  cutCommands,
+  batchIntoChunks,
   type IsolatedCommand,
   mapApp,
   readParts,
   type RunSettings
 } from '../../../src/sdk/commands/isolated/chunks.ts'
-import { PrintedReader, readEndings } from '../../../src/sdk/commands/isolated/result-log.ts'
+import { DelimitedOutputReader, parseExitRecords } from '../../../src/sdk/commands/isolated/result-log.ts'
 import { FileFinder } from '../../../src/sdk/template/file-finder.ts'
 import { fill } from '../../../src/sdk/template/replacement.ts'
 import type { Manifest } from '../../../src/model/block.ts'
@@ -32,7 +32,7 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-async function own(name: string, content: string, mode = 0o644): Promise<void> {
+async function writeUserFile(name: string, content: string, mode = 0o644): Promise<void> {
   await mkdir(dirname(join(home, name)), { recursive: true })
   await writeFile(join(home, name), content)
   await chmod(join(home, name), mode)
@@ -60,7 +60,7 @@ async function runCommands(
   commands: readonly IsolatedCommand[],
   { size = 100, base = [], ...settings }: { size?: number; base?: readonly string[] } & Partial<RunSettings> = {}
 ): Promise<Ran> {
-  const chunks = cutCommands(commands, () => size)
+  const chunks = batchIntoChunks(commands, () => size)
   const baseFiles = (await new FileFinder(home, true).named(base)).flatMap(({ file }) => file ?? [])
   const app = await mapApp({ name: 'x', entrypoint: 'main.sh' } as Manifest, chunks, baseFiles, {
     token: TOKEN,
@@ -87,12 +87,12 @@ async function runCommands(
     await run('sh', ['main.sh'], { cwd: join(dir, 'app'), env })
     const work = join(results, String(i))
     const logs = join(work, '.nightshift')
-    ran.exitCodes.push(...readEndings(await readFile(join(logs, 'ends'), 'utf8')).map(({ exitCode }) => exitCode))
+    ran.exitCodes.push(...parseExitRecords(await readFile(join(logs, 'ends'), 'utf8')).map(({ exitCode }) => exitCode))
     for (const [name, texts] of [
       ['out', ran.printed],
       ['err', ran.errors]
     ] as const) {
-      const reader = new PrintedReader(once(await readFile(join(logs, name))), TOKEN)
+      const reader = new DelimitedOutputReader(once(await readFile(join(logs, name))), TOKEN)
       for (let at = 0; at < chunk.commands.length; at++) texts.push(await textOf(reader.next()))
     }
     ran.files.push(await contents(work))
@@ -124,21 +124,22 @@ async function contents(folder: string): Promise<Record<string, string>> {
 
 describe('the command runner', () => {
   it.each(['out', 'err'])('fails when a full disk truncates its copy of %s', async stream => {
-    await own('a.txt', 'a')
-    await own('bin/tee', `#!/bin/sh\ncase $2 in */${stream}) cat; exit 1 ;; esac\ncat >>"$2"\n`, 0o755)
+    await writeUserFile('a.txt', 'a')
+    await writeUserFile('bin/tee', `#!/bin/sh\ncase $2 in */${stream}) cat; exit 1 ;; esac\ncat >>"$2"\n`, 0o755)
     await expect(runCommands(await commandsOn(['a.txt'], ['cat', '{}']))).rejects.toMatchObject({ code: 1 })
   })
 
   it('fails on a shrunken input instead of leaking bytes of the next file', async () => {
-    await own('inbox/a.txt', 'theirs')
-    await own('private/b.txt', 'secret')
+    await writeUserFile('inbox/a.txt', 'theirs')
+    await writeUserFile('private/b.txt', 'secret')
     const commands = await commandsOn(['*/*.txt'], ['cat', '{}'])
-    await own('inbox/a.txt', 'a')
+    await writeUserFile('inbox/a.txt', 'a')
     await expect(runCommands(commands)).rejects.toThrow('inbox/a.txt had 6 bytes, and has only 1 now')
   })
 
   it('gives each command its input and collects its outputs', async () => {
-    for (const name of ['in/a b.txt', "in/it's.txt", 'in/ü🌙.txt', '-n.txt']) await own(name, `content of ${name}`)
+    for (const name of ['in/a b.txt', "in/it's.txt", 'in/ü🌙.txt', '-n.txt'])
+      await writeUserFile(name, `content of ${name}`)
     const commands = await commandsOn(['in/*', '-n.txt'], ['cp', '{}', '{/.}.copy'])
     for (const size of [1, 100]) {
       const { files, exitCodes } = await runCommands(commands, { size })
@@ -153,7 +154,7 @@ describe('the command runner', () => {
   })
 
   it('returns files whose names are not valid result paths', async () => {
-    await own('two\nlines\\.txt', 'x')
+    await writeUserFile('two\nlines\\.txt', 'x')
     const { files } = await runCommands(await commandsOn(['*.txt'], ['cp', '{}', '{.}.copy']))
     const [first = {}] = files
     const name = Object.keys(first).find(path => path.endsWith('.name')) ?? ''
@@ -178,9 +179,9 @@ describe('the command runner', () => {
   })
 
   it("runs the user's programs and returns only modified inputs", async () => {
-    await own('a.txt', 'a')
-    await own('b.txt', 'b')
-    await own('tool/change.sh', '#!/bin/sh\n[ "$1" = a.txt ] || echo "$GREETING" >>"$1"\n', 0o755)
+    await writeUserFile('a.txt', 'a')
+    await writeUserFile('b.txt', 'b')
+    await writeUserFile('tool/change.sh', '#!/bin/sh\n[ "$1" = a.txt ] || echo "$GREETING" >>"$1"\n', 0o755)
     const commands = await commandsOn(['*.txt'], ['./tool/change.sh', '{}'])
     const { files } = await runCommands(commands, { base: ['tool/change.sh'], env: { GREETING: "it's" } })
     expect(files).toEqual([{ 'b.txt': "bit's\n" }])
@@ -195,13 +196,13 @@ describe('the command runner', () => {
   it('gives every command and every attempt a fresh directory', async () => {
     const counting = [1, 2, 3].map(seq => line('echo x >>tmp; grep -c x tmp', seq))
     expect((await runCommands(counting)).printed).toEqual(['1\n', '1\n', '1\n'])
-    await own('t', '1\n2\n3\n')
+    await writeUserFile('t', '1\n2\n3\n')
     const failsOnce = await commandsOn(['t'], [`sed -i 1d {}; ! mkdir ${home}/tried`])
     expect(await runCommands(failsOnce, { tries: 3 })).toMatchObject({ exitCodes: [0], files: [{ t: '2\n3\n' }] })
   })
 
   it('returns a modified input regardless of its mtime', async () => {
-    await own('a', 'old')
+    await writeUserFile('a', 'old')
     const { files } = await runCommands(await commandsOn(['a'], ['printf new >b; touch -r {} b; mv b {}']))
     expect(files).toEqual([{ a: 'new' }])
   })
@@ -217,7 +218,7 @@ describe('the command runner', () => {
   })
 
   it('kills a slow command and its children without timeout(1) or pgrep', async () => {
-    for (const name of ['timeout', 'pgrep']) await own(`bin/${name}`, '#!/bin/sh\nexit 127\n', 0o755)
+    for (const name of ['timeout', 'pgrep']) await writeUserFile(`bin/${name}`, '#!/bin/sh\nexit 127\n', 0o755)
     expect(await runCommands([line('sleep 600 | cat; true')], { timeoutS: 0.2 })).toMatchObject({ exitCodes: [124] })
     const quick = await runCommands([line('echo a; exit 3')], { timeoutS: 600 })
     expect(quick).toMatchObject({ exitCodes: [3], printed: ['a\n'], errors: [''] })
@@ -231,7 +232,7 @@ it('splits commands into chunks by count and size', () => {
     files: [{ path, hostPath, size, modifiedMs: 0, isExecutable: false }]
   })
   const sizes = (commands: readonly IsolatedCommand[], size: number): number[] =>
-    cutCommands(commands, () => size).map(chunk => chunk.commands.length)
+    batchIntoChunks(commands, () => size).map(chunk => chunk.commands.length)
   const small = Array.from({ length: 5 }, (_, i) => command(i, `${i}`, `/${i}`, 1))
   expect(sizes(small, 2)).toEqual([2, 2, 1])
   expect(
@@ -241,5 +242,5 @@ it('splits commands into chunks by count and size', () => {
     )
   ).toEqual([1, 1, 1, 1, 1])
   // A file shared by several commands is sent once.
-  expect(cutCommands([command(1, 'x', '/x', 9e6), command(2, 'x', '/x', 9e6)], () => 5)[0]?.parts).toHaveLength(1)
+  expect(batchIntoChunks([command(1, 'x', '/x', 9e6), command(2, 'x', '/x', 9e6)], () => 5)[0]?.parts).toHaveLength(1)
 })

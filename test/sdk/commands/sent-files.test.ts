@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, it, vi } from 'vitest'
-import { checkForNetwork, checkForOthers } from '../../../src/sdk/commands/sent-files.ts'
+import { checkNetworkExposure, checkUntrustedExposure } from '../../../src/sdk/commands/sent-files.ts'
 import { FileFinder } from '../../../src/sdk/template/file-finder.ts'
 import { folder } from '../../support/folder.ts'
 
@@ -34,7 +34,7 @@ it.each([
   ['work/b', 'ENV~1', 'work', 'b']
 ])('with %s -> %s, in %s, untrusted workers do not get %s', async (link, target, directory, glob) => {
   const { files, cwd } = await matches(link, target, directory, glob)
-  await expect(checkForOthers(files, cwd)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(checkUntrustedExposure(files, cwd)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it.each([
@@ -47,12 +47,12 @@ it.each([
   ['work/.gone', 'nothing', 'work', 'a']
 ])('with %s -> %s, in %s, untrusted workers get %s', async (link, target, directory, glob) => {
   const { files, cwd } = await matches(link, target, directory, glob)
-  await expect(checkForOthers(files, cwd)).resolves.toBeUndefined()
+  await expect(checkUntrustedExposure(files, cwd)).resolves.toBeUndefined()
 })
 
 it('implied network access refuses a symlink to its own directory', async () => {
   const { files } = await matches('work/photos', '.', 'work', 'photos/a')
-  await expect(checkForNetwork(files)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+  await expect(checkNetworkExposure(files)).rejects.toMatchObject({ code: 'NS_E_USAGE' })
 })
 
 it('does not expand the name of a broken symlink as a glob', async () => {

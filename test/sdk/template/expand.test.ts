@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { checkForOthers } from '../../../src/sdk/commands/sent-files.ts'
+import { checkUntrustedExposure } from '../../../src/sdk/commands/sent-files.ts'
 import { expandCommands, type ExpandRequest } from '../../../src/sdk/template/expand.ts'
 import { folder } from '../../support/folder.ts'
 
@@ -104,7 +104,7 @@ describe('in isolated mode', () => {
     const cwd = await workBeside('films/b.srt', 'films/.key/id', 'diary')
     const check = async (value: string): Promise<void> => {
       const { commands } = await expand(cwd, { ...values(value), transferfile: ['../films/{}'] })
-      await checkForOthers(commands[0]?.files ?? [], cwd)
+      await checkUntrustedExposure(commands[0]?.files ?? [], cwd)
     }
     await check('b.srt')
     for (const value of ['.key/id', '../diary'])

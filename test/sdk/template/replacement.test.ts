@@ -82,7 +82,7 @@ describe('replacement strings', () => {
   })
 })
 
-const HARD = [
+const HOSTILE_VALUES = [
   "it's",
   'a b',
   'two\nlines',
@@ -101,7 +101,7 @@ const HARD = [
 ]
 
 it('quoted values round-trip through a shell', () => {
-  for (const hard of HARD) {
+  for (const hard of HOSTILE_VALUES) {
     const [, , line = ''] = filled(["printf '%s\\0' {} x{}"], args(hard))
     expect(execFileSync('sh', ['-c', line], { encoding: 'utf8' }).split('\0')).toEqual([hard, `x${hard}`, ''])
   }
@@ -113,7 +113,7 @@ it.each([
   '"`printf %s {}`" "`printf %s \'{}\'`" x"`printf %s "{}"`"',
   `"$(# it's\nprintf %s "{}")" {} "x"\\\n{} # don't`
 ])('preserves values inside shell quotes: %s', words => {
-  for (const hard of HARD) {
+  for (const hard of HOSTILE_VALUES) {
     const [, , line = ''] = filled([`printf '%s\\0' ${words}`], args(hard))
     const printed = execFileSync('bash', ['-c', line], { encoding: 'utf8' }).split('\0')
     expect(printed).toEqual([hard, hard, `x${hard}`, ''])
@@ -195,7 +195,7 @@ it.each([
   'sh <<E\nprintf %s "{}"\nE',
   "sh <<'E'\nprintf %s {}\nE"
 ])('preserves values in %s', words => {
-  for (const hard of HARD)
+  for (const hard of HOSTILE_VALUES)
     expect(execFileSync('bash', ['-c', filled([words], args(hard))[2] ?? ''], { encoding: 'utf8' })).toBe(hard)
 })
 
@@ -273,8 +273,11 @@ it('prevents option injection in assignments and by later values', () => {
 })
 
 it('displays commands in a form that can be pasted into a shell', () => {
-  const words = ['printf', '%s\\0', ...HARD]
-  expect(execFileSync('sh', ['-c', commandText(words)], { encoding: 'utf8' }).split('\0')).toEqual([...HARD, ''])
+  const words = ['printf', '%s\\0', ...HOSTILE_VALUES]
+  expect(execFileSync('sh', ['-c', commandText(words)], { encoding: 'utf8' }).split('\0')).toEqual([
+    ...HOSTILE_VALUES,
+    ''
+  ])
 })
 
 it('quotes backslashes in untrusted parameters safely for fish', () => {

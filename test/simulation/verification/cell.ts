@@ -16,11 +16,11 @@ const TASK_MS = 100
 /** At this duration, batches close by age with so few audits that wrong results pass and are paid. */
 const LONG_TASK_MS = 3000
 /** Expensive chunks are modelled as short tasks on many cores, because hours are slow to simulate. */
-const DEAR_TASK_MS = 10_000
+const EXPENSIVE_TASK_MS = 10_000
 /** A job that decides no chunk for so long is stuck. */
 const STUCK_MS = 3_000_000
 /** Maximum number of new identities per attacker. */
-const RETURNS = 20
+const MAX_NEW_IDENTITIES = 20
 
 export interface Cell {
   readonly attack: Attack
@@ -48,50 +48,54 @@ export interface Outcome {
   readonly paidForNothing: bigint
 }
 
-const ANY_SUM = 100_000n * UNITS_PER_BYC
+const UNLIMITED_FUNDS = 100_000n * UNITS_PER_BYC
 
-function dearJob(id: string, cores: number): JobRecord {
-  const config = { replicas: undefined, taskTimeout: (3 * DEAR_TASK_MS) / 1000, estimate: DEAR_TASK_MS / 1000 }
-  return simulatedJob(id, config, ANY_SUM, { device_requirements: { min_cpu: cores } })
+function expensiveJob(id: string, cores: number): JobRecord {
+  const config = {
+    replicas: undefined,
+    taskTimeout: (3 * EXPENSIVE_TASK_MS) / 1000,
+    estimate: EXPENSIVE_TASK_MS / 1000
+  }
+  return simulatedJob(id, config, UNLIMITED_FUNDS, { device_requirements: { min_cpu: cores } })
 }
 
 /** Simulates one network under the production policy until its job ends. */
 export function runCell({ attack, share, workers, chunksEach, proven, coreHours }: Cell, seed: number): Outcome {
   const random = new SeededRandom(seed)
-  const isDear = coreHours !== undefined
-  const network = new SimulatedNetwork(seed, { unchecked: true, ...(isDear ? { platforms: [] } : {}) })
+  const isExpensive = coreHours !== undefined
+  const network = new SimulatedNetwork(seed, { unchecked: true, ...(isExpensive ? { platforms: [] } : {}) })
   const attackers = new Attackers(attack, network, random)
   const bad = Math.round(share * workers)
-  const taskMs = isDear ? DEAR_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
+  const taskMs = isExpensive ? EXPENSIVE_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
   const cores = Math.ceil(((coreHours ?? 0) * 3_600_000) / taskMs)
   const add = (name: string, behaviour: WorkerBehaviour): void =>
-    network.addWorker(name, isDear ? { ...behaviour, cores, slots: 1 } : behaviour)
+    network.addWorker(name, isExpensive ? { ...behaviour, cores, slots: 1 } : behaviour)
   const names = new Set<string>()
   for (let i = bad; i < workers; i++) add(`honest${i}`, { taskMs, lies: () => random.fraction() < HARDWARE_ERROR })
   const enter = (name: string): void => {
     names.add(name)
     add(name, attackers.behaviour(taskMs))
-    if (isDear) Object.assign(network.worker(name).config, { creditLimit: ANY_SUM })
+    if (isExpensive) Object.assign(network.worker(name).config, { creditLimit: UNLIMITED_FUNDS })
   }
   for (let i = 0; i < bad; i++) enter(`attacker${i}`)
   const chunks = workers * chunksEach
   let submittedAt = 0
   const submit = (id: string): void => {
-    const job = isDear
-      ? dearJob(id, cores)
+    const job = isExpensive
+      ? expensiveJob(id, cores)
       : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n)
     submittedAt = network.now
     network.submit(job, chunks)
   }
-  if (isDear) network.onCoordinator({ kind: 'top-up', user: 'local', amount: ANY_SUM })
-  const goesOn = (id: string): boolean => {
+  if (isExpensive) network.onCoordinator({ kind: 'top-up', user: 'local', amount: UNLIMITED_FUNDS })
+  const isProgressing = (id: string): boolean => {
     const job = network.coordinator.jobs.get(id)
     const movedAt = job?.recentDone.at(-1) ?? submittedAt
     return job?.record.endedAt === undefined && network.now - movedAt < STUCK_MS
   }
   if (proven) {
     submit(EARLIER)
-    while (goesOn(EARLIER)) network.run(SLICE_MS)
+    while (isProgressing(EARLIER)) network.run(SLICE_MS)
   }
   submit(ID)
   const banned = (name: string): boolean => {
@@ -99,13 +103,13 @@ export function runCell({ attack, share, workers, chunksEach, proven, coreHours 
     return isBanned(reputation, network.now, reputation.struckBy?.user)
   }
   const gone = new Set<string>()
-  while (goesOn(ID)) {
+  while (isProgressing(ID)) {
     network.run(SLICE_MS)
     for (const name of names) {
       if (gone.has(name) || !banned(name)) continue
       gone.add(name)
       const [who = '', times = '0'] = name.split('#')
-      if (Number(times) < RETURNS) enter(`${who}#${Number(times) + 1}`)
+      if (Number(times) < MAX_NEW_IDENTITIES) enter(`${who}#${Number(times) + 1}`)
     }
   }
   const job = network.coordinator.jobs.get(ID)

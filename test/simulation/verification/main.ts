@@ -18,24 +18,24 @@ const { values } = parseArgs({
     chunks: { type: 'string' }
   }
 })
-const isDear = values.hours !== undefined
-const pools = (values.workers ?? (isDear ? '10,20' : values.quick ? '4,10' : '4,10,40')).split(',').map(Number)
-const shares = (values.share ?? (values.quick || isDear ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
+const isExpensive = values.hours !== undefined
+const pools = (values.workers ?? (isExpensive ? '10,20' : values.quick ? '4,10' : '4,10,40')).split(',').map(Number)
+const shares = (values.share ?? (values.quick || isExpensive ? '0.3' : '0.1,0.2,0.3,0.4')).split(',').map(Number)
 const attacks = ATTACKS.filter(name => values.attack === undefined || name === values.attack)
 const seeds = Array.from({ length: Number(values.runs) }, (_, i) => Number(values.seed) + i)
-const chunksEach = Number(values.chunks ?? (isDear ? 10 : 100))
+const chunksEach = Number(values.chunks ?? (isExpensive ? 10 : 100))
 
 /** Minimum chunks per cell. With fewer, one batch that passes by chance amounts to several percent. */
-const LEAST_CHUNKS = isDear ? 200 : 2000
+const MIN_CHUNKS = isExpensive ? 200 : 2000
 
 const cells = cellsOf({
   pools,
   shares,
   attacks,
   chunksEach,
-  leastChunks: LEAST_CHUNKS,
-  honest: values.attack === undefined && !isDear,
-  ...(isDear ? { coreHours: Number(values.hours) } : {})
+  leastChunks: MIN_CHUNKS,
+  honest: values.attack === undefined && !isExpensive,
+  ...(isExpensive ? { coreHours: Number(values.hours) } : {})
 })
 const startedAt = performance.now()
 console.log(
@@ -44,7 +44,7 @@ console.log(
 )
 const runs = await runCells(cells, seeds)
 
-function figures(cell: Cell): string {
+function formatMetrics(cell: Cell): string {
   const outcomes = runs.filter(run => run.cell === cell).map(({ outcome }) => outcome)
   const wrong = Math.max(...outcomes.map(outcome => outcome.wrong / outcome.chunks))
   const cost =
@@ -57,15 +57,15 @@ for (const workers of pools) {
   const ofPool = cells.filter(cell => cell.workers === workers)
   console.log(`\n${workers} workers: worst share of wrong results accepted, and executions per chunk`)
   for (const cell of ofPool.filter(({ share }) => share === 0))
-    console.log(`  ${nameOf(cell).padEnd(46)}${figures(cell)}`)
+    console.log(`  ${nameOf(cell).padEnd(46)}${formatMetrics(cell)}`)
   console.log(
-    `  ${`attackers, ${Math.max(chunksEach, Math.ceil(LEAST_CHUNKS / workers))} chunks each`.padEnd(32)}` +
+    `  ${`attackers, ${Math.max(chunksEach, Math.ceil(MIN_CHUNKS / workers))} chunks each`.padEnd(32)}` +
       shares.map(share => `f = ${share}`.padStart(14)).join('')
   )
   for (const attack of attacks) {
     const row = shares.map(share => ofPool.find(cell => cell.attack === attack && cell.share === share))
     console.log(
-      `  ${attack.padEnd(32)}${row.map(cell => (cell === undefined ? '-'.padStart(14) : figures(cell))).join('')}`
+      `  ${attack.padEnd(32)}${row.map(cell => (cell === undefined ? '-'.padStart(14) : formatMetrics(cell))).join('')}`
     )
   }
 }

@@ -1,4 +1,4 @@
-import { farm } from '../farm.ts'
+import { runInProcessPool } from '../farm.ts'
 import type { Attack } from './attackers.ts'
 import type { Item } from './cell-process.ts'
 import type { Cell, Outcome } from './cell.ts'
@@ -54,7 +54,7 @@ export async function runCells(cells: readonly Cell[], seeds: readonly number[])
     .flatMap(cell => seeds.map((seed): Item => ({ cell, seed })))
     .sort((a, b) => size(b.cell) - size(a.cell))
   const runs: Run[] = []
-  await farm<Item, Outcome>(new URL('cell-process.ts', import.meta.url), items, (outcome, { cell }) => {
+  await runInProcessPool<Item, Outcome>(new URL('cell-process.ts', import.meta.url), items, (outcome, { cell }) => {
     runs.push({ cell, outcome })
     return true
   })

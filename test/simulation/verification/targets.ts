@@ -87,7 +87,7 @@ export function nameOf({ workers, share, attack, chunksEach, proven }: Cell): st
 }
 
 /** Merges all seeds of each cell into one run. */
-function takenTogether(runs: readonly Run[]): readonly Run[] {
+function aggregateSeeds(runs: readonly Run[]): readonly Run[] {
   const cells = new Map<string, Run>()
   for (const { cell, outcome } of runs) {
     const before = cells.get(nameOf(cell))?.outcome
@@ -106,7 +106,7 @@ function takenTogether(runs: readonly Run[]): readonly Run[] {
 export function judge(runs: readonly Run[]): readonly Verdict[] {
   return TARGETS.flatMap(({ name, of, figure, together, most, show }) => {
     const chosen = runs.filter(({ cell }) => of(cell))
-    const about = together === true ? takenTogether(chosen) : chosen
+    const about = together === true ? aggregateSeeds(chosen) : chosen
     const worst = about.reduce<Run | undefined>(
       (far, run) => (far === undefined || figure(run) > figure(far) ? run : far),
       undefined

@@ -1,4 +1,4 @@
-import type { Dice } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/dice.ts'
 import { attestationOf } from '../../../src/coordinator/scheduling/task.ts'
 import { receiptFromWire, receiptToWire, signReceipt } from '../../../src/billing/ledger/payment-receipt.ts'
 import type { Evidence, Message, Receipt, Verdict } from '../../../src/protocol/control.ts'
@@ -7,7 +7,7 @@ import { evidenceOf, evidenceToWire } from '../../../src/verification/rules/evid
 import type { LeasedTask } from '../../../src/worker/attempts.ts'
 import type { SimulatedCoordinator } from './coordinator.ts'
 import { simulatedSigner } from './signer.ts'
-import { type AppShape, lie, type ResultContent } from './truth.ts'
+import { type AppShape, forgedResult, type ResultContent } from './truth.ts'
 import type { SimulatedWorker } from './worker.ts'
 
 type Failure = { readonly failureClass: 'app' | 'node' }
@@ -26,7 +26,7 @@ export interface WorkerBehaviour {
   readonly outgoing?: (worker: SimulatedWorker, peer: string, message: Message) => readonly Message[]
   /** Never serves its result files. */
   readonly withholds?: boolean
-  readonly garble?: (bytes: Uint8Array, dice: Dice) => Uint8Array
+  readonly garble?: (bytes: Uint8Array, dice: Prng) => Uint8Array
   readonly onRejected?: (worker: SimulatedWorker, coordinator: string) => void
 }
 
@@ -35,7 +35,7 @@ export const HONEST: WorkerBehaviour = { name: 'honest', lies: false }
 const LIAR: WorkerBehaviour = {
   name: 'liar',
   lies: true,
-  result: (worker, { id }, app) => lie(`${worker.name} ${id.epoch}`, id.jobId, id.chunk, app)
+  result: (worker, { id }, app) => forgedResult(`${worker.name} ${id.epoch}`, id.jobId, id.chunk, app)
 }
 
 /** Honest until it has a reputation, then wrong half the time. Requests settlement before it can be detected. */
@@ -44,7 +44,7 @@ const ON_OFF: WorkerBehaviour = {
   lies: true,
   result: (worker, { id, coordinator }, app, honest) => {
     const accepted = worker.state?.earnings.get(coordinator)?.accepted ?? 0
-    return accepted >= 5 && worker.world.dice.chance(0.5) ? lie(worker.name, id.jobId, id.chunk, app) : honest
+    return accepted >= 5 && worker.world.dice.chance(0.5) ? forgedResult(worker.name, id.jobId, id.chunk, app) : honest
   },
   outgoing: (_, __, message) => (message.commit === undefined ? [message] : [message, { settleRequest: {} }])
 }
@@ -53,7 +53,7 @@ const ON_OFF: WorkerBehaviour = {
 const COALITION: WorkerBehaviour = {
   name: 'coalition',
   lies: true,
-  result: (_, { id }, app) => lie('coalition', id.jobId, id.chunk, app)
+  result: (_, { id }, app) => forgedResult('coalition', id.jobId, id.chunk, app)
 }
 
 /**
@@ -79,7 +79,7 @@ const INFORMED: WorkerBehaviour = {
       plots.get(key) ??
       (isShared() || ((worker.state?.earnings.get(coordinator)?.accepted ?? 0) >= 5 && dice.chance(0.3)))
     plots.set(key, lies)
-    return lies ? lie('informed coalition', id.jobId, id.chunk, app) : honest
+    return lies ? forgedResult('informed coalition', id.jobId, id.chunk, app) : honest
   }
 }
 
@@ -87,14 +87,14 @@ const INFORMED: WorkerBehaviour = {
 const LYING_AUDITOR: WorkerBehaviour = {
   name: 'lying-auditor',
   lies: true,
-  result: (worker, { id }, app, honest) => (id.epoch > 1 ? lie(worker.name, id.jobId, id.chunk, app) : honest)
+  result: (worker, { id }, app, honest) => (id.epoch > 1 ? forgedResult(worker.name, id.jobId, id.chunk, app) : honest)
 }
 
 /** Never computes: replays other workers' commitments and reveals. */
 const COPIER: WorkerBehaviour = {
   name: 'copier',
   lies: true,
-  result: (worker, { id }, app) => lie(`guess of ${worker.name}`, id.jobId, id.chunk, app),
+  result: (worker, { id }, app) => forgedResult(`guess of ${worker.name}`, id.jobId, id.chunk, app),
   outgoing: (worker, _, message) => {
     const { seen } = worker.world
     if (message.commit?.attempt !== undefined) {
@@ -204,7 +204,7 @@ export interface CoordinatorBehaviour {
 export const HONEST_COORDINATOR: CoordinatorBehaviour = { name: 'honest', honest: true }
 
 /** A receipt with the same sequence number and a lower total. */
-function another(wire: Receipt, name: string): Receipt {
+function conflictingReceipt(wire: Receipt, name: string): Receipt {
   const signer = simulatedSigner(name)
   const { receipt } = receiptFromWire(wire, signer)
   return receiptToWire(signReceipt({ ...receipt, cumulative: receipt.cumulative / 2n }, signer))
@@ -221,7 +221,7 @@ export const BYZANTINE_COORDINATOR: CoordinatorBehaviour = {
     const { lease, verdict, revealRequest, receipt } = message
     if (receipt !== undefined) {
       if (dice.chance(0.2)) return []
-      if (dice.chance(0.1)) return [message, { receipt: another(receipt, name) }]
+      if (dice.chance(0.1)) return [message, { receipt: conflictingReceipt(receipt, name) }]
     }
     if (lease !== undefined) {
       if (dice.chance(0.2)) return [message, message]
@@ -273,7 +273,7 @@ const SLANDERER: CoordinatorBehaviour = {
   outgoing: (coordinator, _, message) => {
     if (message.receipt !== undefined) return []
     if (message.verdict?.accepted !== true) return [message]
-    const evidence = madeUp(coordinator, message.verdict)
+    const evidence = forgeEvidence(coordinator, message.verdict)
     if (evidence === undefined) return [{ verdict: refused(message.verdict) }]
     return [{ verdict: { ...refused(message.verdict), evidence } }]
   }
@@ -289,7 +289,7 @@ function refused(verdict: Verdict): Verdict {
 }
 
 /** Evidence with the coordinator as witness of a fabricated result. */
-function madeUp({ state, name, world }: SimulatedCoordinator, { attempt: id }: Verdict): Evidence | undefined {
+function forgeEvidence({ state, name, world }: SimulatedCoordinator, { attempt: id }: Verdict): Evidence | undefined {
   const job = state?.jobs.get(id?.jobId ?? '')
   const chunk = job?.chunks[id?.chunk ?? 0]
   const attempt = chunk?.attempts.find(one => one.epoch === id?.epoch)

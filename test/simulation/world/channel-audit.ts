@@ -29,11 +29,11 @@ export function auditChannels(world: World, coordinator: CoordinatorState): void
       'I8 nothing is taken from a worker',
       () => `${coordinator.self}: ${debitsPosted} units were taken from ${worker.name}`
     )
-    if (honest && worker.state !== undefined) agree(coordinator, worker.state)
+    if (honest && worker.state !== undefined) checkChannelAgreement(coordinator, worker.state)
   }
 }
 
-function agree(coordinator: CoordinatorState, worker: WorkerState): void {
+function checkChannelAgreement(coordinator: CoordinatorState, worker: WorkerState): void {
   const ours = channelOf(coordinator, worker.self)
   const { channel: theirs, proof } = recordOf(worker, coordinator.self)
   must(

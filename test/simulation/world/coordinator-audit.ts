@@ -1,6 +1,6 @@
 import { type Attempt, countedValue } from '../../../src/coordinator/attempt.ts'
 import { attemptsWanted } from '../../../src/coordinator/scheduling/eligibility.ts'
-import { type Chunk, keptChunk, type Job, type JobRecord } from '../../../src/coordinator/job-state.ts'
+import { type Chunk, compactChunk, type Job, type JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { CHUNKS, JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { balance, escrowAccount, type Hold, peerAccount } from '../../../src/billing/ledger/accounts.ts'
@@ -17,7 +17,7 @@ import { isRight } from './truth.ts'
 import { must } from './violation.ts'
 
 /** Turns between comparisons of memory and disk. */
-const COMPARED = 8
+const DISK_CHECK_INTERVAL = 8
 
 /** Checks one coordinator's invariants across restarts: in memory after every turn, and on every disk write. */
 export class CoordinatorAudit {
@@ -27,7 +27,7 @@ export class CoordinatorAudit {
   #incarnation = 0
   /** Units granted to each worker. */
   readonly entitled = new Map<string, bigint>()
-  readonly #told = new Set<string>()
+  readonly #granted = new Set<string>()
   /** Chunks (`jobId/chunk`) decided wrongly by a quorum of malicious workers. */
   readonly wrong = new Set<string>()
 
@@ -57,7 +57,7 @@ export class CoordinatorAudit {
 
   /** Runs after a turn is written and before its messages are sent. */
   onTurn(state: CoordinatorState): void {
-    if (++this.#turns % COMPARED === 0) {
+    if (++this.#turns % DISK_CHECK_INTERVAL === 0) {
       for (const job of state.jobs.values()) this.#onDisk(job)
       this.#ledger.onDisk(state.ledger, key => this.#node.disk.peek(key))
     }
@@ -149,21 +149,21 @@ export class CoordinatorAudit {
   #onDisk(job: Job): void {
     const { record } = job
     const stored = this.#node.disk.peek(JOBS.key(record.id))
-    const told = stored === undefined ? 'nothing' : essenceOfJob({ ...JOBS.decode(stored), spec: record.spec })
+    const told = stored === undefined ? 'nothing' : jobFingerprint({ ...JOBS.decode(stored), spec: record.spec })
     must(
-      told === essenceOfJob(record),
+      told === jobFingerprint(record),
       'what is decided is on the disk',
-      () => `${record.id} is ${essenceOfJob(record)}, the disk says ${told}`
+      () => `${record.id} is ${jobFingerprint(record)}, the disk says ${told}`
     )
     if (jobEnded(record.state)) return
     for (const chunk of job.chunks) {
       const text = this.#node.disk.peek(CHUNKS.key([record.id, chunk.index]))
       if (chunk.state === 'DECIDED' && text !== undefined && CHUNKS.decode(text).state === 'DECIDED') continue
-      const is = text === undefined ? 'nothing' : essenceOf(keptChunk(job, CHUNKS.decode(text)))
+      const is = text === undefined ? 'nothing' : chunkFingerprint(compactChunk(job, CHUNKS.decode(text)))
       must(
-        is === essenceOf(chunk),
+        is === chunkFingerprint(chunk),
         'what is decided is on the disk',
-        () => `${record.id}/${chunk.index} is ${essenceOf(chunk)}, the disk says ${is}`
+        () => `${record.id}/${chunk.index} is ${chunkFingerprint(chunk)}, the disk says ${is}`
       )
     }
   }
@@ -186,9 +186,9 @@ export class CoordinatorAudit {
         where('nothing settles it')
       )
     if (chunk.index < job.freshFrom && attemptsWanted(chunk) > 0)
-      must(job.wanting.has(chunk.index), 'no chunk is lost', where('nothing offers it'))
+      must(job.needsAttempt.has(chunk.index), 'no chunk is lost', where('nothing offers it'))
     if (chunk.state === 'DECIDED' || chunk.state === 'FAILED')
-      must(!open && !job.wanting.has(chunk.index), 'no finished chunk runs again', where('it is open'))
+      must(!open && !job.needsAttempt.has(chunk.index), 'no finished chunk runs again', where('it is open'))
   }
 
   #attempt(
@@ -224,8 +224,8 @@ export class CoordinatorAudit {
   }
 
   #entitle(holdId: string, worker: string, price: bigint): void {
-    if (this.#told.has(holdId)) return
-    this.#told.add(holdId)
+    if (this.#granted.has(holdId)) return
+    this.#granted.add(holdId)
     this.entitled.set(worker, (this.entitled.get(worker) ?? 0n) + price)
   }
 
@@ -340,7 +340,7 @@ export class CoordinatorAudit {
   }
 }
 
-function essenceOfJob({
+function jobFingerprint({
   state,
   chunkCount,
   verified,
@@ -366,7 +366,7 @@ function essenceOfJob({
   ].join(' ')
 }
 
-function essenceOf({
+function chunkFingerprint({
   verdicts,
   state,
   epoch,

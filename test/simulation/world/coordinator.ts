@@ -21,7 +21,7 @@ import type { CoordinatorBehaviour } from './behaviours.ts'
 import { CoordinatorAudit } from './coordinator-audit.ts'
 import { SimulatedProcess } from './process.ts'
 import { simulatedSigner } from './signer.ts'
-import { type AppShape, opinion, truth } from './truth.ts'
+import { type AppShape, simulatedCheckerVerdict, correctResult } from './truth.ts'
 import type { World } from './world.ts'
 
 const OPENING = 10n ** 15n
@@ -51,9 +51,9 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
   readonly #unsynced = new Set<string>() // lost on a crash
   /** survives the process, as its disk does */
   readonly archive = new MemoryArchive()
-  #keeping: AbortController | undefined
+  #maintenance: AbortController | undefined
   /** Reveals whose content is in transit. */
-  readonly #coming = new Set<string>()
+  readonly #revealsInTransit = new Set<string>()
 
   constructor(world: World, name: string, config: CoordinatorConfig, behaviour: CoordinatorBehaviour) {
     super(world, name)
@@ -99,7 +99,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
 
   protected async load(): Promise<void> {
     this.#unsynced.clear()
-    this.#coming.clear()
+    this.#revealsInTransit.clear()
     const state = await loadCoordinator(
       this.disk,
       { signer: this.signer, bootId: this.world.dice.word().toString(16).padStart(32, '0') },
@@ -125,17 +125,17 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
   }
   protected onStarted(): void {
     this.post({ kind: 'start' })
-    this.#keepLedger()
+    this.#maintainLedger()
   }
 
   protected onEnded(): void {
     this.state = undefined
-    this.#keeping?.abort()
-    this.#keeping = undefined
+    this.#maintenance?.abort()
+    this.#maintenance = undefined
   }
 
   /** Runs ledger maintenance periodically, one round at a time, like the real node. */
-  #keepLedger(): void {
+  #maintainLedger(): void {
     const keeper = new LedgerKeeper({
       state: this.#core(),
       store: this.disk,
@@ -159,7 +159,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       }
     })
     const ending = new AbortController()
-    this.#keeping = ending
+    this.#maintenance = ending
     const round = (): void => {
       if (ending.signal.aborted) return
       this.world.touch()
@@ -210,11 +210,11 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     }
     const found = this.state === undefined ? undefined : findAttempt(this.state, peer, attempt)?.attempt
     const key = `${peer}/${attemptKey(attempt)}`
-    if (found?.state !== 'COMMITTED' || found.reveal.askedAt === undefined || this.#coming.has(key)) return
-    this.#coming.add(key)
+    if (found?.state !== 'COMMITTED' || found.reveal.askedAt === undefined || this.#revealsInTransit.has(key)) return
+    this.#revealsInTransit.add(key)
     this.post({ kind: 'reveal-coming', peer, attempt })
     this.later(this.world.dice.chance(0.9) ? this.world.dice.whole(0, 5) : this.world.dice.whole(0, 20_000), () => {
-      this.#coming.delete(key)
+      this.#revealsInTransit.delete(key)
       if (!this.world.calm && this.world.dice.chance(0.05)) {
         this.post({ kind: 'reveal-lost', peer, attempt })
         return
@@ -251,7 +251,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
             })
             return
           }
-          const { value, files } = truth(jobId, chunk, app, effect.attempt.epoch)
+          const { value, files } = correctResult(jobId, chunk, app, effect.attempt.epoch)
           for (const file of files) this.#blobs.add(file.sha256)
           this.post({ kind: 'reference-done', attempt: effect.attempt, outcome: { ok: true, value, files } })
         })
@@ -379,7 +379,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     }
     this.#later(jobId, this.world.dice.whole(10, 500), () => {
       const held = this.world.calm || !this.world.dice.chance(0.05)
-      const verdict = opinion(jobId, chunk, this.#submission(jobId).app, values)
+      const verdict = simulatedCheckerVerdict(jobId, chunk, this.#submission(jobId).app, values)
       this.world.stats.count(`checked: ${held ? verdict : 'in vain'}`)
       this.post({ kind: 'results-checked', jobId, chunk, values, unavailableAt: [], ...(held ? { verdict } : {}) })
     })

@@ -1,4 +1,4 @@
-import type { Dice } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/dice.ts'
 import type { Store, Write } from '../../../src/model/services.ts'
 
 /** Current disk behaviour. `full` and `fsync` reject every batch. */
@@ -20,12 +20,12 @@ export interface DiskHooks {
  */
 export class SimulatedDisk implements Store {
   state: DiskState = 'fast'
-  readonly #dice: Dice
+  readonly #dice: Prng
   readonly #hooks: DiskHooks
   readonly #data = new Map<string, string>()
   #inFlight = new Set<readonly Write[]>()
 
-  constructor(dice: Dice, hooks: DiskHooks) {
+  constructor(dice: Prng, hooks: DiskHooks) {
     this.#dice = dice
     this.#hooks = hooks
   }

@@ -8,18 +8,19 @@ import { must } from './violation.ts'
 /** Checks that the archived and stored journal form one complete chain that replays to the balances in memory. */
 export async function auditJournal({ name, state, disk, archive, world }: SimulatedCoordinator): Promise<void> {
   if (state === undefined) return
-  const told = await checkJournal(journalLines(disk, archive), simulatedSigner(name)).catch(
+  const replayed = await checkJournal(journalLines(disk, archive), simulatedSigner(name)).catch(
     (error: unknown) => error as Error
   )
-  must(!(told instanceof Error), 'I6 the journal is whole', () => `${name}: ${(told as Error).message}`)
-  if (told instanceof Error) return
+  must(!(replayed instanceof Error), 'I6 the journal is whole', () => `${name}: ${(replayed as Error).message}`)
+  if (replayed instanceof Error) return
   const { ledger } = state
   must(
-    told.head.hash === ledger.head.hash &&
-      balancesHash(told.accounts.values(), told.holds.values()) === balancesHash(ledger.accounts(), ledger.holds()),
+    replayed.head.hash === ledger.head.hash &&
+      balancesHash(replayed.accounts.values(), replayed.holds.values()) ===
+        balancesHash(ledger.accounts(), ledger.holds()),
     'balances are what the journal comes to',
-    () => `${name}: the journal ends with entry ${told.head.seq}, the ledger with ${ledger.head.seq}`
+    () => `${name}: the journal ends with entry ${replayed.head.seq}, the ledger with ${ledger.head.seq}`
   )
-  world.stats.count('checkpoints', told.checkpoints)
+  world.stats.count('checkpoints', replayed.checkpoints)
   world.stats.count('entries archived', ledger.pruned.seq)
 }

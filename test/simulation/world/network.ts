@@ -5,7 +5,7 @@ import { Violation } from './violation.ts'
 import type { World } from './world.ts'
 
 /** Per-message fault probabilities. */
-export interface Weather {
+export interface MessageFaults {
   readonly drop: number
   readonly delay: number
   readonly duplicate: number
@@ -13,7 +13,7 @@ export interface Weather {
   readonly corrupt: number
 }
 
-export const CLEAR: Weather = { drop: 0, delay: 0, duplicate: 0, reorder: 0, corrupt: 0 }
+export const NO_MESSAGE_FAULTS: MessageFaults = { drop: 0, delay: 0, duplicate: 0, reorder: 0, corrupt: 0 }
 
 /** A node's connection and message callbacks. */
 export interface Endpoint {
@@ -46,7 +46,7 @@ interface Link {
  * redialling. Injected faults go beyond what TCP allows.
  */
 export class SimulatedNetwork {
-  weather = CLEAR
+  weather = NO_MESSAGE_FAULTS
   readonly #world: World
   readonly #endpoints = new Map<string, Endpoint>()
   readonly #links = new Map<string, Link>()

@@ -7,7 +7,7 @@ import { Violation } from './violation.ts'
 import type { World } from './world.ts'
 
 /** The point in a turn at which a process crashes. */
-export type DeathPoint = 'now' | 'before-write' | 'after-write' | 'half-spoken'
+export type TurnCrashPoint = 'now' | 'before-write' | 'after-write' | 'half-spoken'
 
 interface TurnShape {
   readonly sends: readonly { readonly peer: string; readonly message: Message }[]
@@ -29,7 +29,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
   #clock = 0
   #pausedUntil = 0
   #held: E[] = []
-  #death: DeathPoint | undefined
+  #death: TurnCrashPoint | undefined
   #restart = true
 
   constructor(world: World, name: string) {
@@ -129,7 +129,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
   }
 
   /** Crashes now or at the given point of its next turn. */
-  kill(at: DeathPoint): void {
+  kill(at: TurnCrashPoint): void {
     if (!this.alive) return
     if (at === 'now') this.crash('killed')
     else this.#death = at

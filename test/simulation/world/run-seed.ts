@@ -1,5 +1,5 @@
 import { recordOf } from '../../../src/billing/worker/accounts.ts'
-import type { Dice } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/dice.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { available, escrowAccount } from '../../../src/billing/ledger/accounts.ts'
@@ -13,7 +13,7 @@ import { auditReceipts } from './receipt-audit.ts'
 import { type PlannedJob, type Scenario, scenarioOf, SMALL_BUDGET } from './scenario.ts'
 import type { Stats } from './stats.ts'
 import { Trace } from './trace.ts'
-import { calmDown, planTroubles } from './troubles.ts'
+import { stopFaults, scheduleFaults } from './troubles.ts'
 import { must, Violation } from './violation.ts'
 import { World } from './world.ts'
 
@@ -49,7 +49,7 @@ export async function runSeed(seed: number, print?: (line: string) => void): Pro
 /** Like `runSeed`, for a custom scenario. The seed determines all remaining randomness. */
 export async function runScenario(
   seed: number,
-  planned: (dice: Dice) => Scenario,
+  planned: (dice: Prng) => Scenario,
   print?: (line: string) => void
 ): Promise<SeedResult> {
   const trace = new Trace(print)
@@ -81,9 +81,9 @@ async function play(world: World, scenario: Scenario): Promise<void> {
   scenario.jobs.forEach((job, i) => {
     planJob(world, job, i)
   })
-  planTroubles(world, scenario.troubles, scenario.faultsForMs)
+  scheduleFaults(world, scenario.troubles, scenario.faultsForMs)
   await world.run(world.now + scenario.faultsForMs)
-  calmDown(world)
+  stopFaults(world)
   world.tickMs = 1000
   await awaitEnds(world)
   await world.run(world.now + QUIET_MS)
@@ -173,7 +173,7 @@ async function awaitEnds(world: World): Promise<void> {
 }
 
 function checkEnd(world: World, { troubles }: Scenario): void {
-  countOpinions(world)
+  countRefusals(world)
   const lossless = Object.values({ ...troubles, weather: 0, ...troubles.weather }).every(value => value === 0)
   for (const coordinator of world.coordinators) {
     const { state, audit, submissions } = coordinator
@@ -241,7 +241,7 @@ function checkEnd(world: World, { troubles }: Scenario): void {
 }
 
 /** Counts the honest workers that refuse Byzantine coordinators, and checks that every strike has an incident. */
-function countOpinions(world: World): void {
+function countRefusals(world: World): void {
   for (const { name, behaviour, state } of world.coordinators) {
     for (const worker of world.honestWorkers) {
       if (behaviour.honest) {
@@ -273,7 +273,7 @@ function describe(state: CoordinatorState, job: Job): string {
   return [
     `${record.state}: ${record.verified} verified, ${record.decided} decided, ` +
       `${record.failed} failed of ${record.chunkCount}, replicas ${record.spec.config.replicas}`,
-    `wanting ${[...job.wanting].join()}, active ${[...job.active].join()}, fresh from ${job.freshFrom}, ` +
+    `wanting ${[...job.needsAttempt].join()}, active ${[...job.active].join()}, fresh from ${job.freshFrom}, ` +
       `runs here ${state.config.platforms.join()} ${[...state.referenceRuns].join()}`,
     `escrow ${available(state.ledger.account(escrowAccount(record.id)))}, ` +
       `awards ${[...job.awards.values()].map(award => `${award.worker} at ${award.price}`).join(', ')}`,

@@ -1,4 +1,4 @@
-import { farm } from '../farm.ts'
+import { runInProcessPool } from '../farm.ts'
 import type { SeedResult } from './run-seed.ts'
 
 const PROGRAM = new URL('seed-process.ts', import.meta.url)
@@ -15,7 +15,7 @@ export async function runSeeds(
   { first, count, processes }: SeedRange,
   onResult: (result: SeedResult) => boolean
 ): Promise<void> {
-  await farm(
+  await runInProcessPool(
     PROGRAM,
     Array.from({ length: count }, (_, i) => first + i),
     onResult,

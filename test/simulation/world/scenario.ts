@@ -1,4 +1,4 @@
-import type { Dice } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/dice.ts'
 import {
   ATTACKERS,
   BYZANTINE_COORDINATORS,
@@ -7,7 +7,7 @@ import {
   HONEST_COORDINATOR,
   type WorkerBehaviour
 } from './behaviours.ts'
-import { CLEAR, type Weather } from './network.ts'
+import { NO_MESSAGE_FAULTS, type MessageFaults } from './network.ts'
 import type { AppShape } from './truth.ts'
 import type { WorkerShape } from './worker.ts'
 
@@ -43,8 +43,8 @@ export interface PlannedCoordinator {
 }
 
 /** How often each kind of fault is injected during the fault phase. */
-export interface Troubles {
-  readonly weather: Weather
+export interface FaultPlan {
+  readonly weather: MessageFaults
   readonly partitions: number
   readonly crashes: number
   readonly slowDisks: number
@@ -61,11 +61,11 @@ export interface Scenario {
   readonly coordinators: readonly PlannedCoordinator[]
   readonly workers: readonly (WorkerShape & { readonly name: string })[]
   readonly jobs: readonly PlannedJob[]
-  readonly troubles: Troubles
+  readonly troubles: FaultPlan
 }
 
-export const NO_TROUBLES: Troubles = {
-  weather: CLEAR,
+export const NO_FAULTS: FaultPlan = {
+  weather: NO_MESSAGE_FAULTS,
   partitions: 0,
   crashes: 0,
   slowDisks: 0,
@@ -78,7 +78,7 @@ export const NO_TROUBLES: Troubles = {
 /**
  * Generates a network and its faults. Each seed enables a different subset of faults and attackers (swarm testing).
  */
-export function scenarioOf(dice: Dice): Scenario {
+export function scenarioOf(dice: Prng): Scenario {
   const maybe = (probability: number, make: () => number): number => (dice.chance(probability) ? make() : 0)
   const faultsForMs = dice.whole(15_000, 60_000)
   const honest = dice.whole(2, 5)
@@ -108,12 +108,12 @@ export function scenarioOf(dice: Dice): Scenario {
     workers,
     jobs: coordinators.flatMap(({ name, runsReference }) =>
       Array.from({ length: dice.whole(1, 2) }, () =>
-        withBatches(withJudge(jobOf(dice, name, faultsForMs, honest), runsReference))
+        withBatches(withResultChecker(jobOf(dice, name, faultsForMs, honest), runsReference))
       )
     ),
     troubles: {
       weather: dice.chance(0.5)
-        ? CLEAR
+        ? NO_MESSAGE_FAULTS
         : {
             drop: maybe(0.4, () => dice.fraction() * 0.1),
             delay: maybe(0.4, () => dice.fraction() * 0.1),
@@ -132,7 +132,7 @@ export function scenarioOf(dice: Dice): Scenario {
   }
 }
 
-function shapeOf(dice: Dice, behaviour: WorkerBehaviour): WorkerShape {
+function shapeOf(dice: Prng, behaviour: WorkerBehaviour): WorkerShape {
   return {
     behaviour,
     slots: dice.pick([1, 1, 2, 4]),
@@ -141,7 +141,7 @@ function shapeOf(dice: Dice, behaviour: WorkerBehaviour): WorkerShape {
   }
 }
 
-function jobOf(dice: Dice, coordinator: string, faultsForMs: number, honest: number): PlannedJob {
+function jobOf(dice: Prng, coordinator: string, faultsForMs: number, honest: number): PlannedJob {
   const chunks = dice.pick([1, 2, dice.whole(3, 12), dice.whole(3, 12), dice.whole(10, 30)])
   const taskMs = dice.pick([5, 100, 500, 2000])
   const at = dice.chance(0.5) ? 0 : dice.whole(0, Math.floor(faultsForMs / 2))
@@ -171,7 +171,7 @@ function jobOf(dice: Dice, coordinator: string, faultsForMs: number, honest: num
  * Gives some apps a result checker, if the coordinator can run it. Derived from existing draws, so the rest of the
  * seed's scenario is unaffected.
  */
-function withJudge(job: PlannedJob, runsReference: boolean): PlannedJob {
+function withResultChecker(job: PlannedJob, runsReference: boolean): PlannedJob {
   const judged = runsReference
     ? ([undefined, 'fuzzy', undefined, 'self-checked'] as const)[(job.at + job.chunks + job.app.taskMs) % 4]
     : undefined

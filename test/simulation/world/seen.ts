@@ -1,7 +1,7 @@
 import type { Message, Reveal } from '../../../src/protocol/control.ts'
 
 /** The commitments and reveals visible to an eavesdropper, which copiers replay. */
-export class Seen {
+export class Eavesdropper {
   readonly #commitments = new Map<string, Uint8Array<ArrayBuffer>>()
   readonly #reveals = new Map<string, Reveal>()
 

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 
-const KEPT = 50
+const MAX_RECENT_LINES = 50
 
 /** Event trace: a hash of all lines, and the text of the latest ones. */
 export class Trace {
@@ -16,13 +16,13 @@ export class Trace {
 
   add(line: string): void {
     this.#hash.update(line).update('\n')
-    this.#recent[this.#lines++ % KEPT] = line
+    this.#recent[this.#lines++ % MAX_RECENT_LINES] = line
     this.#print?.(line)
   }
 
   /** the last 50 lines, oldest first */
   recent(): readonly string[] {
-    const from = this.#lines % KEPT
+    const from = this.#lines % MAX_RECENT_LINES
     return [...this.#recent.slice(from), ...this.#recent.slice(0, from)]
   }
 

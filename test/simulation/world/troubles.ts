@@ -1,41 +1,41 @@
-import { CLEAR } from './network.ts'
-import type { DeathPoint } from './process.ts'
-import type { Troubles } from './scenario.ts'
+import { NO_MESSAGE_FAULTS } from './network.ts'
+import type { TurnCrashPoint } from './process.ts'
+import type { FaultPlan } from './scenario.ts'
 import type { World } from './world.ts'
 
 type Node = World['workers'][number] | World['coordinators'][number]
 
-const DEATHS: readonly DeathPoint[] = ['now', 'before-write', 'after-write', 'half-spoken']
+const DEATHS: readonly TurnCrashPoint[] = ['now', 'before-write', 'after-write', 'half-spoken']
 
 /** Schedules all faults of the fault phase. */
-export function planTroubles(world: World, troubles: Troubles, forMs: number): void {
+export function scheduleFaults(world: World, troubles: FaultPlan, forMs: number): void {
   const { dice, network } = world
   network.weather = troubles.weather
-  const often = (times: number, what: () => void): void => {
+  const repeatAtRandom = (times: number, what: () => void): void => {
     for (let i = 0; i < times; i++) world.after(dice.whole(0, forMs), what)
   }
   const anyNode = (): Node => (dice.chance(0.5) ? dice.pick(world.coordinators) : dice.pick(world.workers))
-  often(troubles.crashes, () => {
+  repeatAtRandom(troubles.crashes, () => {
     anyNode().kill(dice.pick(DEATHS))
   })
-  often(troubles.pauses, () => {
+  repeatAtRandom(troubles.pauses, () => {
     anyNode().pause(dice.pick([2000, 15_000, 45_000]))
   })
-  often(troubles.clockJumps, () => {
+  repeatAtRandom(troubles.clockJumps, () => {
     const node = anyNode()
     node.clockOffset += dice.pick([-3_600_000, -5000, 5000, 60_000, 1_200_000, 3_600_000])
     note(world, `the clock of ${node.name} is ${node.clockOffset} ms off`)
   })
-  often(troubles.slowDisks, () => {
+  repeatAtRandom(troubles.slowDisks, () => {
     disk(world, anyNode(), 'slow', dice.whole(1000, 20_000))
   })
-  often(troubles.brokenDisks, () => {
+  repeatAtRandom(troubles.brokenDisks, () => {
     disk(world, anyNode(), dice.pick(['full', 'fsync']), dice.whole(100, 10_000))
   })
-  often(troubles.partitions, () => {
+  repeatAtRandom(troubles.partitions, () => {
     partition(world, dice.whole(500, 30_000))
   })
-  often(troubles.drains, () => {
+  repeatAtRandom(troubles.drains, () => {
     const worker = dice.pick(world.workers)
     if (!worker.alive) return
     note(world, `${worker.name} drains`)
@@ -48,9 +48,9 @@ export function planTroubles(world: World, troubles: Troubles, forMs: number): v
 }
 
 /** Ends fault injection for nodes, network and disks. Attackers stay active. */
-export function calmDown(world: World): void {
+export function stopFaults(world: World): void {
   world.calm = true
-  world.network.weather = CLEAR
+  world.network.weather = NO_MESSAGE_FAULTS
   world.network.unblockAll()
   for (const node of [...world.coordinators, ...world.workers]) {
     node.disk.state = 'fast'

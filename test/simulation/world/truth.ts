@@ -25,20 +25,22 @@ export interface ResultContent {
   readonly files: readonly FileRef[]
 }
 
-const made = new Map<string, ResultContent>()
+const cache = new Map<string, ResultContent>()
 
 /** A chunk's correct result, or one variant of it. */
-export function truth(jobId: string, chunk: number, app: AppShape, variant = 0): ResultContent {
+export function correctResult(jobId: string, chunk: number, app: AppShape, variant = 0): ResultContent {
   const which = app.judged === undefined ? 0 : variant % VARIANTS
   return content(`truth ${jobId} ${chunk % app.distinct}${which === 0 ? '' : ` variant ${which}`}`, app)
 }
 
 export function isRight(jobId: string, chunk: number, app: AppShape, value: string | undefined): boolean {
-  return Array.from({ length: VARIANTS }, (_, variant) => truth(jobId, chunk, app, variant).value).includes(value ?? '')
+  return Array.from({ length: VARIANTS }, (_, variant) => correctResult(jobId, chunk, app, variant).value).includes(
+    value ?? ''
+  )
 }
 
 /** The result checker's verdict on one or two results. It cannot read some wrong ones. */
-export function opinion(
+export function simulatedCheckerVerdict(
   jobId: string,
   chunk: number,
   app: AppShape,
@@ -50,13 +52,13 @@ export function opinion(
 }
 
 /** A wrong result, identical for all callers that pass the same `about`. */
-export function lie(about: string, jobId: string, chunk: number, app: AppShape): ResultContent {
+export function forgedResult(about: string, jobId: string, chunk: number, app: AppShape): ResultContent {
   return content(`lie ${about} ${jobId} ${chunk}`, { ...app, files: Math.max(1, app.files) })
 }
 
 function content(what: string, { files: count, fileBytes: size }: AppShape): ResultContent {
   const key = `${what} ${count} ${size}`
-  const known = made.get(key)
+  const known = cache.get(key)
   if (known !== undefined) return known
   const files = Array.from({ length: count }, (_, i) => ({
     path: `out-${i}.bin`,
@@ -64,7 +66,7 @@ function content(what: string, { files: count, fileBytes: size }: AppShape): Res
     sha256: createHash('sha256').update(`${what} ${i}`).digest('hex')
   }))
   const result = { files, value: resultHash({ exitCode: 0, files }) }
-  if (made.size > 5000) made.clear()
-  made.set(key, result)
+  if (cache.size > 5000) cache.clear()
+  cache.set(key, result)
   return result
 }

@@ -18,7 +18,7 @@ import { RAN } from '../jobs.ts'
 import type { WorkerBehaviour } from './behaviours.ts'
 import { SimulatedProcess } from './process.ts'
 import { simulatedSigner } from './signer.ts'
-import { truth } from './truth.ts'
+import { correctResult } from './truth.ts'
 import { auditWorker } from './worker-audit.ts'
 import type { World } from './world.ts'
 
@@ -201,7 +201,7 @@ export class SimulatedWorker extends SimulatedProcess<WorkerEvent, WorkerTurn> {
     this.later(took, () => {
       const honest = app.broken.has(id.chunk)
         ? undefined
-        : truth(id.jobId, id.chunk, app, id.epoch + this.name.charCodeAt(1))
+        : correctResult(id.jobId, id.chunk, app, id.epoch + this.name.charCodeAt(1))
       const result =
         this.shape.behaviour.result === undefined ? honest : this.shape.behaviour.result(this, task.task, app, honest)
       if (result === 'never') return

@@ -1,4 +1,4 @@
-import { Dice } from '../../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../../src/cluster/chaos/dice.ts'
 import type { AttemptId } from '../../../src/model/task.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { HONEST, type WorkerBehaviour } from './behaviours.ts'
@@ -6,14 +6,14 @@ import { SimulatedCoordinator } from './coordinator.ts'
 import { SimulatedNetwork } from './network.ts'
 import type { PlannedCoordinator } from './scenario.ts'
 import { Schedule } from './schedule.ts'
-import { Seen } from './seen.ts'
+import { Eavesdropper } from './seen.ts'
 import { Stats } from './stats.ts'
 import type { Trace } from './trace.ts'
 import { Violation } from './violation.ts'
 import { SimulatedWorker, type WorkerShape } from './worker.ts'
 
 const START = 1_800_000_000_000
-const MOST_REENTRIES = 3
+const MAX_REENTRIES = 3
 
 /** Discrete-event simulation of nodes, network and clock. Each event's immediate effects finish before the next. */
 export class World {
@@ -22,10 +22,10 @@ export class World {
   /** True once fault injection has ended. */
   calm = false
   events = 0
-  readonly dice: Dice
+  readonly dice: Prng
   readonly trace: Trace
   readonly stats = new Stats()
-  readonly seen = new Seen()
+  readonly seen = new Eavesdropper()
   readonly network: SimulatedNetwork
   /** The coalition's decision whether to cheat, by `jobId/chunk`. */
   readonly plots = new Map<string, boolean>()
@@ -39,7 +39,7 @@ export class World {
   #reentries = 0
 
   constructor(seed: number, trace: Trace) {
-    this.dice = new Dice(seed)
+    this.dice = new Prng(seed)
     this.trace = trace
     this.network = new SimulatedNetwork(this)
   }
@@ -99,7 +99,7 @@ export class World {
 
   /** Replaces a detected attacker with a new identity. */
   reenter(worker: SimulatedWorker): void {
-    if (this.#reentries >= MOST_REENTRIES || !worker.alive) return
+    if (this.#reentries >= MAX_REENTRIES || !worker.alive) return
     const name = `${worker.name.replace(/'+$/, '')}${"'".repeat(++this.#reentries)}`
     this.after(1, () => {
       if (!worker.alive) return

@@ -20,7 +20,7 @@ function step(half?: () => void): void {
 }
 
 /** Makes each call of a method a crash point. */
-function mortal(owner: object, name: string, half?: (self: unknown, args: readonly unknown[]) => void): void {
+function addCrashPoint(owner: object, name: string, half?: (self: unknown, args: readonly unknown[]) => void): void {
   const methods = owner as Record<string, (...args: unknown[]) => unknown>
   const original = methods[name]
   if (original === undefined) throw new Error(`there is no ${name}`)
@@ -39,15 +39,15 @@ function mortal(owner: object, name: string, half?: (self: unknown, args: readon
 const probe = await fsp.open(process.execPath, 'r')
 const handles = Object.getPrototypeOf(probe) as object
 await probe.close()
-mortal(handles, 'appendFile', (self, [text]) => {
+addCrashPoint(handles, 'appendFile', (self, [text]) => {
   fs.writeSync((self as { fd: number }).fd, String(text).slice(0, String(text).length / 2))
 })
-mortal(handles, 'write', (self, [bytes]) => {
+addCrashPoint(handles, 'write', (self, [bytes]) => {
   fs.writeSync((self as { fd: number }).fd, (bytes as Uint8Array).subarray(0, (bytes as Uint8Array).length / 2))
 })
-for (const name of ['datasync', 'sync']) mortal(handles, name)
-for (const name of ['rename', 'rm', 'mkdir', 'truncate', 'open']) mortal(fsp, name)
-for (const name of ['open', 'close', 'batch']) mortal(Level.prototype, name)
+for (const name of ['datasync', 'sync']) addCrashPoint(handles, name)
+for (const name of ['rename', 'rm', 'mkdir', 'truncate', 'open']) addCrashPoint(fsp, name)
+for (const name of ['open', 'close', 'batch']) addCrashPoint(Level.prototype, name)
 syncBuiltinESMExports()
 
 const { openDurableStore } = await import('../../../src/storage/durable-store.ts')

@@ -2,10 +2,10 @@ import { getEventListeners, once } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { cancelledFailure, withoutRun } from '../../../src/runtime/failures.ts'
 import { reason } from '../../../src/model/reasons.ts'
-import { Admission, type Admitted } from '../../../src/worker/owner/admission.ts'
+import { Admission, type AdmissionLimits } from '../../../src/worker/owner/admission.ts'
 import { TwoStores } from '../support.ts'
 
-const ALL: Admitted = { tasks: 4, memoryMiB: 4096, suspended: false, release: false }
+const ALL: AdmissionLimits = { tasks: 4, memoryMiB: 4096, suspended: false, release: false }
 
 const wasm = (memoryMiB: number) => ({ platform: 'wasm', memoryMiB })
 
@@ -143,16 +143,16 @@ describe('Admission', () => {
   it('notifies once per change until unsubscribed', () => {
     const admission = new Admission(1, ALL)
     const pass = admission.enter(wasm(1))
-    const told: boolean[] = []
+    const notified: boolean[] = []
     const leave = pass.gate.onChange(() => {
-      told.push(pass.gate.isOpen)
+      notified.push(pass.gate.isOpen)
     })
     admission.set({ ...ALL, suspended: true })
     admission.set({ ...ALL, suspended: true })
     admission.set(ALL)
     leave()
     admission.set({ ...ALL, suspended: true })
-    expect(told).toEqual([false, true])
+    expect(notified).toEqual([false, true])
   })
 
   it('releases a suspended task after a timeout, or immediately on request', async () => {
@@ -196,13 +196,13 @@ describe('Admission', () => {
     it('duty-cycles tasks and notifies them of each change', () => {
       const admission = new Admission(1, { ...ALL, tasks: 1, runShare: 0.2 }, 60_000)
       const { gate, givesUp } = admission.enter(wasm(1))
-      let [told, openMs] = [gate.isOpen, 0]
+      let [notified, openMs] = [gate.isOpen, 0]
       const leave = gate.onChange(() => {
-        told = gate.isOpen
+        notified = gate.isOpen
       })
       for (let ms = 0; ms < 100_000; ms += 10) {
         vi.advanceTimersByTime(10)
-        if (told) openMs += 10
+        if (notified) openMs += 10
       }
       expect(openMs).toBeGreaterThan(18_000)
       expect(openMs).toBeLessThan(22_000)
@@ -254,12 +254,12 @@ describe('Admission', () => {
 
     it('notifies a runner when throttling starts and ends', () => {
       const { gate, onCpu } = new Admission(1, { ...ALL, cores: 1 }).enter(wasm(1))
-      const told: boolean[] = []
-      gate.onChange(() => void told.push(gate.isOpen))
+      const notified: boolean[] = []
+      gate.onChange(() => void notified.push(gate.isOpen))
       onCpu(5000)
       onCpu(5000)
       vi.runAllTimers()
-      expect(told).toEqual([false, true])
+      expect(notified).toEqual([false, true])
     })
 
     it('attributes a release to the owner when the limit drops', () => {

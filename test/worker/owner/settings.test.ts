@@ -1,12 +1,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PROFILE_RULES, PROFILES, WEEKDAYS } from '../../../src/model/owner-rules.ts'
-import { type Allowance, allowanceOf, type Conditions, NOTHING_SEEN } from '../../../src/worker/owner/allowance.ts'
+import { type Allowance, allowanceOf, type Conditions, IDLE_CONDITIONS } from '../../../src/worker/owner/allowance.ts'
 import { rulesOf, scheduleAt } from '../../../src/worker/owner/settings.ts'
 
 const CAPACITY = { cores: 8, memoryMiB: 16_384, tasks: 8 }
 const NOON = Date.parse('2026-03-04T12:00:00Z')
-const seen = (some: Partial<Conditions>): Conditions => ({ ...NOTHING_SEEN, ...some })
+const seen = (some: Partial<Conditions>): Conditions => ({ ...IDLE_CONDITIONS, ...some })
 const allowed = (settings: object, some: Partial<Conditions> = {}, now = NOON, before?: Allowance): Allowance =>
   allowanceOf(rulesOf(settings), CAPACITY, seen(some), undefined, now, before)
 
@@ -134,7 +134,7 @@ describe('an allowance', () => {
 
   it('suspends work until a timed pause expires', () => {
     const pause = { kind: 'pause' as const, until: NOON + 1000, release: true }
-    const at = (now: number): Allowance => allowanceOf(rulesOf({}), CAPACITY, NOTHING_SEEN, pause, now)
+    const at = (now: number): Allowance => allowanceOf(rulesOf({}), CAPACITY, IDLE_CONDITIONS, pause, now)
     expect(at(NOON)).toMatchObject({
       suspended: true,
       release: true,

@@ -23,12 +23,18 @@ import {
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { listedOutputs } from './output-list.ts'
-import { forgetOldUploads, forgetShown, isAwaitedUpload, LOOSE_MS, noteUploadsUsed } from './user-content.ts'
+import {
+  expireOldUploads,
+  revokeContentAccess,
+  isAwaitedUpload,
+  LOOSE_TTL_MS,
+  markUploadsUsed
+} from './user-content.ts'
 
 const DELETE_BATCH = 256
 
 /** Refresh interval of the live set, since a new job may reference existing blobs. */
-const KNOWN_MS = 10_000
+const LIVE_SET_TTL_MS = 10_000
 
 /**
  * Deletes the input, chunks and intermediate results that only these jobs used. Keeps outputs, everything of a failed
@@ -39,16 +45,16 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
   await withContentInUse(io, async used => {
-    let knownAt = io.clock.now()
+    let markedAt = io.clock.now()
     for (const { record } of done) {
       const { id, user, spec, createdAt } = record
-      if (io.clock.now() - knownAt > KNOWN_MS) {
+      if (io.clock.now() - markedAt > LIVE_SET_TTL_MS) {
         await addContentInUse(io, used)
-        knownAt = io.clock.now()
+        markedAt = io.clock.now()
       }
-      await noteUploadsUsed(io, user, spec.source, createdAt)
-      await forgetShown(io, id, signal, 'piece')
-      await deleteContent(io, piecesOf(io, id, spec.source), used, signal, createdAt)
+      await markUploadsUsed(io, user, spec.source, createdAt)
+      await revokeContentAccess(io, id, signal, 'piece')
+      await deleteContent(io, intermediatesOf(io, id, spec.source), used, signal, createdAt)
       for (const records of [RESULTS, LONG_LISTS]) await deleteRecords(io, records, id, signal)
       await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
       io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
@@ -57,7 +63,7 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
 }
 
 /** Runs garbage collection, including cleanup left over from an earlier start. */
-export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
+export async function collectContentGarbage(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   await eraseRemovedJobs(io, signal)
   const uncleaned: Job[] = []
   for await (const [id] of UNCLEANED.entries(io.store)) {
@@ -65,19 +71,19 @@ export async function tidyContent(io: CoordinatorIo, signal: AbortSignal): Promi
     if (job !== undefined) uncleaned.push(job)
   }
   await removeJobContent(io, uncleaned, signal)
-  await deleteLeftovers(io, signal)
-  await forgetLooseBlocks(io)
+  await deleteOrphans(io, signal)
+  await deleteLooseBlocks(io)
   await deleteLooseContent(io)
-  await forgetOldUploads(io, signal)
+  await expireOldUploads(io, signal)
 }
 
-const MOST_LEFTOVERS = 100_000
+const ORPHAN_BATCH = 100_000
 
 /**
  * Deletes every blob without a reference or lock: rejected results, old receipts, and the output of interrupted steps.
  * Otherwise untrusted peers and members could fill the disk.
  */
-async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
+async function deleteOrphans(io: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const { store, state, blobs, locks, clock } = io
   // an idle node should not scan millions of files
   if (state.openJobs.size === 0 && locks.isQuiet()) return
@@ -92,11 +98,11 @@ async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<
     for await (const sha256 of blobs.hashes()) {
       signal.throwIfAborted()
       if (used.has(sha256) || locks.isLocked(sha256) || (await LOOSE.get(store, sha256)) !== undefined) continue
-      if (found.push({ sha256 }) >= MOST_LEFTOVERS) await flush()
+      if (found.push({ sha256 }) >= ORPHAN_BATCH) await flush()
     }
   })
   await flush()
-  locks.noteLeftoversGone(startedAt)
+  locks.recordSweep(startedAt)
 }
 
 /**
@@ -104,7 +110,7 @@ async function deleteLeftovers(io: CoordinatorIo, signal: AbortSignal): Promise<
  * garbage collection, which also removes partial pulls. Lookups and writes retain blobs for a while, because an image
  * has no record during its pull.
  */
-export function contentOfImages(
+export function imageBlobStore(
   blobs: DurableBlobStore,
   { store, clock, locks }: Pick<CoordinatorIo, 'store' | 'clock' | 'locks'>
 ): DurableBlobStore {
@@ -130,25 +136,32 @@ export function contentOfImages(
 }
 
 /** Loose blobs examined per pass. */
-const MOST_LOOSE = 10_000
+const MAX_LOOSE_PER_PASS = 10_000
 
 /** Deletes blocks that no tag or job references, a day after their upload. */
-async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNamed }: CoordinatorIo): Promise<void> {
-  const toCome = await blocksNamed()
-  if (toCome === undefined) return
-  const named = new Set(toCome)
-  for await (const { hash } of TAGS.values(store)) named.add(hash)
+async function deleteLooseBlocks({
+  store,
+  state,
+  clock,
+  locks,
+  blocks,
+  referencedBlocks
+}: CoordinatorIo): Promise<void> {
+  const pending = await referencedBlocks()
+  if (pending === undefined) return
+  const referenced = new Set(pending)
+  for await (const { hash } of TAGS.values(store)) referenced.add(hash)
   for (const { record } of state.jobs.values()) {
-    for (const { hash } of blocksOf(record.spec)) named.add(hash)
-    for (const { app } of record.spec.earlier ?? []) named.add(app.hash)
+    for (const { hash } of blocksOf(record.spec)) referenced.add(hash)
+    for (const { app } of record.spec.earlier ?? []) referenced.add(app.hash)
   }
   for await (const [hash, { files }] of BLOCKS.entries(store)) {
     // a job that is being submitted locks the files of its blocks
-    if (named.has(hash) || files.some(({ sha256 }) => locks.isLocked(sha256))) continue
+    if (referenced.has(hash) || files.some(({ sha256 }) => locks.isLocked(sha256))) continue
     const seenAt = await Promise.all(files.map(async ({ sha256 }) => (await LOOSE.get(store, sha256)) ?? 0))
-    if (Math.abs(clock.now() - Math.max(...seenAt)) <= LOOSE_MS) continue
+    if (Math.abs(clock.now() - Math.max(...seenAt)) <= LOOSE_TTL_MS) continue
     const loose = files.map(({ sha256 }) => LOOSE.put(sha256, 0))
-    await blocks.forget(hash, loose)
+    await blocks.deleteUntagged(hash, loose)
   }
 }
 
@@ -156,9 +169,9 @@ async function forgetLooseBlocks({ store, state, clock, locks, blocks, blocksNam
 async function deleteLooseContent(io: CoordinatorIo): Promise<void> {
   const due: string[] = []
   for await (const [sha256, seenAt] of LOOSE.entries(io.store)) {
-    const isOld = Math.abs(io.clock.now() - seenAt) > LOOSE_MS
+    const isOld = Math.abs(io.clock.now() - seenAt) > LOOSE_TTL_MS
     if (isOld && !io.locks.isLocked(sha256) && !(await isAwaitedUpload(io, sha256))) due.push(sha256)
-    if (due.length >= MOST_LOOSE) break
+    if (due.length >= MAX_LOOSE_PER_PASS) break
   }
   if (due.length === 0) return
   await withContentInUse(io, async used => {
@@ -184,8 +197,8 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
     for (const id of removed) {
       signal.throwIfAborted()
       const source = (await JOB_SPECS.get(store, id))?.source ?? []
-      await forgetShown(io, id, signal)
-      await deleteContent(io, piecesOf(io, id, source), used, signal)
+      await revokeContentAccess(io, id, signal)
+      await deleteContent(io, intermediatesOf(io, id, source), used, signal)
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
       for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS])
@@ -262,7 +275,11 @@ export function jobsWithInput({ openJobs }: CoordinatorState, sha256: string): r
 }
 
 /** All of a job's blobs except its output. */
-async function* piecesOf({ store }: CoordinatorIo, id: string, source: readonly BlobRef[]): AsyncGenerator<BlobRef> {
+async function* intermediatesOf(
+  { store }: CoordinatorIo,
+  id: string,
+  source: readonly BlobRef[]
+): AsyncGenerator<BlobRef> {
   yield* source
   const task = await TASK_SPECS.get(store, id)
   if (task !== undefined) yield task
@@ -287,11 +304,11 @@ async function* inputsOfLostChunks({ store }: CoordinatorIo, record: JobRecord):
 
 /** Blobs that a job still needs. May yield duplicates. */
 async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
-  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : piecesOf(io, record.id, record.spec.source)
+  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : intermediatesOf(io, record.id, record.spec.source)
 }
 
 /** A job's disk usage. */
-export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<number> {
+export async function jobDiskUsage(io: CoordinatorIo, record: JobRecord): Promise<number> {
   const sizes = new Map<string, number>()
   for await (const { sha256, size } of neededBy(io, record)) sizes.set(sha256, size)
   for await (const { sha256, size } of listedOutputs(io.store, record.id)) sizes.set(sha256, size)
@@ -301,7 +318,7 @@ export async function bytesOf(io: CoordinatorIo, record: JobRecord): Promise<num
 /** Runs a deletion pass with the live set, which grows as blobs come into use during the pass. */
 async function withContentInUse(io: CoordinatorIo, pass: (used: HashSet) => Promise<void>): Promise<void> {
   const used = new HashSet()
-  await io.locks.noting(used, async () => {
+  await io.locks.withWriteBarrier(used, async () => {
     // locks are released when the referencing event is posted, before it is processed
     await io.caughtUp()
     await addContentInUse(io, used)

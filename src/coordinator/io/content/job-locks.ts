@@ -1,6 +1,6 @@
 import type { BlobRef, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
 import { ContentLocks } from '../../../storage/content-locks.ts'
-import { GivenContent } from '../../../storage/given-content.ts'
+import { ContentProvenance } from '../../../storage/given-content.ts'
 import type { HashSet } from '../../../util/hash-set.ts'
 import { UnacceptedFiles } from './unaccepted-files.ts'
 
@@ -12,7 +12,7 @@ export const LOCK_MS = 600_000
 /** Timed locks kept per job, and for uploads. */
 const MAX_LOCKS = 100_000
 /** New locks between evictions. Batched because finding a Map's oldest entry scans recently deleted ones. */
-const LOCKS_PER_LOOK = 1000
+const LOCKS_PER_EVICTION = 1000
 /** Interval of the sweep over all jobs; an idle job would otherwise retain megabytes of expired locks. */
 const SWEEP_MS = LOCK_MS / 2
 const UPLOADS = ''
@@ -22,15 +22,15 @@ export class JobContentLocks {
   /** charged to their senders until deleted here */
   readonly unaccepted = new UnacceptedFiles()
   /** result files that a worker actually transferred, by job */
-  readonly given = new GivenContent()
+  readonly given = new ContentProvenance()
   readonly #clock: Clock
   /** lock expiry, by job and hash */
-  readonly #until = new Map<string, Map<string, number>>()
+  readonly #expiries = new Map<string, Map<string, number>>()
   readonly #steps = new Map<string, Set<StepContent>>()
   /** locks of running steps */
   readonly #locks = new ContentLocks()
-  /** see `noting` */
-  readonly #notes = new Set<HashSet>()
+  /** see `withWriteBarrier` */
+  readonly #liveSets = new Set<HashSet>()
   #sweptAt = 0
   /** when a blob was last added or a lock released */
   #changedAt = -Infinity
@@ -45,7 +45,7 @@ export class JobContentLocks {
    * after that.
    */
   async lock(sha256: string, jobId = UPLOADS): Promise<void> {
-    this.#lockForAWhile(sha256, jobId)
+    this.#takeTimedLock(sha256, jobId)
     await this.#locks.deletionEnded(sha256)
   }
 
@@ -56,7 +56,7 @@ export class JobContentLocks {
     const step: StepContent = new StepContent(blobs, this.#locks, handedOn => {
       const hashes = handedOn ?? this.#locks.lockedBy(step)
       // no grace period if the job has ended
-      if (steps.has(step)) for (const sha256 of hashes) this.#lockForAWhile(sha256, jobId)
+      if (steps.has(step)) for (const sha256 of hashes) this.#takeTimedLock(sha256, jobId)
       this.#locks.unlock(step, hashes)
       this.#noteChange()
       if (handedOn === undefined) steps.delete(step)
@@ -69,14 +69,14 @@ export class JobContentLocks {
   releaseJob(jobId: string): void {
     this.#noteChange()
     const steps = this.#steps.get(jobId) ?? new Set()
-    for (const used of this.#notes) {
+    for (const used of this.#liveSets) {
       for (const step of steps) for (const sha256 of this.#locks.lockedBy(step)) used.add(sha256)
-      for (const sha256 of this.#until.get(jobId)?.keys() ?? []) used.add(sha256)
+      for (const sha256 of this.#expiries.get(jobId)?.keys() ?? []) used.add(sha256)
     }
     for (const step of steps) this.#locks.unlock(step)
     steps.clear()
     this.#steps.delete(jobId)
-    this.#until.delete(jobId)
+    this.#expiries.delete(jobId)
   }
 
   /**
@@ -84,12 +84,12 @@ export class JobContentLocks {
    * after the mark phase. Otherwise an untrusted worker could get another job's output deleted by listing it in a long
    * result and ending that job.
    */
-  async noting(used: HashSet, pass: () => Promise<void>): Promise<void> {
-    this.#notes.add(used)
+  async withWriteBarrier(used: HashSet, pass: () => Promise<void>): Promise<void> {
+    this.#liveSets.add(used)
     try {
       await pass()
     } finally {
-      this.#notes.delete(used)
+      this.#liveSets.delete(used)
     }
   }
 
@@ -99,14 +99,14 @@ export class JobContentLocks {
   }
 
   /** @param since start of the sweep, which skipped the blobs locked then */
-  noteLeftoversGone(since: number): void {
+  recordSweep(since: number): void {
     this.#isQuiet = since - this.#changedAt > LOCK_MS
   }
 
   isLocked(sha256: string): boolean {
     if (this.#locks.isLocked(sha256)) return true
     const now = this.#clock.now()
-    for (const ends of this.#until.values()) if ((ends.get(sha256) ?? 0) > now) return true
+    for (const expiries of this.#expiries.values()) if ((expiries.get(sha256) ?? 0) > now) return true
     return false
   }
 
@@ -127,25 +127,25 @@ export class JobContentLocks {
     this.#isQuiet = false
   }
 
-  #lockForAWhile(sha256: string, jobId: string): void {
-    for (const used of this.#notes) used.add(sha256)
+  #takeTimedLock(sha256: string, jobId: string): void {
+    for (const used of this.#liveSets) used.add(sha256)
     const now = this.#clock.now()
     this.#noteChange()
-    const ends = this.#until.get(jobId) ?? new Map<string, number>()
-    this.#until.set(jobId, ends)
-    const isKnown = ends.delete(sha256)
-    ends.set(sha256, now + LOCK_MS)
-    if (!isKnown && ends.size % LOCKS_PER_LOOK === 0) dropOld(ends, now)
+    const expiries = this.#expiries.get(jobId) ?? new Map<string, number>()
+    this.#expiries.set(jobId, expiries)
+    const isKnown = expiries.delete(sha256)
+    expiries.set(sha256, now + LOCK_MS)
+    if (!isKnown && expiries.size % LOCKS_PER_EVICTION === 0) evictLocks(expiries, now)
     if (Math.abs(now - this.#sweptAt) < SWEEP_MS) return
     this.#sweptAt = now
-    for (const ofJob of this.#until.values()) dropOld(ofJob, now)
+    for (const ofJob of this.#expiries.values()) evictLocks(ofJob, now)
   }
 }
 
-function dropOld(ends: Map<string, number>, now: number): void {
-  for (const [oldest, until] of ends) {
-    if (until > now && ends.size <= MAX_LOCKS) break
-    ends.delete(oldest)
+function evictLocks(expiries: Map<string, number>, now: number): void {
+  for (const [oldest, until] of expiries) {
+    if (until > now && expiries.size <= MAX_LOCKS) break
+    expiries.delete(oldest)
   }
 }
 
@@ -188,7 +188,7 @@ export class StepContent {
   }
 
   /** Downgrades to a timed lock, once the step has posted an event that references these blobs. */
-  handOn(content: readonly BlobRef[]): void {
+  handOff(content: readonly BlobRef[]): void {
     this.#release(content.map(({ sha256 }) => sha256))
   }
 

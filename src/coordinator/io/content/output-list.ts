@@ -5,7 +5,7 @@ import { OUTPUTS } from '../../tables.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /** A full list can take hundreds of megabytes, and the database holds several copies of a record while handling it. */
-const FILES_IN_RECORD = 1000
+const FILES_PER_RECORD = 1000
 
 /**
  * Writes a job's output list. It takes effect once the job record has the file count.
@@ -17,8 +17,8 @@ export async function writeOutputs(
   files: readonly FileRef[],
   signal: AbortSignal
 ): Promise<void> {
-  for (let at = 0; at < files.length; at += FILES_IN_RECORD) {
-    const write = OUTPUTS.put(at === 0 ? id : [id, at], files.slice(at, at + FILES_IN_RECORD))
+  for (let at = 0; at < files.length; at += FILES_PER_RECORD) {
+    const write = OUTPUTS.put(at === 0 ? id : [id, at], files.slice(at, at + FILES_PER_RECORD))
     await reserve.record(Buffer.byteLength(write.value ?? ''), async () => {
       // the job may have ended and been erased
       signal.throwIfAborted()

@@ -3,7 +3,7 @@ import type { BlobRef } from '../../../model/services.ts'
 /** Minimum disk usage of a file. */
 const BLOCK_BYTES = 4096
 /** Across all hosts; each file has an entry in memory. */
-const MOST_FILES = 1_000_000
+const MAX_FILES = 1_000_000
 
 interface Amount {
   bytes: number
@@ -15,30 +15,34 @@ interface Amount {
  * worker can pin them by referencing them repeatedly, so a host may use only as much as it leaves free for others.
  */
 export class UnacceptedFiles {
-  readonly #here = new Map<string, { readonly host: string; readonly size: number }>()
+  readonly #stored = new Map<string, { readonly host: string; readonly size: number }>()
   /** stored plus in transit */
   readonly #hosts = new Map<string, Amount>()
-  readonly #coming: Amount = { bytes: 0, files: 0 }
+  readonly #inTransit: Amount = { bytes: 0, files: 0 }
 
   /**
    * Reserves quota for a fetch. Returns undefined if the host has too little.
    * @param spareBytes available disk space
    * @returns a callback to call with the received files when the fetch ends
    */
-  claim(host: string, files: readonly BlobRef[], spareBytes: number): ((came: readonly BlobRef[]) => void) | undefined {
-    const asked = amountOf(files)
-    const had = this.#hosts.get(host) ?? { bytes: 0, files: 0 }
-    const leftBytes = spareBytes - this.#coming.bytes - asked.bytes
-    const leftFiles = MOST_FILES - this.#here.size - this.#coming.files - asked.files
-    if (had.bytes + asked.bytes > leftBytes || had.files + asked.files > leftFiles) return undefined
-    this.#count(host, asked, 1)
-    add(this.#coming, asked, 1)
-    return came => {
-      this.#count(host, asked, -1)
-      add(this.#coming, asked, -1)
-      for (const file of came) {
-        if (this.#here.has(file.sha256)) continue
-        this.#here.set(file.sha256, { host, size: file.size })
+  claim(
+    host: string,
+    files: readonly BlobRef[],
+    spareBytes: number
+  ): ((received: readonly BlobRef[]) => void) | undefined {
+    const requested = amountOf(files)
+    const used = this.#hosts.get(host) ?? { bytes: 0, files: 0 }
+    const leftBytes = spareBytes - this.#inTransit.bytes - requested.bytes
+    const leftFiles = MAX_FILES - this.#stored.size - this.#inTransit.files - requested.files
+    if (used.bytes + requested.bytes > leftBytes || used.files + requested.files > leftFiles) return undefined
+    this.#count(host, requested, 1)
+    add(this.#inTransit, requested, 1)
+    return received => {
+      this.#count(host, requested, -1)
+      add(this.#inTransit, requested, -1)
+      for (const file of received) {
+        if (this.#stored.has(file.sha256)) continue
+        this.#stored.set(file.sha256, { host, size: file.size })
         this.#count(host, amountOf([file]), 1)
       }
     }
@@ -46,9 +50,9 @@ export class UnacceptedFiles {
 
   /** Releases the quota of an accepted or deleted file. */
   forget(sha256: string): void {
-    const file = this.#here.get(sha256)
+    const file = this.#stored.get(sha256)
     if (file === undefined) return
-    this.#here.delete(sha256)
+    this.#stored.delete(sha256)
     this.#count(file.host, amountOf([file]), -1)
   }
 

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import type { BlobRef, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import type { JobRecord } from '../../job-state.ts'
-import { LOOSE, SHOWN, SHOWN_LISTS, UPLOADS } from '../../tables.ts'
+import { LOOSE, CONTENT_GRANTS, CONTENT_GRANT_LISTS, UPLOADS } from '../../tables.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { LOCK_MS } from './job-locks.ts'
@@ -11,21 +11,21 @@ import { LOCK_MS } from './job-locks.ts'
 // independent of other users, or deduplication would be a side channel that reveals what others store.
 
 /** Lifetime of an unreferenced upload. The rest of a job's input may take hours to arrive. */
-export const LOOSE_MS = 24 * 3600_000
-const HASHES_AT_ONCE = 1000
+export const LOOSE_TTL_MS = 24 * 3600_000
+const HASHES_PER_WRITE = 1000
 /** Disk usage of one hash's records, including the database log and mirror. */
-const NOTE_BYTES = 1024
+const RECORD_BYTES = 1024
 
 /** A `piece` is retained until its job completes or is aborted, `kept` content until the job is removed. */
-type Stay = 'piece' | 'kept'
-type Named = Pick<BlobRef, 'sha256'>
+type Retention = 'piece' | 'kept'
+type Hashed = Pick<BlobRef, 'sha256'>
 
 /** Whether the user uploaded this blob or has a job that references it. Does not imply that it exists. */
 export async function isContentOf(io: CoordinatorIo, user: string, sha256: string): Promise<boolean> {
   if (await isUploadOf(io, user, sha256)) return true
-  for await (const [key] of SHOWN.entries(io.store, [sha256, user])) {
-    const [id = '', stay] = key.split('/')
-    if (stillHas(io, id, stay as Stay)) return true
+  for await (const [key] of CONTENT_GRANTS.entries(io.store, [sha256, user])) {
+    const [id = '', retention] = key.split('/')
+    if (isRetained(io, id, retention as Retention)) return true
   }
   for (const { record } of io.state.jobs.values()) if (record.user === user && isInRecord(record, sha256)) return true
   return false
@@ -34,40 +34,40 @@ export async function isContentOf(io: CoordinatorIo, user: string, sha256: strin
 function isInRecord({ spec, state, receipt }: JobRecord, sha256: string): boolean {
   return (
     receipt?.sha256 === sha256 ||
-    (!jobFinal(state) && isAmong(spec.source, sha256)) ||
-    blocksOf(spec).some(({ files }) => isAmong(files, sha256)) ||
-    (spec.earlier ?? []).some(({ app }) => isAmong(app.files, sha256))
+    (!jobFinal(state) && includesHash(spec.source, sha256)) ||
+    blocksOf(spec).some(({ files }) => includesHash(files, sha256)) ||
+    (spec.earlier ?? []).some(({ app }) => includesHash(app.files, sha256))
   )
 }
 
-const FEW_FILES = 16
-const HASHES = new WeakMap<readonly Named[], ReadonlySet<string>>()
+const MAX_LINEAR_SCAN = 16
+const HASHES = new WeakMap<readonly Hashed[], ReadonlySet<string>>()
 
 /** Membership test with a cached index. The list must be immutable. */
-export function isAmong(files: readonly Named[], sha256: string): boolean {
-  if (files.length <= FEW_FILES) return files.some(file => file.sha256 === sha256)
+export function includesHash(files: readonly Hashed[], sha256: string): boolean {
+  if (files.length <= MAX_LINEAR_SCAN) return files.some(file => file.sha256 === sha256)
   const hashes = HASHES.get(files) ?? new Set(files.map(file => file.sha256))
   HASHES.set(files, hashes)
   return hashes.has(sha256)
 }
 
 /** Records an upload, which is deleted unless a job or block of the user references it in time. Lock it first. */
-export async function noteUpload(io: CoordinatorIo, user: string, sha256: string): Promise<void> {
+export async function recordUpload(io: CoordinatorIo, user: string, sha256: string): Promise<void> {
   const notes = [LOOSE.put(sha256, io.clock.now()), UPLOADS.put([sha256, user, 'sent'], io.clock.now())]
-  await io.reserve.record(NOTE_BYTES, async () => await io.store.batch(notes))
+  await io.reserve.record(RECORD_BYTES, async () => await io.store.batch(notes))
 }
 
 /**
  * Marks uploads as consumed by their job.
  * @param until later uploads belong to another job
  */
-export async function noteUploadsUsed(
+export async function markUploadsUsed(
   { store }: CoordinatorIo,
   user: string,
-  files: readonly Named[],
+  files: readonly Hashed[],
   until: number
 ): Promise<void> {
-  for (const hashes of portionsOf(files)) {
+  for (const hashes of batchesOf(files)) {
     const times = await Promise.all(hashes.map(async sha256 => await UPLOADS.get(store, [sha256, user, 'sent'])))
     // an older job that ends later must not revive an upload that another job consumed
     const used = hashes.filter((_, i) => (times[i] ?? Infinity) <= until)
@@ -80,7 +80,7 @@ async function isUploadOf({ store, clock }: CoordinatorIo, user: string, sha256:
   if (sentAt === undefined) return false
   const ageMs = Math.abs(clock.now() - sentAt)
   if (ageMs < LOCK_MS) return true
-  return ageMs <= LOOSE_MS && sentAt > ((await UPLOADS.get(store, [sha256, user, 'used'])) ?? 0)
+  return ageMs <= LOOSE_TTL_MS && sentAt > ((await UPLOADS.get(store, [sha256, user, 'used'])) ?? 0)
 }
 
 /** Whether any user uploaded this blob for a future job or block. */
@@ -92,7 +92,7 @@ export async function isAwaitedUpload(io: CoordinatorIo, sha256: string): Promis
   return false
 }
 
-export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, signal: AbortSignal): Promise<void> {
+export async function expireOldUploads({ store, clock, locks }: CoordinatorIo, signal: AbortSignal): Promise<void> {
   const old: string[] = []
   const flush = async (): Promise<void> => {
     signal.throwIfAborted()
@@ -101,7 +101,7 @@ export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, s
     if (keys.length > 0) await store.batch(keys.map(key => UPLOADS.delete(key)))
   }
   for await (const [key, at] of UPLOADS.entries(store))
-    if (Math.abs(clock.now() - at) > LOOSE_MS && old.push(key) >= HASHES_AT_ONCE) await flush()
+    if (Math.abs(clock.now() - at) > LOOSE_TTL_MS && old.push(key) >= HASHES_PER_WRITE) await flush()
   await flush()
 }
 
@@ -110,49 +110,57 @@ export async function forgetOldUploads({ store, clock, locks }: CoordinatorIo, s
  * it before disclosing the hashes. Idempotent.
  * @throws NS_E_DISK, as a user could fill the disk and then request millions of grants
  */
-export async function noteShown(
+export async function grantContentAccess(
   io: CoordinatorIo,
   { id, user }: Pick<JobRecord, 'id' | 'user'>,
-  stay: Stay,
-  files: readonly Named[]
+  retention: Retention,
+  files: readonly Hashed[]
 ): Promise<void> {
   if (io.hasAllContent(user)) return
-  for (const hashes of portionsOf(files)) {
-    const list = [id, stay, createHash('sha256').update(hashes.join()).digest('hex')]
-    if ((await SHOWN_LISTS.get(io.store, list)) !== undefined) continue
-    if (!stillHas(io, id, stay)) return
-    await io.reserve.admit(hashes.length * NOTE_BYTES)
-    const entries = hashes.map(sha256 => SHOWN.put([sha256, user, id, stay], true))
-    await io.store.batch([SHOWN_LISTS.put(list, { user, hashes }), ...entries])
+  for (const hashes of batchesOf(files)) {
+    const list = [id, retention, createHash('sha256').update(hashes.join()).digest('hex')]
+    if ((await CONTENT_GRANT_LISTS.get(io.store, list)) !== undefined) continue
+    if (!isRetained(io, id, retention)) return
+    await io.reserve.admit(hashes.length * RECORD_BYTES)
+    const entries = hashes.map(sha256 => CONTENT_GRANTS.put([sha256, user, id, retention], true))
+    await io.store.batch([CONTENT_GRANT_LISTS.put(list, { user, hashes }), ...entries])
     // the job's cleanup may have run in the meantime
-    if (!stillHas(io, id, stay)) await io.store.batch(withoutList(list, { user, hashes }))
+    if (!isRetained(io, id, retention)) await io.store.batch(listDeletes(list, { user, hashes }))
   }
 }
 
-/** @param stay default: both */
-export async function forgetShown(io: CoordinatorIo, id: string, signal: AbortSignal, stay?: Stay): Promise<void> {
-  const under = stay === undefined ? [id] : [id, stay]
+/** @param retention default: both */
+export async function revokeContentAccess(
+  io: CoordinatorIo,
+  id: string,
+  signal: AbortSignal,
+  retention?: Retention
+): Promise<void> {
+  const under = retention === undefined ? [id] : [id, retention]
   let writes: Write[] = []
-  for await (const [rest, shown] of SHOWN_LISTS.entries(io.store, under)) {
+  for await (const [rest, shown] of CONTENT_GRANT_LISTS.entries(io.store, under)) {
     signal.throwIfAborted()
-    writes.push(...withoutList([...under, ...rest.split('/')], shown))
-    if (writes.length < HASHES_AT_ONCE) continue
+    writes.push(...listDeletes([...under, ...rest.split('/')], shown))
+    if (writes.length < HASHES_PER_WRITE) continue
     await io.store.batch(writes)
     writes = []
   }
   if (writes.length > 0) await io.store.batch(writes)
 }
 
-function withoutList(list: readonly string[], { user, hashes }: { user: string; hashes: readonly string[] }): Write[] {
-  return [SHOWN_LISTS.delete(list), ...hashes.map(sha256 => SHOWN.delete([sha256, user, ...list.slice(0, 2)]))]
+function listDeletes(list: readonly string[], { user, hashes }: { user: string; hashes: readonly string[] }): Write[] {
+  return [
+    CONTENT_GRANT_LISTS.delete(list),
+    ...hashes.map(sha256 => CONTENT_GRANTS.delete([sha256, user, ...list.slice(0, 2)]))
+  ]
 }
 
-function stillHas({ state }: CoordinatorIo, id: string, stay: Stay): boolean {
+function isRetained({ state }: CoordinatorIo, id: string, retention: Retention): boolean {
   const record = state.jobs.get(id)?.record
-  return record !== undefined && (stay === 'kept' || !jobFinal(record.state))
+  return record !== undefined && (retention === 'kept' || !jobFinal(record.state))
 }
 
-function* portionsOf(files: readonly Named[]): Generator<readonly string[]> {
-  for (let at = 0; at < files.length; at += HASHES_AT_ONCE)
-    yield files.slice(at, at + HASHES_AT_ONCE).map(({ sha256 }) => sha256)
+function* batchesOf(files: readonly Hashed[]): Generator<readonly string[]> {
+  for (let at = 0; at < files.length; at += HASHES_PER_WRITE)
+    yield files.slice(at, at + HASHES_PER_WRITE).map(({ sha256 }) => sha256)
 }

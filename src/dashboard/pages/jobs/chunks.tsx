@@ -2,16 +2,16 @@ import { Drawer, Group, Stack, Text, Title } from '@mantine/core'
 import type { ChunkView } from '../../../coordinator/access/chunks.ts'
 import { attemptStateText } from '../../../model/words.ts'
 import { CHUNK_STEPS } from '../../../model/states.ts'
-import { type ListedJob, useAnswer } from '../../data.ts'
+import { type ListedJob, useApiQuery } from '../../data.ts'
 import { useChunkSteps } from '../../live.ts'
 import { Command } from '../../parts/command.tsx'
 import { MACHINE_COLUMN } from '../../parts/houses.tsx'
 import { State } from '../../parts/job-state.tsx'
-import { Rows } from '../../parts/rows.tsx'
-import { Answer, Quiet, sentence } from '../../parts/states.tsx'
+import { DataTable } from '../../parts/rows.tsx'
+import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, duration, shortId, type Tone } from '../../words.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
-import { LogOf } from './log.tsx'
+import { LogViewer } from './log.tsx'
 import { taskNoun } from './profile.ts'
 import { Section } from '../../parts/shell.tsx'
 
@@ -46,36 +46,40 @@ export function ChunkDrawer({ job, chunk, onClose }: ChunkDrawerProps) {
       title={chunk === undefined ? '' : `${taskNoun(job)} ${count(chunk)}`}
     >
       {chunk !== undefined &&
-        (job.run?.isCommandJob === true ? <LogOf job={job} chunk={chunk} /> : <ChunkPage job={job} chunk={chunk} />)}
+        (job.run?.isCommandJob === true ? (
+          <LogViewer job={job} chunk={chunk} />
+        ) : (
+          <ChunkPage job={job} chunk={chunk} />
+        ))}
     </Drawer>
   )
 }
 
 function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
-  const asked = useAnswer<ChunkView>(`/v1/computing/jobs/${job.id}/chunks/${chunk}`, 2000)
+  const query = useApiQuery<ChunkView>(`/v1/computing/jobs/${job.id}/chunks/${chunk}`, 2000)
   const { steps } = useChunkSteps()
   return (
-    <Answer of={asked}>
+    <QueryView of={query}>
       {view => (
         <Stack gap="lg">
           <Group>
             <StepBadge step={CHUNK_STEPS[steps[chunk] ?? 0] ?? 'waiting'} />
-            <Quiet>
+            <MutedText>
               {view.app}, input of {bytes(view.input.size)}
-            </Quiet>
+            </MutedText>
           </Group>
           {view.error !== undefined && view.attempts.every(({ reason }) => reason === undefined) && (
             <Text size="sm">{sentence(view.error.message)}</Text>
           )}
           <Section title="Attempts">
             {view.attempts.length === 0 ? (
-              <Quiet>No machine has taken it yet.</Quiet>
+              <MutedText>No machine has taken it yet.</MutedText>
             ) : (
               <Attempts attempts={view.attempts} />
             )}
           </Section>
           <Section title="Log">
-            <LogOf job={job} chunk={chunk} />
+            <LogViewer job={job} chunk={chunk} />
           </Section>
           {view.result !== undefined && view.result.length > 0 && (
             <div>
@@ -97,13 +101,13 @@ function ChunkPage({ job, chunk }: { job: ListedJob; chunk: number }) {
           )}
         </Stack>
       )}
-    </Answer>
+    </QueryView>
   )
 }
 
 function Attempts({ attempts }: Pick<ChunkView, 'attempts'>) {
   return (
-    <Rows
+    <DataTable
       label="Attempts"
       rows={attempts}
       idOf={({ epoch }) => epoch}

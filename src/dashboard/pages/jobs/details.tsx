@@ -1,12 +1,12 @@
 import { Anchor, Stack } from '@mantine/core'
 import type { JobCosts } from '../../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
-import { saveAnswer } from '../../connection.ts'
-import { type ListedJob, useAnswer } from '../../data.ts'
+import { downloadResponse } from '../../connection.ts'
+import { type ListedJob, useApiQuery } from '../../data.ts'
 import { MACHINE_COLUMN } from '../../parts/houses.tsx'
-import { Rows } from '../../parts/rows.tsx'
+import { DataTable } from '../../parts/rows.tsx'
 import { Facts, Section } from '../../parts/shell.tsx'
-import { Answer, sentence } from '../../parts/states.tsx'
+import { QueryView, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../words.ts'
 
 /** A job's definition, verification, and time and cost breakdown. */
@@ -42,7 +42,7 @@ export function JobDetails({ job }: { job: ListedJob }) {
                     fz="inherit"
                     ta="left"
                     onClick={() =>
-                      void saveAnswer(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
+                      void downloadResponse(`/v1/computing/jobs/${job.id}/receipt`, `receipt-${shortId(job.id)}.json`)
                     }
                   >
                     Download signed receipt
@@ -75,17 +75,17 @@ const sum = (counts: Readonly<Record<string, number>>): number =>
   Object.values(counts).reduce((total, value) => total + value, 0)
 
 function Explained({ job }: { job: ListedJob }) {
-  const explained = useAnswer<Explanation & { readonly costs: JobCosts }>(
+  const explained = useApiQuery<Explanation & { readonly costs: JobCosts }>(
     `/v1/computing/jobs/${job.id}/explain`,
     hasEnded(job) ? undefined : 3000
   )
   return (
-    <Answer of={explained}>
+    <QueryView of={explained}>
       {({ awarded, refused, costs }) => (
         <>
           {costs.workers.length > 0 && (
             <Section title="Work by machine">
-              <Rows
+              <DataTable
                 label="Machines"
                 rows={costs.workers}
                 idOf={({ worker }) => worker}
@@ -101,7 +101,7 @@ function Explained({ job }: { job: ListedJob }) {
           )}
           {awarded.length > 0 && (
             <Section title="Assigned machines">
-              <Rows
+              <DataTable
                 label="Assigned machines"
                 rows={awarded}
                 idOf={({ worker }) => worker}
@@ -115,7 +115,7 @@ function Explained({ job }: { job: ListedJob }) {
           )}
           {refused.some(({ reasons }) => reasons.length > 0) && (
             <Section title="Excluded machines">
-              <Rows
+              <DataTable
                 label="Excluded machines"
                 rows={refused}
                 idOf={({ worker }) => worker}
@@ -128,6 +128,6 @@ function Explained({ job }: { job: ListedJob }) {
           )}
         </>
       )}
-    </Answer>
+    </QueryView>
   )
 }

@@ -2,14 +2,14 @@ import { Button, Group, Menu, Stack, Tabs, Text } from '@mantine/core'
 import { Ellipsis, Play, Square, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { useLocation } from 'wouter'
-import { isUnknown } from '../../connection.ts'
-import { type ListedJob, useAnswer } from '../../data.ts'
+import { isNotFoundError } from '../../connection.ts'
+import { type ListedJob, useApiQuery } from '../../data.ts'
 import { useChunkSteps, useLiveJob } from '../../live.ts'
 import { act } from '../../parts/act.ts'
 import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Mosaic } from '../../parts/mosaic.tsx'
-import { Figure, NotThere, PageHead, Panel } from '../../parts/shell.tsx'
-import { FailureNotice, Notice, sentence, Waiting } from '../../parts/states.tsx'
+import { StatTile, NotFoundPage, PageHead, Panel } from '../../parts/shell.tsx'
+import { FailureNotice, Notice, sentence, LoadingIndicator } from '../../parts/states.tsx'
 import { byc, count, duration, hasEnded, isRunning, short, shortId, since, stateOf } from '../../words.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
 import { ChunkDrawer } from './chunks.tsx'
@@ -23,10 +23,10 @@ import { JobTasks } from './task-list.tsx'
 import { Timeline } from './timeline.tsx'
 
 export function JobPage({ id }: { id: string }) {
-  const asked = useAnswer<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
-  const job = useLiveJob(asked.data?.job)
-  if (isUnknown(asked.error)) return <NotThere what="job" href="/jobs" place="All jobs" />
-  if (job === undefined) return asked.error === null ? <Waiting /> : <FailureNotice error={asked.error} />
+  const query = useApiQuery<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
+  const job = useLiveJob(query.data?.job)
+  if (isNotFoundError(query.error)) return <NotFoundPage what="job" href="/jobs" place="All jobs" />
+  if (job === undefined) return query.error === null ? <LoadingIndicator /> : <FailureNotice error={query.error} />
   return <JobView key={job.id} job={job} />
 }
 
@@ -48,7 +48,11 @@ function JobView({ job }: { job: ListedJob }) {
   const shown = tab ?? (run === null ? 'details' : isDone && hasChunks ? 'results' : 'chunks')
   const mosaic = hasChunks && run.chunks.total > 0 && (
     <Panel key="mosaic" title="Chunks">
-      {chunks.job === job.id && chunks.steps.length > 0 ? <Mosaic chunks={chunks} onOpen={setChunk} /> : <Waiting />}
+      {chunks.job === job.id && chunks.steps.length > 0 ? (
+        <Mosaic chunks={chunks} onOpen={setChunk} />
+      ) : (
+        <LoadingIndicator />
+      )}
     </Panel>
   )
   const tabs = (
@@ -102,22 +106,22 @@ function JobView({ job }: { job: ListedJob }) {
         <Actions job={job} />
       </PageHead>
       <Stack gap="lg">
-        <Why job={job} />
+        <JobNotices job={job} />
         {run !== null && (
           <Panel>
             {hasChunks && <Stages job={job} />}
             <div className="figures" style={{ marginTop: hasChunks ? 22 : 0 }}>
-              <Figure name={`${noun}s done`} of={count(run.chunks.total)}>
+              <StatTile name={`${noun}s done`} of={count(run.chunks.total)}>
                 {count(run.chunks.done)}
-              </Figure>
+              </StatTile>
               {hasEnded(job) ? (
-                <Figure name="Duration">{duration(job.duration * 1000)}</Figure>
+                <StatTile name="Duration">{duration(job.duration * 1000)}</StatTile>
               ) : (
-                <Figure name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</Figure>
+                <StatTile name="Time left">{run.etaMs === undefined ? 'not known yet' : duration(run.etaMs)}</StatTile>
               )}
-              {!hasEnded(job) && <Figure name={`${noun}s per second`}>{short(run.rate)}</Figure>}
-              <Figure name="Cost">{byc(run.cost)}</Figure>
-              {Number(run.ownWork) > 0 && <Figure name="Own machines">{byc(run.ownWork)}</Figure>}
+              {!hasEnded(job) && <StatTile name={`${noun}s per second`}>{short(run.rate)}</StatTile>}
+              <StatTile name="Cost">{byc(run.cost)}</StatTile>
+              {Number(run.ownWork) > 0 && <StatTile name="Own machines">{byc(run.ownWork)}</StatTile>}
             </div>
           </Panel>
         )}
@@ -129,7 +133,7 @@ function JobView({ job }: { job: ListedJob }) {
 }
 
 /** Explains why a job is waiting or has failed, with the remedy. */
-function Why({ job }: { job: ListedJob }) {
+function JobNotices({ job }: { job: ListedJob }) {
   const { run } = job
   if (run === null)
     return (

@@ -5,13 +5,13 @@ import { useDeferredValue, useState } from 'react'
 import { Link } from 'wouter'
 import type { UserView } from '../../../server/api/routes/accounts.ts'
 import type { JobView } from '../../../model/job.ts'
-import { ask } from '../../connection.ts'
-import { type ListedJob, useAnswer, useMe } from '../../data.ts'
-import { useSeen } from '../../live.ts'
+import { requestApi } from '../../connection.ts'
+import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
+import { useLiveState } from '../../live.ts'
 import { JobStateBadge } from '../../parts/job-state.tsx'
-import { type Column, Rows } from '../../parts/rows.tsx'
+import { type Column, DataTable } from '../../parts/rows.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Empty, Quiet } from '../../parts/states.tsx'
+import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
 import { chips, count, countOf, duration, hasEnded, isRunning, since, stateOf } from '../../words.ts'
 
 const KINDS: Readonly<Record<string, (job: ListedJob) => boolean>> = {
@@ -23,27 +23,27 @@ const KINDS: Readonly<Record<string, (job: ListedJob) => boolean>> = {
 }
 
 /** Older jobs are reachable through search. */
-const MOST = 1000
+const MAX_LISTED_JOBS = 1000
 
 /** Jobs whose name, app or id contains `text`; the newest jobs if it is empty. */
-function useJobs(text: string): UseQueryResult<JobListAnswer> {
-  const newest = useAnswer<JobListAnswer>(`/v1/computing/jobs?brief=true&limit=${MOST}`)
-  const isWhole = text === '' || (newest.data?.pagination.total ?? 0) <= MOST
-  const found = useFoundJobs(isWhole ? undefined : { text, pagination: { limit: MOST } })
+function useJobs(text: string): UseQueryResult<JobListResponse> {
+  const newest = useApiQuery<JobListResponse>(`/v1/computing/jobs?brief=true&limit=${MAX_LISTED_JOBS}`)
+  const isWhole = text === '' || (newest.data?.pagination.total ?? 0) <= MAX_LISTED_JOBS
+  const found = useFilteredJobs(isWhole ? undefined : { text, pagination: { limit: MAX_LISTED_JOBS } })
   return isWhole || found.isPending ? newest : found
 }
 
 /** Jobs that match a server-side filter. */
-export const useFoundJobs = (filter: object | undefined): UseQueryResult<JobListAnswer> =>
+export const useFilteredJobs = (filter: object | undefined): UseQueryResult<JobListResponse> =>
   useQuery({
     queryKey: ['/v1/computing/jobs/filter', filter],
     enabled: filter !== undefined,
     placeholderData: before => before,
     queryFn: async ({ signal }) =>
-      await ask<JobListAnswer>('POST', '/v1/computing/jobs/filter', { ...filter, brief: true }, signal)
+      await requestApi<JobListResponse>('POST', '/v1/computing/jobs/filter', { ...filter, brief: true }, signal)
   })
 
-export interface JobListAnswer {
+export interface JobListResponse {
   readonly pagination: { readonly total: number }
   readonly data: readonly ListedJob[]
 }
@@ -74,7 +74,7 @@ function chunksOf(run: JobView | null): string {
 /** Columns of a job table. Administrators also see each job's user. */
 export function useJobColumns(): readonly Column<ListedJob>[] {
   const { isAdmin } = useMe()
-  const { data: people } = useAnswer<{ users: readonly UserView[] }>(isAdmin ? '/v1/auth/users' : undefined)
+  const { data: people } = useApiQuery<{ users: readonly UserView[] }>(isAdmin ? '/v1/auth/users' : undefined)
   const names = new Map(people?.users.map(({ id, displayName }) => [id, id === 'local' ? 'You' : displayName]))
   const who: Column<ListedJob> = {
     title: 'User',
@@ -93,7 +93,7 @@ export function JobsPage() {
   const [text, setText] = useState('')
   const wanted = useDeferredValue(text.trim().toLowerCase())
   const list = useJobs(wanted)
-  const live = useSeen().jobs
+  const live = useLiveState().jobs
   const columns = useJobColumns()
   return (
     <>
@@ -103,7 +103,7 @@ export function JobsPage() {
         </Button>
       </PageHead>
       <Panel>
-        <Answer of={list}>
+        <QueryView of={list}>
           {({ data, pagination }) => {
             const jobs = data.map(job => live.get(job.id) ?? job)
             const found = jobs.filter(
@@ -140,7 +140,7 @@ export function JobsPage() {
                 {found.length === 0 ? (
                   <Empty title="No matching jobs">Try another state or search text.</Empty>
                 ) : (
-                  <Rows
+                  <DataTable
                     label="Jobs"
                     rows={found}
                     columns={columns}
@@ -148,15 +148,15 @@ export function JobsPage() {
                     href={job => `/jobs/${job.id}`}
                   />
                 )}
-                {pagination.total > MOST && (
-                  <Quiet mt="md">
-                    The newest {countOf(MOST, 'job')} of {count(pagination.total)}.
-                  </Quiet>
+                {pagination.total > MAX_LISTED_JOBS && (
+                  <MutedText mt="md">
+                    The newest {countOf(MAX_LISTED_JOBS, 'job')} of {count(pagination.total)}.
+                  </MutedText>
                 )}
               </>
             )
           }}
-        </Answer>
+        </QueryView>
       </Panel>
     </>
   )

@@ -5,20 +5,20 @@ import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import { lines, saveBlob } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
-import { FailureNotice, Quiet } from '../../parts/states.tsx'
+import { FailureNotice, MutedText } from '../../parts/states.tsx'
 import { count, hasEnded, shortId } from '../../words.ts'
 import { logText } from './log-text.ts'
 import { taskNoun } from './profile.ts'
 
 /** Only the newest lines are shown; the download is complete. */
-const MOST_LINES = 2000
+const MAX_LINES = 2000
 
 export function JobLog({ job }: { job: ListedJob }) {
-  return <LogOf job={job} hasSearch />
+  return <LogViewer job={job} hasSearch />
 }
 
 /** The live log of a job or chunk. */
-export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk?: number; hasSearch?: boolean }) {
+export function LogViewer({ job, chunk, hasSearch = false }: { job: ListedJob; chunk?: number; hasSearch?: boolean }) {
   const [log, setLog] = useState<readonly LogLine[]>([])
   const [error, setError] = useState<unknown>()
   const [wanted, setWanted] = useState('')
@@ -55,18 +55,20 @@ export function LogOf({ job, chunk, hasSearch = false }: { job: ListedJob; chunk
         )}
         {log.length > 0 && <DownloadButton job={job} chunk={chunk} />}
       </Group>
-      {log.length === MOST_LINES && (
-        <Quiet mb="xs">Only the last {count(MOST_LINES)} entries are shown and searched. The download has all.</Quiet>
+      {log.length === MAX_LINES && (
+        <MutedText mb="xs">
+          Only the last {count(MAX_LINES)} entries are shown and searched. The download has all.
+        </MutedText>
       )}
       {shown.length === 0 ? (
-        <Quiet>
+        <MutedText>
           {log.length > 0 ? 'No matching lines.' : follow ? 'Nothing was printed yet.' : 'Nothing was printed.'}
-        </Quiet>
+        </MutedText>
       ) : (
         <pre className="log" tabIndex={0} aria-label="Log" ref={box}>
           {shown.map(({ text, chunk: from }, i) => (
             <span key={i}>
-              {chunk === undefined && <span className="from">{placeOf(from)} </span>}
+              {chunk === undefined && <span className="from">{originOf(from)} </span>}
               {text.replace(/\n$/, '')}
               {'\n'}
             </span>
@@ -98,7 +100,7 @@ function DownloadButton({ job, chunk }: { job: ListedJob; chunk: number | undefi
   )
 }
 
-const placeOf = (chunk: number): string => (chunk === -1 ? 'partitioner' : chunk === -2 ? 'assembler' : count(chunk))
+const originOf = (chunk: number): string => (chunk === -1 ? 'partitioner' : chunk === -2 ? 'assembler' : count(chunk))
 
 function logPath(id: string, chunk: number | undefined, follow: boolean): string {
   const query = new URLSearchParams({
@@ -118,7 +120,7 @@ async function readInto(
   const show = (): void => {
     const group = fresh
     fresh = []
-    if (group.length > 0 && !signal.aborted) setLog(before => [...before, ...group].slice(-MOST_LINES))
+    if (group.length > 0 && !signal.aborted) setLog(before => [...before, ...group].slice(-MAX_LINES))
   }
   const showing = setInterval(show, 150)
   try {

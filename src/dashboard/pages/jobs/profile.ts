@@ -1,5 +1,5 @@
 import { keepPreviousData, useQuery, type UseQueryResult } from '@tanstack/react-query'
-import { ask } from '../../connection.ts'
+import { requestApi } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { hasEnded } from '../../words.ts'
 
@@ -11,7 +11,7 @@ export function useProfile<T>(job: ListedJob, view: 'profile' | 'timeline', quer
   const path = `/v1/computing/jobs/${job.id}/${view}?${search.toString()}`
   return useQuery<T>({
     queryKey: [path, job.run?.endedAt],
-    queryFn: async ({ signal }) => await ask<T>('GET', path, undefined, signal),
+    queryFn: async ({ signal }) => await requestApi<T>('GET', path, undefined, signal),
     placeholderData: keepPreviousData,
     refetchInterval: hasEnded(job) ? false : POLL_MS
   })

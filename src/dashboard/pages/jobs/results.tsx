@@ -1,16 +1,16 @@
 import { Anchor, Button, Group, Stack, Text } from '@mantine/core'
 import { Download, FolderDown, PackageOpen } from 'lucide-react'
 import { useState } from 'react'
-import { type ListedJob, type Result, useAnswer } from '../../data.ts'
+import { type ListedJob, type Result, useApiQuery } from '../../data.ts'
 import { previewKindOf, Preview } from '../../parts/preview.tsx'
-import { Rows } from '../../parts/rows.tsx'
-import { Answer, Empty, Quiet, sentence } from '../../parts/states.tsx'
+import { DataTable } from '../../parts/rows.tsx'
+import { QueryView, Empty, MutedText, sentence } from '../../parts/states.tsx'
 import { bytes, countOf, hasEnded, stateOf } from '../../words.ts'
 
 /** A job's output files, with previews. */
 export function ResultsPanel({ job }: { job: ListedJob }) {
   const isDone = stateOf(job) === 'COMPLETED'
-  const results = useAnswer<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)
+  const results = useApiQuery<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)
   if (!isDone)
     return (
       <Empty icon={<PackageOpen />} title={hasEnded(job) ? 'There is no result' : 'No result yet'}>
@@ -19,7 +19,7 @@ export function ResultsPanel({ job }: { job: ListedJob }) {
           : 'It appears here when all chunks are done and assembled.'}
       </Empty>
     )
-  return <Answer of={results}>{output => <Files {...output} />}</Answer>
+  return <QueryView of={results}>{output => <Files {...output} />}</QueryView>
 }
 
 interface Output {
@@ -51,9 +51,9 @@ function Files({ results: files, archive }: Output) {
       {files.length > 1 && (
         <>
           <Group justify="space-between">
-            <Quiet>
+            <MutedText>
               {countOf(files.length, 'file')}, {bytes(files.reduce((sum, { size }) => sum + Number(size), 0))}
-            </Quiet>
+            </MutedText>
             <Button
               component="a"
               href={archive}
@@ -65,7 +65,7 @@ function Files({ results: files, archive }: Output) {
               Download all
             </Button>
           </Group>
-          <Rows
+          <DataTable
             label="Files"
             rows={files}
             idOf={file => file.name}

@@ -1,7 +1,7 @@
 import { Button, Group, Select, Stack, Text, Textarea } from '@mantine/core'
 import { RotateCcw } from 'lucide-react'
 import { useState } from 'react'
-import { type CatalogItem, type ListedJob, useAnswer, useWhose } from '../../data.ts'
+import { type CatalogItem, type ListedJob, useApiQuery, useOwnerLabel } from '../../data.ts'
 import { act, showError } from '../../parts/act.ts'
 import { count, shortId } from '../../words.ts'
 import { Command } from '../../parts/command.tsx'
@@ -22,23 +22,23 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const [command, setCommand] = useState(earlier ?? '')
   const [app, setApp] = useState<string | null>(job.run?.app ?? null)
   const [isSending, setIsSending] = useState(false)
-  const apps = useAnswer<{ apps: readonly CatalogItem[] }>(
+  const apps = useApiQuery<{ apps: readonly CatalogItem[] }>(
     earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined
   )
   const name = (job.run?.app ?? '').split('@', 1)[0]
-  const whose = useWhose()
+  const ownerLabel = useOwnerLabel()
   // Show owners: if the job ran an unregistered directory, any member may have pushed an app with that name.
   const versions = (apps.data?.apps ?? [])
     .filter(block => block.name === name && block.id !== job.run?.app)
-    .map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))
+    .map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) }))
   const { done = 0, total = 0 } = job.run?.chunks ?? {}
   const retry = async (): Promise<void> => {
     setIsSending(true)
     try {
-      const isMended = earlier === undefined ? app !== job.run?.app : command !== earlier
-      const mended =
-        earlier === undefined ? app : isMended ? await pushCommand(command, new AbortController().signal) : ''
-      const body = isMended ? { app: mended } : {}
+      const isChanged = earlier === undefined ? app !== job.run?.app : command !== earlier
+      const newApp =
+        earlier === undefined ? app : isChanged ? await pushCommand(command, new AbortController().signal) : ''
+      const body = isChanged ? { app: newApp } : {}
       if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
         onDone()
     } catch (error) {

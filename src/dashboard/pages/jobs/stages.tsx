@@ -1,5 +1,5 @@
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
-import { type ListedJob, useAnswer } from '../../data.ts'
+import { type ListedJob, useApiQuery } from '../../data.ts'
 import { duration, stateOf } from '../../words.ts'
 
 /** Job stages and the states that each covers. */
@@ -14,7 +14,7 @@ const STAGES = [
 /** A job's progress through its stages, with their durations. */
 export function Stages({ job }: { job: ListedJob }) {
   const state = stateOf(job)
-  const explained = useAnswer<Explanation>(`/v1/computing/jobs/${job.id}/explain`)
+  const explained = useApiQuery<Explanation>(`/v1/computing/jobs/${job.id}/explain`)
   const times: Readonly<Record<string, number>> = explained.data?.times ?? {}
   const at = state === 'COMPLETED' ? STAGES.length : STAGES.findIndex(([, states]) => states.some(it => it === state))
   const reached = at >= 0 ? at : STAGES.findLastIndex(([, states]) => states.some(it => (times[it] ?? 0) > 0))

@@ -5,8 +5,8 @@ import type { TaskTable } from '../../../coordinator/reports/profile/task-table.
 import { CHUNK_STEPS } from '../../../model/states.ts'
 import type { ListedJob } from '../../data.ts'
 import { MachineLink } from '../../parts/houses.tsx'
-import { type Column, Rows, type SortOrder } from '../../parts/rows.tsx'
-import { Answer, Empty, Quiet } from '../../parts/states.tsx'
+import { type Column, DataTable, type SortOrder } from '../../parts/rows.tsx'
+import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
 import { bytes, count, duration, hasEnded } from '../../words.ts'
 import { STEP_LABELS, StepBadge } from './chunks.tsx'
 import { taskNoun, useProfile } from './profile.ts'
@@ -40,7 +40,7 @@ export function JobTasks({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
     )
   }
   return (
-    <Answer of={table}>
+    <QueryView of={table}>
       {({ tasks, total, counts, durationMs }) => {
         const all = Object.values(counts).reduce((sum, value) => sum + value, 0)
         if (all === 0) return <Empty title={`No ${noun.toLowerCase()}s${hasEnded(job) ? '' : ' yet'}`} />
@@ -62,13 +62,13 @@ export function JobTasks({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
                 ]}
               />
               {durationMs !== undefined && (
-                <Quiet className="numbers">
+                <MutedText className="numbers">
                   Median {duration(durationMs.median)} · 95th percentile {duration(durationMs.p95)} · slowest{' '}
                   {duration(durationMs.max)}
-                </Quiet>
+                </MutedText>
               )}
             </Group>
-            <Rows
+            <DataTable
               label={`${noun}s`}
               rows={tasks}
               idOf={({ chunk }) => chunk}
@@ -86,7 +86,7 @@ export function JobTasks({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
           </div>
         )
       }}
-    </Answer>
+    </QueryView>
   )
 }
 
@@ -137,9 +137,9 @@ function Pager({ offset, total, onChange }: { offset: number; total: number; onC
   const end = Math.min(total, offset + PAGE_SIZE)
   return (
     <Group justify="flex-end" gap="xs" mt="sm">
-      <Quiet className="numbers">
+      <MutedText className="numbers">
         {count(offset + 1)}–{count(end)} of {count(total)}
-      </Quiet>
+      </MutedText>
       <Button size="xs" variant="default" disabled={offset === 0} onClick={() => onChange(offset - PAGE_SIZE)}>
         Previous
       </Button>

@@ -3,7 +3,7 @@ import { type CSSProperties, type MouseEvent, useState } from 'react'
 import type { JobTimeline, MachineTimeline, TimeWindow } from '../../../coordinator/reports/profile/timeline.ts'
 import type { ListedJob } from '../../data.ts'
 import { MachineLink } from '../../parts/houses.tsx'
-import { Answer, Empty, Quiet } from '../../parts/states.tsx'
+import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
 import { count, countOf, duration, short } from '../../words.ts'
 import { taskNoun, useProfile } from './profile.ts'
 
@@ -35,7 +35,7 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
   }
   if (whole?.machines.length === 0) return <Empty title="No attempts to show" />
   return (
-    <Answer of={answer}>
+    <QueryView of={answer}>
       {({ machines, omittedMachines, ...window }) => {
         const isDense = machines.some(({ runs }) => runs.length === 0)
         const peak = Math.max(1, ...machines.map(({ concurrency }) => Math.max(...concurrency)))
@@ -43,7 +43,7 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
           <div aria-busy={answer.isPlaceholderData}>
             <Group justify="space-between" mb="md">
               {isDense ? (
-                <Quiet>Attempts running at once, up to {short(peak)}. Click a track to zoom in.</Quiet>
+                <MutedText>Attempts running at once, up to {short(peak)}. Click a track to zoom in.</MutedText>
               ) : (
                 <Legend />
               )}
@@ -68,9 +68,9 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
                   <li key={machine.worker}>
                     <div>
                       <MachineLink peer={machine.worker} />
-                      <Quiet size="xs" className="numbers">
+                      <MutedText size="xs" className="numbers">
                         {countOf(machine.attempts, 'attempt')}, {duration(machine.busyMs)} in total
-                      </Quiet>
+                      </MutedText>
                     </div>
                     {isDense ? (
                       <Density values={machine.concurrency} peak={peak} onZoom={at => move(at - 0.5, 1 / 9)} />
@@ -81,12 +81,16 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
                 ))}
               <Axis {...window} origin={job.run?.createdAt ?? window.from} />
             </ul>
-            <Quiet size="xs">Gaps are time outside the task: transfers, sandbox start-up, other jobs or idling.</Quiet>
-            {omittedMachines > 0 && <Quiet>Not shown: {countOf(omittedMachines, 'machine')} with less work.</Quiet>}
+            <MutedText size="xs">
+              Gaps are time outside the task: transfers, sandbox start-up, other jobs or idling.
+            </MutedText>
+            {omittedMachines > 0 && (
+              <MutedText>Not shown: {countOf(omittedMachines, 'machine')} with less work.</MutedText>
+            )}
           </div>
         )
       }}
-    </Answer>
+    </QueryView>
   )
 }
 
@@ -108,7 +112,7 @@ function Axis({ from, to, origin }: TimeWindow & { origin: number }) {
   }
   return (
     <li aria-hidden>
-      <Quiet size="xs">Time since submission</Quiet>
+      <MutedText size="xs">Time since submission</MutedText>
       <Group justify="space-between" gap={0} fz="xs" c="dimmed" className="numbers">
         {[0, 0.25, 0.5, 0.75, 1].map(share => (
           <span key={share}>{label(Math.max(0, from + (to - from) * share - origin))}</span>

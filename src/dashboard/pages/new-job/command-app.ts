@@ -1,6 +1,6 @@
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
-import { ask, sendFile } from '../../connection.ts'
+import { requestApi, sendFile } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { programsOf } from './programs.ts'
 
@@ -8,7 +8,7 @@ import { programsOf } from './programs.ts'
 const NAME = 'command'
 
 /** Debounce delay before a command is pushed. */
-const SETTLED_MS = 600
+const DEBOUNCE_MS = 600
 
 /** Runs the command as a stdin-to-stdout filter. Files left in its working directory are results too. */
 const scriptOf = (command: string): string => `cd "$TASK_RESULTS_DIR" || exit 1
@@ -36,13 +36,18 @@ export async function pushCommand(command: string, signal: AbortSignal): Promise
     determinism: 'none'
   }
   const files = [{ path: 'main.sh', sha256, size }]
-  const { hash } = await ask<{ hash: string }>('POST', '/v1/dev/blocks', { manifest, files, register: false }, signal)
+  const { hash } = await requestApi<{ hash: string }>(
+    'POST',
+    '/v1/dev/blocks',
+    { manifest, files, register: false },
+    signal
+  )
   return `sha256:${hash}`
 }
 
 /** The app for the command being typed, debounced. */
 export function useCommandApp(command: string): { readonly app: string; readonly error: unknown } {
-  const [settled] = useDebouncedValue(command.trim(), SETTLED_MS)
+  const [settled] = useDebouncedValue(command.trim(), DEBOUNCE_MS)
   const pushed = useQuery({
     queryKey: ['command', settled],
     enabled: settled !== '',

@@ -3,10 +3,10 @@ import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { locationOf } from '../../../model/address.ts'
-import { ask } from '../../connection.ts'
-import { useAnswer } from '../../data.ts'
+import { requestApi } from '../../connection.ts'
+import { useApiQuery } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
-import { FailureNotice, Quiet } from '../../parts/states.tsx'
+import { FailureNotice, MutedText } from '../../parts/states.tsx'
 import { bytes, countOf } from '../../words.ts'
 import { type Draft, isAddress, movedTo } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
@@ -21,12 +21,12 @@ interface DataProps {
 /** Job input: uploaded files, or a URL that the coordinator fetches. */
 export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
   const [chosen, setChosen] = useState<string>()
-  const isElsewhere = chosen === 'elsewhere' || draft.address !== ''
+  const isRemoteSource = chosen === 'elsewhere' || draft.address !== ''
   return (
     <Stack gap="md">
       <SegmentedControl
         aria-label="Data source"
-        value={isElsewhere ? 'elsewhere' : 'here'}
+        value={isRemoteSource ? 'elsewhere' : 'here'}
         onChange={value => {
           setChosen(value)
           onFiles([])
@@ -37,12 +37,16 @@ export function DataInput({ draft, input, onFiles, onAddress }: DataProps) {
           { value: 'elsewhere', label: 'Bucket or URL' }
         ]}
       />
-      {isElsewhere ? <Elsewhere {...draft} onChange={onAddress} /> : <Here input={input} onFiles={onFiles} />}
+      {isRemoteSource ? (
+        <RemoteInput {...draft} onChange={onAddress} />
+      ) : (
+        <UploadInput input={input} onFiles={onFiles} />
+      )}
     </Stack>
   )
 }
 
-const Here = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
+const UploadInput = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
   <>
     <DropFiles files={input.files} onChange={onFiles} label="Drop the input here" />
     {input.isSending && (
@@ -57,10 +61,10 @@ const Here = ({ input, onFiles }: Pick<DataProps, 'input' | 'onFiles'>) => (
   </>
 )
 
-type ElsewhereProps = DataProps['draft'] & { readonly onChange: DataProps['onAddress'] }
+type RemoteInputProps = DataProps['draft'] & { readonly onChange: DataProps['onAddress'] }
 
-function Elsewhere({ address, secret, onChange }: ElsewhereProps) {
-  const secrets = useAnswer<{ secrets: readonly { readonly id: string }[] }>('/v1/auth/secrets')
+function RemoteInput({ address, secret, onChange }: RemoteInputProps) {
+  const secrets = useApiQuery<{ secrets: readonly { readonly id: string }[] }>('/v1/auth/secrets')
   const ids = [...new Set((secrets.data?.secrets ?? []).map(({ id }) => id))]
   return (
     <>
@@ -82,21 +86,25 @@ function Elsewhere({ address, secret, onChange }: ElsewhereProps) {
           onChange={id => onChange({ secret: id ?? '' })}
         />
       )}
-      {isAddress(address) && <Found address={address} secret={secret} />}
+      {isAddress(address) && <SourceProbe address={address} secret={secret} />}
     </>
   )
 }
 
-const SETTLED_MS = 700
+const DEBOUNCE_MS = 700
 
 /** Probes the data source, so that a wrong URL is reported before the job starts. */
-function Found({ address, secret }: DataProps['draft']) {
-  const [[settled = '', key = '']] = useDebouncedValue([address, secret], SETTLED_MS)
+function SourceProbe({ address, secret }: DataProps['draft']) {
+  const [[settled = '', key = '']] = useDebouncedValue([address, secret], DEBOUNCE_MS)
   const found = useQuery({
     queryKey: ['source', settled, key],
     retry: false,
     queryFn: async ({ signal }) =>
-      await ask<{ readonly size: string; readonly filename: string; readonly properties: { readonly files: string } }>(
+      await requestApi<{
+        readonly size: string
+        readonly filename: string
+        readonly properties: { readonly files: string }
+      }>(
         'POST',
         '/v1/computing/datasource/test',
         { dataSource: locationOf(settled, key === '' ? undefined : key) },
@@ -105,11 +113,11 @@ function Found({ address, secret }: DataProps['draft']) {
   })
   if (found.error !== null) return <FailureNotice error={found.error} />
   return (
-    <Quiet role="status">
+    <MutedText role="status">
       {found.data === undefined
         ? 'Checking …'
         : `${countOf(Number(found.data.properties.files), 'file')} with ${bytes(Number(found.data.size))}, ` +
           `the first is ${found.data.filename}`}
-    </Quiet>
+    </MutedText>
   )
 }

@@ -58,13 +58,13 @@ export function draftOf(job: ListedJob, userId: string | undefined): Draft {
     assembler: engine('assembler'),
     params: { partitioner: params.partitioner, app: params.app, assembler: params.assembler },
     config,
-    ...whereIs(dataSource),
+    ...dataSourceFields(dataSource),
     ...(isOwn ? {} : { secret: '', template: '', config: withoutMoney(config) })
   }
 }
 
 /** The URL and secret id of a remote data source. */
-export function whereIs(dataSource: DataLocation | null | undefined): Pick<Draft, 'address' | 'secret'> {
+export function dataSourceFields(dataSource: DataLocation | null | undefined): Pick<Draft, 'address' | 'secret'> {
   const address = dataSource ? addressOf(dataSource) : undefined
   const secret = dataSource?.params?.['secretId']
   return { address: address ?? '', secret: typeof secret === 'string' ? secret : '' }
@@ -81,15 +81,17 @@ export function movedTo(address: string, before: Pick<Draft, 'address' | 'secret
 }
 
 /** Default number of chunks for a command's text input: enough for several machines. */
-const PIECES = 24
-const LEAST_BYTES = 10_000
+const DEFAULT_CHUNKS = 24
+const MIN_CHUNK_BYTES = 10_000
 
 /** Default partitioning for a command: text by lines, anything else by file. */
-export function usualCut(files: readonly File[]): Pick<Draft, 'partitioner' | 'assembler'> & { readonly cut: Values } {
+export function defaultPartitioning(
+  files: readonly File[]
+): Pick<Draft, 'partitioner' | 'assembler'> & { readonly cut: Values } {
   const [file] = files
   const isText = files.length === 1 && file !== undefined && /^$|text|json|xml|csv/.test(file.type)
   if (!isText) return { partitioner: 'passthrough', assembler: files.length > 1 ? 'passthrough' : 'concat', cut: {} }
-  const size = String(Math.max(LEAST_BYTES, Math.ceil(file.size / PIECES)))
+  const size = String(Math.max(MIN_CHUNK_BYTES, Math.ceil(file.size / DEFAULT_CHUNKS)))
   return { partitioner: 'lines', assembler: 'concat', cut: { size } }
 }
 

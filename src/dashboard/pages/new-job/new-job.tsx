@@ -3,11 +3,11 @@ import { Play } from 'lucide-react'
 import { useState } from 'react'
 import { Link, useLocation, useSearchParams } from 'wouter'
 import type { DataLocation } from '../../../model/block.ts'
-import { ask } from '../../connection.ts'
-import { type CatalogItem, type ListedJob, type JsonSchema, useAnswer, useMe, useWhose } from '../../data.ts'
+import { requestApi } from '../../connection.ts'
+import { type CatalogItem, type ListedJob, type JsonSchema, useApiQuery, useMe, useOwnerLabel } from '../../data.ts'
 import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, FailureNotice, Quiet } from '../../parts/states.tsx'
+import { QueryView, FailureNotice, MutedText } from '../../parts/states.tsx'
 import { useCommandApp } from './command-app.ts'
 import {
   bodyOf,
@@ -17,8 +17,8 @@ import {
   EMPTY,
   isAddress,
   JOB_LIMITS_FORM,
-  usualCut,
-  whereIs
+  defaultPartitioning,
+  dataSourceFields
 } from './draft.ts'
 import { DataInput } from './data.tsx'
 import { PlanOf } from './plan.tsx'
@@ -43,19 +43,19 @@ export function NewJobPage() {
   const like = query.get('like')
   const wanted = query.get('app') ?? ''
   // The URL is untrusted. Encoding prevents path traversal to an uploaded file that mimics a job.
-  const earlier = useAnswer<{ job: ListedJob }>(
+  const earlier = useApiQuery<{ job: ListedJob }>(
     like === null ? undefined : `/v1/computing/jobs/${encodeURIComponent(like)}`
   )
-  const apps = useAnswer<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
-  const engines = useAnswer<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
-  const templates = useAnswer<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
+  const apps = useApiQuery<{ apps: readonly CatalogItem[] }>('/v1/dev/apps?limit=1000')
+  const engines = useApiQuery<{ engines: readonly CatalogItem[] }>('/v1/dev/engines?limit=1000')
+  const templates = useApiQuery<{ templates: readonly Template[] }>('/v1/dev/templates?limit=1000')
   return (
-    <Answer of={apps}>
+    <QueryView of={apps}>
       {({ apps: known }) => (
-        <Answer of={engines}>
+        <QueryView of={engines}>
           {({ engines: all }) =>
             like !== null && earlier.data === undefined ? (
-              <Answer of={earlier}>{() => null}</Answer>
+              <QueryView of={earlier}>{() => null}</QueryView>
             ) : (
               <Form
                 apps={known}
@@ -69,9 +69,9 @@ export function NewJobPage() {
               />
             )
           }
-        </Answer>
+        </QueryView>
       )}
-    </Answer>
+    </QueryView>
   )
 }
 
@@ -93,7 +93,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
   const input = useSentFiles()
   const typed = useCommandApp(draft.kind === 'command' ? draft.command : '')
   const [, go] = useLocation()
-  const app = useAnswer<{ block: { paramsSchema?: JsonSchema } }>(
+  const app = useApiQuery<{ block: { paramsSchema?: JsonSchema } }>(
     draft.app === '' ? undefined : `/v1/dev/blocks/${encodeURIComponent(draft.app)}`
   )
   const change = (part: Partial<Draft>): void => setDraft(before => ({ ...before, ...part }))
@@ -117,7 +117,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
         assembler,
         params: { ...EMPTY.params, ...params },
         config: { ...config, ...(isKept ? { trust } : {}), ...(isTyped ? { budget } : {}) },
-        ...whereIs(dataSource)
+        ...dataSourceFields(dataSource)
       })
     }
   }
@@ -126,7 +126,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
   const chooseFiles = (files: readonly File[]): void => {
     input.choose(files)
     if (draft.kind !== 'command' || files.length === 0) return
-    const { partitioner, assembler, cut } = usualCut(files)
+    const { partitioner, assembler, cut } = defaultPartitioning(files)
     change({ partitioner, assembler, params: { ...draft.params, partitioner: cut, assembler: {} } })
   }
   const changeAddress = (part: Partial<Draft>): void => {
@@ -136,7 +136,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
   const submit = async (isStarted: boolean): Promise<void> => {
     setIsStarting(true)
     setError(undefined)
-    await ask<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
+    await requestApi<{ job: ListedJob }>('POST', '/v1/computing/jobs', { ...body, run: isStarted }).then(
       ({ job }) => go(`/jobs/${job.id}`),
       setError
     )
@@ -188,10 +188,10 @@ function Form({ apps, engines, templates, first }: FormProps) {
                   <ChooseApp apps={apps} templates={templates} value={draft.app} onChange={choose} />
                 )}
                 {draft.kind === 'command' && (
-                  <Quiet>
+                  <MutedText>
                     For files on the coordinator's machine, <Link href="/map">run it on each file</Link> without an
                     upload.
-                  </Quiet>
+                  </MutedText>
                 )}
                 {typed.error !== undefined && <FailureNotice error={typed.error} />}
                 {draft.kind === 'app' && (
@@ -249,7 +249,7 @@ function Form({ apps, engines, templates, first }: FormProps) {
                 {isReady ? (
                   <PlanOf body={body} hasData={input.files.length > 0 || draft.address !== ''} />
                 ) : (
-                  <Quiet>Choose what to run to see its estimated time and cost.</Quiet>
+                  <MutedText>Choose what to run to see its estimated time and cost.</MutedText>
                 )}
                 {error !== undefined && <FailureNotice error={error} />}
                 <Group grow>
@@ -279,15 +279,15 @@ interface ChooseAppProps {
 
 function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
   const { isOwner } = useMe()
-  const whose = useWhose()
+  const ownerLabel = useOwnerLabel()
   if (apps.length === 0)
     return (
-      <Quiet>
+      <MutedText>
         There is no app yet. Add one under <Link href="/apps">Apps and engines</Link>
         {isOwner ? ', or type a command.' : '.'}
-      </Quiet>
+      </MutedText>
     )
-  const items = templates.map(({ id, owner }) => ({ value: `template ${id}`, label: whose(id, owner) }))
+  const items = templates.map(({ id, owner }) => ({ value: `template ${id}`, label: ownerLabel(id, owner) }))
   const active = apps.filter(({ status }) => status === 'active')
   return (
     <Select
@@ -295,7 +295,7 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
       searchable
       data={[
         ...(items.length === 0 ? [] : [{ group: 'Templates', items }]),
-        { group: 'Apps', items: active.map(({ id, owner }) => ({ value: id, label: whose(id, owner) })) }
+        { group: 'Apps', items: active.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) })) }
       ]}
       value={value === '' ? null : value}
       onChange={onChange}
@@ -305,7 +305,7 @@ function ChooseApp({ apps, templates, value, onChange }: ChooseAppProps) {
   )
 }
 
-const shortly = (values: Values): string =>
+const summarize = (values: Values): string =>
   Object.entries(values)
     .map(([key, value]) => `${key} ${typeof value === 'string' ? value : JSON.stringify(value)}`.slice(0, 40))
     .join(', ')
@@ -319,7 +319,7 @@ interface EngineChoiceProps {
 }
 
 function EngineChoice({ kind, engines, name, values, onChange }: EngineChoiceProps) {
-  const whose = useWhose()
+  const ownerLabel = useOwnerLabel()
   const fitting = engines.filter(({ type }) => type === kind)
   const chosen = fitting.find(({ id }) => id === name)
   return (
@@ -329,14 +329,14 @@ function EngineChoice({ kind, engines, name, values, onChange }: EngineChoicePro
         description={chosen?.description}
         // Description last, so that the two selects line up.
         inputWrapperOrder={['label', 'input', 'description']}
-        data={fitting.map(({ id, owner }) => ({ value: id, label: whose(id, owner) }))}
+        data={fitting.map(({ id, owner }) => ({ value: id, label: ownerLabel(id, owner) }))}
         value={name}
         allowDeselect={false}
         onChange={next => onChange(next ?? 'passthrough', {})}
       />
       {Object.keys(chosen?.paramsSchema?.properties ?? {}).length > 0 && (
         <details className="more">
-          <summary>{Object.keys(values).length === 0 ? 'Settings' : `Settings: ${shortly(values)}`}</summary>
+          <summary>{Object.keys(values).length === 0 ? 'Settings' : `Settings: ${summarize(values)}`}</summary>
           <SchemaForm schema={chosen?.paramsSchema} values={values} onChange={next => onChange(name, next)} />
         </details>
       )}

@@ -1,12 +1,12 @@
 import { useDebouncedValue } from '@mantine/hooks'
 import { useQuery } from '@tanstack/react-query'
 import type { JobPlan } from '../../../coordinator/reports/plan.ts'
-import { ask, isWithoutChunks } from '../../connection.ts'
-import { Figure } from '../../parts/shell.tsx'
-import { Answer, Quiet, sentence } from '../../parts/states.tsx'
+import { requestApi, isWithoutChunks } from '../../connection.ts'
+import { StatTile } from '../../parts/shell.tsx'
+import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration } from '../../words.ts'
 
-const SETTLED_MS = 500
+const DEBOUNCE_MS = 500
 
 const SOURCES: Readonly<Record<JobPlan['chunk']['source'], string>> = {
   measured: 'The time comes from earlier jobs of this app.',
@@ -16,32 +16,34 @@ const SOURCES: Readonly<Record<JobPlan['chunk']['source'], string>> = {
 
 /** Estimated cost and duration, based on current offers. */
 export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
-  const [text] = useDebouncedValue(JSON.stringify(body), SETTLED_MS)
+  const [text] = useDebouncedValue(JSON.stringify(body), DEBOUNCE_MS)
   const plan = useQuery({
     queryKey: ['plan', text],
-    queryFn: async ({ signal }) => await ask<JobPlan>('POST', '/v1/computing/jobs/plan', JSON.parse(text), signal),
+    queryFn: async ({ signal }) =>
+      await requestApi<JobPlan>('POST', '/v1/computing/jobs/plan', JSON.parse(text), signal),
     placeholderData: before => before,
     retry: false
   })
-  if (!hasData && isWithoutChunks(plan.error)) return <Quiet>Add data to see the estimated time and cost.</Quiet>
+  if (!hasData && isWithoutChunks(plan.error))
+    return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
-    <Answer of={plan}>
+    <QueryView of={plan}>
       {({ placed, missing, chunks, eta, price, workers, chunk }) => (
         <>
           <div className="figures">
-            <Figure name="Chunks">{count(chunks.count)}</Figure>
-            <Figure name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</Figure>
-            <Figure name="Est. cost">{byc(price.total.typical)}</Figure>
+            <StatTile name="Chunks">{count(chunks.count)}</StatTile>
+            <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
+            <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
           </div>
-          <Quiet>
+          <MutedText>
             {placed
               ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`
               : missing === undefined
                 ? 'No machine can run it now.'
                 : `${sentence(missing.reason.text)} ${sentence(missing.remedy)}`}
-          </Quiet>
+          </MutedText>
         </>
       )}
-    </Answer>
+    </QueryView>
   )
 }

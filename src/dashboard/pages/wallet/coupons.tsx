@@ -2,13 +2,13 @@ import { Button, Group, NumberInput, Stack, TextInput } from '@mantine/core'
 import { Ticket } from 'lucide-react'
 import { useState } from 'react'
 import type { CouponView } from '../../../server/api/routes/wallet.ts'
-import { useAnswer } from '../../data.ts'
+import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
-import { Rows } from '../../parts/rows.tsx'
+import { DataTable } from '../../parts/rows.tsx'
 import { Panel } from '../../parts/shell.tsx'
-import { Answer, Quiet } from '../../parts/states.tsx'
+import { QueryView, MutedText } from '../../parts/states.tsx'
 import { byc, moment } from '../../words.ts'
 
 export function RedeemButton() {
@@ -44,7 +44,7 @@ function Redeem({ onDone }: { onDone: () => void }) {
 
 /** Coupon management for administrators. A code is shown only once. */
 export function CouponsPanel() {
-  const coupons = useAnswer<{ coupons: readonly CouponView[] }>('/v1/wallet/coupons')
+  const coupons = useApiQuery<{ coupons: readonly CouponView[] }>('/v1/wallet/coupons')
   const [amount, setAmount] = useState<number | string>(100)
   const [code, setCode] = useState<string>()
   const make = async (): Promise<void> => {
@@ -54,7 +54,7 @@ export function CouponsPanel() {
   return (
     <Panel title="Coupons">
       <Stack>
-        <Quiet>A coupon gives new ByteChips to the first person who redeems it here.</Quiet>
+        <MutedText>A coupon gives new ByteChips to the first person who redeems it here.</MutedText>
         <form
           onSubmit={event => {
             event.preventDefault()
@@ -69,10 +69,10 @@ export function CouponsPanel() {
           </Group>
         </form>
         {code !== undefined && <Command label="Coupon code (shown only once)" text={code} />}
-        <Answer of={coupons}>
+        <QueryView of={coupons}>
           {({ coupons: all }) =>
             all.length === 0 ? null : (
-              <Rows
+              <DataTable
                 label="Coupons"
                 rows={all}
                 idOf={({ id }) => id}
@@ -89,7 +89,7 @@ export function CouponsPanel() {
               />
             )
           }
-        </Answer>
+        </QueryView>
       </Stack>
     </Panel>
   )

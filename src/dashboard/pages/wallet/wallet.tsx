@@ -4,24 +4,27 @@ import type { ReactNode } from 'react'
 import { Link } from 'wouter'
 import type { TransactionView } from '../../../server/api/routes/transactions.ts'
 import type { BalanceView } from '../../../server/api/routes/wallet.ts'
-import { saveAnswer } from '../../connection.ts'
-import { type ListedJob, useAnswer, useMe } from '../../data.ts'
+import { downloadResponse } from '../../connection.ts'
+import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { Bars, lastDays } from '../../parts/bars.tsx'
-import { Rows } from '../../parts/rows.tsx'
-import { Figure, PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Empty } from '../../parts/states.tsx'
+import { DataTable } from '../../parts/rows.tsx'
+import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
+import { QueryView, Empty } from '../../parts/states.tsx'
 import { byc, chips, count, isRunning, moment } from '../../words.ts'
 import { CouponsPanel, RedeemButton } from './coupons.tsx'
-import type { JobListAnswer } from '../jobs/jobs.tsx'
+import type { JobListResponse } from '../jobs/jobs.tsx'
 
-const MOST = 1000
+const MAX_TRANSACTIONS = 1000
 const DAYS = 14
 
 export function WalletPage() {
   const { user, isAdmin } = useMe()
-  const balance = useAnswer<BalanceView>('/v1/wallet/balance', 5000)
-  const jobs = useAnswer<JobListAnswer>('/v1/computing/jobs?brief=true&limit=1000')
-  const transactions = useAnswer<{ data: readonly TransactionView[] }>(`/v1/wallet/transactions?limit=${MOST}`, 10_000)
+  const balance = useApiQuery<BalanceView>('/v1/wallet/balance', 5000)
+  const jobs = useApiQuery<JobListResponse>('/v1/computing/jobs?brief=true&limit=1000')
+  const transactions = useApiQuery<{ data: readonly TransactionView[] }>(
+    `/v1/wallet/transactions?limit=${MAX_TRANSACTIONS}`,
+    10_000
+  )
   const month = new Date().toISOString().slice(0, 7)
   const ownWork = (jobs.data?.data ?? []).reduce((sum, { run }) => sum + Number(run?.ownWork ?? 0), 0)
   return (
@@ -42,27 +45,27 @@ export function WalletPage() {
           variant="default"
           className="short-on-phones"
           leftSection={<Download size={16} />}
-          onClick={() => void saveAnswer('/v1/wallet/transactions/csv?net=true', 'transactions.csv')}
+          onClick={() => void downloadResponse('/v1/wallet/transactions/csv?net=true', 'transactions.csv')}
         >
           Save as CSV
         </Button>
       </PageHead>
       <Stack gap="lg">
         <Panel>
-          <Answer of={balance}>
+          <QueryView of={balance}>
             {({ totalBalance, availableBalance }) => (
               <div className="figures">
-                <Figure name="Balance">{byc(totalBalance)}</Figure>
-                <Figure name="Held for jobs">{byc(totalBalance - availableBalance)}</Figure>
-                <Figure name="Cost this month">{byc(user?.spent[month] ?? 0)}</Figure>
-                <Figure name="Own machines">{byc(ownWork)}</Figure>
+                <StatTile name="Balance">{byc(totalBalance)}</StatTile>
+                <StatTile name="Held for jobs">{byc(totalBalance - availableBalance)}</StatTile>
+                <StatTile name="Cost this month">{byc(user?.spent[month] ?? 0)}</StatTile>
+                <StatTile name="Own machines">{byc(ownWork)}</StatTile>
               </div>
             )}
-          </Answer>
+          </QueryView>
         </Panel>
-        <Answer of={transactions}>
+        <QueryView of={transactions}>
           {({ data }) => {
-            const moves = movesOf(data, balance.data?.accountId ?? '', jobs.data?.data ?? [])
+            const moves = netEntries(data, balance.data?.accountId ?? '', jobs.data?.data ?? [])
             const cost = (day: string): number =>
               moves.reduce((sum, { at, spent }) => sum + (at.startsWith(day) ? spent : 0), 0)
             return (
@@ -74,20 +77,21 @@ export function WalletPage() {
                 )}
                 <ByTemplate jobs={jobs.data?.data ?? []} />
                 <Panel title="Transactions">
-                  <Moves moves={moves} />
-                  {data.length === MOST && `Only of the newest ${count(MOST)} transactions; the CSV has all.`}
+                  <TransactionTable moves={moves} />
+                  {data.length === MAX_TRANSACTIONS &&
+                    `Only of the newest ${count(MAX_TRANSACTIONS)} transactions; the CSV has all.`}
                 </Panel>
               </>
             )
           }}
-        </Answer>
+        </QueryView>
         {isAdmin && <CouponsPanel />}
       </Stack>
     </>
   )
 }
 
-interface Move {
+interface NetEntry {
   readonly id: string
   readonly at: string
   readonly what: ReactNode
@@ -99,16 +103,16 @@ interface Move {
 }
 
 /** Nets each job's payment and refund into one entry. Newest first, like `all`. */
-function movesOf(all: readonly TransactionView[], account: string, jobs: readonly ListedJob[]): readonly Move[] {
+function netEntries(all: readonly TransactionView[], account: string, jobs: readonly ListedJob[]): readonly NetEntry[] {
   const known = new Map(jobs.map(job => [job.id, job]))
-  const moves = new Map<string, Move>()
+  const moves = new Map<string, NetEntry>()
   for (const { id, createdAt, accountFrom, accountTo, amount, relatedEntity, notes } of all) {
     const isJob = relatedEntity.type === 'job'
     const key = isJob ? relatedEntity.id : id
     const job = known.get(key)
     const later = moves.get(key)
     const sum = (later?.amount ?? 0) + (accountTo === account ? amount : 0) - (accountFrom === account ? amount : 0)
-    const goesOn = job !== undefined && isRunning(job)
+    const isActive = job !== undefined && isRunning(job)
     moves.set(key, {
       id: key,
       at: later?.at ?? createdAt,
@@ -119,18 +123,18 @@ function movesOf(all: readonly TransactionView[], account: string, jobs: readonl
       ) : (
         notes
       ),
-      isSetAside: goesOn,
+      isSetAside: isActive,
       amount: sum,
-      spent: isJob && !goesOn ? -sum : 0
+      spent: isJob && !isActive ? -sum : 0
     })
   }
-  return [...moves.values()].filter(({ amount }) => Math.abs(amount) > LEAST)
+  return [...moves.values()].filter(({ amount }) => Math.abs(amount) > EPSILON)
 }
 
 /** Tolerance for floating-point error. */
-const LEAST = 1e-9
+const EPSILON = 1e-9
 
-interface Kind {
+interface CostGroup {
   readonly name: string
   readonly jobs: number
   readonly cost: number
@@ -139,7 +143,7 @@ interface Kind {
 
 /** Job costs grouped by template, or by app for jobs without one. */
 function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
-  const kinds = new Map<string, Kind>()
+  const kinds = new Map<string, CostGroup>()
   for (const { templateId, run } of jobs) {
     if (run === null) continue
     const name = templateId === '' ? (run.app.split('@', 1)[0] ?? '') : templateId
@@ -154,7 +158,7 @@ function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
   if (kinds.size === 0) return null
   return (
     <Panel title="Cost by template or app">
-      <Rows
+      <DataTable
         label="Cost by template or app"
         rows={[...kinds.values()].sort((a, b) => b.cost - a.cost || b.ownWork - a.ownWork)}
         idOf={({ name }) => name}
@@ -169,13 +173,13 @@ function ByTemplate({ jobs }: { jobs: readonly ListedJob[] }) {
   )
 }
 
-const Moves = ({ moves }: { moves: readonly Move[] }) =>
+const TransactionTable = ({ moves }: { moves: readonly NetEntry[] }) =>
   moves.length === 0 ? (
     <Empty icon={<Wallet />} title="No transactions yet">
       Jobs on machines of others are paid from here.
     </Empty>
   ) : (
-    <Rows
+    <DataTable
       label="Transactions"
       rows={moves}
       height={480}

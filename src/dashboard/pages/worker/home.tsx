@@ -2,13 +2,13 @@ import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Moon, Pause, Play } from 'lucide-react'
 import { shortPeer } from '../../../model/words.ts'
 import type { CoordinatorAccount, DayOfWork, WorkerStatus } from '../../../worker/reports.ts'
-import { useAnswer } from '../../data.ts'
+import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { Bars, lastDays } from '../../parts/bars.tsx'
 import { State } from '../../parts/job-state.tsx'
-import { Rows } from '../../parts/rows.tsx'
-import { Figure, PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Empty, Notice, Quiet, sentence } from '../../parts/states.tsx'
+import { DataTable } from '../../parts/rows.tsx'
+import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
+import { QueryView, Empty, Notice, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../words.ts'
 
 const DAYS = 14
@@ -25,7 +25,7 @@ const STATES: Readonly<Record<WorkerStatus['state'], readonly [word: string, ton
 export function WorkerHomePage({ status }: { status: WorkerStatus }) {
   const { state, reason, until, running, today, allowance, containersRefused } = status
   const [word, tone, what] = STATES[state]
-  const { data: days } = useAnswer<{ days: readonly DayOfWork[] }>('/v1/owner/days', 10_000)
+  const { data: days } = useApiQuery<{ days: readonly DayOfWork[] }>('/v1/owner/days', 10_000)
   return (
     <>
       <PageHead
@@ -55,20 +55,20 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         )}
         <Panel>
           <div className="figures">
-            <Figure name="Earned today">{byc(today.earned)}</Figure>
-            <Figure name="Accepted today">{count(today.accepted)}</Figure>
-            <Figure name="Running" of={count(allowance.tasks)}>
+            <StatTile name="Earned today">{byc(today.earned)}</StatTile>
+            <StatTile name="Accepted today">{count(today.accepted)}</StatTile>
+            <StatTile name="Running" of={count(allowance.tasks)}>
               {count(running.length)}
-            </Figure>
-            <Figure name="Queued">{count(status.queued)}</Figure>
-            <Figure name="Pending payment">{byc(status.pending)}</Figure>
+            </StatTile>
+            <StatTile name="Queued">{count(status.queued)}</StatTile>
+            <StatTile name="Pending payment">{byc(status.pending)}</StatTile>
           </div>
         </Panel>
         <Panel title="Running now">
           {running.length === 0 ? (
-            <Quiet>Nothing.</Quiet>
+            <MutedText>Nothing.</MutedText>
           ) : (
-            <Rows
+            <DataTable
               label="Running now"
               rows={running}
               idOf={({ job, chunk, epoch }) => `${job} ${chunk} ${epoch}`}
@@ -82,15 +82,15 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
           )}
         </Panel>
         <Panel title="Resource usage">
-          <Use status={status} />
-          <Quiet mt="md">
+          <ResourceUsage status={status} />
+          <MutedText mt="md">
             The machine has {cores(status.capacity.cores)} and {memory(status.capacity.memoryMiB)} of memory.
             {status.platforms.includes('docker') && ' The memory of Docker and Podman containers is not counted here.'}
-          </Quiet>
+          </MutedText>
         </Panel>
         <Panel title="Earned by day, in BYC">
           {days === undefined || days.days.every(({ earned }) => Number(earned) === 0) ? (
-            <Quiet>Nothing yet. Work for your own coordinator is recorded there, but not paid.</Quiet>
+            <MutedText>Nothing yet. Work for your own coordinator is recorded there, but not paid.</MutedText>
           ) : (
             <Bars
               label="Earned by day"
@@ -161,9 +161,9 @@ interface Measure {
 }
 
 /** Resource usage of the worker and its tasks against the owner's limits. */
-function Use({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
+function ResourceUsage({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
   const gib = 1024 ** 3
-  const usedBytes = useAnswer<{ usedBytes?: number }>('/v1/owner/memory', 3000).data?.usedBytes
+  const usedBytes = useApiQuery<{ usedBytes?: number }>('/v1/owner/memory', 3000).data?.usedBytes
   const limit = rules?.traffic?.gib
   const measures: readonly Measure[] = [
     {
@@ -203,7 +203,7 @@ function Use({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
             <Text size="sm" fw={550}>
               {name}
             </Text>
-            <Quiet className="numbers">{text}</Quiet>
+            <MutedText className="numbers">{text}</MutedText>
           </Group>
           <div
             className="bar"
@@ -223,17 +223,17 @@ function Use({ status: { allowance, seen, rules } }: { status: WorkerStatus }) {
 }
 
 function Coordinators() {
-  const accounts = useAnswer<{ coordinators: readonly CoordinatorAccount[] }>('/v1/wallet/coordinators', 5000)
+  const accounts = useApiQuery<{ coordinators: readonly CoordinatorAccount[] }>('/v1/wallet/coordinators', 5000)
   return (
     <Panel title="Coordinators it works for">
-      <Answer of={accounts}>
+      <QueryView of={accounts}>
         {({ coordinators }) =>
           coordinators.length === 0 ? (
             <Empty title="None yet">
               It looks for coordinators in your network. Join one with <code>nightshift join CODE</code>.
             </Empty>
           ) : (
-            <Rows
+            <DataTable
               label="Coordinators"
               rows={coordinators}
               idOf={({ coordinator }) => coordinator}
@@ -257,7 +257,7 @@ function Coordinators() {
             />
           )
         }
-      </Answer>
+      </QueryView>
     </Panel>
   )
 }

@@ -3,7 +3,7 @@ import { useState } from 'react'
 import { WEEKDAYS, type OwnerSettings } from '../../../model/owner-rules.ts'
 import { quotedForPasting } from '../../parts/command.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer, Quiet } from '../../parts/states.tsx'
+import { QueryView, MutedText } from '../../parts/states.tsx'
 import { type Schedule, useOwnerSettings } from './settings.ts'
 
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour)
@@ -33,9 +33,9 @@ export function WorkerHoursPage() {
         }}
       />
       <Panel>
-        <Answer of={answer}>
+        <QueryView of={answer}>
           {({ rules }) => <Painter key={JSON.stringify(rules.schedule)} first={weekOf(rules.schedule)} save={save} />}
-        </Answer>
+        </QueryView>
       </Panel>
     </>
   )
@@ -113,7 +113,9 @@ function Painter({ first, save }: PainterProps) {
         <Button disabled={!isChanged} onClick={() => void save({ schedule: scheduleOfWeek(hours) }, 'Schedule saved')}>
           Save schedule
         </Button>
-        <Quiet>{hours.flat().filter(Boolean).length} of 168 hours a week, in the time zone of this machine</Quiet>
+        <MutedText>
+          {hours.flat().filter(Boolean).length} of 168 hours a week, in the time zone of this machine
+        </MutedText>
       </Group>
     </div>
   )

@@ -2,7 +2,7 @@ import { Button, Group, NumberInput, SegmentedControl, Slider, Stack, Switch, Te
 import { type ReactNode, useState } from 'react'
 import type { OwnerRules, OwnerSettings } from '../../../model/owner-rules.ts'
 import { PageHead, Panel } from '../../parts/shell.tsx'
-import { Answer } from '../../parts/states.tsx'
+import { QueryView } from '../../parts/states.tsx'
 import { useOwnerSettings } from './settings.ts'
 
 /** Editor for the worker's resource limits and allowlists. */
@@ -18,7 +18,9 @@ export function WorkerLimitsPage() {
           'A quarter while I work': 'nightshift config set inUse.cpu 25 inUse.memory 25'
         }}
       />
-      <Answer of={answer}>{({ rules }) => <Limits key={JSON.stringify(rules)} rules={rules} save={save} />}</Answer>
+      <QueryView of={answer}>
+        {({ rules }) => <Limits key={JSON.stringify(rules)} rules={rules} save={save} />}
+      </QueryView>
     </>
   )
 }

@@ -11,16 +11,16 @@ import type {
 import { NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
 import type { ChunkRef } from '../../../model/pending-hash.ts'
-import { startHeldProgram } from '../../../util/program-files.ts'
+import { spawnCachedProgram } from '../../../util/program-files.ts'
 import { compressionOf } from '../input/compression.ts'
 import { peek } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
-import { ProcessLink, type LinkMessage, type Methods } from './link.ts'
+import { EngineRpcChannel, type EngineRpcMessage, type Methods } from './link.ts'
 
 // Engines that parse data run in a child process, so a malicious file can fail the job but not the node.
 
 /** Engines that only copy bytes run in-process, saving 100 ms of startup. */
-const PLAIN: readonly string[] = ['passthrough', 'replicate', 'bytes', 'concat']
+const IN_PROCESS_ENGINES: readonly string[] = ['passthrough', 'replicate', 'bytes', 'concat']
 
 export const ENGINE_PROCESS = 'engines/process/main.js'
 
@@ -34,7 +34,7 @@ export interface ProcessLimits {
 }
 
 /** Markers sent before and after the bytes of a chunk. */
-type ChunkEnd = 'chunk' | 'end'
+type ChunkMarker = 'chunk' | 'end'
 
 /** Stands for bytes of a chunk that the node reads from an input file itself. */
 export interface SourceRange {
@@ -42,14 +42,14 @@ export interface SourceRange {
   readonly range: ByteRange | undefined
 }
 
-export type ChunkItem = Uint8Array | SourceRange | ChunkEnd
+export type ChunkItem = Uint8Array | SourceRange | ChunkMarker
 
 /** A tuple, so that batching counts each file. */
 export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 
 /** Wraps a partitioner to run in a child process. */
-export function partitionerApart(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
-  if (PLAIN.includes(engine.name)) return engine.partition
+export function isolatedPartitioner(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
+  if (IN_PROCESS_ENGINES.includes(engine.name)) return engine.partition
   return async function* (source, params, { signal, warn, ...options }) {
     if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source))) {
       yield* engine.partition(source, params, { signal, warn, ...options })
@@ -82,7 +82,7 @@ interface ScanOptions {
 }
 
 /** Runs `scanChunks` in a child process, which reads `hostPath` files directly: IPC is far slower than the disk. */
-export async function scanApart(
+export async function isolatedScan(
   name: string,
   limits: ProcessLimits,
   source: readonly SourceFile[],
@@ -119,7 +119,7 @@ async function* readRanges(
   items: AsyncIterable<ChunkItem>,
   source: readonly SourceFile[],
   signal: AbortSignal
-): AsyncGenerator<Uint8Array | ChunkEnd> {
+): AsyncGenerator<Uint8Array | ChunkMarker> {
   for await (const item of items)
     if (typeof item === 'string' || !('range' in item)) yield item
     else
@@ -140,7 +140,7 @@ async function hasCompressed(source: readonly SourceFile[]): Promise<boolean> {
 }
 
 /** The bytes up to the end of the next chunk. A reader that stops early leaves the rest to the next one. */
-function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>): ChunkData {
+function chunkFrom(items: AsyncIterator<Uint8Array | ChunkMarker>): ChunkData {
   let hasEnded = false
   const next = async (): Promise<IteratorResult<Uint8Array>> => {
     const item: unknown = hasEnded ? undefined : (await items.next()).value
@@ -152,8 +152,8 @@ function chunkFrom(items: AsyncIterator<Uint8Array | ChunkEnd>): ChunkData {
 }
 
 /** Wraps an assembler to run in a child process. */
-export function assemblerApart(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
-  if (PLAIN.includes(engine.name)) return engine.assemble
+export function isolatedAssembler(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
+  if (IN_PROCESS_ENGINES.includes(engine.name)) return engine.assemble
   return async (results, out, params, { signal, warn }) => {
     const { link, end } = await start(engine.name, limits, signal, {
       warn: (text: string) => Promise.resolve(warn?.(text)),
@@ -178,25 +178,25 @@ async function start(
   limits: ProcessLimits,
   signal: AbortSignal,
   methods: Methods
-): Promise<{ readonly link: ProcessLink; readonly end: () => Promise<void> }> {
-  const leave = await limits.enter(signal)
+): Promise<{ readonly link: EngineRpcChannel; readonly end: () => Promise<void> }> {
+  const release = await limits.enter(signal)
   try {
     signal.throwIfAborted()
-    const words = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
-    const child = startHeldProgram(ENGINE_PROCESS, [`--max-old-space-size=${limits.memoryMiB}`], words, 'advanced')
+    const args = [process.pid, limits.memoryMiB * 1024 ** 2, limits.silentMs].map(String)
+    const child = spawnCachedProgram(ENGINE_PROCESS, [`--max-old-space-size=${limits.memoryMiB}`], args, 'advanced')
     // a failed send means that the child exited, which the exit handler reports
-    const link = new ProcessLink(message => child.connected && child.send(message, () => undefined), methods)
+    const link = new EngineRpcChannel(message => child.connected && child.send(message, () => undefined), methods)
     const ended = new Promise<Error>(resolve => {
       child.on('error', resolve)
-      child.on('exit', (code, by) => resolve(endOf(name, limits, by ?? `exit code ${code}`)))
+      child.on('exit', (code, by) => resolve(exitError(name, limits, by ?? `exit code ${code}`)))
     })
     const onAbort = (): void => void child.kill('SIGKILL')
     signal.addEventListener('abort', onAbort)
-    child.on('message', message => link.receive(message as LinkMessage))
+    child.on('message', message => link.receive(message as EngineRpcMessage))
     const closed = ended.then(async error => {
       signal.removeEventListener('abort', onAbort)
       await link.close(signal.aborted ? (signal.reason as Error) : error)
-      leave()
+      release()
     })
     const end = async (): Promise<void> => {
       child.kill('SIGKILL')
@@ -204,12 +204,12 @@ async function start(
     }
     return { link, end }
   } catch (error) {
-    leave()
+    release()
     throw error
   }
 }
 
-function endOf(name: string, { memoryMiB, silentMs }: ProcessLimits, by: string): NightshiftError {
+function exitError(name: string, { memoryMiB, silentMs }: ProcessLimits, by: string): NightshiftError {
   const what =
     by === 'SIGALRM'
       ? `made no progress for ${silentMs / 1000} s`

@@ -1,7 +1,7 @@
 import { type ErrorCode, errorView, NightshiftError } from '../../../model/errors.ts'
 
 /** An RPC request or reply. */
-export type LinkMessage =
+export type EngineRpcMessage =
   | { readonly call: number; readonly method: string; readonly args: readonly unknown[] }
   | { readonly reply: number; readonly value?: unknown; readonly error?: ErrorView }
 
@@ -25,16 +25,16 @@ const BATCH_BYTES = 256 * 1024
 const ITEM_BYTES = 1024
 
 /** One end of an RPC channel between processes. Streams are batched, with backpressure. */
-export class ProcessLink {
-  readonly #send: (message: LinkMessage) => void
+export class EngineRpcChannel {
+  readonly #send: (message: EngineRpcMessage) => void
   readonly #methods: Methods
-  readonly #waiting = new Map<number, { resolve: (value: unknown) => void; reject: (error: unknown) => void }>()
+  readonly #pending = new Map<number, { resolve: (value: unknown) => void; reject: (error: unknown) => void }>()
   readonly #streams = new Map<number, AsyncIterator<unknown>>()
   readonly #serving = new Set<Promise<void>>()
   #count = 0
   #closedBy: Error | undefined
 
-  constructor(send: (message: LinkMessage) => void, methods: Methods) {
+  constructor(send: (message: EngineRpcMessage) => void, methods: Methods) {
     this.#send = send
     this.#methods = methods
   }
@@ -43,7 +43,7 @@ export class ProcessLink {
     if (this.#closedBy !== undefined) throw this.#closedBy
     const call = this.#count++
     return await new Promise((resolve, reject) => {
-      this.#waiting.set(call, { resolve, reject })
+      this.#pending.set(call, { resolve, reject })
       this.#send({ call, method, args })
     })
   }
@@ -65,7 +65,7 @@ export class ProcessLink {
     }
   }
 
-  receive(message: LinkMessage): void {
+  receive(message: EngineRpcMessage): void {
     if (this.#closedBy !== undefined) return
     if ('call' in message) {
       const serving = this.#serve(message).finally(() => this.#serving.delete(serving))
@@ -73,8 +73,8 @@ export class ProcessLink {
       return
     }
     const { reply, value, error } = message
-    const waiting = this.#waiting.get(reply)
-    this.#waiting.delete(reply)
+    const waiting = this.#pending.get(reply)
+    this.#pending.delete(reply)
     if (error === undefined) waiting?.resolve(value)
     else waiting?.reject(new NightshiftError(error.code, error.message, { remedy: error.remedy }))
   }
@@ -82,21 +82,21 @@ export class ProcessLink {
   /** Rejects pending calls, then waits for running handlers and closes open streams. */
   async close(error: Error): Promise<void> {
     this.#closedBy ??= error
-    for (const { reject } of this.#waiting.values()) reject(this.#closedBy)
-    this.#waiting.clear()
+    for (const { reject } of this.#pending.values()) reject(this.#closedBy)
+    this.#pending.clear()
     await Promise.all(this.#serving)
     await Promise.allSettled([...this.#streams.keys()].map(async id => await this.#drop(id)))
   }
 
-  async #serve({ call, method, args }: Extract<LinkMessage, { call: number }>): Promise<void> {
-    const answer = await this.#answer(method, args).then(
+  async #serve({ call, method, args }: Extract<EngineRpcMessage, { call: number }>): Promise<void> {
+    const response = await this.#dispatch(method, args).then(
       value => ({ value }),
       (error: unknown) => ({ error: errorView(error) })
     )
-    if (this.#closedBy === undefined) this.#send({ reply: call, ...answer })
+    if (this.#closedBy === undefined) this.#send({ reply: call, ...response })
   }
 
-  async #answer(method: string, args: readonly unknown[]): Promise<unknown> {
+  async #dispatch(method: string, args: readonly unknown[]): Promise<unknown> {
     if (method === '#more') return await this.#batch(args[0] as number)
     if (method === '#drop') return await this.#drop(args[0] as number)
     const result = this.#methods[method]?.(...(args as never[]))

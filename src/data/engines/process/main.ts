@@ -14,7 +14,7 @@ import type { ChunkRef } from '../../../model/pending-hash.ts'
 import { builtinEngines } from '../engines.ts'
 import { Warnings } from '../warnings.ts'
 import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
-import { ProcessLink, type LinkMessage } from './link.ts'
+import { EngineRpcChannel, type EngineRpcMessage } from './link.ts'
 import { scanChunks } from './scan.ts'
 
 // Child side of engine-process.ts. Runs one engine and does its I/O through the node, except for scanned files.
@@ -27,7 +27,7 @@ const { signal } = new AbortController()
 const outputs = new Map<number, AsyncIterable<Uint8Array>>()
 let written = 0
 
-const link = new ProcessLink(message => process.send?.(message), {
+const channel = new EngineRpcChannel(message => process.send?.(message), {
   partition,
   scan,
   assemble,
@@ -37,7 +37,7 @@ const link = new ProcessLink(message => process.send?.(message), {
 })
 
 /** Messages keep their order, so the node has every warning before the engine's last reply. */
-const { warn } = new Warnings(text => void link.call('warn', text))
+const { warn } = new Warnings(text => void channel.call('warn', text))
 
 type PartitionCall = [
   name: string,
@@ -57,13 +57,13 @@ function chunksOf(...[name, files, params, options, dir]: PartitionCall): AsyncI
     size,
     open: range => {
       const stream =
-        hostPath === undefined ? link.stream<Uint8Array>('source', i, range) : readRange(hostPath, size, range)
+        hostPath === undefined ? channel.stream<Uint8Array>('source', i, range) : readRange(hostPath, size, range)
       ranges.set(stream, { file: i, range })
       return stream
     }
   }))
   const engine = builtinEngines.partitioner(name, source) as Partitioner
-  const admit = async (bytes: number): Promise<void> => void (await link.call('admit', bytes))
+  const admit = async (bytes: number): Promise<void> => void (await channel.call('admit', bytes))
   const scratch = dir === undefined ? undefined : { dir, admit }
   return engine.partition(source, params, { ...options, scratch, signal, warn })
 }
@@ -89,21 +89,21 @@ async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
 }
 
 async function scan(...call: PartitionCall): Promise<ChunkRef[] | undefined> {
-  return await scanChunks(chunksOf(...call), call[1], bytes => void link.call('progress', bytes))
+  return await scanChunks(chunksOf(...call), call[1], bytes => void channel.call('progress', bytes))
 }
 
 async function assemble(name: string, chunkCount: number, params: Params): Promise<void> {
   const results: ResultSet = {
     chunkCount,
     async *chunks(): AsyncGenerator<ChunkResult> {
-      for await (const [chunk, ...files] of link.stream<ListedResult>('results')) yield { chunk, files }
+      for await (const [chunk, ...files] of channel.stream<ListedResult>('results')) yield { chunk, files }
     },
-    open: (file: FileRef) => link.stream('result', file)
+    open: (file: FileRef) => channel.stream('result', file)
   }
   const write = async (path: string, data: AsyncIterable<Uint8Array>): Promise<void> => {
     const id = written++
     outputs.set(id, data)
-    await link.call('write', path, id).finally(() => outputs.delete(id))
+    await channel.call('write', path, id).finally(() => outputs.delete(id))
   }
   await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn })
 }
@@ -112,7 +112,7 @@ async function assemble(name: string, chunkCount: number, params: Params): Promi
  * Watchdog: kills this process if it exceeds its memory limit, hangs or is orphaned. Runs in a thread, since the
  * engine may be stuck in a regex. The signal tells the node the cause.
  */
-const WATCH = `
+const WATCHDOG_SOURCE = `
 const { node, mostBytes, mostMs, beats } = require('node:worker_threads').workerData
 let silentMs = 0
 setInterval(() => {
@@ -123,10 +123,10 @@ setInterval(() => {
 
 const [node, mostBytes, mostMs] = process.argv.slice(2).map(Number)
 const beats = new Int32Array(new SharedArrayBuffer(4))
-new Worker(WATCH, { eval: true, execArgv: [], workerData: { node, mostBytes, mostMs, beats } }).unref()
+new Worker(WATCHDOG_SOURCE, { eval: true, execArgv: [], workerData: { node, mostBytes, mostMs, beats } }).unref()
 setInterval(() => Atomics.store(beats, 0, 1), 100)
 
-process.on('message', message => link.receive(message as LinkMessage))
+process.on('message', message => channel.receive(message as EngineRpcMessage))
 process.on('disconnect', () => process.exit())
 // Service managers signal all of a node's processes. Exiting would fail a job that should resume after the restart.
 process.on('SIGTERM', () => undefined)

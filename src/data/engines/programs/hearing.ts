@@ -3,15 +3,15 @@ import { readFile } from 'node:fs/promises'
 // Spoken language detection with OpenAI's Whisper. The part "languages" provides the model and runtime.
 
 /** The model's sample rate in Hz. */
-export const RATE = 16_000
+export const WHISPER_SAMPLE_RATE = 16_000
 /** The model's input length in seconds. */
-export const HEARD_S = 30
+export const WHISPER_WINDOW_SECONDS = 30
 
 // spectrogram parameters that the model was trained with: 100 frames per second
 const WINDOW = 400
-const STEP = 160
-const FRAMES = (HEARD_S * RATE) / STEP
-const TONES = WINDOW / 2 + 1
+const HOP_LENGTH = 160
+const FRAMES = (WHISPER_WINDOW_SECONDS * WHISPER_SAMPLE_RATE) / HOP_LENGTH
+const FREQUENCY_BINS = WINDOW / 2 + 1
 const BANDS = 80
 
 /** The start-of-transcript token. */
@@ -31,14 +31,14 @@ interface Tensor {
   readonly data: Float32Array
 }
 
-export interface Heard {
+export interface DetectedLanguage {
   /** such as "en" */
   readonly language: string
   /** 0 to 1 */
   readonly certainty: number
 }
 
-export class Listener {
+export class LanguageDetector {
   readonly #runtime: Runtime
   readonly #encoder: Session
   readonly #decoder: Session
@@ -52,7 +52,7 @@ export class Listener {
   }
 
   /** @param part directory of the installed part */
-  static async open(part: URL): Promise<Listener> {
+  static async open(part: URL): Promise<LanguageDetector> {
     const [binary, encoder, decoder, settings] = await Promise.all(
       [
         'node_modules/onnxruntime-web/dist/ort-wasm-simd-threaded.wasm',
@@ -67,7 +67,7 @@ export class Listener {
     runtime.env.wasm.numThreads = 1
     runtime.env.wasm.wasmBinary = binary as Uint8Array
     const { lang_to_id: languages } = JSON.parse(String(settings)) as { lang_to_id: Record<string, number> }
-    return new Listener(
+    return new LanguageDetector(
       runtime,
       await runtime.InferenceSession.create(encoder as Uint8Array),
       await runtime.InferenceSession.create(decoder as Uint8Array),
@@ -76,13 +76,13 @@ export class Listener {
   }
 
   /** Detects the language of up to 30 s of audio. */
-  async hear(samples: Float32Array): Promise<Heard> {
+  async detect(samples: Float32Array): Promise<DetectedLanguage> {
     const { Tensor } = this.#runtime
-    const sound = new Tensor('float32', spectrum(samples), [1, BANDS, FRAMES])
-    const { last_hidden_state: heard } = await this.#encoder.run({ input_features: sound })
+    const features = new Tensor('float32', logMelSpectrogram(samples), [1, BANDS, FRAMES])
+    const { last_hidden_state: encoded } = await this.#encoder.run({ input_features: features })
     const inputs: Record<string, Tensor> = {
       input_ids: new Tensor('int64', [START], [1, 1]),
-      encoder_hidden_states: heard as Tensor,
+      encoder_hidden_states: encoded as Tensor,
       use_cache_branch: new Tensor('bool', [false], [1])
     }
     // empty key-value cache
@@ -97,28 +97,28 @@ export class Listener {
 }
 
 /** Computes the 80-band log-mel spectrogram. */
-function spectrum(samples: Float32Array): Float32Array {
+function logMelSpectrogram(samples: Float32Array): Float32Array {
   const bands = new Float32Array(BANDS * FRAMES)
-  const strengths = new Float32Array(TONES)
+  const power = new Float32Array(FREQUENCY_BINS)
   let top = -Infinity
   for (let frame = 0; frame < FRAMES; frame++) {
-    const start = frame * STEP - WINDOW / 2
-    strengths.fill(0)
+    const start = frame * HOP_LENGTH - WINDOW / 2
+    power.fill(0)
     if (start < samples.length)
-      for (let tone = 0; tone < TONES; tone++) {
+      for (let bin = 0; bin < FREQUENCY_BINS; bin++) {
         let [real, imaginary] = [0, 0]
-        for (let i = 0, at = tone * WINDOW; i < WINDOW; i++, at++) {
+        for (let i = 0, at = bin * WINDOW; i < WINDOW; i++, at++) {
           const sample = samples[Math.abs(start + i)] ?? 0
           real += sample * (COSINES[at] as number)
           imaginary += sample * (SINES[at] as number)
         }
-        strengths[tone] = real * real + imaginary * imaginary
+        power[bin] = real * real + imaginary * imaginary
       }
     for (const [band, filter] of FILTERS.entries()) {
       const value = Math.log10(
         Math.max(
           1e-10,
-          filter.reduce((sum, part, tone) => sum + part * (strengths[tone] as number), 0)
+          filter.reduce((sum, part, bin) => sum + part * (power[bin] as number), 0)
         )
       )
       bands[band * FRAMES + frame] = value
@@ -129,27 +129,27 @@ function spectrum(samples: Float32Array): Float32Array {
 }
 
 /** DFT basis with a Hann window. */
-function waves(shape: (angle: number) => number): Float32Array {
-  return Float32Array.from({ length: TONES * WINDOW }, (_, at) => {
-    const [tone, i] = [Math.floor(at / WINDOW), at % WINDOW]
-    return (0.5 - 0.5 * Math.cos((2 * Math.PI * i) / WINDOW)) * shape((2 * Math.PI * tone * i) / WINDOW)
+function dftBasis(shape: (angle: number) => number): Float32Array {
+  return Float32Array.from({ length: FREQUENCY_BINS * WINDOW }, (_, at) => {
+    const [bin, i] = [Math.floor(at / WINDOW), at % WINDOW]
+    return (0.5 - 0.5 * Math.cos((2 * Math.PI * i) / WINDOW)) * shape((2 * Math.PI * bin * i) / WINDOW)
   })
 }
-const COSINES = waves(Math.cos)
-const SINES = waves(Math.sin)
+const COSINES = dftBasis(Math.cos)
+const SINES = dftBasis(Math.sin)
 
 /** Mel filter bank: linear up to 1000 Hz, then logarithmic. */
 const FILTERS = ((): readonly Float32Array[] => {
   const growth = Math.log(6.4) / 27
-  const highest = 15 + Math.log(RATE / 2 / 1000) / growth
+  const highest = 15 + Math.log(WHISPER_SAMPLE_RATE / 2 / 1000) / growth
   const edges = Array.from({ length: BANDS + 2 }, (_, i) => {
-    const pitch = (i * highest) / (BANDS + 1)
-    return pitch < 15 ? (pitch * 200) / 3 : 1000 * Math.exp((pitch - 15) * growth)
+    const mel = (i * highest) / (BANDS + 1)
+    return mel < 15 ? (mel * 200) / 3 : 1000 * Math.exp((mel - 15) * growth)
   })
   return Array.from({ length: BANDS }, (_, band) => {
     const [low = 0, middle = 0, high = 0] = edges.slice(band, band + 3)
-    return Float32Array.from({ length: TONES }, (_, tone) => {
-      const hertz = (tone * RATE) / WINDOW
+    return Float32Array.from({ length: FREQUENCY_BINS }, (_, bin) => {
+      const hertz = (bin * WHISPER_SAMPLE_RATE) / WINDOW
       const part = Math.min((hertz - low) / (middle - low), (high - hertz) / (high - middle))
       return (Math.max(0, part) * 2) / (high - low)
     })

@@ -2,7 +2,7 @@ import { readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseSeconds } from '../quantities.ts'
-import { HEARD_S, Listener, RATE } from './hearing.ts'
+import { WHISPER_WINDOW_SECONDS, LanguageDetector, WHISPER_SAMPLE_RATE } from './hearing.ts'
 import { audioFormat, splitAudio } from './media/audio-cut.ts'
 import { ffmpeg, local, probe, probeAudio } from './media/ffmpeg.ts'
 import { cutsAtSilence, silences } from './media/silence.ts'
@@ -11,12 +11,12 @@ import { cutSources, paramsOf, type ProgramFile, engineMain } from './program.ts
 // Cuts recordings where another language begins.
 
 /** Below this a segment inherits the previous language, since music and noise have none. */
-const CERTAIN = 0.5
+const MIN_CONFIDENCE = 0.5
 const UNKNOWN = 'und'
 
 async function audioLanguage(): Promise<void> {
   const every = parseSeconds(paramsOf('PARTITIONER')['every'])
-  let listener: Promise<Listener> | undefined
+  let detector: Promise<LanguageDetector> | undefined
   await cutSources(async (file, chunks) => {
     const languages: string[] = []
     for (const [number, track] of (await probeAudio(file)).audio.entries()) {
@@ -29,12 +29,17 @@ async function audioLanguage(): Promise<void> {
         await ffmpeg(piece, ['-i', local(piece.path), ...streams, '-f', container, chunks.next()])
         languages.push(language)
       }
-      const said = shortName(track.tags?.language)
-      if (said !== UNKNOWN) {
-        await add(file, number, said)
+      const declared = canonicalLanguage(track.tags?.language)
+      if (declared !== UNKNOWN) {
+        await add(file, number, declared)
         continue
       }
-      const parts = await spoken(file, number, every, await (listener ??= Listener.open(new URL('.', import.meta.url))))
+      const parts = await detectLanguages(
+        file,
+        number,
+        every,
+        await (detector ??= LanguageDetector.open(new URL('.', import.meta.url)))
+      )
       const dir = chunks.work('pieces')
       const cuts = parts.slice(1).map(({ start }) => start)
       const cut = await splitAudio(file, track, dir, cuts)
@@ -47,7 +52,7 @@ async function audioLanguage(): Promise<void> {
 }
 
 /** Canonicalizes a language tag ("eng" to "en"). Invalid tags are unknown. */
-function shortName(tag = UNKNOWN): string {
+function canonicalLanguage(tag = UNKNOWN): string {
   try {
     return /^[a-z]{2,3}$/i.test(tag) ? (Intl.getCanonicalLocales(tag)[0] ?? UNKNOWN) : UNKNOWN
   } catch {
@@ -61,16 +66,21 @@ interface Part {
 }
 
 /** The languages of a track, and the seconds at which each begins. */
-async function spoken(file: ProgramFile, track: number, every: number, listener: Listener): Promise<readonly Part[]> {
+async function detectLanguages(
+  file: ProgramFile,
+  track: number,
+  every: number,
+  detector: LanguageDetector
+): Promise<readonly Part[]> {
   const quiet = await silences(file, { track })
   const starts = [0, ...cutsAtSilence(quiet, every, (await probe(file)).seconds)]
   const parts: Part[] = []
   for (const [i, start] of starts.entries()) {
-    const { language, certainty } = await listener.hear(
-      await samplesOf(file, track, start, Math.min(HEARD_S, (starts[i + 1] ?? Infinity) - start))
+    const { language, certainty } = await detector.detect(
+      await samplesOf(file, track, start, Math.min(WHISPER_WINDOW_SECONDS, (starts[i + 1] ?? Infinity) - start))
     )
     const last = parts.at(-1)
-    const name = certainty < CERTAIN ? (last?.language ?? UNKNOWN) : shortName(language)
+    const name = certainty < MIN_CONFIDENCE ? (last?.language ?? UNKNOWN) : canonicalLanguage(language)
     // an undetected opening takes the first detected language
     if (last?.language === UNKNOWN) parts[0] = { start: 0, language: name }
     else if (last?.language !== name) parts.push({ start, language: name })
@@ -81,7 +91,7 @@ async function spoken(file: ProgramFile, track: number, every: number, listener:
 async function samplesOf(file: ProgramFile, track: number, start: number, seconds: number): Promise<Float32Array> {
   const path = join(tmpdir(), 'heard')
   const range = ['-ss', String(start), '-t', String(seconds), '-i', local(file.path), '-map', `0:a:${track}`]
-  await ffmpeg(file, [...range, '-ac', '1', '-ar', String(RATE), '-f', 'f32le', path])
+  await ffmpeg(file, [...range, '-ac', '1', '-ar', String(WHISPER_SAMPLE_RATE), '-f', 'f32le', path])
   const bytes = Uint8Array.from(await readFile(path))
   return new Float32Array(bytes.buffer, 0, Math.floor(bytes.length / 4))
 }

@@ -162,8 +162,8 @@ export function outputPath(name: string): string {
 /** The files that the parameters `file` and `extension` select. */
 export function selection(params: Readonly<Record<string, unknown>>): (name: string) => boolean {
   const { file, extension } = params as { file?: string; extension?: string }
-  const ending = extension === undefined ? '' : `.${extension.replace(/^\./, '').toLowerCase()}`
-  return name => (file === undefined || name === file) && name.toLowerCase().endsWith(ending)
+  const suffix = extension === undefined ? '' : `.${extension.replace(/^\./, '').toLowerCase()}`
+  return name => (file === undefined || name === file) && name.toLowerCase().endsWith(suffix)
 }
 
 /** Lines of stderr that are kept to explain a failure. */

@@ -14,13 +14,13 @@ import { listedResults, outputPath, paramsOf, type ProgramFile, ReportedFailure,
 
 // Validates result records against a JSON Schema. Sandboxed, because patterns can cause ReDoS.
 
-interface Place {
+interface Position {
   readonly file: ProgramFile
   readonly line: number
 }
 
 /** A record as it was written, and as the schema sees it. */
-interface Found extends Place {
+interface ParsedRecord extends Position {
   readonly text: string
   readonly value: unknown
   /** set for a line of JSON Lines that is not JSON; `value` is its text then */
@@ -92,7 +92,7 @@ async function* recordsOf(
   files: readonly ProgramFile[],
   options: TableOptions,
   isLenient: boolean
-): AsyncIterable<Found> {
+): AsyncIterable<ParsedRecord> {
   for (const file of files) {
     let line = 0
     let isFirst = true
@@ -115,7 +115,7 @@ async function* recordsOf(
   }
 }
 
-function parse(text: string, place: Place, isLenient = false): readonly Found[] {
+function parse(text: string, place: Position, isLenient = false): readonly ParsedRecord[] {
   if (text.trim() === '') return []
   try {
     const value: unknown = JSON.parse(text)
@@ -139,7 +139,7 @@ async function* rowsOf(
   files: readonly ProgramFile[],
   schema: object,
   options: TableOptions
-): AsyncIterable<Found | string> {
+): AsyncIterable<ParsedRecord | string> {
   const open = async ({ name, path }: ProgramFile) =>
     await openTextTable(createReadStream(path), name, {
       ...options,

@@ -4,11 +4,11 @@ import { errorMessage } from '../../../model/errors.ts'
 
 const run = promisify(execFile)
 const OPTIONS = { timeout: 60_000, maxBuffer: 128 * 1024 * 1024 }
-const MOST_TRIES = 20
+const MAX_ATTEMPTS = 20
 
 /** Deletes the conntrack entries of a source address or subnet. */
-export async function forgetConnections(from: string): Promise<void> {
-  for (let left = MOST_TRIES; ; left--) {
+export async function flushConntrack(from: string): Promise<void> {
+  for (let left = MAX_ATTEMPTS; ; left--) {
     try {
       await run('conntrack', ['-D', '-s', from], OPTIONS)
       return

@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import pLimit from 'p-limit'
 import { errorMessage } from '../../../model/errors.ts'
 import { publicNetworks } from '../../../data/sources/network-guard.ts'
-import { forgetConnections } from './connection-table.ts'
+import { flushConntrack } from './connection-table.ts'
 import { EgressWatch } from './egress-watch.ts'
 import { type ContainerEngine, statusOf } from '../engine.ts'
 import { RouterAddresses } from '../../../data/sources/router-addresses.ts'
@@ -18,7 +18,7 @@ const NETWORK = 'nightshift-egress'
 const BRIDGE = 'nightshift0'
 const NO_IP6 = `/proc/sys/net/ipv6/conf/${BRIDGE}/disable_ipv6`
 const PROGRAMS = ['iptables', 'conntrack', 'nsenter']
-const COMMAND_MS = 10_000
+const COMMAND_TIMEOUT_MS = 10_000
 /** Built-in iptables chains that jump to our chains for task traffic. */
 const HOOKS = ['INPUT', 'FORWARD', 'POSTROUTING'] as const
 type Hook = (typeof HOOKS)[number]
@@ -28,13 +28,13 @@ const TABLES: Readonly<Record<Hook, string>> = { INPUT: 'mangle', FORWARD: 'mang
  * NAT source ports, outside Linux's ephemeral range. Prevents hole punching: by sending from a service's port, an app
  * could make the router expose that service.
  */
-const OUTER_PORTS = '61000-65535'
+const NAT_SOURCE_PORTS = '61000-65535'
 /**
  * Ports inspected by routers' application-level gateways: FTP, RTSP, H.323, PPTP, SIP and IRC. Blocked, as in
  * browsers, against NAT slipstreaming, which could expose any service on this machine or its LAN.
  */
-const ROUTER_PORTS = '21,554,1719,1720,1723,2021,5060,5061,6665:6669'
-const WITH_PORTS = ['tcp', 'udp']
+const ALG_PORTS = '21,554,1719,1720,1723,2021,5060,5061,6665:6669'
+const PORT_PROTOCOLS = ['tcp', 'udp']
 
 /** SSRF protection: this machine, private networks and cloud metadata services. */
 const BLOCKED = [
@@ -58,16 +58,16 @@ const AZURE_HOST = '168.63.129.16/32'
 const NEW_CONNECTIONS = 200
 
 /** Docker's embedded DNS server in each task's namespace. It holds 64 KiB per connection for several seconds. */
-const NAME_SERVER = '127.0.0.11'
-const NAME_PACKETS = 100
-/** Even a UDP packet can carry a hundred queries, so also limit bytes to about `NAME_PACKETS` typical packets. */
-const NAME_BYTES = '--hashlimit-above 10kb/s --hashlimit-burst 100kb'
+const EMBEDDED_DNS = '127.0.0.11'
+const DNS_PACKET_RATE = 100
+/** Even a UDP packet can carry a hundred queries, so also limit bytes to about `DNS_PACKET_RATE` typical packets. */
+const DNS_BYTE_LIMIT = '--hashlimit-above 10kb/s --hashlimit-burst 100kb'
 
 /**
  * Execs its remaining arguments only if the pid still belongs to the container after nsenter. Guards against a pid
  * reuse race (TOCTOU): an app could exit while another cycles pids, and the rules would firewall the host itself.
  */
-const IF_OF_TASK = 'grep -qF "$0" "/proc/$1/cgroup" && shift && exec "$@"'
+const EXEC_IF_IN_CONTAINER = 'grep -qF "$0" "/proc/$1/cgroup" && shift && exec "$@"'
 
 /** Lists the upstream servers of systemd's loopback stub resolver. */
 const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
@@ -76,7 +76,7 @@ const SYSTEMD_RESOLVER = '/run/systemd/resolve/resolv.conf'
 export interface Egress {
   /** network name in the engine */
   readonly network: string
-  /** `/etc/resolv.conf` for runtimes whose own network stack cannot reach `NAME_SERVER` */
+  /** `/etc/resolv.conf` for runtimes whose own network stack cannot reach `EMBEDDED_DNS` */
   readonly resolver: string
   /** call before creating each container, because another node removes an unused network on shutdown */
   readonly prepare: () => Promise<void>
@@ -84,9 +84,9 @@ export interface Egress {
    * Call just before starting each container, possibly a day after creation: the host may have changed networks or
    * reloaded its firewall, and the app runs briefly before the rules in its own namespace are installed.
    */
-  readonly raise: () => Promise<void>
+  readonly refreshFirewall: () => Promise<void>
   /** call with each task's PID 1 once it runs */
-  readonly fence: (pid: number, containerId: string) => Promise<void>
+  readonly installFirewall: (pid: number, containerId: string) => Promise<void>
   readonly close: () => Promise<void>
 }
 
@@ -120,27 +120,27 @@ export async function openEgress(
   const routers = new RouterAddresses(seenAt)
   let hasBegun = false
   try {
-    for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_MS })
+    for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_TIMEOUT_MS })
     hasBegun = true
     // concurrent calls would create the network twice
-    const inTurn = pLimit(1)
+    const serialized = pLimit(1)
     const resolver = join(scratchDir, 'resolv.conf')
-    const prepare = async (): Promise<void> => await inTurn(prepareEgress, engine, resolver)
-    const raise = async (): Promise<void> => await inTurn(raiseFence, engine, routers)
+    const prepare = async (): Promise<void> => await serialized(prepareEgress, engine, resolver)
+    const raise = async (): Promise<void> => await serialized(applyHostFirewall, engine, routers)
     await prepare()
     await raise()
     const renew = async (): Promise<void> =>
-      await inTurn(async () => (hasBridge() ? await raiseFence(engine, routers) : undefined))
+      await serialized(async () => (hasBridge() ? await applyHostFirewall(engine, routers) : undefined))
     const watch = new EgressWatch({ bridge: BRIDGE, raise: renew, onTraffic, log })
     return {
       network: NETWORK,
       resolver,
       prepare,
-      raise,
-      fence: async (pid, containerId) => await fenceFromInside(pid, containerId, routers),
+      refreshFirewall: raise,
+      installFirewall: async (pid, containerId) => await applyTaskFirewall(pid, containerId, routers),
       close: async () => {
         watch.close()
-        await inTurn(closeEgress, engine, routers, log)
+        await serialized(closeEgress, engine, routers, log)
       }
     }
   } catch (error) {
@@ -161,7 +161,7 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
   // the firewall has no IPv6 rules, and a task might still obtain an IPv6 address
   if (existsSync(NO_IP6) && readFileSync(NO_IP6, 'utf8').trim() !== '1') await writeFile(NO_IP6, '1')
   const servers = nameServers()
-  const settings = (servers.length > 0 ? servers : [NAME_SERVER]).map(server => `nameserver ${server}\n`).join('')
+  const settings = (servers.length > 0 ? servers : [EMBEDDED_DNS]).map(server => `nameserver ${server}\n`).join('')
   // rewriting would briefly truncate the file for running tasks
   if (existsSync(resolver) && readFileSync(resolver, 'utf8') === settings) return
   await writeFile(resolver, settings)
@@ -169,15 +169,15 @@ async function prepareEgress(engine: ContainerEngine, resolver: string): Promise
 }
 
 /** Replaces all rules atomically, which keeps their order fixed. */
-async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Promise<void> {
+async function applyHostFirewall(engine: ContainerEngine, routers: RouterAddresses): Promise<void> {
   await routers.look()
   const subnet = await subnetOf(engine)
   await replaceChains(async hook => {
     const lines = rulesOf(hook, subnet, routers).map(rule => `-A ${chainOf(hook)} ${rule}`)
-    const place = await placeOfJump(hook)
+    const index = await jumpIndex(hook)
     // a restarted engine inserts its own NAT rule first, which would preserve tasks' source ports
-    if (place > 0) lines.push(`-D ${jumpOf(hook)}`)
-    return place === 0 ? lines : [...lines, `-I ${jumpOf(hook)}`]
+    if (index > 0) lines.push(`-D ${jumpOf(hook)}`)
+    return index === 0 ? lines : [...lines, `-I ${jumpOf(hook)}`]
   })
 }
 
@@ -187,18 +187,26 @@ async function raiseFence(engine: ContainerEngine, routers: RouterAddresses): Pr
  * can wait a day for that window.
  * @param pid host pid of the container's PID 1
  */
-async function fenceFromInside(pid: number, containerId: string, routers: RouterAddresses): Promise<void> {
+async function applyTaskFirewall(pid: number, containerId: string, routers: RouterAddresses): Promise<void> {
   const script = [
     '*filter',
-    `-I INPUT -d ${NAME_SERVER} ${dropAbove(NAME_PACKETS, 'dstip')}`,
-    `-I INPUT 2 -d ${NAME_SERVER} -m hashlimit --hashlimit-name nightshift-b ${NAME_BYTES} -j DROP`,
+    `-I INPUT -d ${EMBEDDED_DNS} ${dropAbove(DNS_PACKET_RATE, 'dstip')}`,
+    `-I INPUT 2 -d ${EMBEDDED_DNS} -m hashlimit --hashlimit-name nightshift-b ${DNS_BYTE_LIMIT} -j DROP`,
     // stale conntrack entries of the previous task at this address would admit that task's author
     '-A INPUT ! -i lo -m conntrack --ctstate NEW -j DROP',
     // the task's own address is private too
-    ...['-o lo -j RETURN', ...closingRules(closedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
+    ...['-o lo -j RETURN', ...blockingRules(blockedRanges(routers))].map(rule => `-A OUTPUT ${rule}`),
     'COMMIT'
   ]
-  await restore(script, ['nsenter', `--net=/proc/${pid}/ns/net`, 'sh', '-c', IF_OF_TASK, containerId, `${pid}`])
+  await restore(script, [
+    'nsenter',
+    `--net=/proc/${pid}/ns/net`,
+    'sh',
+    '-c',
+    EXEC_IF_IN_CONTAINER,
+    containerId,
+    `${pid}`
+  ])
 }
 
 /**
@@ -212,12 +220,12 @@ async function closeEgress(
 ): Promise<void> {
   try {
     const subnet = await removeNetwork(engine)
-    await removeFence().finally(async () => {
+    await removeHostFirewall().finally(async () => {
       // another node has recreated the network
-      if (hasBridge()) await raiseFence(engine, routers)
+      if (hasBridge()) await applyHostFirewall(engine, routers)
     })
     // a new network may get another subnet and would not account for these entries
-    if (subnet !== undefined) await forgetConnections(subnet)
+    if (subnet !== undefined) await flushConntrack(subnet)
   } catch (error) {
     // 403 and 409: it is in use
     if (statusOf(error) === 403 || statusOf(error) === 409) return
@@ -241,9 +249,9 @@ function hasBridge(): boolean {
   return existsSync(`/proc/sys/net/ipv4/conf/${BRIDGE}`)
 }
 
-async function removeFence(): Promise<void> {
+async function removeHostFirewall(): Promise<void> {
   // nodes that started concurrently may each have added a jump
-  for (const hook of HOOKS) while ((await placeOfJump(hook)) >= 0) await iptables(hook, `-D ${jumpOf(hook)}`)
+  for (const hook of HOOKS) while ((await jumpIndex(hook)) >= 0) await iptables(hook, `-D ${jumpOf(hook)}`)
   await replaceChains(hook => [`-X ${chainOf(hook)}`])
 }
 
@@ -273,23 +281,25 @@ async function makeNetwork(engine: ContainerEngine): Promise<void> {
 /** The first matching rule wins. */
 function rulesOf(hook: Hook, subnet: string, routers: RouterAddresses): readonly string[] {
   if (hook === 'POSTROUTING')
-    return WITH_PORTS.map(kind => `-s ${subnet} ! -o ${BRIDGE} -p ${kind} -j MASQUERADE --to-ports ${OUTER_PORTS}`)
+    return PORT_PROTOCOLS.map(
+      kind => `-s ${subnet} ! -o ${BRIDGE} -p ${kind} -j MASQUERADE --to-ports ${NAT_SOURCE_PORTS}`
+    )
   return [
     `-m conntrack ! --ctstatus CONFIRMED ${dropAbove(NEW_CONNECTIONS, 'srcip')}`,
-    ...closingRules(hook === 'INPUT' ? ['0.0.0.0/0'] : closedRanges(routers))
+    ...blockingRules(hook === 'INPUT' ? ['0.0.0.0/0'] : blockedRanges(routers))
   ]
 }
 
-function closedRanges(routers: RouterAddresses): readonly string[] {
+function blockedRanges(routers: RouterAddresses): readonly string[] {
   const neighbours = publicNetworks().filter(({ family }) => family === 'ipv4')
   return [...BLOCKED, ...routers.found, ...neighbours.map(({ address, bits }) => `${address}/${bits}`)]
 }
 
-function closingRules(closed: readonly string[]): readonly string[] {
+function blockingRules(closed: readonly string[]): readonly string[] {
   return [
     ...nameServers().map(server => `-d ${server} -p udp --dport 53 -j RETURN`),
     ...closed.map(range => `-d ${range} -j DROP`),
-    ...WITH_PORTS.map(kind => `-p ${kind} -m multiport --dports ${ROUTER_PORTS} -j DROP`),
+    ...PORT_PROTOCOLS.map(kind => `-p ${kind} -m multiport --dports ${ALG_PORTS} -j DROP`),
     `-d ${AZURE_HOST} -p tcp -j DROP`
   ]
 }
@@ -321,14 +331,14 @@ function jumpOf(hook: Hook): string {
 }
 
 /** Index of the jump to our chain, or -1. */
-async function placeOfJump(hook: Hook): Promise<number> {
+async function jumpIndex(hook: Hook): Promise<number> {
   const rules = (await iptables(hook, `-S ${hook}`)).split('\n').filter(line => line.startsWith('-A '))
   return rules.indexOf(`-A ${jumpOf(hook)}`)
 }
 
 async function iptables(hook: Hook, command: string): Promise<string> {
-  const words = ['--wait', '5', '-t', TABLES[hook], ...command.split(' ')]
-  return (await run('iptables', words, { timeout: COMMAND_MS })).stdout
+  const args = ['--wait', '5', '-t', TABLES[hook], ...command.split(' ')]
+  return (await run('iptables', args, { timeout: COMMAND_TIMEOUT_MS })).stdout
 }
 
 /** Atomically creates or flushes each of our chains and applies its lines. */
@@ -341,8 +351,8 @@ async function replaceChains(linesOf: (hook: Hook) => Promise<readonly string[]>
 
 /** @param prefix wrapper command that enters another network namespace */
 async function restore(script: readonly string[], prefix: readonly string[] = []): Promise<void> {
-  const [file = '', ...words] = [...prefix, 'iptables-restore', '--wait', '5', '--noflush']
-  const running = run(file, words, { timeout: COMMAND_MS })
+  const [file = '', ...args] = [...prefix, 'iptables-restore', '--wait', '5', '--noflush']
+  const running = run(file, args, { timeout: COMMAND_TIMEOUT_MS })
   // ignore EPIPE; the exit status reports the cause
   running.child.stdin?.on('error', () => undefined).end(`${script.join('\n')}\n`)
   await running

@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs'
 import { errorMessage } from '../../../model/errors.ts'
 import { interfaceBytes } from '../usage.ts'
 
-const LOOK_MS = 1000
-const RAISE_MS = 5000
-const NOT_RAISED = 'The egress firewall cannot be renewed for now'
+const POLL_MS = 1000
+const REFRESH_MS = 5000
+const REFRESH_FAILED = 'The egress firewall cannot be renewed for now'
 const NOT_COUNTED = 'The traffic of tasks cannot be counted for now'
 
 interface WatchOptions {
@@ -22,15 +22,15 @@ interface WatchOptions {
  */
 export class EgressWatch {
   readonly #options: WatchOptions
-  readonly #timer = setInterval(() => this.#look(), LOOK_MS).unref()
+  readonly #timer = setInterval(() => this.#poll(), POLL_MS).unref()
   /** failing operations; retried on every poll but logged only once */
   readonly #failing = new Set<string>()
   #bytes: number
-  #raised = { atMs: performance.now(), bytes: 0 }
+  #lastRefresh = { atMs: performance.now(), bytes: 0 }
 
   constructor(options: WatchOptions) {
     this.#options = options
-    this.#bytes = this.#raised.bytes = this.#readBytes() ?? 0
+    this.#bytes = this.#lastRefresh.bytes = this.#readBytes() ?? 0
   }
 
   close(): void {
@@ -38,20 +38,21 @@ export class EgressWatch {
     this.#countTraffic()
   }
 
-  #look(): void {
+  #poll(): void {
     this.#countTraffic()
-    if (this.#bytes !== this.#raised.bytes && performance.now() - this.#raised.atMs >= RAISE_MS) void this.#raise()
+    if (this.#bytes !== this.#lastRefresh.bytes && performance.now() - this.#lastRefresh.atMs >= REFRESH_MS)
+      void this.#refresh()
   }
 
-  async #raise(): Promise<void> {
-    this.#raised = { atMs: Infinity, bytes: this.#bytes }
+  async #refresh(): Promise<void> {
+    this.#lastRefresh = { atMs: Infinity, bytes: this.#bytes }
     try {
       await this.#options.raise()
-      this.#failing.delete(NOT_RAISED)
+      this.#failing.delete(REFRESH_FAILED)
     } catch (error) {
-      this.#fail(NOT_RAISED, error)
+      this.#fail(REFRESH_FAILED, error)
     }
-    this.#raised.atMs = performance.now()
+    this.#lastRefresh.atMs = performance.now()
   }
 
   #countTraffic(): void {

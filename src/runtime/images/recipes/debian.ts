@@ -12,20 +12,20 @@ interface DebianPackage {
 }
 
 /** Reports the progress of a build step. */
-export type Tell = (text: string, progress?: { readonly done: number; readonly total: number }) => void
+export type BuildProgressReporter = (text: string, progress?: { readonly done: number; readonly total: number }) => void
 
 interface AptOptions {
   /** holds private package indexes; the system's are never modified */
   readonly cacheDir: string
   readonly signal: AbortSignal
-  readonly tell: Tell
+  readonly tell: BuildProgressReporter
 }
 
 /** Packages that only matter when maintainer scripts run. */
-const LEFT_OUT = /^(dpkg|debconf|cdebconf|init-system-helpers|perl-base|tar|libgl1-mesa-dri|libllvm.*)$/
+const EXCLUDED_PACKAGES = /^(dpkg|debconf|cdebconf|init-system-helpers|perl-base|tar|libgl1-mesa-dri|libllvm.*)$/
 
 /** Older package indexes may list versions that are no longer available. */
-const FRESH_MS = 24 * 3600 * 1000
+const MAX_INDEX_AGE_MS = 24 * 3600 * 1000
 const SYSTEM_LISTS = '/var/lib/apt/lists'
 
 /** Downloads packages for the host's Debian or Ubuntu release, without root and without installing them. */
@@ -46,7 +46,7 @@ export class Apt {
     const debs = `${root}.debs`
     await mkdir(root, { recursive: true })
     const get = async (): Promise<void> => {
-      const chosen = await this.#choose(names)
+      const chosen = await this.#resolve(names)
       await rm(debs, { recursive: true, force: true })
       await mkdir(debs)
       await this.#download(alone ? chosen.filter(({ name }) => names.includes(name)) : chosen, debs)
@@ -55,7 +55,7 @@ export class Apt {
       await get()
     } catch (error) {
       if (this.#options.signal.aborted || this.#lists.length > 0 || (await areFresh(SYSTEM_LISTS))) throw error
-      await this.#readLists()
+      await this.#updateIndexes()
       await get()
     }
     const files = (await readdir(debs)).sort()
@@ -68,7 +68,7 @@ export class Apt {
     await rm(debs, { recursive: true })
   }
 
-  async #choose(names: readonly string[]): Promise<readonly DebianPackage[]> {
+  async #resolve(names: readonly string[]): Promise<readonly DebianPackage[]> {
     const { cacheDir, signal } = this.#options
     const status = join(cacheDir, 'apt', 'empty-status')
     // With a permissive umask, the group could replace the file with a symlink.
@@ -89,7 +89,7 @@ export class Apt {
       })
     return [...stdout.matchAll(/^'\S+' (\S+?)_(\S+?)_\S+\.deb (\d+)/gm)]
       .map(([, name = '', version = '', size]) => ({ name, version: decodeURIComponent(version), size: Number(size) }))
-      .filter(({ name }) => !LEFT_OUT.test(name))
+      .filter(({ name }) => !EXCLUDED_PACKAGES.test(name))
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
@@ -117,7 +117,7 @@ export class Apt {
   }
 
   /** Fetches private package indexes: a fresh machine has none, and updating the system's needs root. */
-  async #readLists(): Promise<void> {
+  async #updateIndexes(): Promise<void> {
     const { cacheDir, signal, tell } = this.#options
     tell('reading the lists of Debian packages')
     const dir = join(cacheDir, 'apt')
@@ -135,7 +135,7 @@ export class Apt {
 async function areFresh(lists: string): Promise<boolean> {
   const files = (await readdir(lists).catch(() => [])).filter(name => name.includes('_Packages'))
   const { ctimeMs } = files[0] === undefined ? { ctimeMs: 0 } : await stat(join(lists, files[0]))
-  return Date.now() - ctimeMs < FRESH_MS
+  return Date.now() - ctimeMs < MAX_INDEX_AGE_MS
 }
 
 async function folderBytes(dir: string): Promise<number> {

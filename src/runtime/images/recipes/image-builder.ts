@@ -9,10 +9,10 @@ import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { NightshiftError } from '../../../model/errors.ts'
 import { type Image, imageArchitecture, imageBytes, type ImagePart } from '../../../model/machine.ts'
-import { workFolder } from '../../../fs/work-folder.ts'
+import { createScratchDirectory } from '../../../fs/work-folder.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
-import { Apt, type Tell } from './debian.ts'
+import { Apt, type BuildProgressReporter } from './debian.ts'
 import { folderState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
@@ -25,7 +25,7 @@ interface BuilderOptions {
   /** disposable cache, shared by all of a user's commands */
   readonly cacheDir: string
   readonly signal: AbortSignal
-  readonly tell: Tell
+  readonly tell: BuildProgressReporter
 }
 
 export interface BuiltImage {
@@ -57,7 +57,7 @@ const PIP = ['python3-pip', 'python3-setuptools', 'python3-wheel']
  * Requirements that reference local files are cached per directory. Otherwise an untrusted recipe could obtain the
  * user's cached packages without approval.
  */
-const NAMES_FILES = /^[ \t]*(-[rcf]|--(requirem|con|find))/m
+const REFERENCES_LOCAL_FILES = /^[ \t]*(-[rcf]|--(requirem|con|find))/m
 
 /**
  * Builds container images from packages, without a container engine or root. Each part of a recipe becomes a layer,
@@ -82,7 +82,7 @@ export class ImageBuilder {
    */
   async build(recipe: Recipe, beforeMaking?: () => Promise<void>): Promise<BuiltImage> {
     const steps = await this.#steps(recipe)
-    if (!(await this.#areMade(steps))) await beforeMaking?.()
+    if (!(await this.#areCached(steps))) await beforeMaking?.()
     const layers: (Layer & { readonly key: string })[] = []
     for (const step of steps) layers.push({ key: step.key, ...(await this.#layer(step)) })
     const config = Buffer.from(
@@ -119,18 +119,18 @@ export class ImageBuilder {
 
   /** Whether every layer is cached. */
   async isBuilt(recipe: Recipe): Promise<boolean> {
-    return await this.#areMade(await this.#steps(recipe))
+    return await this.#areCached(await this.#steps(recipe))
   }
 
-  async #areMade(steps: readonly Step[]): Promise<boolean> {
-    for (const { key } of steps) if ((await this.#madeLayer(key)) === undefined) return false
+  async #areCached(steps: readonly Step[]): Promise<boolean> {
+    for (const { key } of steps) if ((await this.#cachedLayer(key)) === undefined) return false
     return true
   }
 
   /** Extracts files from packages into a directory. */
   async placeFiles(files: readonly PackageFile[], target: string): Promise<void> {
     const sources = { ...this.#options, apt: this.#apt, python: async () => await this.#ownPython() }
-    await this.#making(async work => await placePackageFiles(files, target, work, sources))
+    await this.#withWorkDir(async work => await placePackageFiles(files, target, work, sources))
   }
 
   async #steps({ debian, python, npm, files, models, script, texts, dir }: Recipe): Promise<readonly Step[]> {
@@ -147,7 +147,7 @@ export class ImageBuilder {
     ]
     if (python !== undefined)
       steps.push({
-        key: keyOf('python', system, texts[python], ...(NAMES_FILES.test(texts[python] ?? '') ? [dir] : [])),
+        key: keyOf('python', system, texts[python], ...(REFERENCES_LOCAL_FILES.test(texts[python] ?? '') ? [dir] : [])),
         make: async root => await (await this.#ownPython()).install(join(dir, python), root, this.#options)
       })
     if (npm.length > 0)
@@ -195,19 +195,19 @@ export class ImageBuilder {
     return await (this.#python ??= (async () => {
       const place = join(this.#dir, `pip-${keyOf(await systemName(), PYTHON, PIP)}`)
       if ((await stat(place).catch(() => undefined)) === undefined)
-        await this.#making(async work => {
+        await this.#withWorkDir(async work => {
           const root = join(work, 'root')
           await this.#apt.unpack([...PYTHON, ...PIP], root)
-          await moveUnlessThere(root, place)
+          await renameIfAbsent(root, place)
         })
       return await RootPython.open(place)
     })())
   }
 
   async #layer(step: Step): Promise<Layer> {
-    const made = await this.#madeLayer(step.key)
+    const made = await this.#cachedLayer(step.key)
     if (made !== undefined) return made
-    return await this.#making(async work => {
+    return await this.#withWorkDir(async work => {
       const root = join(work, 'root')
       await mkdir(root)
       await step.make(root)
@@ -229,7 +229,7 @@ export class ImageBuilder {
     })
   }
 
-  async #madeLayer(key: string): Promise<Layer | undefined> {
+  async #cachedLayer(key: string): Promise<Layer | undefined> {
     const text = await readFile(this.#recordOf(key), 'utf8').catch(() => undefined)
     return text === undefined ? undefined : (JSON.parse(text) as Layer)
   }
@@ -242,8 +242,8 @@ export class ImageBuilder {
     return join(this.#dir, `${key}.tar.gz`)
   }
 
-  async #making<T>(work: (dir: string) => Promise<T>): Promise<T> {
-    const dir = await workFolder(join(this.#dir, 'unfinished'))
+  async #withWorkDir<T>(work: (dir: string) => Promise<T>): Promise<T> {
+    const dir = await createScratchDirectory(join(this.#dir, 'unfinished'))
     try {
       return await work(dir)
     } finally {
@@ -275,13 +275,13 @@ async function packLayer(root: string, file: string, { signal, tell }: BuilderOp
   let size = 0
   await pipeline(
     tar.stdout,
-    passing(bytes => {
+    tap(bytes => {
       plain.update(bytes)
       done += bytes.length
     }),
     // Stronger compression costs more time than it saves on a LAN.
     createGzip({ level: 1 }),
-    passing(bytes => {
+    tap(bytes => {
       packed.update(bytes)
       size += bytes.length
     }),
@@ -293,17 +293,17 @@ async function packLayer(root: string, file: string, { signal, tell }: BuilderOp
   return { sha256: packed.digest('hex'), size, diffId: plain.digest('hex') }
 }
 
-function passing(look: (bytes: Buffer) => void): Transform {
+function tap(onData: (bytes: Buffer) => void): Transform {
   return new Transform({
     transform(bytes: Buffer, _, next) {
-      look(bytes)
+      onData(bytes)
       next(null, bytes)
     }
   })
 }
 
 /** Tolerates another process having created the target concurrently. */
-async function moveUnlessThere(from: string, to: string): Promise<void> {
+async function renameIfAbsent(from: string, to: string): Promise<void> {
   try {
     await rename(from, to)
   } catch (error) {

@@ -10,7 +10,7 @@ import picomatch from 'picomatch'
 import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } from 'undici'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
-import type { Tell } from './debian.ts'
+import type { BuildProgressReporter } from './debian.ts'
 
 interface HubFile {
   readonly url: string
@@ -24,12 +24,12 @@ interface HubFile {
 const OTHER_WEIGHTS = /\.(bin|h5|msgpack|ot|pt|pth|ckpt|onnx|onnx_data|tflite)$|^(onnx|openvino|coreml)\//
 
 /** Maximum size of a model's metadata. */
-const MAX_ABOUT_BYTES = 16 * 1024 * 1024
+const MAX_METADATA_BYTES = 16 * 1024 * 1024
 const MAX_REDIRECTS = 5
 /** Default idle timeout. */
-const SILENCE_S = 60
+const IDLE_TIMEOUT_S = 60
 /** Keeps the timeout within the range of timers. */
-const MAX_SILENCE_S = 86_400
+const MAX_IDLE_TIMEOUT_S = 86_400
 /** The system CA bundle, including any corporate CAs. */
 const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
 
@@ -40,13 +40,13 @@ const SYSTEM_CERTIFICATES = '/etc/ssl/certs/ca-certificates.crt'
 export class ModelHub {
   readonly #url: string
   readonly #signal: AbortSignal
-  readonly #tell: Tell
+  readonly #report: BuildProgressReporter
   #dispatcher: Promise<Dispatcher> | undefined
 
-  constructor({ signal, tell }: { readonly signal: AbortSignal; readonly tell: Tell }) {
+  constructor({ signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }) {
     this.#url = (process.env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/+$/, '')
     this.#signal = signal
-    this.#tell = tell
+    this.#report = tell
   }
 
   /**
@@ -58,10 +58,10 @@ export class ModelHub {
    */
   async fetch(name: string, patterns: readonly string[] | undefined, dir: string): Promise<string> {
     const [model = '', revision = 'main'] = name.split('@')
-    this.#tell(`looking up the model ${name}`)
-    const { commit, paths } = await this.#about(model, revision)
+    this.#report(`looking up the model ${name}`)
+    const { commit, paths } = await this.#metadata(model, revision)
     const files = await Promise.all(
-      chosen(paths, patterns, name).map(
+      selectFiles(paths, patterns, name).map(
         async path => await this.#file(`${this.#url}/${model}/resolve/${commit}/`, path)
       )
     )
@@ -70,27 +70,27 @@ export class ModelHub {
     for (const file of files)
       await this.#download(file, dir, bytes => {
         done += bytes
-        this.#tell(`getting the model ${name}`, { done, total })
+        this.#report(`getting the model ${name}`, { done, total })
       })
     return commit
   }
 
-  async #about(model: string, revision: string): Promise<{ commit: string; paths: readonly string[] }> {
+  async #metadata(model: string, revision: string): Promise<{ commit: string; paths: readonly string[] }> {
     const url = `${this.#url}/api/models/${model}/revision/${encodeURIComponent(revision)}`
-    const response = await this.#ask(url)
+    const response = await this.#request(url)
     const parts: Uint8Array[] = []
     let size = 0
     try {
       for await (const part of bodyOf(response)) {
         size += part.length
-        if (size > MAX_ABOUT_BYTES) throw this.#nonsense(url)
+        if (size > MAX_METADATA_BYTES) throw this.#invalidResponse(url)
         parts.push(part)
       }
       const about: unknown = JSON.parse(Buffer.concat(parts).toString('utf8'))
-      if (!Value.Check(AboutSchema, about)) throw this.#nonsense(url)
+      if (!Value.Check(MetadataSchema, about)) throw this.#invalidResponse(url)
       return { commit: about.sha, paths: about.siblings.map(({ rfilename }) => checkRelativePath(rfilename)) }
     } catch (error) {
-      throw error instanceof SyntaxError ? this.#nonsense(url) : this.#explained(error)
+      throw error instanceof SyntaxError ? this.#invalidResponse(url) : this.#wrapError(error)
     }
   }
 
@@ -100,23 +100,23 @@ export class ModelHub {
    */
   async #file(base: string, path: string): Promise<HubFile> {
     const url = base + path.split('/').map(encodeURIComponent).join('/')
-    let response = await this.#ask(url, 'HEAD')
+    let response = await this.#request(url, 'HEAD')
     let linkedEtag = response.headers.get('x-linked-etag')
     for (let left = MAX_REDIRECTS; !response.ok && !response.headers.has('x-linked-size'); left--) {
       const next = response.headers.get('location')
-      if (next === null || left === 0) throw this.#nonsense(url)
-      response = await this.#ask(new URL(next, response.url || url).href, 'HEAD')
+      if (next === null || left === 0) throw this.#invalidResponse(url)
+      response = await this.#request(new URL(next, response.url || url).href, 'HEAD')
       linkedEtag ??= response.headers.get('x-linked-etag')
     }
     const { headers } = response
     const [hash] = /[0-9a-f]{40,64}/.exec(linkedEtag ?? headers.get('etag') ?? '') ?? []
     const size = Number(headers.get('x-linked-size') ?? headers.get('content-length') ?? Number.NaN)
-    if (hash === undefined || !Number.isSafeInteger(size)) throw this.#nonsense(url)
+    if (hash === undefined || !Number.isSafeInteger(size)) throw this.#invalidResponse(url)
     return { url, path, size, hash }
   }
 
   async #download({ url, path, size, hash }: HubFile, dir: string, count: (bytes: number) => void): Promise<void> {
-    const response = await this.#ask(url)
+    const response = await this.#request(url)
     const target = join(dir, path)
     // Small files carry a git blob hash.
     const hasher = hash.length === 40 ? createHash('sha1').update(`blob ${size}\0`) : createHash('sha256')
@@ -138,7 +138,7 @@ export class ModelHub {
         { signal: this.#signal }
       )
     } catch (error) {
-      throw this.#explained(error)
+      throw this.#wrapError(error)
     }
     if (seen !== size || hasher.digest('hex') !== hash)
       throw new NightshiftError('NS_E_IMAGE', `${url} does not match the hash published by the hub`, {
@@ -146,7 +146,7 @@ export class ModelHub {
       })
   }
 
-  async #ask(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<Response> {
+  async #request(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<Response> {
     if (/^(1|on|yes|true)$/i.test(process.env['HF_HUB_OFFLINE'] ?? ''))
       throw new NightshiftError('NS_E_UNREACHABLE', 'HF_HUB_OFFLINE is set, so no model is fetched', {
         remedy: FOLDER_REMEDY
@@ -165,7 +165,7 @@ export class ModelHub {
         signal: this.#signal
       })
     } catch (error) {
-      throw this.#explained(error)
+      throw this.#wrapError(error)
     }
     if (response.status < 400) return response
     await response.body?.cancel()
@@ -180,7 +180,7 @@ export class ModelHub {
     })
   }
 
-  #explained(error: unknown): unknown {
+  #wrapError(error: unknown): unknown {
     this.#signal.throwIfAborted()
     if (error instanceof NightshiftError) return error
     const cause = (error as { cause?: unknown }).cause ?? error
@@ -190,7 +190,7 @@ export class ModelHub {
     })
   }
 
-  #nonsense(url: string): NightshiftError {
+  #invalidResponse(url: string): NightshiftError {
     return new NightshiftError('NS_E_UNREACHABLE', `${url} returned an invalid model hub response`, {
       remedy: 'check HF_ENDPOINT'
     })
@@ -199,12 +199,12 @@ export class ModelHub {
 
 const FOLDER_REMEDY = 'a model that is on this machine is named with "folder"'
 
-const AboutSchema = Type.Object({
+const MetadataSchema = Type.Object({
   sha: Type.String({ pattern: '^[0-9a-f]{40}$' }),
   siblings: Type.Array(Type.Object({ rfilename: Type.String() }))
 })
 
-function chosen(all: readonly string[], patterns: readonly string[] | undefined, name: string): readonly string[] {
+function selectFiles(all: readonly string[], patterns: readonly string[] | undefined, name: string): readonly string[] {
   if (patterns === undefined) {
     const hasSafe = all.some(path => path.endsWith('.safetensors'))
     return all.filter(path => !path.startsWith('.') && !(hasSafe && OTHER_WEIGHTS.test(path)))
@@ -219,12 +219,12 @@ function chosen(all: readonly string[], patterns: readonly string[] | undefined,
 
 /** Resumes interrupted downloads and uses the proxy from the environment. */
 async function dispatcher(): Promise<Dispatcher> {
-  const wanted = Number(process.env['HF_HUB_DOWNLOAD_TIMEOUT'] ?? SILENCE_S)
-  const silenceMs = Math.min(wanted > 0 ? wanted : SILENCE_S, MAX_SILENCE_S) * 1000
+  const wanted = Number(process.env['HF_HUB_DOWNLOAD_TIMEOUT'] ?? IDLE_TIMEOUT_S)
+  const idleTimeoutMs = Math.min(wanted > 0 ? wanted : IDLE_TIMEOUT_S, MAX_IDLE_TIMEOUT_S) * 1000
   const ca = await certificates()
   return new RetryAgent(
     new EnvHttpProxyAgent({
-      ...{ headersTimeout: silenceMs, bodyTimeout: silenceMs },
+      ...{ headersTimeout: idleTimeoutMs, bodyTimeout: idleTimeoutMs },
       ...{ connect: { ca }, requestTls: { ca }, proxyTls: { ca } }
     }),
     { errorCodes: ['ECONNRESET', 'EPIPE', 'ENETDOWN', 'ENETUNREACH', 'EHOSTDOWN', 'EHOSTUNREACH', 'UND_ERR_SOCKET'] }

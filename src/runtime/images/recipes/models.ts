@@ -3,8 +3,8 @@ import { dirname, join, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { isHidden } from '../../../model/paths.ts'
-import { ledByLink, placeBehindLink } from '../../../fs/folder-files.ts'
-import type { Tell } from './debian.ts'
+import { symlinkRedirectError, suspiciousSymlinkTarget } from '../../../fs/folder-files.ts'
+import type { BuildProgressReporter } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
 import { containsPath } from '../../../fs/entries.ts'
@@ -21,7 +21,7 @@ export async function placeModel(
   { name, files, folder }: ModelPart,
   dir: string,
   root: string,
-  options: { readonly signal: AbortSignal; readonly tell: Tell }
+  options: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
 ): Promise<void> {
   const [model = ''] = name.split('@')
   const target = join(root, MODELS, model)
@@ -31,11 +31,11 @@ export async function placeModel(
   else await copyModel(resolve(dir, folder), files, target)
 
   // Hugging Face cache layout.
-  const kept = join(root, MODELS, `models--${model.replace('/', '--')}`)
-  await mkdir(join(kept, 'refs'), { recursive: true })
-  await mkdir(join(kept, 'snapshots'))
-  await writeFile(join(kept, 'refs/main'), revision)
-  await symlink(relative(join(kept, 'snapshots'), target), join(kept, 'snapshots', revision))
+  const cacheDir = join(root, MODELS, `models--${model.replace('/', '--')}`)
+  await mkdir(join(cacheDir, 'refs'), { recursive: true })
+  await mkdir(join(cacheDir, 'snapshots'))
+  await writeFile(join(cacheDir, 'refs/main'), revision)
+  await symlink(relative(join(cacheDir, 'snapshots'), target), join(cacheDir, 'snapshots', revision))
 }
 
 /** Cache key input for a local model's files. Undefined for a hub model, whose first download stays cached. */
@@ -69,7 +69,7 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
   })
   const found: string[] = []
   for (const path of paths.sort()) if (wanted(path) && (await stat(join(dir, path))).isFile()) found.push(path)
-  await checkLinks(dir, found)
+  await checkSymlinks(dir, found)
   if (found.length > 0) return found
   throw new NightshiftError('NS_E_IMAGE', `${dir} has none of the files of its model`, {
     remedy: 'correct "folder" or "files" in image.json'
@@ -80,9 +80,9 @@ async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Pr
  * A symlink in an untrusted model could leak local files to workers through the image.
  * @throws NS_E_PATH_UNSAFE if one escapes the directory or targets a hidden file
  */
-async function checkLinks(dir: string, paths: readonly string[]): Promise<void> {
-  const away = await placeBehindLink(dir)
-  if (away !== undefined) throw ledByLink(dir, away)
+async function checkSymlinks(dir: string, paths: readonly string[]): Promise<void> {
+  const away = await suspiciousSymlinkTarget(dir)
+  if (away !== undefined) throw symlinkRedirectError(dir, away)
   const root = await realpath(dir)
   // Hugging Face snapshots link into a sibling blobs directory.
   const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]

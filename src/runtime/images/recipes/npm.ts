@@ -1,4 +1,4 @@
-import type { Tell } from './debian.ts'
+import type { BuildProgressReporter } from './debian.ts'
 import { runOrThrow } from './programs.ts'
 
 /** Blocks git dependencies, whose preparation can execute arbitrary code even with --ignore-scripts. */
@@ -14,7 +14,7 @@ const WITHOUT_SHELL = { npm_config_script_shell: '/bin/true', npm_config_install
 export async function installNpm(
   packages: readonly string[],
   root: string,
-  { signal, tell }: { readonly signal: AbortSignal; readonly tell: Tell }
+  { signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
 ): Promise<void> {
   tell(`getting ${packages.join(', ')}`)
   await runOrThrow('npm', ['install', '--no-audit', '--no-fund', '--ignore-scripts', '--prefix', root, ...packages], {

@@ -6,7 +6,7 @@ import { createGunzip } from 'node:zlib'
 import picomatch from 'picomatch'
 import { NightshiftError } from '../../../model/errors.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
-import type { Apt, Tell } from './debian.ts'
+import type { Apt, BuildProgressReporter } from './debian.ts'
 import { runOrThrow } from './programs.ts'
 import type { RootPython } from './python.ts'
 import type { PackageFile } from './recipe.ts'
@@ -16,7 +16,7 @@ interface Sources {
   /** called only for files from PyPI */
   readonly python: () => Promise<RootPython>
   readonly signal: AbortSignal
-  readonly tell: Tell
+  readonly tell: BuildProgressReporter
 }
 
 /**

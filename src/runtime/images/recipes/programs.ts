@@ -10,14 +10,14 @@ interface ProgramOptions {
   readonly onLine?: (line: string) => void
 }
 
-interface Ended {
+interface ToolResult {
   readonly code: number
   readonly stdout: string
   /** last lines of stdout and stderr */
   readonly tail: string
 }
 
-const MOST_TEXT = 16 * 1024 * 1024
+const MAX_OUTPUT_CHARS = 16 * 1024 * 1024
 const TAIL_LINES = 12
 
 /** Since Node 22, npm loads code from /tmp/node-compile-cache, which another user could poison. */
@@ -31,7 +31,7 @@ export async function runTool(
   program: string,
   args: readonly string[],
   { signal, cwd, env = {}, onLine }: ProgramOptions
-): Promise<Ended> {
+): Promise<ToolResult> {
   signal.throwIfAborted()
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', program, ...args], {
     ...(cwd === undefined ? {} : { cwd }),
@@ -45,17 +45,17 @@ export async function runTool(
   const output: string[] = []
   const tail: string[] = []
   let size = 0
-  const hear = (line: string): void => {
+  const handleLine = (line: string): void => {
     onLine?.(line)
     tail.push(line)
     if (tail.length > TAIL_LINES) tail.shift()
   }
   createInterface({ input: child.stdout }).on('line', line => {
     size += line.length
-    if (size <= MOST_TEXT) output.push(line)
-    hear(line)
+    if (size <= MAX_OUTPUT_CHARS) output.push(line)
+    handleLine(line)
   })
-  createInterface({ input: child.stderr }).on('line', hear)
+  createInterface({ input: child.stderr }).on('line', handleLine)
   try {
     const code = await new Promise<number>((resolve, reject) => {
       child.once('error', reject)

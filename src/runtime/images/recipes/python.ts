@@ -1,7 +1,7 @@
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
-import type { Tell } from './debian.ts'
+import type { BuildProgressReporter } from './debian.ts'
 import { runOrThrow } from './programs.ts'
 import { libraryFolders } from './root-filesystem.ts'
 
@@ -62,7 +62,7 @@ export class RootPython {
   async install(
     requirements: string,
     target: string,
-    { signal, tell }: { readonly signal: AbortSignal; readonly tell: Tell }
+    { signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
   ): Promise<void> {
     const site = join(target, SITE)
     await mkdir(site, { recursive: true })

@@ -4,7 +4,7 @@ import { dirname, join, resolve } from 'node:path'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../../model/errors.ts'
-import { anySpelling } from '../../../model/paths.ts'
+import { foldPathSpelling } from '../../../model/paths.ts'
 import { mayContain } from '../../../fs/folder-files.ts'
 import { realLocation, RootedDir } from '../../../fs/rooted-dir.ts'
 import { isRedirected } from '../../../fs/ownership.ts'
@@ -121,7 +121,7 @@ export async function readRecipe(named: string): Promise<Recipe | undefined> {
   if (place === undefined) return undefined
   const dir = isRedirected(path, place) ? path : place
   const file = join(dir, RECIPE)
-  const text = await plainText(file).catch(throwIfUnsafe)
+  const text = await readRegularFile(file).catch(throwIfUnsafe)
   if (text !== undefined) return await completeRecipe(dir, parse(text, file))
   return (await stat(join(dir, REQUIREMENTS)).catch(() => undefined))?.isFile() === true
     ? await completeRecipe(dir, { python: REQUIREMENTS })
@@ -142,7 +142,7 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
   const names = [recipe.python, recipe.script?.run, recipe.script?.python].filter(name => name !== undefined)
   const texts: Record<string, string> = {}
   for (const name of names)
-    texts[name] = await plainText(join(dir, name)).catch((cause: unknown) => {
+    texts[name] = await readRegularFile(join(dir, name)).catch((cause: unknown) => {
       throwIfUnsafe(cause)
       throw new NightshiftError('NS_E_IMAGE', `the recipe names ${name}, which cannot be read in ${dir}`, { cause })
     })
@@ -150,27 +150,27 @@ export async function completeRecipe(dir: string, given: unknown): Promise<Recip
 }
 
 /** Matches pip's -r, -c and -f references in a requirements file. */
-const NAMED_FOR_PIP = /^[ \t]*(?:-[rcf]|--(?:requirem|con|find)[\w-]*)[ \t=]*["']?([^\s"']+)/gm
+const PIP_FILE_REFERENCE = /^[ \t]*(?:-[rcf]|--(?:requirem|con|find)[\w-]*)[ \t=]*["']?([^\s"']+)/gm
 /** Files that pip considers in a --find-links directory. */
 const PACKAGE = /\.(whl|zip|tar(\.\w+)?|t[bgxl]z|html?)$/i
 /** Importable Python modules. */
 const MODULE = /\.(pyc?|so)$/i
 
 /** Returns a predicate on real paths: whether a file controls the code executed by this recipe's build. */
-export async function runForRecipe({ dir, python, script }: Recipe): Promise<(file: string) => boolean> {
+export async function recipeCodeMatcher({ dir, python, script }: Recipe): Promise<(file: string) => boolean> {
   const lists = [python, script?.python].flatMap(name => (name === undefined ? [] : join(dir, name)))
   const places = new Set<string>()
   for (const list of lists) {
     const place = new RootedDir(list).path
     if (places.has(place)) continue
     places.add(place)
-    const text = await plainText(place).catch(() => '')
-    for (const [, name = ''] of text.matchAll(NAMED_FOR_PIP)) lists.push(resolve(dirname(list), name))
+    const text = await readRegularFile(place).catch(() => '')
+    for (const [, name = ''] of text.matchAll(PIP_FILE_REFERENCE)) lists.push(resolve(dirname(list), name))
   }
   const run = script === undefined ? undefined : realLocation(join(dir, script.run))
-  const named = new Set([...places, ...(run === undefined ? [] : [run])].map(anySpelling))
+  const named = new Set([...places, ...(run === undefined ? [] : [run])].map(foldPathSpelling))
   return given => {
-    const file = anySpelling(given)
+    const file = foldPathSpelling(given)
     return (
       named.has(file) ||
       (PACKAGE.test(file) && [...places].some(place => mayContain(place, given))) ||
@@ -179,12 +179,12 @@ export async function runForRecipe({ dir, python, script }: Recipe): Promise<(fi
   }
 }
 
-const MOST_TEXT_BYTES = 16 * 1024 ** 2
+const MAX_TEXT_BYTES = 16 * 1024 ** 2
 
 /** Bounded read, as recipes are read before approval. FIFOs and some zero-size /proc files never end. */
-async function plainText(file: string): Promise<string> {
+async function readRegularFile(file: string): Promise<string> {
   const info = await stat(file)
-  if (!info.isFile() || info.size > MOST_TEXT_BYTES)
+  if (!info.isFile() || info.size > MAX_TEXT_BYTES)
     throw new NightshiftError('NS_E_IMAGE', `${file} is not a file, or too large`)
   return info.size === 0 ? '' : await fileText(file)
 }
@@ -202,11 +202,11 @@ function parse(text: string, file: string): unknown {
 }
 
 /** Prefix of images that are built locally from the recipe in the app's directory. */
-export const OWN = 'localhost/'
+export const LOCAL_IMAGE_PREFIX = 'localhost/'
 
 /** The name of an app's locally built image. */
-export function ownImage(app: string): string {
-  return `${OWN}${app.toLowerCase().replace(/[^a-z0-9]+/g, '-')}:1`
+export function localImageName(app: string): string {
+  return `${LOCAL_IMAGE_PREFIX}${app.toLowerCase().replace(/[^a-z0-9]+/g, '-')}:1`
 }
 
 /** Cache key over all inputs. */

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { dirname } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import pLimit from 'p-limit'
-import { askLasting, type Following, followLogs } from '../../client/follow.ts'
+import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
 import { uploadBlock } from '../../client/uploads.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
@@ -16,11 +16,11 @@ import { sha256Of } from '../../../fs/file-hash.ts'
 import { UNATTENDED } from '../../frontend.ts'
 import { imageTools } from '../../images.ts'
 import type { RecordedJob } from '../journal.ts'
-import { mayGoToOthers } from '../sent-files.ts'
+import { allowsUntrustedWorkers } from '../sent-files.ts'
 import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { FilledCommand, CommandRequest } from '../types.ts'
-import { type CommandChunk, cutCommands, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
+import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
 import { imageOf, mapManifest } from './manifest.ts'
@@ -47,7 +47,7 @@ export class ChunkJobs<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
   readonly #cluster: Cluster
-  readonly #following: Following<JobClient>
+  readonly #following: ReconnectOptions<JobClient>
   readonly #collector: Collector<C>
   readonly #running = new Set<string>()
 
@@ -72,7 +72,7 @@ export class ChunkJobs<C extends FilledCommand> {
       request.image !== undefined &&
       request.trust !== 'local' &&
       (await client.get<{ readonly trustsOthers?: boolean }>('/v1/computing/status')).trustsOthers === true
-    const byOthers = mayGoToOthers(request) || client.isElsewhere || (await hasAllowlisted()) || undefined
+    const byOthers = allowsUntrustedWorkers(request) || client.isElsewhere || (await hasAllowlisted()) || undefined
     return new ChunkJobs(client, request, session, { slots, byOthers })
   }
 
@@ -153,7 +153,7 @@ export class ChunkJobs<C extends FilledCommand> {
     const times = this.#collector.runMs.toSorted((a, b) => a - b)
     const median = times[Math.floor(times.length / 2)]
     if (median === undefined) return () => 1
-    const commandMs = Math.max(1, mayGoToOthers(this.#request) ? trialMs : median)
+    const commandMs = Math.max(1, allowsUntrustedWorkers(this.#request) ? trialMs : median)
     const within = (ms: number): number => Math.max(1, Math.floor(ms / commandMs))
     const { slots } = this.#cluster
     return left => Math.min(within(MAX_CHUNK_MS), Math.max(within(MIN_CHUNK_MS), Math.ceil(left / (2 * slots))))
@@ -165,7 +165,7 @@ export class ChunkJobs<C extends FilledCommand> {
     name: string,
     onBegin?: () => void
   ): Promise<void> {
-    const chunks = cutCommands(
+    const chunks = batchIntoChunks(
       tasks.map(task => this.#isolated(task)),
       countFor
     )
@@ -206,7 +206,7 @@ export class ChunkJobs<C extends FilledCommand> {
       token,
       tries,
       timeoutS: request.timeoutS,
-      clock: !mayGoToOthers(request),
+      clock: !allowsUntrustedWorkers(request),
       env: Object.fromEntries(names.map(variable => [variable, env[variable] ?? '']))
     })
     const config: Readonly<Record<string, unknown>> = {
@@ -216,7 +216,7 @@ export class ChunkJobs<C extends FilledCommand> {
       priority: request.priority,
       parallel: request.jobs
     }
-    await askLasting(this.#following, async connected => {
+    await requestWithReconnect(this.#following, async connected => {
       const client = connected.within(signal)
       const { hash } = await uploadBlock(client, app, false, signal)
       const files = await pLimit(CONCURRENT_UPLOADS).map(chunks, async ({ parts, bytes }, i): Promise<FileRef> => {
@@ -245,15 +245,15 @@ export class ChunkJobs<C extends FilledCommand> {
     const logs = events.onLiveOutput === undefined ? undefined : this.#followLogs(job, groups)
     // Its error is thrown below.
     logs?.catch(() => undefined)
-    const take: OnChunk = async (result, before, isOfOutput) =>
-      await askLasting(this.#following, async client => {
+    const take: OnChunk = async (result, before, isFromJobOutput) =>
+      await requestWithReconnect(this.#following, async client => {
         const tasks = groups[result.chunk] ?? []
         // The worker of another chunk may have written into this one's directory: only the accepted hash counts.
-        const isDoubted = isOfOutput && job.byOthers === true
-        const view = before !== undefined || isDoubted ? await client.jobs.chunk(job.job, result.chunk) : undefined
+        const needsHashCheck = isFromJobOutput && job.byOthers === true
+        const view = before !== undefined || needsHashCheck ? await client.jobs.chunk(job.job, result.chunk) : undefined
         const accepted = view?.attempts[0]?.result
         if (before !== undefined && !hasHash(before, accepted)) await this.#collector.revoke(tasks)
-        if (!isDoubted || hasHash(result, accepted)) await this.#collector.take(client, job, result, tasks)
+        if (!needsHashCheck || hasHash(result, accepted)) await this.#collector.take(client, job, result, tasks)
         else if (accepted !== undefined)
           for (const task of tasks)
             this.#collector.problems.set(task, 'the worker of another command wrote among its files')
@@ -270,8 +270,8 @@ export class ChunkJobs<C extends FilledCommand> {
 
   async #followLogs({ job, byOthers }: RecordedJob, groups: Groups<C>): Promise<void> {
     // Logs are not verified, so an untrusted worker could add any lines.
-    const { verification } = await askLasting(this.#following, async client => await client.jobs.get(job))
-    if (mayGoToOthers(verification)) return
+    const { verification } = await requestWithReconnect(this.#following, async client => await client.jobs.get(job))
+    if (allowsUntrustedWorkers(verification)) return
     const lines = followLogs<LogLine>(`/v1/computing/jobs/${job}/logs?follow=true`, this.#following)
     for await (const { chunk, epoch, stream, text } of lines) {
       const [task, ...others] = groups[chunk] ?? []
@@ -310,7 +310,7 @@ export class ChunkJobs<C extends FilledCommand> {
   }
 
   async #whyLost({ id, error }: JobView, chunk: number): Promise<string> {
-    const view = await askLasting(this.#following, async client => await client.jobs.chunk(id, chunk))
+    const view = await requestWithReconnect(this.#following, async client => await client.jobs.chunk(id, chunk))
     return boundedReason(view.error?.message ?? error?.message ?? 'its job ended before it')
   }
 }

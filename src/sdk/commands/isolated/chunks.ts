@@ -39,7 +39,7 @@ function sizeOf(parts: readonly CommandStdin[]): number {
 }
 
 /** @param countFor the next chunk's command count, given how many remain; large files reduce it */
-export function cutCommands(
+export function batchIntoChunks(
   commands: readonly IsolatedCommand[],
   countFor: (left: number) => number
 ): readonly CommandChunk[] {

@@ -7,8 +7,8 @@ import type { ChunkResult } from '../../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { excessOfPaths, type FileRef } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
-import { keptName } from '../../../model/paths.ts'
-import { gather } from '../../../util/byte-queue.ts'
+import { defuseGitPath } from '../../../model/paths.ts'
+import { collectBytes } from '../../../util/byte-queue.ts'
 import { autoLoadedIn } from '../../auto-loaded.ts'
 import { NO_RESULT, type RecordedJob } from '../journal.ts'
 import { FROM_OTHERS } from '../notices.ts'
@@ -18,11 +18,11 @@ import type { Change } from '../transaction.ts'
 import type { FilledCommand, CommandRequest } from '../types.ts'
 import { ownFiles } from './follow-chunks.ts'
 import { imageOf } from './manifest.ts'
-import { PrintedReader, readEndings } from './result-log.ts'
+import { DelimitedOutputReader, parseExitRecords } from './result-log.ts'
 
 /** See `RUNNER` for the layout of a result. */
 const METADATA = /^\.nightshift\/([^/]+)$/
-const OF_LATER_COMMAND = /^\.nightshift\/(\d+)\/(.+)$/s
+const LATER_COMMAND_FILE = /^\.nightshift\/(\d+)\/(.+)$/s
 const MAX_METADATA_BYTES = 16 * 1024 ** 2
 const MAX_NAME_BYTES = 1024
 
@@ -68,8 +68,8 @@ export class Collector<C extends FilledCommand> {
     const isForeignImage = image !== undefined && image.recipeDir === undefined && this.#request.overwrite !== true
     const origin = isUntrusted || isForeignImage ? 'untrusted' : 'isolated'
     const declared = new Set(tasks.flatMap(task => this.#request.declaredOutputs?.(task.command) ?? []))
-    const out = new PrintedReader(this.#download(client, unpacked.out), job.token)
-    const err = new PrintedReader(this.#download(client, unpacked.err), job.token)
+    const out = new DelimitedOutputReader(this.#download(client, unpacked.out), job.token)
+    const err = new DelimitedOutputReader(this.#download(client, unpacked.err), job.token)
     await this.#exclusive(async () => {
       try {
         for (const [i, task] of tasks.entries()) {
@@ -126,7 +126,7 @@ export class Collector<C extends FilledCommand> {
     }
     const text = async (name: string, maxBytes = MAX_METADATA_BYTES): Promise<string> => {
       const tooLong = (): Error => unusable('has metadata that exceeds the size limit')
-      return (await gather(this.#download(client, required(name)), maxBytes, tooLong)).toString()
+      return (await collectBytes(this.#download(client, required(name)), maxBytes, tooLong)).toString()
     }
     for (const name of metadata.keys())
       if (name.endsWith('.name'))
@@ -142,14 +142,14 @@ export class Collector<C extends FilledCommand> {
     const outputs = new Map<number, OutputFile[]>()
     for (const file of files) {
       if (file.path.length > 4 * MAX_NAME_BYTES) throw unusable('has a path that is too long')
-      const [, index = 0, path = file.path] = OF_LATER_COMMAND.exec(file.path) ?? []
+      const [, index = 0, path = file.path] = LATER_COMMAND_FILE.exec(file.path) ?? []
       const output = { ...file, path: normalize(path), isExecutable: programs.has(file.path) }
       if (outputs.get(Number(index))?.push(output) === undefined) outputs.set(Number(index), [output])
     }
-    return { outputs, out: required('out'), err: required('err'), endings: readEndings(await text('ends')) }
+    return { outputs, out: required('out'), err: required('err'), endings: parseExitRecords(await text('ends')) }
   }
 
-  async #spoolLast(reader: PrintedReader, tries: number): Promise<FileRange | undefined> {
+  async #spoolLast(reader: DelimitedOutputReader, tries: number): Promise<FileRange | undefined> {
     for (let i = 1; i < tries; i++) for await (const _ of reader.next()) continue
     return tries > 0 ? await this.#session.context.journal.spool({ read: () => reader.next() }) : undefined
   }
@@ -185,7 +185,7 @@ export class Collector<C extends FilledCommand> {
   /** Keeps undeclared outputs apart from the user's files: Python would import a `json.py` beside their script. */
   async #untrustedName(given: string, isDeclared: boolean): Promise<string | undefined> {
     const { list, notices, overwrite } = this.#session.context
-    const path = keptName(given)
+    const path = defuseGitPath(given)
     list.root.confine(path, { trustsSymlinks: true })
     const placed = isDeclared || overwrite ? path : join(FROM_OTHERS, path)
     this.#isAutoLoaded ??= await autoLoadedIn(list.root.path)

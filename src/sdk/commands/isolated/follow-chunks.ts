@@ -1,6 +1,6 @@
 import pLimit from 'p-limit'
-import { AnswerRoom, LIST_BYTES } from '../../client/answer-room.ts'
-import { type Following, followItems, followJob } from '../../client/follow.ts'
+import { ResponseBudget, LIST_BUDGET_BYTES } from '../../client/answer-room.ts'
+import { type ReconnectOptions, followItems, followJob } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
 import type { ChunkResult } from '../../../model/block.ts'
 import { type FileRef, resultHash } from '../../../model/files.ts'
@@ -9,18 +9,18 @@ import type { RecordedJob } from '../journal.ts'
 
 const CONCURRENT_CHUNKS = 4
 /** Approximate memory overhead of a queued result. */
-const WAITING_BYTES = 512
+const QUEUED_RESULT_BYTES = 512
 
 /**
  * @param before the previous result delivered for this chunk
- * @param isOfOutput the files come from the chunk's directory in the job's output
+ * @param isFromJobOutput the files come from the chunk's directory in the job's output
  */
-export type OnChunk = (result: ChunkResult, before: ChunkResult | undefined, isOfOutput: boolean) => Promise<void>
+export type OnChunk = (result: ChunkResult, before: ChunkResult | undefined, isFromJobOutput: boolean) => Promise<void>
 
 /** Names in an output are NFC, also those that a Mac hashed as NFD. */
 export function hasHash({ files }: ChunkResult, hash: string | undefined): boolean {
-  const apart = files.map(file => ({ ...file, path: file.path.normalize('NFD') }))
-  return [files, apart].some(spelt => resultHash({ exitCode: 0, files: spelt }) === hash)
+  const decomposed = files.map(file => ({ ...file, path: file.path.normalize('NFD') }))
+  return [files, decomposed].some(variant => resultHash({ exitCode: 0, files: variant }) === hash)
 }
 
 /**
@@ -29,23 +29,23 @@ export function hasHash({ files }: ChunkResult, hash: string | undefined): boole
  */
 export async function followChunks(
   { job: id, chunks, byOthers }: RecordedJob,
-  following: Following<JobClient>,
+  following: ReconnectOptions<JobClient>,
   onChunk: OnChunk,
   onChange: (job: JobView) => void
 ): Promise<JobView> {
   const handled = new Map<number, { readonly result: ChunkResult; readonly done: Promise<void> }>()
   const limit = pLimit(CONCURRENT_CHUNKS)
-  const room = new AnswerRoom(LIST_BYTES)
+  const budget = new ResponseBudget(LIST_BUDGET_BYTES)
   const valueOf = (result: ChunkResult): string => resultHash({ exitCode: 0, files: ownFiles(result) })
-  const handle = (result: ChunkResult, isOfOutput = false): void => {
+  const handle = (result: ChunkResult, isFromJobOutput = false): void => {
     // an untrusted worker can give a directory of the output any name
     if (!Number.isInteger(result.chunk) || chunks[result.chunk] === undefined) return
     const before = handled.get(result.chunk)
     if (before !== undefined && valueOf(before.result) === valueOf(result)) return
-    if (byOthers === true && !isOfOutput) room.take(JSON.stringify(result), WAITING_BYTES)
+    if (byOthers === true && !isFromJobOutput) budget.take(JSON.stringify(result), QUEUED_RESULT_BYTES)
     const done = limit(async () => {
       await before?.done
-      await onChunk(result, before?.result, isOfOutput)
+      await onChunk(result, before?.result, isFromJobOutput)
     })
     // Awaited below; avoid an unhandled rejection until then.
     done.catch(() => undefined)

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto'
 import { basename, resolve } from 'node:path'
-import { ownImage } from '../../../runtime/images/recipes/recipe.ts'
+import { localImageName } from '../../../runtime/images/recipes/recipe.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { commandText } from '../../template/replacement.ts'
-import { mayGoToOthers } from '../sent-files.ts'
+import { allowsUntrustedWorkers } from '../sent-files.ts'
 import type { CommandRunOptions, CommandRequest } from '../types.ts'
 
 type Request = CommandRunOptions & Pick<CommandRequest, 'cwd' | 'template' | 'commands'>
@@ -29,7 +29,7 @@ export function mapManifest(request: Request): Manifest {
       ...(network === false ? {} : { network: 'egress' })
     },
     device_requirements: { min_cpu: cores, min_memory: memoryGiB, ...(gpus === 0 ? {} : { gpu: gpus }) },
-    determinism: mayGoToOthers(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none'
+    determinism: allowsUntrustedWorkers(request) ? (gpus === 0 ? 'bitwise' : 'class') : 'none'
   }
 }
 
@@ -40,5 +40,8 @@ export function imageOf({ cwd, image }: Request): { readonly name: string; reado
   const recipeDir = resolve(cwd, image)
   const name = basename(recipeDir).replaceAll(/^\W+|\W+$/g, '') || 'map'
   // Another directory may have the same name.
-  return { name: ownImage(`${name}-${createHash('sha256').update(recipeDir).digest('hex').slice(0, 8)}`), recipeDir }
+  return {
+    name: localImageName(`${name}-${createHash('sha256').update(recipeDir).digest('hex').slice(0, 8)}`),
+    recipeDir
+  }
 }

@@ -164,7 +164,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
       }
     },
     async ({ user, keyId, body: { name, expiresIn, userId = user.id } }) => {
-      if (userId !== user.id) onlyAdmins(user, 'make keys for others')
+      if (userId !== user.id) requireAdmin(user, 'make keys for others')
       // The owner's apps are more privileged than an administrator's.
       if (userId === OWNER && user.id !== OWNER)
         throw new NightshiftError('NS_E_FORBIDDEN', 'only the owner of the coordinator makes keys for themselves', {
@@ -287,8 +287,10 @@ function userRoutes(server: Routes, service: Service): void {
     url: '/user',
     schema: { summary: 'Update your profile', body: Profile, response: One },
     handler: async ({ user, body: { firstName, lastName, email, contactInfo } }) => {
-      const profile = { ...user.profile, ...without({ firstName, lastName, contactInfo }) }
-      return { user: publishedUser(await people.changeUser(user.id, { profile, ...without({ email }) }), service) }
+      const profile = { ...user.profile, ...definedFields({ firstName, lastName, contactInfo }) }
+      return {
+        user: publishedUser(await people.changeUser(user.id, { profile, ...definedFields({ email }) }), service)
+      }
     }
   })
   server.get(
@@ -303,7 +305,7 @@ function userRoutes(server: Routes, service: Service): void {
     '/users',
     { config: { isForAdmins: true }, schema: { summary: 'Add a user', body: NewUser, response: One } },
     async ({ body: { id, name, email, role = 'member', monthlyLimit } }) => {
-      const user = await people.addUser({ id, role, ...without({ name, email }) })
+      const user = await people.addUser({ id, role, ...definedFields({ name, email }) })
       await ledger.limitUser(user.id, monthlyLimit ?? undefined)
       return { user: publishedUser(user, service) }
     }
@@ -321,7 +323,7 @@ function userRoutes(server: Routes, service: Service): void {
     },
     async ({ user: by, params, body: { name, email, role, monthlyLimit, disabled } }) => {
       const change = {
-        ...without({ name, email, role }),
+        ...definedFields({ name, email, role }),
         ...(disabled === undefined ? {} : { disabled: disabled ? (true as const) : undefined })
       }
       const user = await people.changeUser(params.id, change, by)
@@ -332,10 +334,10 @@ function userRoutes(server: Routes, service: Service): void {
 }
 
 /** Drops undefined fields. */
-function without<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
+function definedFields<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never
 }
 
-function onlyAdmins(user: User, what: string): void {
+function requireAdmin(user: User, what: string): void {
   if (user.role !== 'admin') throw new NightshiftError('NS_E_FORBIDDEN', `only administrators may ${what}`)
 }

@@ -7,7 +7,7 @@ import { normaliseTemplate } from '../../../data/blocks/template.ts'
 import type { ContentAccess } from '../../../coordinator/access/content.ts'
 import type { PushedBlock } from '../../../coordinator/io/block-registry.ts'
 import { builtinEngines, type Engine } from '../../../data/engines/engines.ts'
-import { askedForBy, type Manifest, ManifestSchema } from '../../../model/block.ts'
+import { permissionsRequestedBy, type Manifest, ManifestSchema } from '../../../model/block.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { FileRefSchema } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
@@ -18,12 +18,12 @@ import type { Service } from '../../service/service.ts'
 import type { Orderings } from '../../service/sorting.ts'
 import { TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import { deadline } from '../../../util/deadline.ts'
-import { readerGone, takeLongBodies } from '../server.ts'
+import { clientDisconnectSignal, allowLargeBodies } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import {
   ById,
   DONE,
-  Free,
+  AnyObjectSchema,
   GenericResponse,
   PageQuery,
   Pagination,
@@ -64,9 +64,14 @@ const asPushed = ({ kind: type, name, summary: description }: Engine): OwnedBloc
   isPublic: true,
   createdAt: 0,
   updatedAt: 0,
-  block: { hash: '', files: [], manifest: { name, version: '', type, description, entrypoint: '', ...NO_NEEDS } }
+  block: { hash: '', files: [], manifest: { name, version: '', type, description, entrypoint: '', ...NO_REQUIREMENTS } }
 })
-const NO_NEEDS = { platform: 'host', platform_config: {}, device_requirements: {}, determinism: 'bitwise' } as const
+const NO_REQUIREMENTS = {
+  platform: 'host',
+  platform_config: {},
+  device_requirements: {},
+  determinism: 'bitwise'
+} as const
 const BUILT_IN: ReadonlyMap<OwnedBlock, Engine> = new Map(
   builtinEngines.list().map(engine => [asPushed(engine), engine])
 )
@@ -138,17 +143,17 @@ export async function withFilesStored(
  * @param folder the directory name, which the user has seen
  * @throws NS_E_ISOLATION
  */
-async function requireNoQuestion(
+async function rejectIfApprovalNeeded(
   { catalog, coordinator }: Pick<Service, 'catalog' | 'coordinator'>,
   user: User,
   manifest: Manifest,
   folder: string
 ): Promise<void> {
   const { name, type, platform, platform_config: config } = manifest
-  const asksFor = askedForBy({ manifest })
+  const asksFor = permissionsRequestedBy({ manifest })
   const isTaken = name !== folder && (await catalog.list(user)).some(({ block }) => block.manifest.name === name)
   const isOpen = !coordinator.status().isPrivate
-  const deeds = [
+  const risks = [
     isTaken && `has the name of ${name}, and could run in its place`,
     isOpen &&
       platform === 'host' &&
@@ -157,9 +162,9 @@ async function requireNoQuestion(
     // Checking whether the image is public can take minutes and would block all users' pushes.
     isOpen && platform === 'docker' && `gives any worker the image ${config.container ?? ''}, also if it is not public`,
     asksFor.length > 0 && `could leak its input, as it asks for ${asksFor.join(' and ')}`
-  ].filter(deed => deed !== false)
-  if (deeds.length > 0)
-    throw new NightshiftError('NS_E_ISOLATION', `this ${type} ${deeds.join('; it ')}`, {
+  ].filter(risk => risk !== false)
+  if (risks.length > 0)
+    throw new NightshiftError('NS_E_ISOLATION', `this ${type} ${risks.join('; it ')}`, {
       remedy: 'if you trust who made it, send it without "untrustedFolder"'
     })
 }
@@ -167,7 +172,7 @@ async function requireNoQuestion(
 /** Apps, engines and templates. */
 export function blockRoutes(server: Routes, service: Service): void {
   const { catalog, people } = service
-  takeLongBodies(server)
+  allowLargeBodies(server)
   server.post(
     '/blocks',
     {
@@ -177,7 +182,7 @@ export function blockRoutes(server: Routes, service: Service): void {
         response: Type.Object({ hash: Type.String(), tag: Type.String() })
       }
     },
-    async request => await catalog.push(request.user, request.body, people.rightOf(request))
+    async request => await catalog.push(request.user, request.body, people.accessCheck(request))
   )
   server.get(
     '/blocks/:tag',
@@ -212,16 +217,16 @@ function kindRoutes(
       schema: { summary: `Push ${one}, in place of an earlier push of its version`, body: Archive }
     },
     async ({ user, keyId, body }, reply) => {
-      const gone = readerGone(reply)
+      const gone = clientDisconnectSignal(reply)
       const push = async (dir: string): Promise<string> => {
         const folder = await readBlock(dir)
         if (body.untrustedFolder !== undefined)
-          await requireNoQuestion({ catalog, coordinator }, user, folder.block.manifest, body.untrustedFolder)
+          await rejectIfApprovalNeeded({ catalog, coordinator }, user, folder.block.manifest, body.untrustedFolder)
         const block = await withFilesStored(content, user, folder, gone)
         const wanted = { ...block, register: true, replace: true }
-        const pushed = await catalog.push(user, wanted, people.rightOf({ user, keyId }))
+        const pushed = await catalog.push(user, wanted, people.accessCheck({ user, keyId }))
         if (folder.template !== undefined)
-          await templates.setOfBlock(user.id, folder.template, folder.block.manifest.name)
+          await templates.setBundled(user.id, folder.template, folder.block.manifest.name)
         return pushed.tag
       }
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), push, gone)
@@ -330,7 +335,7 @@ function publishedTemplate({
 function templateRoutes(server: Routes, { catalog, templates }: Service): void {
   server.post(
     '/templates',
-    { schema: { summary: 'Store a template', body: Free, response: GenericResponse } },
+    { schema: { summary: 'Store a template', body: AnyObjectSchema, response: GenericResponse } },
     async ({ user, body }) => {
       await templates.set(user.id, body)
       return DONE
@@ -342,13 +347,13 @@ function templateRoutes(server: Routes, { catalog, templates }: Service): void {
       schema: {
         summary: 'Store the template that comes with a block, unless its id is that of another',
         params: ByTag,
-        body: Free,
+        body: AnyObjectSchema,
         response: Type.Object({ isStored: Type.Boolean() })
       }
     },
     async ({ user, params, body }) => {
       const { name } = (await catalog.get(user, params.tag)).block.manifest
-      return { isStored: await templates.setOfBlock(user.id, normaliseTemplate(body, 'the template'), name) }
+      return { isStored: await templates.setBundled(user.id, normaliseTemplate(body, 'the template'), name) }
     }
   )
   server.get(

@@ -6,8 +6,8 @@ import { Choice, Count } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { OWNER } from '../../service/people.ts'
 import type { Service } from '../../service/service.ts'
-import { sendLasting } from '../lasting-answer.ts'
-import { readerGone } from '../server.ts'
+import { sendStreaming } from '../lasting-answer.ts'
+import { clientDisconnectSignal } from '../server.ts'
 import { ById, type Routes, streams } from './common-schemas.ts'
 
 const Batch = Type.Object({
@@ -68,7 +68,7 @@ export function commandRoutes(server: Routes, { commands }: Service): void {
       }
     },
     async ({ params }, reply) =>
-      await sendLasting(reply, 'lines', commands.job(params.id).read(readerGone(reply)), text => text)
+      await sendStreaming(reply, 'lines', commands.job(params.id).read(clientDisconnectSignal(reply)), text => text)
   )
   server.post(
     '/commands/:id/ack',

@@ -14,9 +14,9 @@ export type Routes = FastifyInstance<RawServerDefault, IncomingMessage, ServerRe
  * Starts a route group under an OpenAPI tag. A route's `response` gives only its success schema (default: any object);
  * the error schema is added here.
  */
-export function routesAbout(tag: string, scope: FastifyInstance): Routes {
+export function taggedRoutes(tag: string, scope: FastifyInstance): Routes {
   scope.addHook('onRoute', route => {
-    const { response = Free } = (route.schema ?? {}) as { readonly response?: object }
+    const { response = AnyObjectSchema } = (route.schema ?? {}) as { readonly response?: object }
     const answers = Kind in response ? { 200: response } : response
     route.schema = { tags: [tag], ...route.schema, response: { ...answers, default: ErrorSchema } }
   })
@@ -24,7 +24,7 @@ export function routesAbout(tag: string, scope: FastifyInstance): Routes {
 }
 
 /** An object with arbitrary fields. */
-export const Free = Type.Object({}, { additionalProperties: true })
+export const AnyObjectSchema = Type.Object({}, { additionalProperties: true })
 
 export const ById = Type.Object({ id: Type.String({ minLength: 1, maxLength: 256 }) })
 
@@ -85,11 +85,11 @@ export const PageBody = Type.Object({
   orderBy: OrderBy
 })
 
-const USUAL_LIMIT = 50
+const DEFAULT_LIMIT = 50
 
 export function pageOf(query: Static<typeof PageQuery>): { readonly limit: number; readonly offset: number } {
   return {
-    limit: query['pagination.limit'] ?? query.limit ?? USUAL_LIMIT,
+    limit: query['pagination.limit'] ?? query.limit ?? DEFAULT_LIMIT,
     offset: query['pagination.offset'] ?? query.offset ?? 0
   }
 }

@@ -3,7 +3,7 @@ import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { Service } from '../../service/service.ts'
 import { streams, type Routes } from './common-schemas.ts'
-import { cutOff, keepBodies } from '../server.ts'
+import { uploadAbortSignal, streamRequestBodies } from '../server.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { provisionalKey } from '../../../model/pending-hash.ts'
 
@@ -21,7 +21,7 @@ const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
 export function contentRoutes(server: Routes, { coordinator: { content }, rights }: Service): void {
   server.register(async (scope: Routes) => {
-    keepBodies(scope)
+    streamRequestBodies(scope)
     scope.put(
       '/content',
       {
@@ -36,7 +36,7 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
         const expect = request.headers['x-sha256']
         return await content.upload(request.user.id, request.raw, {
           maxBytes: LIMITS.inputBytes,
-          signal: cutOff(request),
+          signal: uploadAbortSignal(request),
           ...(typeof expect === 'string' ? { expect } : {})
         })
       }

@@ -5,16 +5,16 @@ import { type ArchiveEntry, zipArchive } from '../../../data/engines/archives.ts
 import { DataLocationSchema } from '../../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import { type FileRef, Sha256 } from '../../../model/files.ts'
-import { keptName } from '../../../model/paths.ts'
+import { defuseGitPath } from '../../../model/paths.ts'
 import { jobEnded } from '../../../model/states.ts'
 import type { RemoteFile } from '../../../data/sources/store-types.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 import { publishedJob } from './job-shapes.ts'
-import { fileLinks } from './links.ts'
-import { cutOff, keepBodies, readerGone } from '../server.ts'
-import { listText } from '../list-text.ts'
+import { signedFileUrls } from './links.ts'
+import { uploadAbortSignal, streamRequestBodies, clientDisconnectSignal } from '../server.ts'
+import { streamJsonList } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { LIMITS } from '../../../model/limits.ts'
 
@@ -47,7 +47,7 @@ const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.
 /** Job results, uploads and data source inspection. */
 export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places, coordinator } = service
-  const links = fileLinks(service)
+  const links = signedFileUrls(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
   /** Returns only the id, so that a queued response does not retain a removed job. */
   const endedJob = (user: User, id: string): string => {
@@ -79,7 +79,12 @@ export function dataRoutes(server: Routes, service: Service): void {
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* listText({ state, errorMessage, archive }, 'results', await coordinator.jobs.shownOutputs(id), shown)
+        yield* streamJsonList(
+          { state, errorMessage, archive },
+          'results',
+          await coordinator.jobs.grantOutputs(id),
+          shown
+        )
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
@@ -110,7 +115,7 @@ export function dataRoutes(server: Routes, service: Service): void {
     async (request, reply) => {
       links.check(request, request.query)
       const { id } = request.params
-      const options = { compress: true, signal: readerGone(reply) }
+      const options = { compress: true, signal: clientDisconnectSignal(reply) }
       const archive = archives.of(coordinator.jobs.submitted(id).user, async function* () {
         yield* zipArchive(entriesOf(await coordinator.jobs.outputs(id), coordinator.content), options)
       })
@@ -122,7 +127,7 @@ export function dataRoutes(server: Routes, service: Service): void {
 
   // The signature covers no headers, because ByteNite clients differ in which they send.
   server.register(async (scope: Routes) => {
-    keepBodies(scope)
+    streamRequestBodies(scope)
     scope.head(
       '/uploads/:id',
       { config: { isPublic: true }, schema: { hide: true, params: ById, querystring: Signed } },
@@ -145,7 +150,7 @@ export function dataRoutes(server: Routes, service: Service): void {
             remedy: 'make a new job'
           })
         const from = Number(/^bytes (\d{1,15})-/.exec(request.headers['content-range'] ?? '')?.[1] ?? 0)
-        const size = await uploads.write(request.params.id, from, request.raw, cutOff(request))
+        const size = await uploads.write(request.params.id, from, request.raw, uploadAbortSignal(request))
         return await reply.header('upload-offset', size).send({ offset: size })
       }
     )
@@ -162,15 +167,15 @@ export function dataRoutes(server: Routes, service: Service): void {
     })
 
   // A bucket listing may take 100 MiB.
-  const looks = new ReadQueues(2)
+  const listings = new ReadQueues(2)
   for (const url of ['/datasource/test', '/jobs/datasource/info'])
     server.post(
       url,
       { schema: { hide: url !== '/datasource/test', summary: 'Inspect a data source', body: TestInput } },
       async ({ user, body: { dataSource, listFiles = false } }, reply) => {
         const { store, name } = await places.open({ id: 'j-'.padEnd(18, 'a'), user: user.id }, dataSource)
-        const gone = readerGone(reply)
-        const files = await looks
+        const gone = clientDisconnectSignal(reply)
+        const files = await listings
           .whole(user.id, async () => await store.list(gone))
           .catch((error: unknown) => {
             throw asNightshiftError(error, 'NS_E_INPUT_UNREADABLE')
@@ -183,50 +188,51 @@ export function dataRoutes(server: Routes, service: Service): void {
           size: String(files.reduce((sum, { size = 0 }) => sum + size, 0)),
           properties: { files: String(files.length) },
           tempUrl: '',
-          files: listFiles ? folderOf(files, name) : null
+          files: listFiles ? directoryTree(files, name) : null
         }
       }
     )
 }
 
 function* entriesOf(files: readonly FileRef[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
-  for (const { path, size, sha256 } of files) yield { path: keptName(path), size, open: () => content.read(sha256) }
+  for (const { path, size, sha256 } of files)
+    yield { path: defuseGitPath(path), size, open: () => content.read(sha256) }
 }
 
-interface Folder {
+interface DirectoryNode {
   readonly name: string
   readonly path: string
-  readonly directories: Folder[]
+  readonly directories: DirectoryNode[]
   readonly files: object[]
 }
 
 /** Per response. A few deep paths can imply millions of directories. */
-const MAX_FOLDERS = 100_000
+const MAX_DIRECTORIES = 100_000
 /** Total path length per response. A user can hold eight unread responses in memory. */
 const MAX_PATH_CHARS = 8 * 1024 * 1024
 
 /** Builds a directory tree from a file listing. */
-function folderOf(files: readonly RemoteFile[], name: string): Folder {
-  const root: Folder = { name, path: '', directories: [], files: [] }
+function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNode {
+  const root: DirectoryNode = { name, path: '', directories: [], files: [] }
   const folders = new Map([['', root]])
   const tooMuch = (what: string): NightshiftError =>
     new NightshiftError('NS_E_TOO_LARGE', `${name} has ${what}`, {
       remedy: 'choose a subdirectory, or omit "listFiles"'
     })
   let chars = files.reduce((sum, { path }) => sum + path.length, 0)
-  const folderAt = (path: string): Folder => {
+  const directoryAt = (path: string): DirectoryNode => {
     if (chars > MAX_PATH_CHARS) throw tooMuch('too long names to be listed')
     const known = folders.get(path)
     if (known !== undefined) return known
-    if (folders.size >= MAX_FOLDERS) throw tooMuch(`more than ${MAX_FOLDERS} folders`)
+    if (folders.size >= MAX_DIRECTORIES) throw tooMuch(`more than ${MAX_DIRECTORIES} folders`)
     chars += path.length
-    const made: Folder = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
+    const made: DirectoryNode = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
     folders.set(path, made)
-    folderAt(parentOf(path)).directories.push(made)
+    directoryAt(parentOf(path)).directories.push(made)
     return made
   }
   for (const { path, size = 0 } of files)
-    folderAt(parentOf(path)).files.push({
+    directoryAt(parentOf(path)).files.push({
       id: path,
       name: path.slice(path.lastIndexOf('/') + 1),
       path,

@@ -4,8 +4,8 @@ import type { ImageLibrary } from '../../../runtime/images/library.ts'
 import { errorView } from '../../../model/errors.ts'
 import { type Image, imageBytes } from '../../../model/machine.ts'
 import type { Service } from '../../service/service.ts'
-import { sendLasting } from '../lasting-answer.ts'
-import { keepBodies, readerGone, SHORT_BODY_BYTES } from '../server.ts'
+import { sendStreaming } from '../lasting-answer.ts'
+import { streamRequestBodies, clientDisconnectSignal, SHORT_BODY_BYTES } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../../model/limits.ts'
@@ -44,7 +44,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
     })
   )
   server.register(async (scope: Routes) => {
-    keepBodies(scope)
+    streamRequestBodies(scope)
     scope.put(
       '/images',
       {
@@ -58,7 +58,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
         }
       },
       // Layers are verified after the upload; revoking the key must abort that phase too.
-      async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, readerGone(reply)))
+      async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, clientDisconnectSignal(reply)))
     )
   })
   server.get(
@@ -68,7 +68,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
       schema: { summary: 'An image as an archive', querystring: ByName, response: streams('application/x-tar') }
     },
     async ({ query }, reply) => {
-      const archive = await images.export(query.name, readerGone(reply))
+      const archive = await images.export(query.name, clientDisconnectSignal(reply))
       return await reply.header('content-type', 'application/x-tar').send(Readable.from(archive, { objectMode: false }))
     }
   )
@@ -83,8 +83,8 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
       }
     },
     async ({ body, user }, reply) => {
-      const lines = pulls.of(user.id, () => pull(images, body, user.role !== 'admin', readerGone(reply)))
-      return await sendLasting(reply, 'lines', lines)
+      const lines = pulls.of(user.id, () => pull(images, body, user.role !== 'admin', clientDisconnectSignal(reply)))
+      return await sendStreaming(reply, 'lines', lines)
     }
   )
   server.delete(
@@ -105,22 +105,22 @@ function pull(
   signal: AbortSignal
 ): AsyncIterable<object> {
   const out = new Readable({ objectMode: true, read: () => undefined })
-  const tell = (line: object): boolean => out.push(line)
-  let toldAt = 0
+  const emit = (line: object): boolean => out.push(line)
+  let reportedAt = 0
   images
     .ensure(name, {
       isForGuest,
       onlyOwn,
       signal,
       onProgress: (bytes, total) => {
-        if (Date.now() - toldAt < PROGRESS_MS) return
-        toldAt = Date.now()
-        tell({ bytes, total })
+        if (Date.now() - reportedAt < PROGRESS_MS) return
+        reportedAt = Date.now()
+        emit({ bytes, total })
       }
     })
     .then(
-      image => tell({ image: viewOf(image) }),
-      (error: unknown) => tell({ error: errorView(error) })
+      image => emit({ image: viewOf(image) }),
+      (error: unknown) => emit({ error: errorView(error) })
     )
     .finally(() => out.push(null))
   return out

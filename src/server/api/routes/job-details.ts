@@ -4,9 +4,9 @@ import type { FastifyReply } from 'fastify'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { sendLasting } from '../lasting-answer.ts'
-import { listText } from '../list-text.ts'
-import { readerGone } from '../server.ts'
+import { sendStreaming } from '../lasting-answer.ts'
+import { streamJsonList } from '../list-text.ts'
+import { clientDisconnectSignal } from '../server.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ById, streams, type Routes } from './common-schemas.ts'
 
@@ -19,7 +19,7 @@ const TaskQuery = Type.Object({
 })
 
 /** Interval at which a stream checks that its job still exists. */
-const LOOK_MS = 2000
+const REMOVAL_POLL_MS = 2000
 
 /** Subresources of a started job: chunks, tasks, events, logs and receipt. */
 export function jobDetailRoutes(
@@ -44,10 +44,10 @@ export function jobDetailRoutes(
   /** Closes a stream when its job is removed; a stalled reader would otherwise retain the job. */
   const endWithJob = (id: string, { raw }: FastifyReply): void => {
     if (raw.destroyed) return
-    const looking = setInterval(() => {
+    const timer = setInterval(() => {
       if (!jobList.hasStarted(id)) raw.destroy()
-    }, LOOK_MS)
-    raw.once('close', () => clearInterval(looking))
+    }, REMOVAL_POLL_MS)
+    raw.once('close', () => clearInterval(timer))
   }
 
   server.get(
@@ -71,8 +71,12 @@ export function jobDetailRoutes(
       const id = startedJob(request)
       // Each attempt may include the tail of the app's output.
       const text = lists.of(request.user.id, async function* () {
-        const { tasks, ...rest } = await sourceOf(id).attempts(id, { limit, offset, state }, readerGone(reply))
-        yield* listText(rest, 'tasks', tasks, task => JSON.stringify(task))
+        const { tasks, ...rest } = await sourceOf(id).attempts(
+          id,
+          { limit, offset, state },
+          clientDisconnectSignal(reply)
+        )
+        yield* streamJsonList(rest, 'tasks', tasks, task => JSON.stringify(task))
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
@@ -99,8 +103,8 @@ export function jobDetailRoutes(
     async (request, reply) => {
       const id = startedJob(request)
       endWithJob(id, reply)
-      const changes = sourceOf(id).changes(id, readerGone(reply))
-      return await sendLasting(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
+      const changes = sourceOf(id).changes(id, clientDisconnectSignal(reply))
+      return await sendStreaming(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
     }
   )
   server.get(
@@ -117,8 +121,8 @@ export function jobDetailRoutes(
     async (request, reply) => {
       const id = chunkJob(request)
       endWithJob(id, reply)
-      const results = readings.of(request.user.id, () => jobs.results(id, readerGone(reply)))
-      return await sendLasting(reply, 'lines', results)
+      const results = readings.of(request.user.id, () => jobs.results(id, clientDisconnectSignal(reply)))
+      return await sendStreaming(reply, 'lines', results)
     }
   )
   server.get(
@@ -135,8 +139,12 @@ export function jobDetailRoutes(
       const { chunk, follow = false } = request.query
       const id = startedJob(request)
       endWithJob(id, reply)
-      const lines = sourceOf(id).log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, readerGone(reply))
-      return await sendLasting(reply, 'lines', lines)
+      const lines = sourceOf(id).log(
+        id,
+        { ...(chunk === undefined ? {} : { chunk }), follow },
+        clientDisconnectSignal(reply)
+      )
+      return await sendStreaming(reply, 'lines', lines)
     }
   )
 }

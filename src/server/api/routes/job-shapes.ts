@@ -139,18 +139,18 @@ export function publishedJob({ order, job, entered = {} }: OrderedJob, uploadUrl
 }
 
 /** Size limit for the immutable fields repeated in each job update. */
-const MOST_REPEATED = 16 * 1024
+const MAX_REPEATED_CHARS = 16 * 1024
 const isLong = new WeakMap<Order, boolean>()
 
 /**
  * A job update. Large immutable fields are omitted, since updates go out several times per second and are buffered per
  * reader.
  */
-export function jobNews(ordered: OrderedJob): Partial<Static<typeof JobSchema>> {
+export function jobUpdateView(ordered: OrderedJob): Partial<Static<typeof JobSchema>> {
   const { order } = ordered
   const { params, config, dataSource, dataDestination, ...rest } = publishedJob(ordered)
   const same = { params, config, dataSource, dataDestination }
-  if (!isLong.has(order)) isLong.set(order, JSON.stringify(same).length > MOST_REPEATED)
+  if (!isLong.has(order)) isLong.set(order, JSON.stringify(same).length > MAX_REPEATED_CHARS)
   return isLong.get(order) === true ? rest : { ...rest, ...same }
 }
 
@@ -186,7 +186,7 @@ const Config = Type.Object(
   }
 )
 
-const PLACES =
+const LOCATION_HELP =
   '"s3", "gcs" or "azure" with the params bucketName, name (a file, a folder/ or a pattern), secretId, and for S3 ' +
   'cloudRegion and endpoint; "url" with url, and secretId of a secret of the type "http"; "file" for an upload'
 const jobFields = {
@@ -196,7 +196,7 @@ const jobFields = {
   assembler: Type.Optional(Type.String({ maxLength: 160 })),
   name: Type.Optional(Type.String({ maxLength: 200 })),
   description: Type.Optional(Type.String({ maxLength: 4096 })),
-  dataSource: Type.Optional<typeof DataLocationSchema>({ ...DataLocationSchema, description: PLACES }),
+  dataSource: Type.Optional<typeof DataLocationSchema>({ ...DataLocationSchema, description: LOCATION_HELP }),
   dataDestination: Type.Optional<typeof DataLocationSchema>({
     ...DataLocationSchema,
     description: 'where the results go: a bucket, named as in dataSource; default: they stay here'

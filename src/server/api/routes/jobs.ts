@@ -1,10 +1,10 @@
 import { Readable } from 'node:stream'
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
 import type { FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
-import { sendLasting } from '../lasting-answer.ts'
+import { sendStreaming } from '../lasting-answer.ts'
 import { JobFeed } from '../job-feed.ts'
-import { readerGone, SHORT_BODY_BYTES, takeLongBodies } from '../server.ts'
-import { listText } from '../list-text.ts'
+import { clientDisconnectSignal, SHORT_BODY_BYTES, allowLargeBodies } from '../server.ts'
+import { streamJsonList } from '../list-text.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../../model/block.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
@@ -14,7 +14,7 @@ import { TEMPLATE_ORDERINGS } from '../../service/templates.ts'
 import {
   ById,
   DONE,
-  Free,
+  AnyObjectSchema,
   GenericResponse,
   PageBody,
   PageQuery,
@@ -31,7 +31,7 @@ import {
   configOf,
   JobChange,
   JobInput,
-  jobNews,
+  jobUpdateView,
   JobReply,
   jobReply,
   JobSchema,
@@ -39,7 +39,7 @@ import {
   publishedJob,
   statesNamed
 } from './job-shapes.ts'
-import { fileLinks } from './links.ts'
+import { signedFileUrls } from './links.ts'
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])
@@ -79,7 +79,7 @@ const Retry = Type.Object({
 /** Routes that create, run, change and list jobs. */
 export function jobRoutes(server: Routes, service: Service): void {
   const { orders, jobList, people, commands } = service
-  const links = fileLinks(service)
+  const links = signedFileUrls(service)
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
   /** Looks jobs up lazily, so that a stalled response does not retain removed ones. */
@@ -88,20 +88,20 @@ export function jobRoutes(server: Routes, service: Service): void {
       const { job, ...rest } = jobList.get(user, id)
       const bytes = sizes?.get(id)
       const sized = job === undefined ? {} : { job: bytes === undefined ? job : { ...job, bytes } }
-      return JSON.stringify((brief === true ? jobNews : publishedJob)({ ...rest, ...sized }))
+      return JSON.stringify((brief === true ? jobUpdateView : publishedJob)({ ...rest, ...sized }))
     }
     for (const id of ids) if (jobList.isVisible(user, id)) yield textOf(id)
   }
   const sendList = async (out: FastifyReply, user: User, page: Page, found: FoundJobs): Promise<FastifyReply> => {
     // The list may include the parameters of all the user's jobs.
     const text = lists.of(user.id, async function* () {
-      yield* listText({ pagination: paginationOf(found.total, page) }, 'data', textsOf(user, found), job => job)
+      yield* streamJsonList({ pagination: paginationOf(found.total, page) }, 'data', textsOf(user, found), job => job)
     })
     return await out.type('application/json').send(Readable.from(text, { objectMode: false }))
   }
   const reply = (request: FastifyRequest, ordered: OrderedJob): Static<typeof JobReply> =>
     jobReply(ordered, { uploadUrl: links.upload(request, ordered.order.id), ignored: request.ignored })
-  takeLongBodies(server)
+  allowLargeBodies(server)
 
   server.post(
     '/jobs',
@@ -121,14 +121,15 @@ export function jobRoutes(server: Routes, service: Service): void {
       const { jobId = '', run = false, ...rest } = request.body
       const key = request.headers['idempotency-key']
       const id = jobId !== '' || key === undefined ? jobId : orders.idFor(request.user, String(key))
-      const options = { startsNow: run, requireRight: people.rightOf(request), ...(id === '' ? {} : { id }) }
+      const options = { startsNow: run, requireRight: people.accessCheck(request), ...(id === '' ? {} : { id }) }
       return reply(request, await orders.create(request.user, changeOf(rest), options))
     }
   )
   server.post(
     '/jobs/plan',
     { schema: { summary: 'Estimate cost and duration; nothing is started or stored', body: PlanInput } },
-    async ({ user, body: { chunks, ...job } }, out) => await orders.plan(user, changeOf(job), chunks, readerGone(out))
+    async ({ user, body: { chunks, ...job } }, out) =>
+      await orders.plan(user, changeOf(job), chunks, clientDisconnectSignal(out))
   )
   server.get(
     '/jobs',
@@ -165,7 +166,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     return { pagination, data: items.map(({ id, description }) => ({ id, name: id, description })) }
   })
   server.get('/jobs/estimation/:id', { schema: { hide: true, params: ById } }, async ({ user, params }, out) => {
-    const { price } = await orders.planOf(user, params.id, readerGone(out))
+    const { price } = await orders.planOf(user, params.id, clientDisconnectSignal(out))
     return { estimation: { totalEstimation: price.total.typical } }
   })
   server.get('/jobs/:id', { schema: { summary: 'A job', params: ById, response: JobReply } }, async request =>
@@ -197,17 +198,17 @@ export function jobRoutes(server: Routes, service: Service): void {
   ): void =>
     verb<Static<Body>>(name, { summary, body, response: JobReply }, async request => {
       const { user, params } = request
-      return reply(request, await orders.change(user, params.id, changeIn(request.body), people.rightOf(request)))
+      return reply(request, await orders.change(user, params.id, changeIn(request.body), people.accessCheck(request)))
     })
   change('datasource', 'Change the data source or destination', JobChange, changeOf)
   change('jobname', 'Change the name', NewName, ({ name, jobName = '' }) => ({ name: name ?? jobName }))
-  change('params', 'Change parameters', Free, params => ({ params }))
+  change('params', 'Change parameters', AnyObjectSchema, params => ({ params }))
   change('configs', 'Change the configuration', ConfigInput, config => ({ config: configOf(config) }))
   verb<Static<typeof ConfigInput>>(
     'run',
     { summary: 'Run a job, or a failed one again', body: ConfigInput, response: GenericResponse },
     async ({ user, keyId, params, body, ignored }) => {
-      await orders.run(user, params.id, configOf(body), people.rightOf({ user, keyId }))
+      await orders.run(user, params.id, configOf(body), people.accessCheck({ user, keyId }))
       return { ...DONE, message: ignored }
     }
   )
@@ -226,7 +227,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Run what failed or is missing', params: ById, body: Retry, response: JobReply } },
     async request => {
       const { user, keyId, params, body } = request
-      return reply(request, await orders.retry(user, params.id, body, people.rightOf({ user, keyId })))
+      return reply(request, await orders.retry(user, params.id, body, people.accessCheck({ user, keyId })))
     }
   )
   server.delete(
@@ -249,7 +250,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     },
     async ({ user, headers }, out) => {
       const format = headers.accept?.includes('text/event-stream') === true ? 'events' : 'lines'
-      return await sendLasting(out, format, feed.read(user, format, readerGone(out)), bytes => bytes)
+      return await sendStreaming(out, format, feed.read(user, format, clientDisconnectSignal(out)), bytes => bytes)
     }
   )
 }

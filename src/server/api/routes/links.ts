@@ -5,7 +5,7 @@ import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 
 /** Lifetime of a signed URL. */
-const LINK_MS = 48 * 3_600_000
+const URL_TTL_MS = 48 * 3_600_000
 
 export interface Signed {
   /** the user it was issued to */
@@ -18,7 +18,7 @@ export interface Signed {
 }
 
 /** Signed URLs, which grant temporary access to one resource without a token. */
-export function fileLinks({ key, people, jobList }: Service) {
+export function signedFileUrls({ key, people, jobList }: Service) {
   /** Clients choose job ids, so a deleted draft's id may now be another user's. Only a job's user may upload. */
   const mayUse = (user: User, { method, params }: FastifyRequest): boolean => {
     const { id } = params as { readonly id: string }
@@ -26,7 +26,7 @@ export function fileLinks({ key, people, jobList }: Service) {
     return whose === user.id || (method !== 'PUT' && jobList.isVisible(user, id))
   }
   const make = (request: FastifyRequest, path: string, sha256 = ''): string => {
-    const until = Date.now() + LINK_MS
+    const until = Date.now() + URL_TTL_MS
     const [by, keyId] = [request.user.id, request.keyId]
     const signature = key.sign(signedText(path, { by, keyId, until, sha256 }))
     const content = sha256 === '' ? '' : `&sha256=${sha256}`
@@ -50,7 +50,7 @@ export function fileLinks({ key, people, jobList }: Service) {
       const [path = ''] = request.url.split('?')
       const isValid = until > Date.now() && key.isSigned(signedText(path, link), signature)
       const user = isValid ? people.user(by) : undefined
-      if (user !== undefined && people.isStill(user, keyId) && mayUse(user, request)) return { user, keyId }
+      if (user !== undefined && people.isStillAuthorized(user, keyId) && mayUse(user, request)) return { user, keyId }
       throw new NightshiftError('NS_E_UNAUTHORIZED', 'this signed URL is invalid or has expired', {
         remedy: 'fetch the job again to get a new URL'
       })

@@ -1,8 +1,8 @@
 import { Type } from '@sinclair/typebox'
 import type { Service } from '../../service/service.ts'
-import { sendLasting } from '../lasting-answer.ts'
+import { sendStreaming } from '../lasting-answer.ts'
 import { LiveFeed } from '../live-feed.ts'
-import { readerGone } from '../server.ts'
+import { clientDisconnectSignal } from '../server.ts'
 import { streams, type Routes } from './common-schemas.ts'
 
 const LiveQuery = Type.Object({ job: Type.Optional(Type.String({ maxLength: 64 })) })
@@ -21,7 +21,7 @@ export function liveRoutes(server: Routes, service: Service): void {
     },
     async ({ user, query }, reply) => {
       const job = query.job === undefined ? undefined : service.jobList.get(user, query.job).order.id
-      return await sendLasting(reply, 'events', feed.read(user, job, readerGone(reply)), bytes => bytes)
+      return await sendStreaming(reply, 'events', feed.read(user, job, clientDisconnectSignal(reply)), bytes => bytes)
     }
   )
 }

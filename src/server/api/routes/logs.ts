@@ -2,7 +2,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import { chunkTaskId } from '../../../model/task.ts'
 import type { Service } from '../../service/service.ts'
-import { readerGone } from '../server.ts'
+import { clientDisconnectSignal } from '../server.ts'
 import { type Routes } from './common-schemas.ts'
 
 const LogInput = Type.Object({
@@ -37,7 +37,7 @@ export function logRoutes(server: Routes, { jobList, coordinator, commands }: Se
       const jobs = commands.history.has(id) ? commands.history : coordinator.jobs
       if (!jobs.has(id)) return found
       let [count, chars] = [0, 0]
-      for await (const line of jobs.log(id, { follow: false }, readerGone(reply))) {
+      for await (const line of jobs.log(id, { follow: false }, clientDisconnectSignal(reply))) {
         const [service, task] =
           line.chunk === -1
             ? ['partitioner', '']

@@ -6,8 +6,8 @@ import { MapParametersSchema } from '../../../model/map.ts'
 import type { MapResult, MapSummary } from '../../../sdk/map.ts'
 import { OWNER } from '../../service/people.ts'
 import { Nightshift } from '../../../sdk/client/nightshift.ts'
-import { sendLasting } from '../lasting-answer.ts'
-import { readerGone } from '../server.ts'
+import { sendStreaming } from '../lasting-answer.ts'
+import { clientDisconnectSignal } from '../server.ts'
 import { type Routes, streams } from './common-schemas.ts'
 
 /** One line of the response. The last is a summary or an error. */
@@ -45,7 +45,7 @@ export function mapRoute(server: Routes, localToken: string | undefined): void {
           remedy: 'use the token in api.json of its data directory; with a key, use nightshift.map()'
         })
       const client = new Nightshift({ url: `http://127.0.0.1:${localPort}`, token: localToken, pid: process.pid })
-      const signal = readerGone(reply)
+      const signal = clientDisconnectSignal(reply)
       const lines = new PassThrough({ objectMode: true, highWaterMark: 1 })
       const send = (line: MapLine): boolean => lines.write(line)
       let waiting: string | null = null
@@ -65,7 +65,7 @@ export function mapRoute(server: Routes, localToken: string | undefined): void {
           (error: unknown) => send({ error: errorView(error) })
         )
         .finally(() => lines.end())
-      return await sendLasting(reply, 'lines', lines)
+      return await sendStreaming(reply, 'lines', lines)
     }
   )
 }

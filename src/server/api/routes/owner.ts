@@ -2,7 +2,7 @@ import type { FastifyInstance } from 'fastify'
 import { ownMemoryBytes } from '../../../runtime/hardware/own-memory.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { OwnerSettingsSchema } from '../../../model/owner-rules.ts'
-import { readOwnerRules, writeOwnerSettings, writtenSettings } from '../../../node/owner-watch.ts'
+import { readOwnerRules, writeOwnerSettings, readRawSettings } from '../../../node/owner-watch.ts'
 import type { WorkerNode } from '../../../node/worker-node.ts'
 
 /** A worker's owner settings and daily statistics. */
@@ -16,7 +16,7 @@ export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
   server.get('/v1/owner/days', async () => ({ days: node.daysOfWork() }))
   server.get('/v1/owner/memory', async () => ({ usedBytes: await ownMemoryBytes() }))
   server.get('/v1/owner/settings', async () => ({
-    settings: await writtenSettings(file()),
+    settings: await readRawSettings(file()),
     rules: await readOwnerRules(file())
   }))
   /** Replaces all settings; a running worker applies them within two seconds. */

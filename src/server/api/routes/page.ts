@@ -4,9 +4,9 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import files from '@fastify/static'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import { PROGRAM_FOLDER } from '../../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../../util/program-files.ts'
 
-const BUILT = join(PROGRAM_FOLDER, 'dist/dashboard')
+const DASHBOARD_DIR = join(PACKAGE_ROOT, 'dist/dashboard')
 /** Top-level dashboard paths. Routing happens in the client. */
 const PAGES = ['jobs', 'new', 'map', 'apps', 'machines', 'people', 'wallet', 'settings']
 
@@ -14,10 +14,10 @@ const PAGES = ['jobs', 'new', 'map', 'apps', 'machines', 'people', 'wallet', 'se
  * Serves the dashboard. Its CSP forbids external resources and inline scripts, because names, logs and results are
  * untrusted.
  */
-export function pageRoutes(server: FastifyInstance, role: 'coordinator' | 'worker'): void {
+export function dashboardRoutes(server: FastifyInstance, role: 'coordinator' | 'worker'): void {
   const open = { config: { isPublic: true }, schema: { hide: true } }
   server.register(files, {
-    root: join(BUILT, 'assets'),
+    root: join(DASHBOARD_DIR, 'assets'),
     prefix: '/assets/',
     decorateReply: false,
     preCompressed: true,
@@ -26,17 +26,17 @@ export function pageRoutes(server: FastifyInstance, role: 'coordinator' | 'worke
     maxAge: 31_536_000_000
   })
   for (const url of ['/', ...PAGES.flatMap(name => [`/${name}`, `/${name}/*`])])
-    server.get(url, open, async (_, reply) => await sendPage(reply, role))
+    server.get(url, open, async (_, reply) => await sendDashboard(reply, role))
 }
 
 /** Whether this is a browser navigation rather than an API call. */
-export const isTyped = ({ method, url, headers }: FastifyRequest): boolean =>
+export const isBrowserNavigation = ({ method, url, headers }: FastifyRequest): boolean =>
   method === 'GET' && !url.startsWith('/v1/') && headers.accept?.includes('text/html') === true
 
-export async function sendPage(reply: FastifyReply, role: 'coordinator' | 'worker'): Promise<FastifyReply> {
+export async function sendDashboard(reply: FastifyReply, role: 'coordinator' | 'worker'): Promise<FastifyReply> {
   const nonce = randomBytes(16).toString('base64')
-  const page = await readFile(join(BUILT, 'index.html'), 'utf8')
-  const text = page.replaceAll('{{nonce}}', nonce).replaceAll('{{role}}', role).replace('{{api}}', lastingUrl(reply))
+  const page = await readFile(join(DASHBOARD_DIR, 'index.html'), 'utf8')
+  const text = page.replaceAll('{{nonce}}', nonce).replaceAll('{{role}}', role).replace('{{api}}', stableApiUrl(reply))
   return await reply
     .headers({
       'content-type': 'text/html; charset=utf-8',
@@ -50,7 +50,7 @@ export async function sendPage(reply: FastifyReply, role: 'coordinator' | 'worke
 }
 
 /** The stable API URL if the dashboard was requested on its ephemeral port; otherwise empty. */
-function lastingUrl({ server, request }: FastifyReply): string {
+function stableApiUrl({ server, request }: FastifyReply): string {
   const { port } = (server.server.address() ?? {}) as Partial<AddressInfo>
   return port === request.socket.localPort ? '' : `http://127.0.0.1:${port}`
 }

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { readBlock } from '../../../data/blocks/block-folder.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
-import { PROGRAM_FOLDER } from '../../../util/program-files.ts'
+import { PACKAGE_ROOT } from '../../../util/program-files.ts'
 import { withFilesStored } from './blocks.ts'
 import { JobReply, jobReply } from './job-shapes.ts'
 import type { Routes } from './common-schemas.ts'
@@ -17,7 +17,7 @@ export function sampleRoutes(server: Routes, { coordinator, orders, people }: Se
     const block = await withFilesStored(
       coordinator.content,
       user,
-      await readBlock(join(PROGRAM_FOLDER, 'examples', name))
+      await readBlock(join(PACKAGE_ROOT, 'examples', name))
     )
     return `sha256:${(await coordinator.blocks.push({ ...block, register: false })).hash}`
   }
@@ -35,7 +35,7 @@ export function sampleRoutes(server: Routes, { coordinator, orders, people }: Se
         params: { partitioner: { grid: { x: side, y: side } }, app: { tiles: TILES, size: 640, iterations: 100 } },
         config: { allowWasm: true }
       })
-      return jobReply(await orders.run(user, order.id, {}, people.rightOf({ user, keyId })))
+      return jobReply(await orders.run(user, order.id, {}, people.accessCheck({ user, keyId })))
     }
   )
 }

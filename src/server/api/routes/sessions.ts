@@ -10,35 +10,35 @@ import { DONE, GenericResponse, Time, timeOf, type Routes } from './common-schem
 const PROOF_HEADER = 'x-nightshift-page'
 
 /** Authentication hooks for a node's dashboard. */
-export interface PageAccess {
+export interface DashboardAccess {
   readonly sessions: Sessions
   /** part of the cookie name, so that two nodes on one machine keep separate sessions */
   readonly nodeId: string
   /** the user who requests a sign-in link */
   readonly whoAsks: (request: FastifyRequest) => { readonly userId: string; readonly keyId?: string }
   /** false once the session's user has lost access */
-  readonly isStill: (session: Session) => boolean
+  readonly isStillAuthorized: (session: Session) => boolean
   /** @throws NS_E_UNAUTHORIZED */
   readonly userOfKey?: (apiKey: string) => { readonly userId: string; readonly keyId: string }
 }
 
-const cookieName = ({ nodeId }: PageAccess): string => `nightshift-${nodeId.slice(-12)}`
+const cookieName = ({ nodeId }: DashboardAccess): string => `nightshift-${nodeId.slice(-12)}`
 
 /**
  * Returns the request's session, if any.
  * @throws NS_E_FORBIDDEN for a cross-origin request
  */
-export function sessionOf(request: FastifyRequest, access: PageAccess): Session | undefined {
+export function sessionOf(request: FastifyRequest, access: DashboardAccess): Session | undefined {
   const proof = request.headers[PROOF_HEADER]
   // Our cookie needs no decoding, and thousands of malformed ones would each cost an exception.
   const cookie = parseCookie(request.headers.cookie ?? '', { decode: text => text })[cookieName(access)]
   if (typeof proof !== 'string' || cookie === undefined) return undefined
-  requireOwnOrigin(request)
+  requireSameOrigin(request)
   return access.sessions.find(cookie, proof)
 }
 
 /** Rejects cross-origin browser requests. */
-function requireOwnOrigin(request: FastifyRequest): void {
+function requireSameOrigin(request: FastifyRequest): void {
   const { origin, 'sec-fetch-site': site } = request.headers
   const own = `${request.protocol}://${request.host}`
   if ((origin === undefined || origin === own) && (site === undefined || site === 'same-origin' || site === 'none'))
@@ -59,7 +59,7 @@ const Signed = Type.Object({
 const LinkReply = Type.Object({ url: Type.String({ description: 'signs one browser in, once' }), expiresAt: Time })
 
 /** Dashboard sign-in, with a one-time link or an API key. */
-export function pageSessionRoutes(server: Routes, access: PageAccess): void {
+export function dashboardSessionRoutes(server: Routes, access: DashboardAccess): void {
   server.post(
     '/page_link',
     { schema: { summary: 'Create a one-time sign-in link for the dashboard', response: LinkReply } },
@@ -76,7 +76,7 @@ export function pageSessionRoutes(server: Routes, access: PageAccess): void {
       schema: { summary: 'Sign a browser in, with a link or an API key', security: [], body: SignIn, response: Signed }
     },
     async (request, reply) => {
-      requireOwnOrigin(request)
+      requireSameOrigin(request)
       const { cookie, proof, endsAt } = await signIn(request, access)
       return await withCookie(request, reply, cookieName(access), cookie, endsAt).send({
         proof,
@@ -95,7 +95,7 @@ export function pageSessionRoutes(server: Routes, access: PageAccess): void {
   )
 }
 
-async function signIn(request: FastifyRequest, access: PageAccess) {
+async function signIn(request: FastifyRequest, access: DashboardAccess) {
   const given = request.body as { readonly link?: unknown; readonly apiKey: string }
   const { sessions, userOfKey } = access
   const isSecure = request.protocol === 'https'
@@ -103,7 +103,7 @@ async function signIn(request: FastifyRequest, access: PageAccess) {
   if (typeof given.link === 'string') {
     // Not by cookie: a page on any port of this host, or in the same domain, can overwrite it.
     const present = sessions.withProof(String(request.headers[PROOF_HEADER]))
-    const isPresent = present !== undefined && access.isStill(present)
+    const isPresent = present !== undefined && access.isStillAuthorized(present)
     return await sessions.openLink(given.link, isSecure, isPresent ? present.userId : undefined)
   }
   if (userOfKey === undefined)

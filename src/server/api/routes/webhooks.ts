@@ -8,7 +8,7 @@ const Events = Type.Array(Type.Unsafe<WebhookEvent>({ type: 'string', enum: [...
   maxItems: WEBHOOK_EVENTS.length,
   uniqueItems: true
 })
-const USUAL_EVENTS: readonly WebhookEvent[] = ['job.completed', 'job.failed', 'job.aborted']
+const DEFAULT_EVENTS: readonly WebhookEvent[] = ['job.completed', 'job.failed', 'job.aborted']
 const NewWebhook = Type.Object({
   url: Type.String({ minLength: 1, maxLength: 2000, examples: ['https://example.org/jobs'] }),
   events: Type.Optional({ ...Events, description: 'default: completed, failed and aborted' } as typeof Events)
@@ -45,7 +45,7 @@ export function webhookRoutes(server: Routes, { webhooks }: Service): void {
         response: Type.Object({ webhook: WebhookSchema, secret: Type.String() })
       }
     },
-    async ({ user, body: { url, events = USUAL_EVENTS } }) => {
+    async ({ user, body: { url, events = DEFAULT_EVENTS } }) => {
       const { webhook, secret } = await webhooks.add(user.id, url, events)
       return { webhook: published(webhook), secret }
     }

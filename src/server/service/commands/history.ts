@@ -54,7 +54,7 @@ export class CommandHistory {
       ...counts
     })
     this.#save(recorder)
-    this.#io.changes.tell(id)
+    this.#io.changes.notify(id)
     return recorder
   }
 
@@ -153,7 +153,7 @@ export class CommandHistory {
     await this.#writing
     await Promise.all([this.#io.logs.remove(id), removeFile(this.#file(id))])
     await this.#io.store.batch([COMMAND_JOBS.delete(id)])
-    this.#io.changes.tell(id)
+    this.#io.changes.notify(id)
   }
 
   async removeExpired(): Promise<void> {
@@ -177,7 +177,7 @@ export class CommandHistory {
       }
       const { state, reason, chunks } = recorder.view()
       const news = JSON.stringify([state, reason, chunks])
-      if (news !== told) this.#io.changes.tell(record.id)
+      if (news !== told) this.#io.changes.notify(record.id)
       told = news
     })
     this.#jobs.set(record.id, recorder)

@@ -1,6 +1,6 @@
 import type { Group } from '../joining.ts'
 import { ReportedFailure, warn } from '../program.ts'
-import { writePicture } from './output.ts'
+import { writeMosaicImage } from './output.ts'
 import { Page } from './page.ts'
 import {
   type Area,
@@ -45,7 +45,7 @@ export async function joinMosaic(group: Group): Promise<void> {
     const original = number === 0 ? first : await Page.open(source, number)
     pages.push(await planPage(original, tags[number]?.tags ?? new Map(), tiles, grid, scratch))
   }
-  await writePicture(group, pages, first)
+  await writeMosaicImage(group, pages, first)
 }
 
 /** Pixels come from the tiles. Apps seldom keep metadata, so that comes from the original. */

@@ -43,7 +43,7 @@ const AS_TIFF = 'an "output" that ends in .tif keeps everything'
 const encoderOf = (path: string): Encoder | undefined => ENCODERS[extname(path).toLowerCase()]
 
 /** Writes in the tiles' format if it can represent the image, else as an animation or a TIFF. */
-export async function writePicture(group: Group, pages: readonly TiffPage[], source: Page): Promise<void> {
+export async function writeMosaicImage(group: Group, pages: readonly TiffPage[], source: Page): Promise<void> {
   const { metadata } = source
   const isAnimation = pages.length > 1 && metadata.delay !== undefined
   const holdsAll = (encoder: Encoder | undefined): boolean =>
