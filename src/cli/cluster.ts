@@ -12,7 +12,7 @@ import {
 } from '../cluster/cluster.ts'
 import { nodeIsRunning } from '../cluster/node-process.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { counted, shortPeer } from '../model/words.ts'
+import { counted, shortPeer } from '../model/labels.ts'
 import { clusterFolder } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
 import { addCommand, parseNonNegativeInt, type Run, integerInRange } from './options.ts'

@@ -1,7 +1,7 @@
 import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
-import { claimStateDirectories, claimTempDirectory } from '../fs/private-folder.ts'
+import { claimStateDirectories, claimTempDirectory } from '../fs/private-directory.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Command } from 'commander'
 import { formatByc } from '../model/bytechip.ts'
-import { counted } from '../model/words.ts'
+import { counted } from '../model/labels.ts'
 import { peerVerifier } from '../protocol/signing.ts'
 import { dataFolder } from '../util/paths.ts'
 import type { JobReceiptCheck } from '../verification/rules/check-receipt.ts'

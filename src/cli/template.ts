@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { LIST_BUDGET_BYTES } from '../sdk/client/answer-room.ts'
+import { LIST_BUDGET_BYTES } from '../sdk/client/response-budget.ts'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import { scaffoldTemplate } from '../data/blocks/scaffold.ts'
 import { readTemplate } from '../data/blocks/template.ts'

@@ -7,7 +7,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { createNetworkKey } from '../network/network-key.ts'
 import type { ColocatedNode } from '../node/own-cluster.ts'
 import { clusterFile, poolWorkerDir, unisolatedMark } from '../util/paths.ts'
-import { ensurePrivateDirectory } from '../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { WorkerFaults } from './chaos/faults.ts'
@@ -19,7 +19,7 @@ import {
   stopNodeProcess,
   waitForAll
 } from './node-process.ts'
-import { removeClusterFolder } from './remove-folder.ts'
+import { removeClusterFolder } from './cleanup.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { ownText } from '../fs/read-file.ts'
 

@@ -5,7 +5,7 @@ import type { CoordinatorAccess } from '../coordinator/access/coordinator-access
 import type { OfflineMachine } from '../coordinator/reports/views.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Reachability } from '../model/machine.ts'
-import { shortPeer } from '../model/words.ts'
+import { shortPeer } from '../model/labels.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
 import { localNodeDirs } from '../sdk/client/connect.ts'
 import { formatDuration } from '../util/format.ts'

@@ -12,12 +12,12 @@ import { machineName } from '../model/machine.ts'
 import type { OwnerSettings } from '../model/owner-rules.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { type JoinCode, readJoinCode } from '../network/join-code.ts'
-import type { Joined } from '../network/joining.ts'
+import type { Joined } from '../network/join-protocol.ts'
 import { writeNetworkKey } from '../network/network-key.ts'
 import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
 import { dataFolder, machineRoot, unisolatedMark } from '../util/paths.ts'
-import { ensurePrivateDirectory } from '../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
 
@@ -87,7 +87,7 @@ const SPAWN_MS = 50
 /** Loads libp2p while the nodes start. Loading blocks this process, so it first lets them be spawned. */
 async function preloadJoining(): Promise<void> {
   await delay(SPAWN_MS)
-  await import('../network/joining.ts')
+  await import('../network/join-protocol.ts')
 }
 
 /** Whether the owner has agreed to run their own jobs on this machine without a sandbox. */
@@ -129,7 +129,7 @@ async function enrollWorker(code: JoinCode, name?: string, coordinatorDataDir?: 
   const own = name === undefined ? known?.name : machineName(name)
   const { profile, coordinators } = await readRawSettings(ownerFile(workerDir))
   // libp2p is large, and only the first start needs it
-  const { joinCoordinator } = await import('../network/joining.ts')
+  const { joinCoordinator } = await import('../network/join-protocol.ts')
   const joined = await joinCoordinator(code, {
     identity: await loadIdentity(workerDir),
     name: own ?? hostname(),

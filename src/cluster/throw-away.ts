@@ -3,11 +3,11 @@ import { Nightshift } from '../sdk/client/nightshift.ts'
 import { readEndpoint } from '../server/api/endpoint.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { temporaryClustersDir } from '../util/paths.ts'
-import { ensurePrivateDirectory } from '../fs/private-folder.ts'
-import { staleProcessDirectories, createProcessDirectory } from '../fs/work-folder.ts'
+import { ensurePrivateDirectory } from '../fs/private-directory.ts'
+import { staleProcessDirectories, createProcessDirectory } from '../fs/scratch-directory.ts'
 import { type Cluster, localNetwork, startCluster, stopNodes } from './cluster.ts'
 import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
-import { removeClusterFolder } from './remove-folder.ts'
+import { removeClusterFolder } from './cleanup.ts'
 
 export interface ThrowAwayCluster {
   /** throws NS_E_CLUSTER with the log tail if the coordinator has exited; it is never restarted */

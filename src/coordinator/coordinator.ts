@@ -26,7 +26,7 @@ import { leaveSlowClasses } from '../verification/collusion/class-changes.ts'
 import { leaseExtraRun } from '../verification/collusion/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
 import { noteUndecided } from '../verification/collusion/credit.ts'
-import { countWastedAttempts } from './scheduling/leftovers.ts'
+import { countWastedAttempts } from './scheduling/wasted-attempts.ts'
 import { countHosts } from '../verification/collusion/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {

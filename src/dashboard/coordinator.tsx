@@ -25,7 +25,7 @@ const NewJobPage = lazyPage(async () => (await import('./pages/new-job/new-job.t
 const MachinesPage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinesPage)
 const MachinePage = lazyPage(async () => (await import('./pages/machines.tsx')).MachinePage)
 const AppsPage = lazyPage(async () => (await import('./pages/apps.tsx')).AppsPage)
-const PeoplePage = lazyPage(async () => (await import('./pages/people.tsx')).PeoplePage)
+const PeoplePage = lazyPage(async () => (await import('./pages/users.tsx')).PeoplePage)
 const WalletPage = lazyPage(async () => (await import('./pages/wallet/wallet.tsx')).WalletPage)
 const KeysPage = lazyPage(async () => (await import('./pages/keys.tsx')).KeysPage)
 

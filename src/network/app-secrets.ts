@@ -7,7 +7,7 @@ import type { Transport } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import { connectionTo } from './blob-client.ts'
-import { serveJsonRequests, sendJsonRequest } from './questions.ts'
+import { serveJsonRequests, sendJsonRequest } from './json-request.ts'
 
 export const APP_SECRETS = {
   name: '/nightshift/secrets/1.0.0',

@@ -12,7 +12,7 @@ import {
   STREAM_IDLE_MS,
   BLOB_STALL_TIMEOUT_MS
 } from './blob-server.ts'
-import { connectionSubnet } from './limits/connection-places.ts'
+import { connectionSubnet } from './limits/connection-slots.ts'
 import { hasExcessWindow, type Incoming, incoming, applyReadAheadShare, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
 import { framed, toError } from './stream-io.ts'

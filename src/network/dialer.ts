@@ -11,7 +11,7 @@ import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, memoizeByAddress, withPeer } from './addresses.ts'
 import { CONFIGURED_DIAL_PRIORITY } from './libp2p/dial-queue.ts'
-import { type DialFailure, explainDialError } from './dial-trouble.ts'
+import { type DialFailure, explainDialError } from './dial-errors.ts'
 import { toError } from './stream-io.ts'
 
 /**

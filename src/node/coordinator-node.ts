@@ -52,12 +52,12 @@ import {
   requireOwnContent,
   withCorruptionHandler,
   invalidLedgerError
-} from './data-folder.ts'
+} from './data-dir.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
 import { type ColocatedNode, type OwnCluster } from './own-cluster.ts'
-import { withColocatedFetch } from './fetch-beside.ts'
-import { LedgerMaintenance } from './ledger-rounds.ts'
+import { withColocatedFetch } from './colocated-fetch.ts'
+import { LedgerMaintenance } from './ledger-maintenance.ts'
 import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'

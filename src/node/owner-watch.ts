@@ -1,7 +1,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { untrustedDirs } from '../runtime/containers/folders.ts'
+import { untrustedDirs } from '../runtime/containers/directories.ts'
 import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
 import { CpuLoad, folderSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'

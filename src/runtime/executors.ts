@@ -10,7 +10,7 @@ import { pyodideVersion } from './python/memory-snapshot.ts'
 import { createPythonWasmExecutor } from './python/python-executor.ts'
 import type { PythonExecutorOptions } from './python/interpreter-pool.ts'
 import { killOrphanedSandboxes } from './sandbox/bubblewrap.ts'
-import { IdleTimeoutExecutor } from './resting-executor.ts'
+import { IdleTimeoutExecutor } from './idle-timeout-executor.ts'
 import { createWasmExecutor } from './wasm/wasm-executor.ts'
 
 // Subdirectories:

@@ -3,7 +3,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
-import { processExists } from '../fs/work-folder.ts'
+import { processExists } from '../fs/scratch-directory.ts'
 
 /** A process mark is the pid plus the start time, which stays unique when pids are reused. */
 export function processMark(pid: number = process.pid): string | undefined {

@@ -7,9 +7,9 @@ import { errorMessage } from '../model/errors.ts'
 import type { CacheOverflow, OpenUserCache, Task } from '../model/task.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import type { Logger } from '../util/logger.ts'
-import { CONTAINER_SCRATCH_DIR, USER_CACHES_SUBDIR } from './containers/folders.ts'
+import { CONTAINER_SCRATCH_DIR, USER_CACHES_SUBDIR } from './containers/directories.ts'
 import { entriesBelow, isUnmeasurable } from './result-area.ts'
-import { makeTraversableDir } from './task-folders.ts'
+import { makeTraversableDir } from './task-dirs.ts'
 
 /** Share of the node's disk limit for all caches. Images take up to half. */
 const DISK_SHARE = 1 / 4

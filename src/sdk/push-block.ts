@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import type { Nightshift } from './client/nightshift.ts'
-import { type BlockFolder, readBlock } from '../data/blocks/block-folder.ts'
+import { type BlockFolder, readBlock } from '../data/blocks/block-directory.ts'
 import { blockToSend } from './approval/sharing.ts'
 import { pushBlock } from './client/uploads.ts'
 import { requireApproval } from './approval/approve.ts'

@@ -7,7 +7,7 @@ import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../mode
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
-import { ownerGuardedPath } from '../fs/same-owners.ts'
+import { ownerGuardedPath } from '../fs/owner-guard.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'

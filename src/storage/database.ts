@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Level } from 'level'
 import { databaseBytesLeft, noSpace } from '../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../fs/same-owners.ts'
+import { ownerGuardedPath } from '../fs/owner-guard.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
 
 /** Poll interval for disk space and file descriptors. */

@@ -1,4 +1,4 @@
-import { WaitQueue } from './waiting-line.ts'
+import { WaitQueue } from './wait-queue.ts'
 
 /** A single-flight load. Each waiter can abort independently; the load is cancelled when none remain. */
 export class SharedLoad<T> {

@@ -1,5 +1,5 @@
 import { chargedFor, isNew, recordOf } from '../billing/worker/accounts.ts'
-import { BUNDLE_LIMITS } from '../data/blocks/block-folder.ts'
+import { BUNDLE_LIMITS } from '../data/blocks/block-directory.ts'
 import { TokenBucket } from '../limits/rate.ts'
 import { fileListProblem } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'

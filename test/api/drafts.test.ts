@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import { ResponseBudget } from '../../src/sdk/client/answer-room.ts'
+import { ResponseBudget } from '../../src/sdk/client/response-budget.ts'
 import { readEndpoint } from '../../src/server/api/endpoint.ts'
 import { Catalog } from '../../src/server/service/catalog.ts'
 import { localNetwork } from '../support/network.ts'

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { BlobRef } from '../../src/model/services.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 import { type PeerProcess, startPeer } from './peer-process.ts'
 
 const SIZE = 256 * 2 ** 20

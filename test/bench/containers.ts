@@ -3,7 +3,7 @@ import { promisify } from 'node:util'
 import type Docker from 'dockerode'
 import { openRig, SOCKET, CONTAINER_SKIP_REASON } from '../containers/support/engine.ts'
 import { busyboxLayer, makeImage } from '../containers/support/image.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 
 const run = promisify(execFile)
 const TASKS = 30

@@ -9,7 +9,7 @@ import { chainedLine } from '../../src/storage/mirror-files.ts'
 import { writeStamped } from '../../src/storage/stamps.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
-import { type Measurement, median } from './figure.ts'
+import { type Measurement, median } from './measurement.ts'
 
 const CHUNKS = 200
 const ROUNDS = 5

@@ -13,7 +13,7 @@ import { DUCKDB_MEMORY_MB } from '../../src/data/engines/programs/tables/databas
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 import { benchLogs } from './text-engines.ts'
 
 const run = promisify(execFile)

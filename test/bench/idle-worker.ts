@@ -2,9 +2,9 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { SANDBOX_IDLE_MS } from '../../src/runtime/resting-executor.ts'
+import { SANDBOX_IDLE_MS } from '../../src/runtime/idle-timeout-executor.ts'
 import { startNode } from '../support/nodes.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 
 const MEASURED_MS = 30_000
 /** Time allowed for released sandboxes to exit. */

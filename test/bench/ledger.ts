@@ -7,7 +7,7 @@ import type { Write } from '../../src/model/services.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { benchDurability } from './durability.ts'
-import { type Measurement, median } from './figure.ts'
+import { type Measurement, median } from './measurement.ts'
 import { benchRecovery } from './recovery.ts'
 
 const BATCHES = 300

@@ -1,5 +1,5 @@
 import '../../src/network/libp2p/polyfill.ts'
-import { type Measurement, printMeasurements } from './figure.ts'
+import { type Measurement, printMeasurements } from './measurement.ts'
 
 const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> = {
   start: async () => await (await import('./start.ts')).benchStart(),
@@ -9,12 +9,12 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> =
   ledger: async () => await (await import('./ledger.ts')).benchLedger(),
   worker: async () => await (await import('./worker-store.ts')).benchWorkerStore(),
   receipts: async () => await (await import('./receipts.ts')).benchReceipts(),
-  crowd: async () => await (await import('./crowd.ts')).benchLargeCluster(),
+  crowd: async () => await (await import('./large-cluster.ts')).benchLargeCluster(),
   idle: async () => await (await import('./idle-worker.ts')).benchIdleWorker(),
   market: async () => await (await import('./market.ts')).benchMarket(),
   engines: async () => await (await import('./engines.ts')).benchEngines(),
   service: async () => await (await import('./service.ts')).benchService(),
-  page: async () => await (await import('./page.ts')).benchDashboard(),
+  page: async () => await (await import('./dashboard.ts')).benchDashboard(),
   memory: async () => await (await import('./noop.ts')).benchMemory()
 }
 

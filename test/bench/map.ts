@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
-import { median } from './figure.ts'
+import { median } from './measurement.ts'
 
 /** A command that takes one input as its last argument. */
 interface Workload {

@@ -1,11 +1,11 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { derivePrng } from '../../src/cluster/chaos/dice.ts'
+import { derivePrng } from '../../src/cluster/chaos/prng.ts'
 import { ChaosProxy } from '../../src/cluster/chaos/proxy.ts'
 import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 
 const WORKERS = 8
 const CHUNK_MS = 100

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chunks.ts'
 
 const run = promisify(execFile)

@@ -18,7 +18,7 @@ import { openPlainStore } from '../support/plain-store.ts'
 import { BATCH_SIZE, type BatchResult, drawBatch } from '../../src/verification/rules/audit-draw.ts'
 import { signAttestation } from '../../src/verification/rules/commitment.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 
 const CHUNK_COUNT = 100_000
 const GOAL_SECONDS = 60

@@ -15,12 +15,12 @@ import { carriedOver, owe } from '../../src/billing/ledger/payment-channel.ts'
 import type { Store } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { STARTUP_STAGES } from '../../src/node/coordinator-node.ts'
-import { yieldOrSleep } from '../../src/node/ledger-rounds.ts'
+import { yieldOrSleep } from '../../src/node/ledger-maintenance.ts'
 import { nodeSigner } from '../../src/protocol/signing.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { archiveDirs, openJournalArchive } from '../../src/storage/journal-archive.ts'
 import { Api, startNode } from '../support/nodes.ts'
-import { type Measurement, median } from './figure.ts'
+import { type Measurement, median } from './measurement.ts'
 
 const ENTRIES = 100_000
 const OPEN_CHUNKS = 10_000

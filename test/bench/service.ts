@@ -16,7 +16,7 @@ import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { SERVERS, startDataServer, NOT_INSTALLED_HINT } from '../support/data-servers.ts'
 import { Api, startNode } from '../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
-import { type Measurement, median } from './figure.ts'
+import { type Measurement, median } from './measurement.ts'
 
 export async function benchService(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { builtProgram } from '../../src/util/program-files.ts'
-import { type Measurement, median } from './figure.ts'
+import { type Measurement, median } from './measurement.ts'
 
 const RUNS = 3
 

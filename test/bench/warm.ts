@@ -3,7 +3,7 @@ import { chmod, copyFile, cp, writeFile } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
-import { median } from './figure.ts'
+import { median } from './measurement.ts'
 
 const INPUTS = 200
 const GOAL = 1.15

@@ -5,7 +5,7 @@ import type { Store, Write } from '../../src/model/services.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { ATTEMPTS, type FinishedAttempt } from '../../src/worker/attempts.ts'
-import type { Measurement } from './figure.ts'
+import type { Measurement } from './measurement.ts'
 
 const CHUNKS = 5000
 const SNAPSHOT_BYTES = 4 * 1024 * 1024

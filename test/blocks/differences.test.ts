@@ -1,6 +1,6 @@
 import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { likelyCause } from '../../src/data/blocks/differences.ts'
+import { likelyCause } from '../../src/data/blocks/nondeterminism.ts'
 
 const NOW = 1_790_000_000
 const cause = (a: string, b: string): string => likelyCause(Buffer.from(a), Buffer.from(b), NOW)

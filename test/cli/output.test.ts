@@ -6,7 +6,7 @@ import { runCommand } from '../../src/cli/program.ts'
 import { LiveText } from '../../src/cli/progress.ts'
 import { escapeControls, print, printJson, printRows } from '../../src/cli/output.ts'
 import { formatDuration, formatTime, roundedAmount } from '../../src/util/format.ts'
-import { shortPeer } from '../../src/model/words.ts'
+import { shortPeer } from '../../src/model/labels.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
 describe('escapeControls', () => {

@@ -8,7 +8,7 @@ import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promi
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { clusterUp, readCluster } from '../../src/cluster/cluster.ts'
 import { nodeIsRunning } from '../../src/cluster/node-process.ts'
-import { removeClusterFolder } from '../../src/cluster/remove-folder.ts'
+import { removeClusterFolder } from '../../src/cluster/cleanup.ts'
 import { throwAwayFolder } from '../../src/cluster/throw-away.ts'
 import { folder } from '../support/folder.ts'
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../src/cluster/chaos/prng.ts'
 import { ChaosProxy, PIPE_BYTES, NO_IMPAIRMENT } from '../../src/cluster/chaos/proxy.ts'
 
 const MIB = 1024 * 1024

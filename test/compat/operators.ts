@@ -19,7 +19,7 @@ import { coordinatorAccounts } from '../../src/worker/reports.ts'
 import { loadWorker } from '../../src/worker/restore.ts'
 import { type WorkerEvent, type WorkerState, WorkerTurn } from '../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
-import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../src/cluster/chaos/prng.ts'
 import { SimulatedDisk } from '../simulation/world/disk.ts'
 import { namedSigner } from '../support/signer.ts'
 

@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it } from 'vitest'
 import { logText } from '../../src/dashboard/pages/jobs/log-text.ts'
-import { bytes, memory } from '../../src/dashboard/words.ts'
+import { bytes, memory } from '../../src/dashboard/format.ts'
 
 it('shows disk and memory in the same binary units', () => {
   expect([bytes(10 * 2 ** 30), memory(10_240), memory(21_709)]).toEqual(['10 GiB', '10 GiB', '21.2 GiB'])

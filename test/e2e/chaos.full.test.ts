@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { ChaosCluster } from '../../src/cluster/chaos/hostile-cluster.ts'
+import { ChaosCluster } from '../../src/cluster/chaos/chaos-cluster.ts'
 import { type ChaosRig, chaosRig, worker } from '../support/chaos.ts'
 
 /** One worker of each kind, and some honest ones. */

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/prng.ts'
 import { checkBalances } from '../../src/billing/ledger/accounts.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
 import { Message } from '../../src/protocol/control.ts'

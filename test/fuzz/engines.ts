@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/prng.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
 import { assemble, partition, sourceOf } from '../engines/support.ts'
 import { mutateBytes, mutateJson } from './mutate.ts'

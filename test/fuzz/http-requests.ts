@@ -1,5 +1,5 @@
 import type { FastifyInstance } from 'fastify'
-import type { Prng } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/prng.ts'
 import { mutateBytes, mutateJson, mutateText } from './mutate.ts'
 
 export const TOKEN = 'token-of-the-fuzzer'

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/prng.ts'
 
 /** Values that parsers tend to trip over. */
 const EDGE_VALUES: readonly unknown[] = [

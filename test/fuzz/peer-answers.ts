@@ -1,7 +1,7 @@
 import { RELAY_V2_HOP_CODEC, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, Stream } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import type { Prng } from '../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../src/cluster/chaos/prng.ts'
 import { StreamReader } from '../../src/network/stream-io.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { mutateBytes } from './mutate.ts'

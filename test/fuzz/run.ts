@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { Prng } from '../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../src/cluster/chaos/prng.ts'
 
 /** A parser of untrusted input. */
 export interface Target {

@@ -1,7 +1,7 @@
 import { chmodSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { installPart } from '../../src/data/engines/parts.ts'
+import { installPart } from '../../src/data/engines/optional-dependencies.ts'
 import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 

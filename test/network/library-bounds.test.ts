@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import '../../src/network/libp2p/library-bounds.ts'
+import '../../src/network/libp2p/decoder-limits.ts'
 
 it.each([
   ['http://é/', true],

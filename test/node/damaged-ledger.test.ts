@@ -8,7 +8,7 @@ import { encodeAccount } from '../../src/billing/ledger/accounts.ts'
 import { LEDGER_KEYS } from '../../src/billing/ledger/ledger.ts'
 import type { Write } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { openNodeStore } from '../../src/node/data-folder.ts'
+import { openNodeStore } from '../../src/node/data-dir.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { FULL } from '../support/full.ts'
 

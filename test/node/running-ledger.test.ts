@@ -8,7 +8,7 @@ import { type Account, encodeAccount, userAccount } from '../../src/billing/ledg
 import { EMPTY_LEDGER, Ledger, LEDGER_KEYS } from '../../src/billing/ledger/ledger.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { startCoordinator } from '../../src/node/coordinator-node.ts'
-import { openNodeStore } from '../../src/node/data-folder.ts'
+import { openNodeStore } from '../../src/node/data-dir.ts'
 import { createLogger } from '../../src/util/logger.ts'
 
 describe('the ledger of a running coordinator', () => {

@@ -6,7 +6,7 @@ import { chownSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { collectResults, ResultAreas } from '../../src/runtime/result-area.ts'
-import { AppDirCache, createTaskDirs } from '../../src/runtime/task-folders.ts'
+import { AppDirCache, createTaskDirs } from '../../src/runtime/task-dirs.ts'
 import { hostTask, MIB, scratch } from './support/tasks.ts'
 
 const SIZE = { bytes: MIB, files: 10 }

@@ -4,7 +4,7 @@ import { systemClock as clock, systemRandom as random } from '../../src/node/sys
 import type { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import { JobList } from '../../src/server/service/job-list.ts'
 import type { Order } from '../../src/server/service/stored-order.ts'
-import { UserRegistry } from '../../src/server/service/people.ts'
+import { UserRegistry } from '../../src/server/service/users.ts'
 import { Secrets } from '../../src/server/service/secrets.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
 import { API_KEYS } from '../../src/server/service/tables.ts'

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { backoff } from '../../src/util/backoff.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'
-import { ensurePrivateDirectory } from '../../src/fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../../src/fs/private-directory.ts'
 import { replaceFile } from '../../src/fs/replace-file.ts'
-import { createScratchDirectory } from '../../src/fs/work-folder.ts'
+import { createScratchDirectory } from '../../src/fs/scratch-directory.ts'
 
 describe('backoff', () => {
   it('doubles up to the maximum, with jitter of up to half', () => {

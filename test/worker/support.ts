@@ -9,7 +9,7 @@ import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.
 import { ContentLocks } from '../../src/storage/content-locks.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { type ContentWait, type LeasedTask, localKey } from '../../src/worker/attempts.ts'
-import { ContentProvenance } from '../../src/storage/given-content.ts'
+import { ContentProvenance } from '../../src/storage/content-provenance.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { type TaskHook, TaskRunner } from '../../src/worker/task-runner.ts'

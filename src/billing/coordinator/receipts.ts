@@ -21,7 +21,7 @@ import {
   UNKNOWN_RECEIPTS
 } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { chargeChannelQuota } from './channel-room.ts'
+import { chargeChannelQuota } from './channel-quota.ts'
 
 /** Retransmission interval for unacknowledged receipts. */
 const RESEND_INTERVAL_MS = 10_000

@@ -1,13 +1,13 @@
 import { basename, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
 import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-folder.ts'
+import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import { deadline } from '../../util/deadline.ts'
 import { noteRemoteCoordinator } from '../connection.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
@@ -23,7 +23,7 @@ import {
 } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import { pullBlock } from '../../sdk/pull-block.ts'
-import { untilInterrupted } from '../leaving.ts'
+import { untilInterrupted } from '../wait-controller.ts'
 import { promptChoice } from '../prompt.ts'
 import { TERMINAL } from '../terminal.ts'
 import type { TestCommand } from './app-test.ts'
@@ -162,7 +162,7 @@ async function createBlock(noun: Noun, dir: string, command: NewCommand): Promis
 const INSTALL_TIMEOUT_MS = 15 * 60_000
 
 async function install(part: EnginePart, command: CommandOptions): Promise<void> {
-  const { ENGINE_PARTS, installPart } = await import('../../data/engines/parts.ts')
+  const { ENGINE_PARTS, installPart } = await import('../../data/engines/optional-dependencies.ts')
   const { name, version } = ENGINE_PARTS[part]
   say(`installing ${name} ${version} with npm`)
   const folder = await installPart(part, deadline(INSTALL_TIMEOUT_MS))

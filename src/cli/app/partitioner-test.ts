@@ -1,5 +1,5 @@
-import { counted } from '../../model/words.ts'
-import { untilInterrupted } from '../leaving.ts'
+import { counted } from '../../model/labels.ts'
+import { untilInterrupted } from '../wait-controller.ts'
 import { EXIT, print, printJson, say } from '../output.ts'
 import { formatBytes } from '../../util/format.ts'
 import type { TestCommand } from './app-test.ts'

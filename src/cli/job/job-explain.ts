@@ -12,11 +12,11 @@ import {
   reasonText,
   roundedAmount
 } from '../../util/format.ts'
-import { jobStateText, counted, shortPeer } from '../../model/words.ts'
+import { jobStateText, counted, shortPeer } from '../../model/labels.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { noteRemoteCoordinator } from '../connection.ts'
-import { untilInterrupted } from '../leaving.ts'
+import { untilInterrupted } from '../wait-controller.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
 

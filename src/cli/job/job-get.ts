@@ -4,11 +4,11 @@ import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
-import { saveFiles, saveResult } from '../../sdk/results/result-folder.ts'
+import { saveFiles, saveResult } from '../../sdk/results/result-directory.ts'
 import { subdirectory, saveLogs, saveReceipt, saveInput, defaultChunkDir } from '../../sdk/results/job-files.ts'
 
 interface GetCommand extends CommandOptions {

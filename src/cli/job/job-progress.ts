@@ -2,7 +2,7 @@ import type { JobView } from '../../model/job.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
-import { jobStateText } from '../../model/words.ts'
+import { jobStateText } from '../../model/labels.ts'
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */
 export class JobProgress {

@@ -2,7 +2,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import { type CommandOptions, printResult } from '../output.ts'
 
 interface RemoveCommand extends CommandOptions {

@@ -30,7 +30,7 @@ import {
   say
 } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
-import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/words.ts'
+import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/labels.ts'
 import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 import { TERMINAL } from '../terminal.ts'

@@ -1,5 +1,5 @@
 import { NightshiftError } from '../../model/errors.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import { EXIT, type Format, printResult, say } from '../output.ts'
 import { checkJournalFile, checkNodeData, type LedgerFindings, type ReceiptFindings } from '../../node/ledger-check.ts'
 

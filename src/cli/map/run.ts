@@ -10,7 +10,7 @@ import { commandMode, type CommandPlan, planCommands } from '../../sdk/commands/
 import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
 import { type MappedCommand, programOf } from '../../sdk/template/expand.ts'
 import { noteCoordinatorOffline, noteRemoteCoordinator } from '../connection.ts'
-import { WaitController } from '../leaving.ts'
+import { WaitController } from '../wait-controller.ts'
 import { EXIT, printError, say } from '../output.ts'
 import { Joblog } from '../../sdk/commands/joblog.ts'
 import { isHalted } from './option-values.ts'

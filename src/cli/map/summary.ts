@@ -1,4 +1,4 @@
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import type { CommandOutcome, CommandSummary } from '../../sdk/commands/types.ts'
 import { commandText } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'

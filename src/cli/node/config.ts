@@ -5,7 +5,7 @@ import { readOwnerRules, readRawSettings } from '../../node/owner-watch.ts'
 import { addCommand, type Run } from '../options.ts'
 import { jsonOrText } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, say } from '../output.ts'
-import { parseSchedule } from '../../node/hours.ts'
+import { parseSchedule } from '../../node/parse-schedule.ts'
 import { settingsFile, withSetting, flattenRules, changeSettings } from '../../node/owner-settings.ts'
 
 export function define(config: Command, run: Run): void {

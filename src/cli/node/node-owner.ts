@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import type { OwnerRules } from '../../model/owner-rules.ts'
-import { counted, shortPeer } from '../../model/words.ts'
+import { counted, shortPeer } from '../../model/labels.ts'
 import { readOwnerRules } from '../../node/owner-watch.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'

@@ -24,7 +24,7 @@ import {
   withNodeOptions,
   withOwnCluster
 } from './node-command.ts'
-import { containerNotice, WorkerNotices } from '../../node/worker-news.ts'
+import { containerNotice, WorkerNotices } from '../../node/worker-notices.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -136,7 +136,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 }
 
 async function runWorkerPool(command: WorkerCommand, count: number): Promise<void> {
-  const { serveWorkerPool } = await import('../../server/api/crew.ts')
+  const { serveWorkerPool } = await import('../../server/api/worker-pool.ts')
   const crew = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
   const members = crew.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,

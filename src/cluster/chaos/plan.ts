@@ -1,5 +1,5 @@
 import type { BehaviourName } from '../cluster.ts'
-import { type Prng, derivePrng } from './dice.ts'
+import { type Prng, derivePrng } from './prng.ts'
 import type { Direction, LinkConditions } from './proxy.ts'
 
 /** How many workers have each behaviour; the others are honest. */

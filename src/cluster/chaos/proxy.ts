@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import type { Prng } from './dice.ts'
+import type { Prng } from './prng.ts'
 
 /** `forth`: from the dialler to the target. */
 export type Direction = 'forth' | 'back'

@@ -11,8 +11,8 @@ import { readWallet } from '../../node/wallet-file.ts'
 import { verifySignature } from '../../protocol/signing.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { BehaviourName } from '../cluster.ts'
-import type { ChaosCluster } from './hostile-cluster.ts'
-import type { InjectedFault } from './inflicted-faults.ts'
+import type { ChaosCluster } from './chaos-cluster.ts'
+import type { InjectedFault } from './fault-injector.ts'
 import type { Comparison } from './compare-results.ts'
 
 export interface ChaosReport {

@@ -1,7 +1,7 @@
 import type { OfflineMachine } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
-import { counted, shortPeer } from '../../model/words.ts'
+import { counted, shortPeer } from '../../model/labels.ts'
 import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
 import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.ts'
 import { allowanceOf, IDLE_CONDITIONS } from '../../worker/owner/allowance.ts'

@@ -4,7 +4,7 @@ import { type CommandOptions, printResult, printRows, say } from '../../cli/outp
 import { readUserTextFile } from '../../fs/read-text.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { shortPeer } from '../../model/words.ts'
+import { shortPeer } from '../../model/labels.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { saveToUserPath } from '../../fs/replace-file.ts'
 import type { Bank } from './coordinator.ts'

@@ -16,7 +16,7 @@ import type { StepContent } from './content/job-locks.ts'
 import { writeOutputs } from './content/output-list.ts'
 import { grantContentAccess } from './content/user-content.ts'
 import { processLimits, runEngine } from './run-engine.ts'
-import { acquireUserPermit } from './user-turns.ts'
+import { acquireUserPermit } from './user-permits.ts'
 
 interface Assembled {
   /** number of output files */

@@ -1,5 +1,5 @@
 import pLimit from 'p-limit'
-import { blockHash, BUNDLE_LIMITS, withoutCredentials } from '../../data/blocks/block-folder.ts'
+import { blockHash, BUNDLE_LIMITS, withoutCredentials } from '../../data/blocks/block-directory.ts'
 import { checkSchema } from '../../data/blocks/params.ts'
 import { resolveTag } from '../../data/blocks/tags.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'

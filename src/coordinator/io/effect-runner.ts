@@ -20,7 +20,7 @@ import { platformOfEngine } from './run-engine.ts'
 import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
-import { limiterOf } from './user-turns.ts'
+import { limiterOf } from './user-permits.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../../fs/same-owners.ts'
+import { ownerGuardedPath } from '../../fs/owner-guard.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
 export interface LogLine {

@@ -27,7 +27,7 @@ import { hasUnverifiableResults } from '../../verification/pipeline/summary.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
 import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
-import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-turns.ts'
+import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {

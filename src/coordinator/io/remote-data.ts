@@ -7,9 +7,9 @@ import { checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { readRemoteFile, withRemoteRetries } from '../../data/sources/remote-stores.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { partsIn, requireJobQuota } from './job-room.ts'
+import { partsIn, requireJobQuota } from './memory-quota.ts'
 import { readOutputs } from './content/output-list.ts'
-import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-turns.ts'
+import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 
 /** Concurrent transfers; small files are latency-bound. */
 const TRANSFER_CONCURRENCY = 8

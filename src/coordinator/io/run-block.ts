@@ -7,7 +7,7 @@ import type { ImagePart } from '../../model/machine.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { limiterOf } from './user-turns.ts'
+import { limiterOf } from './user-permits.ts'
 
 export interface BlockRun
   extends

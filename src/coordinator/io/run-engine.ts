@@ -1,7 +1,7 @@
 import { PARAMS_VALIDATOR_PROGRAM } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../data/engines/parts.ts'
+import { checkPart, PROGRAM_ENTRY, programBundle, programOfEngine } from '../../data/engines/optional-dependencies.ts'
 import { ENGINE_PROCESS, type ProcessLimits } from '../../data/engines/process/engine-process.ts'
 import { FAILURE_MARK } from '../../data/engines/programs/program.ts'
 import { forwardWarnings, type Warn } from '../../data/engines/warnings.ts'
@@ -13,7 +13,7 @@ import type { Executor, Limits, Task, TaskIo, Usage } from '../../model/task.ts'
 import { cachedProgramSource } from '../../util/program-files.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runQueuedForUser } from './run-block.ts'
-import { acquireUserPermit } from './user-turns.ts'
+import { acquireUserPermit } from './user-permits.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function preloadPrograms(): void {

@@ -1,6 +1,6 @@
 import type { OfferView } from '../../model/machine.ts'
 import { OWNER_CODES, type Reason, type ReasonCode } from '../../model/reasons.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import type { Job } from '../job-state.ts'
 
 /** Why a job cannot be placed, with a remedy. */

@@ -27,7 +27,7 @@ import { noteMissed } from '../../verification/collusion/unable-hosts.ts'
 import { slotsOf } from '../workers.ts'
 import { chunkNumericClass } from '../../verification/comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
-import { earnLeases } from './leases-in-vain.ts'
+import { earnLeases } from './lease-quota.ts'
 import { reputationOf } from '../../verification/trust.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */

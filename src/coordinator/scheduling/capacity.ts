@@ -9,7 +9,7 @@ import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { nextInputBytes, paceOf, transferMs, workMs } from './estimates.ts'
 import { isOnTrial } from './lease-backoff.ts'
-import { leaseQuotaObstacle } from './leases-in-vain.ts'
+import { leaseQuotaObstacle } from './lease-quota.ts'
 import { isFreeWithin, isAtParallelLimit } from './work-left.ts'
 
 /**

@@ -1,4 +1,4 @@
-import { channelQuotaReason } from '../../billing/coordinator/channel-room.ts'
+import { channelQuotaReason } from '../../billing/coordinator/channel-quota.ts'
 import { behindReason } from '../../billing/coordinator/takeover.ts'
 import { MAX_COVERS } from '../../billing/ledger/payment-receipt.ts'
 import { mismatches } from '../../market/pricing.ts'
@@ -11,7 +11,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { leaseBackoffReason } from './lease-backoff.ts'
-import { leaseQuotaObstacle } from './leases-in-vain.ts'
+import { leaseQuotaObstacle } from './lease-quota.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {

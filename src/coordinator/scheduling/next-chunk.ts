@@ -3,12 +3,17 @@ import { isOnProbation } from '../../verification/policy.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { winsDraw, mayCheck, provenAwards, isReservedForProven } from '../../verification/collusion/checkers.ts'
+import { winsDraw, mayCheck, provenAwards, isReservedForProven } from '../../verification/collusion/verifiers.ts'
 import { chunkNumericClass } from '../../verification/comparability.ts'
 import { mayStartTimingRun, needsCreditForChecks } from '../../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
-import { exceedsWastedAttempts } from './leftovers.ts'
-import { mayBegin, mayBeginAnother, isUnprovenShareUsed, wouldBegin } from '../../verification/collusion/newcomers.ts'
+import { exceedsWastedAttempts } from './wasted-attempts.ts'
+import {
+  mayBegin,
+  mayBeginAnother,
+  isUnprovenShareUsed,
+  wouldBegin
+} from '../../verification/collusion/unproven-workers.ts'
 import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
 import { isAtParallelLimit } from './work-left.ts'
 

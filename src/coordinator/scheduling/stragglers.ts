@@ -19,9 +19,9 @@ import { presentHostCount, runsOnCredit, presentWorkers } from '../../verificati
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
 import { robustDurationMs, workMs } from './estimates.ts'
 import { lease } from './leases.ts'
-import { usualCheckMs } from '../../verification/collusion/left-out.ts'
-import { mayCheck, provenAwards, provenVerifiers } from '../../verification/collusion/checkers.ts'
-import { mayBegin } from '../../verification/collusion/newcomers.ts'
+import { usualCheckMs } from '../../verification/collusion/excluded-hosts.ts'
+import { mayCheck, provenAwards, provenVerifiers } from '../../verification/collusion/verifiers.ts'
+import { mayBegin } from '../../verification/collusion/unproven-workers.ts'
 import { maxVerifierTimeout } from '../../verification/collusion/turn-facts.ts'
 import { isAtParallelLimit } from './work-left.ts'
 

@@ -6,10 +6,10 @@ import { type CatalogItem, useApiQuery, useOwnerLabel } from '../data.ts'
 import { act, showDone, showError } from '../parts/act.ts'
 import { chosenFolder, droppedFolder, packBlockUpload } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
-import { DataTable } from '../parts/rows.tsx'
+import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { QueryView, Empty, sentence } from '../parts/states.tsx'
-import { PLATFORM_LABELS } from '../words.ts'
+import { PLATFORM_LABELS } from '../format.ts'
 
 const KINDS = { app: 'App', partitioner: 'Partitioner', assembler: 'Assembler' } as const
 

@@ -7,10 +7,10 @@ import { useApiQuery, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Command, quotedForPasting } from '../parts/command.tsx'
 import { DialogButton, DialogForm } from '../parts/dialog.tsx'
-import { DataTable } from '../parts/rows.tsx'
+import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText } from '../parts/states.tsx'
-import { moment, since } from '../words.ts'
+import { moment, since } from '../format.ts'
 
 /** The user's API keys and storage secrets. */
 export function KeysPage() {

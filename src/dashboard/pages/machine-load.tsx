@@ -5,10 +5,10 @@ import type { LoadSample } from '../../model/machine-load.ts'
 import { useApiQuery } from '../data.ts'
 import { useLiveState } from '../live.ts'
 import { RateChart } from '../parts/rate-chart.tsx'
-import { DataTable } from '../parts/rows.tsx'
+import { DataTable } from '../parts/data-table.tsx'
 import { Panel, Section } from '../parts/shell.tsx'
 import { QueryView, MutedText } from '../parts/states.tsx'
-import { count, countOf, duration, memory, shortId } from '../words.ts'
+import { count, countOf, duration, memory, shortId } from '../format.ts'
 
 const POLL_MS = 3000
 

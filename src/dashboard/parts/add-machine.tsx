@@ -5,10 +5,10 @@ import { useState } from 'react'
 import { requestApi } from '../connection.ts'
 import { useMe } from '../data.ts'
 import { useLiveState } from '../live.ts'
-import { moment } from '../words.ts'
+import { moment } from '../format.ts'
 import { Command } from './command.tsx'
 import { DialogButton } from './dialog.tsx'
-import { nameOf } from './houses.tsx'
+import { nameOf } from './machine-grid.tsx'
 import { QueryView, MutedText } from './states.tsx'
 
 /** Shows the join command for a new machine. Administrators only. */

@@ -1,7 +1,7 @@
 import { CloseButton, Group, Text } from '@mantine/core'
 import { FileUp } from 'lucide-react'
 import { type ReactNode, useState } from 'react'
-import { bytes, countOf } from '../words.ts'
+import { bytes, countOf } from '../format.ts'
 import { MutedText } from './states.tsx'
 
 interface DropAreaProps {

@@ -1,5 +1,5 @@
 import type { ListedJob } from '../data.ts'
-import { count, jobTone, jobStateLabel, progressOf, type Tone } from '../words.ts'
+import { count, jobTone, jobStateLabel, progressOf, type Tone } from '../format.ts'
 
 export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   <span className="state" data-tone={tone}>

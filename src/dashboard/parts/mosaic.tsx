@@ -3,7 +3,7 @@ import { useElementSize } from '@mantine/hooks'
 import { useEffect, useRef, useState } from 'react'
 import { CHUNK_STEPS } from '../../model/states.ts'
 import type { ChunkSteps } from '../live.ts'
-import { count } from '../words.ts'
+import { count } from '../format.ts'
 
 type Step = (typeof CHUNK_STEPS)[number]
 

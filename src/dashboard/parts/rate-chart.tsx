@@ -2,7 +2,7 @@ import { useElementSize } from '@mantine/hooks'
 import { useEffect, useRef } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import { short } from '../words.ts'
+import { short } from '../format.ts'
 
 interface RateChartProps {
   readonly label: string

@@ -2,7 +2,7 @@ import { Button, Group, Loader, Stack, Text, type TextProps } from '@mantine/cor
 import { Ban, CloudOff, TriangleAlert } from 'lucide-react'
 import { Component, type ReactNode } from 'react'
 import type { UseQueryResult } from '@tanstack/react-query'
-import { memory, type Tone } from '../words.ts'
+import { memory, type Tone } from '../format.ts'
 import { isNodeUnreachable, isForbidden, ApiRequestError } from '../connection.ts'
 
 export const MutedText = (props: TextProps & { readonly role?: string; readonly children: ReactNode }) => (

@@ -13,7 +13,7 @@ import { checkRelativePath } from '../../model/paths.ts'
 import { DiskReserve, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFolder } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
-import { BUNDLE_LIMITS } from './block-folder.ts'
+import { BUNDLE_LIMITS } from './block-directory.ts'
 
 /** Metadata entries added by macOS and pax archivers. */
 const IGNORED = /(^|\/)(\._|\.DS_Store$|PaxHeader)/

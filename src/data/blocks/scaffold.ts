@@ -4,7 +4,7 @@ import { localImageName } from '../../runtime/images/recipes/recipe.ts'
 import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addFile } from '../../fs/replace-file.ts'
-import type { ExampleChunk } from './block-folder.ts'
+import type { ExampleChunk } from './block-directory.ts'
 import { makeDirectory } from '../../fs/ownership.ts'
 import { fileText } from '../../fs/read-file.ts'
 

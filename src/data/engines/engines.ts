@@ -16,7 +16,7 @@ import { logsAssembler } from './logs/logs-assembler.ts'
 import { timePartitioner } from './logs/time-partitioner.ts'
 import { mediaEngines } from './media.ts'
 import { paramsPartitioner } from './parameter-grid.ts'
-import { imagesAssembler, mosaicAssembler, tilesPartitioner } from './pictures.ts'
+import { imagesAssembler, mosaicAssembler, tilesPartitioner } from './images.ts'
 import { sumAssembler } from './sums.ts'
 import { linesPartitioner, PARQUET, rowsPartitioner } from './tables.ts'
 

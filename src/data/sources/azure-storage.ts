@@ -1,6 +1,6 @@
 import { BlobServiceClient, type RestError, StorageSharedKeyCredential } from '@azure/storage-blob'
 import { NightshiftError } from '../../model/errors.ts'
-import { acquireParsePermit } from '../../util/breaks.ts'
+import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { azureLogin } from './azure-login.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'

@@ -8,7 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
-import { type FolderFile, listDirectoryFiles } from '../../fs/folder-files.ts'
+import { type FolderFile, listDirectoryFiles } from '../../fs/directory-files.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 

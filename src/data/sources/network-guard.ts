@@ -16,7 +16,7 @@ import {
   tunnelByEnvironment,
   withoutBrackets
 } from '../../util/http/proxy.ts'
-import { connectThrottledTls, throttledConnector } from '../../util/http/tls-turns.ts'
+import { connectThrottledTls, throttledConnector } from '../../util/http/tls-throttle.ts'
 
 const PRIVATE_RANGES = new BlockList()
 for (const [address, bits] of [

@@ -13,7 +13,7 @@ import {
 } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
 import { NightshiftError } from '../../model/errors.ts'
-import { acquireParsePermit } from '../../util/breaks.ts'
+import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { collectBytes } from '../../util/byte-queue.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'

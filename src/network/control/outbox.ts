@@ -2,7 +2,7 @@ import type { Stream } from '@libp2p/interface'
 import { LIMITS } from '../../model/limits.ts'
 import { Frame } from '../../protocol/control.ts'
 import { Watchdog } from '../../util/deadline.ts'
-import { WaitQueue } from '../../util/waiting-line.ts'
+import { WaitQueue } from '../../util/wait-queue.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { drained, framed, toError } from '../stream-io.ts'
 

@@ -11,7 +11,7 @@ import type { Datastore, Pair, Query } from 'interface-datastore'
 import { LIMITS } from '../../model/limits.ts'
 import { DHT_PROTOCOL, isDhtParticipant } from './identify.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
-import { isCanonicalPeerId } from './library-bounds.ts'
+import { isCanonicalPeerId } from './decoder-limits.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { BoundedDatastore } from './peer-records.ts'
 

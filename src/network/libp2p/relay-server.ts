@@ -12,8 +12,8 @@ import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'
 import { publicNetwork } from '../addresses.ts'
 import { HostRates, type Share } from '../limits/host-rates.ts'
-import { isCanonicalPeerId } from './library-bounds.ts'
-import { markRelayCircuit } from './openings.ts'
+import { isCanonicalPeerId } from './decoder-limits.ts'
+import { markRelayCircuit } from './negotiation-limits.ts'
 import { applyFlowControl, toError } from '../stream-io.ts'
 
 const makeRelayServer = circuitRelayServer({

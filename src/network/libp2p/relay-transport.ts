@@ -4,7 +4,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { LIMITS } from '../../model/limits.ts'
 import { isRelayed } from '../addresses.ts'
 import { isConfiguredDial } from './dial-queue.ts'
-import { type OnNotRenewed, RelayReservationListener } from './relay-place.ts'
+import { type OnNotRenewed, RelayReservationListener } from './relay-reservation.ts'
 
 export function withId(address: Multiaddr, peer: PeerId): string {
   return `${address.toString().replace(/\/p2p\/[^/]+$/, '')}/p2p/${peer.toString()}`

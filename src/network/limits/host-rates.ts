@@ -3,7 +3,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import { type RateLimit, TokenBucket } from '../../limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
-import { TimeSlicer } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/time-slicing.ts'
 import { endpointOf, hostNetwork, isRelayed, memoizeByAddress, widenIpv6Prefix } from '../addresses.ts'
 
 /** Inbound connections per peer id, and per untrusted host. */

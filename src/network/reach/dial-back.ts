@@ -20,8 +20,8 @@ import {
 import { HostRates } from '../limits/host-rates.ts'
 import { boundedMuxer } from '../libp2p/muxer.ts'
 import type { Protector } from '../libp2p/protector.ts'
-import { encryption } from '../libp2p/openings.ts'
-import { serveJsonRequests } from '../questions.ts'
+import { encryption } from '../libp2p/negotiation-limits.ts'
+import { serveJsonRequests } from '../json-request.ts'
 
 /** addresses in one request */
 export const MAX_CLAIMS = 16

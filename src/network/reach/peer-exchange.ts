@@ -12,7 +12,7 @@ import { endpointOf, isRelayed, scopeOf } from '../addresses.ts'
 import { isDhtParticipant } from '../libp2p/identify.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
-import { serveJsonRequests, sendJsonRequest } from '../questions.ts'
+import { serveJsonRequests, sendJsonRequest } from '../json-request.ts'
 
 /** peers in one list */
 const MAX_PEERS = 16

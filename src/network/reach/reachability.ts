@@ -6,7 +6,7 @@ import type { Clock, Random } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 import { multiaddrText, endpointOf, hostOrPeer, isRelayed, parsedAddress, scopeOf } from '../addresses.ts'
-import { sendJsonRequest } from '../questions.ts'
+import { sendJsonRequest } from '../json-request.ts'
 import { DIAL_BACK, type DialBackResult, MAX_CLAIMS, OUTCOMES } from './dial-back.ts'
 import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 

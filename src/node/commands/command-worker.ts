@@ -21,7 +21,7 @@ import type { WorkerStatus } from '../../worker/reports.ts'
 import type { CommandHost } from './command-queue.ts'
 import { FileCache } from './file-cache.ts'
 import { WorkerJob } from './worker-job.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 
 const IDLE_POLL_MS = 50
 

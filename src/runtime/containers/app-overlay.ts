@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import type { Task, TaskIo } from '../../model/task.ts'
-import type { Mount } from '../task-folders.ts'
+import type { Mount } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
 
 // Lays an app's files over the image's own /app, as `COPY app/ /app` would. It uses bind mounts: they copy nothing, and

@@ -11,7 +11,7 @@ import {
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
-import type { TaskDirs } from '../task-folders.ts'
+import type { TaskDirs } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
 import { SHM_BYTES, DEV_PTS } from './container-spec.ts'

@@ -1,4 +1,4 @@
-import type { ChargeImageEntry } from '../images/name-memory.ts'
+import type { ChargeImageEntry } from '../images/memory-budget.ts'
 import type { Image, ImagePart } from '../../model/machine.ts'
 
 /** Disk usage in bytes and inodes. */

@@ -3,7 +3,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { DEFAULT_IMAGE_RULES, type ImageRules, type OwnerRules } from '../../model/owner-rules.ts'
 import type { Logger } from '../../util/logger.ts'
 import { ContainerExecutor } from './container-executor.ts'
-import { CONTAINER_SCRATCH_DIR } from './folders.ts'
+import { CONTAINER_SCRATCH_DIR } from './directories.ts'
 import type { GpuPool } from '../gpus/pool.ts'
 
 /** The machine owner's container settings. */

@@ -5,7 +5,7 @@ import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.
 import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
-import { type Mount, createTaskDirs, type TaskDirs } from '../task-folders.ts'
+import { type Mount, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
 import { entryCommands } from '../task-layout.ts'
 import { overlayMounts, planAppOverlay } from './app-overlay.ts'
 import { INIT_FAILURE, ProgramMissing, runContainer } from './container.ts'

@@ -3,7 +3,7 @@ import type { HostConfig } from 'dockerode'
 import type { ContainerGpuLimits, GpuAccess } from '../../model/gpu.ts'
 import type { Variables } from '../../model/task.ts'
 import type { EngineInfo } from '../containers/engine.ts'
-import type { Mount } from '../task-folders.ts'
+import type { Mount } from '../task-dirs.ts'
 import { driverMounts, gpuEnvironment, gpuNodes, gpuSelection } from './injection.ts'
 
 /** Where an engine's default runtime is NVIDIA's, an image could take all GPUs with this variable. */

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { HOST_TAG } from '../../fs/work-folder.ts'
+import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { isAlive, processMark } from '../processes.ts'
 
 /**

@@ -13,7 +13,7 @@ import {
 } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import { seccompFilter } from '../sandbox/seccomp.ts'
-import type { Mount, TaskDirs } from '../task-folders.ts'
+import type { Mount, TaskDirs } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import { type FoundProgram, isWithin, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'

@@ -6,9 +6,9 @@ import { Transform, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { type Pack, pack } from 'tar-stream'
 import { NightshiftError } from '../../model/errors.ts'
-import { TimeSlicer } from '../../util/breaks.ts'
+import { TimeSlicer } from '../../util/time-slicing.ts'
 import type { ImageTree } from './image-tree.ts'
-import type { ChargeImageEntry } from './name-memory.ts'
+import type { ChargeImageEntry } from './memory-budget.ts'
 import { contentFile } from './unpack-layer.ts'
 
 /** Half of PATH_MAX: an engine prepends its own directory. */

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { TimeSlicer } from '../../util/breaks.ts'
-import type { ChargeImageEntry } from './name-memory.ts'
+import { TimeSlicer } from '../../util/time-slicing.ts'
+import type { ChargeImageEntry } from './memory-budget.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
 
 interface Folder {

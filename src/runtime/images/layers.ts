@@ -5,7 +5,7 @@ import { pipeline } from 'node:stream/promises'
 import zlib from 'node:zlib'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ImagePart } from '../../model/machine.ts'
-import { countStreamMemory } from './name-memory.ts'
+import { countStreamMemory } from './memory-budget.ts'
 
 /** Remaining quota for one image's uncompressed layers. */
 interface Allowance {

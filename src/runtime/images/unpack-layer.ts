@@ -8,7 +8,7 @@ import { removeFolder } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
-import { type ChargeImageEntry, withImageMemoryBudget } from './name-memory.ts'
+import { type ChargeImageEntry, withImageMemoryBudget } from './memory-budget.ts'
 
 /** A layer entry. Contents are stored in numbered files, so untrusted names never become host paths. */
 export type LayerEntry =

@@ -1,6 +1,6 @@
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
-import { keepByteOrderMarks } from './exact-names.ts'
+import { keepByteOrderMarks } from './preserve-bom.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
 import { process } from './own-process.ts'

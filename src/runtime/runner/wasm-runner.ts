@@ -1,7 +1,7 @@
 import { comparePaths } from '../../model/paths.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
-import { keepByteOrderMarks } from './exact-names.ts'
+import { keepByteOrderMarks } from './preserve-bom.ts'
 import { type DoneReport, FRAME, type PlacedFile, type StopKind, type TaskHeader } from './messages.ts'
 import { type Files, startReport } from './results.ts'
 import { commandProblem, runModule } from './wasi.ts'

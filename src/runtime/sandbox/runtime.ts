@@ -4,7 +4,7 @@ import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } fro
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { ownerChangeCheck } from '../../fs/same-owners.ts'
+import { ownerChangeCheck } from '../../fs/owner-guard.ts'
 import { cacheFolder } from '../../util/paths.ts'
 import { builtProgram, PACKAGE_ROOT } from '../../util/program-files.ts'
 

@@ -1,4 +1,4 @@
-import { RUNNER_SYSCALLS } from './runner-calls.ts'
+import { RUNNER_SYSCALLS } from './runner-syscalls.ts'
 
 type SystemCall = readonly [name: string, x64: number, arm64: number]
 

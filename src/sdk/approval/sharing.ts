@@ -1,5 +1,5 @@
 import type { ApiClient } from '../client/api-client.ts'
-import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
 import { type SendOptions, sendableBlock } from '../jobs/sending.ts'
 import { LOCAL_IMAGE_PREFIX } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'

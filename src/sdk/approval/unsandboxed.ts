@@ -1,4 +1,4 @@
-import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import type { ApiClient } from '../client/api-client.ts'

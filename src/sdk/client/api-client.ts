@@ -7,9 +7,9 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { linesIn } from '../../fs/text-lines.ts'
-import { STREAM_HEARTBEAT_MS } from '../../server/api/lasting-answer.ts'
+import { STREAM_HEARTBEAT_MS } from '../../server/api/streaming-response.ts'
 import { type Endpoint, hasStopped } from '../../server/api/endpoint.ts'
-import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './answer-room.ts'
+import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './response-budget.ts'
 
 interface ErrorResponse {
   readonly code?: unknown

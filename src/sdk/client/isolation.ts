@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { unisolatedMark } from '../../util/paths.ts'

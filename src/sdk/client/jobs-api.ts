@@ -8,9 +8,9 @@ import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { AssemblyChange, JobView } from '../../model/job.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
-import { LIST_BUDGET_BYTES } from './answer-room.ts'
+import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
-import type { JobInput, PlanInput } from '../../server/api/routes/job-shapes.ts'
+import type { JobInput, PlanInput } from '../../server/api/routes/job-schemas.ts'
 
 export const LIST_PAGE_SIZE = 500
 

@@ -1,6 +1,6 @@
 import type { RegisteredBlock } from '../../coordinator/io/block-registry.ts'
 import type { BlockKind } from '../../model/block.ts'
-import { LIST_BUDGET_BYTES } from './answer-room.ts'
+import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import { ApiClient } from './api-client.ts'
 import type { Endpoint } from '../../server/api/endpoint.ts'
 import { JobHandle } from './job.ts'

@@ -1,10 +1,10 @@
 import { pipe } from 'it-pipe'
-import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
 import type { SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import type { ApiClient } from './api-client.ts'
-import { linkIntoDataDir } from './lent-file.ts'
+import { linkIntoDataDir } from './linked-input.ts'
 import { openChecked } from '../../fs/read-file.ts'
 
 /** Reports upload progress. */

@@ -7,7 +7,7 @@ import { osPath } from '../../util/os-string.ts'
 import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { JsonLinesLog } from './notes.ts'
+import { JsonLinesLog } from './json-lines-log.ts'
 import type { CommandOutcome, CommandOutput } from './types.ts'
 
 export type Stamps = readonly (readonly [path: string, stamp: Stamp])[]

@@ -1,4 +1,4 @@
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 
 /** Holds the untrusted results that no command names. Python cannot import from a directory of this name. */
 export const FROM_OTHERS = 'from-others'

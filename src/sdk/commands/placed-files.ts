@@ -1,4 +1,4 @@
-import { JsonLinesLog } from './notes.ts'
+import { JsonLinesLog } from './json-lines-log.ts'
 
 export interface ResultNote {
   readonly file: string

@@ -10,7 +10,7 @@ import { Journal } from './journal.ts'
 import { Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
 import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
-import { checkSentFiles, allowsUntrustedWorkers } from './sent-files.ts'
+import { checkSentFiles, allowsUntrustedWorkers } from './exposure-checks.ts'
 import { replayed, CommandSession } from './session.ts'
 import { type PlannedTask, TaskList } from './tasks.ts'
 import type {

@@ -4,7 +4,7 @@ import picomatch from 'picomatch'
 import { ABSENT, containsPath, type Stamp, stampAt, stampOf, tryStat } from '../../fs/entries.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import type { Stamps } from './journal.ts'
-import { shortHash } from './notes.ts'
+import { shortHash } from './json-lines-log.ts'
 import { pathWords } from './path-words.ts'
 import type { FilledCommand, CommandRequest, CommandStdin } from './types.ts'
 

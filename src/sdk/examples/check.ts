@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { ExampleCase } from './catalog.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import { checkPart } from '../../data/engines/parts.ts'
+import { checkPart } from '../../data/engines/optional-dependencies.ts'
 
 /** The report of an example's check.mjs. */
 export interface ExampleVerdict {

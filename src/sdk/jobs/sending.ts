@@ -1,9 +1,9 @@
 import type { ApiClient } from '../client/api-client.ts'
-import { filterBlockFiles, filterInputFiles } from '../client/sent-files.ts'
+import { filterBlockFiles, filterInputFiles } from '../client/upload-filter.ts'
 import { uploadFile } from '../client/uploads.ts'
-import type { BlockFolder } from '../../data/blocks/block-folder.ts'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
 import type { FileRef } from '../../model/files.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 import type { Frontend } from '../frontend.ts'
 

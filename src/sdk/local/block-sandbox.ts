@@ -1,7 +1,7 @@
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type BlockFolder, sandboxFile } from '../../data/blocks/block-folder.ts'
+import { type BlockFolder, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { platformSettingsOf } from '../../coordinator/scheduling/task.ts'
@@ -36,7 +36,7 @@ import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
 import type { Frontend } from '../frontend.ts'
 import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
-import { saveBelow } from '../results/result-folder.ts'
+import { saveBelow } from '../results/result-directory.ts'
 
 /** One run of a block. */
 export interface SandboxRun {

@@ -12,7 +12,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 import { parseParams } from '../jobs/params.ts'
 import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
-import { saveBelow } from '../results/result-folder.ts'
+import { saveBelow } from '../results/result-directory.ts'
 import type { Frontend } from '../frontend.ts'
 
 /** Receives a chunk's name in `--out` and its bytes. */

@@ -1,5 +1,5 @@
 import type { ApiClient } from '../client/api-client.ts'
-import { type BlockFolder, readExampleChunk } from '../../data/blocks/block-folder.ts'
+import { type BlockFolder, readExampleChunk } from '../../data/blocks/block-directory.ts'
 import { isScaffoldExample } from '../../data/blocks/scaffold.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'

@@ -2,7 +2,12 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
-import { type BlockFolder, type ExampleChunk, readExampleChunk, sandboxFile } from '../../data/blocks/block-folder.ts'
+import {
+  type BlockFolder,
+  type ExampleChunk,
+  readExampleChunk,
+  sandboxFile
+} from '../../data/blocks/block-directory.ts'
 import type { BlockKind, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'

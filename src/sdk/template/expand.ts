@@ -1,6 +1,6 @@
 import { normalize } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { counted } from '../../model/words.ts'
+import { counted } from '../../model/labels.ts'
 import type { FilledCommand, CommandRequest, CommandStdin, LocalFile } from '../commands/types.ts'
 import { FileFinder, FROM_OUTSIDE, literally } from './file-finder.ts'
 import { type InputSource, readInputs, type Row } from './inputs.ts'

@@ -2,10 +2,10 @@ import type { RunningTask } from '../../coordinator/access/jobs.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
-import type { FeedFormat } from './lasting-answer.ts'
-import { FeedBroadcaster } from './rounds.ts'
-import { jobUpdateView } from './routes/job-shapes.ts'
-import { PendingJobUpdates } from './untold-jobs.ts'
+import type { FeedFormat } from './streaming-response.ts'
+import { FeedBroadcaster } from './feed-broadcaster.ts'
+import { jobUpdateView } from './routes/job-schemas.ts'
+import { PendingJobUpdates } from './pending-updates.ts'
 
 /** Task messages buffered for a slow reader. */
 const MAX_WAITING = 1000

@@ -2,9 +2,9 @@ import type { ChunkWatch } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
-import { jobUpdateView } from './routes/job-shapes.ts'
-import { FeedBroadcaster } from './rounds.ts'
-import { PendingJobUpdates } from './untold-jobs.ts'
+import { jobUpdateView } from './routes/job-schemas.ts'
+import { FeedBroadcaster } from './feed-broadcaster.ts'
+import { PendingJobUpdates } from './pending-updates.ts'
 
 /** Rounds buffered for a slow reader. Beyond that it is disconnected, and the dashboard reconnects. */
 const MAX_WAITING = 20

@@ -4,7 +4,7 @@ import type { FastifyRequest } from 'fastify'
 import { LIMITS } from '../../model/limits.ts'
 import type { User } from '../service/records.ts'
 import type { Service } from '../service/service.ts'
-import { signedFileUrls, type Signed } from './routes/links.ts'
+import { signedFileUrls, type Signed } from './routes/signed-urls.ts'
 import { credentialOf, isPublicAsset, isSameToken } from './server.ts'
 
 /** Per user. Requests with the local token are exempt. */

@@ -5,7 +5,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { decodeText } from '../../util/decode-text.ts'
 import { MAX_JSON_DEPTH, MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
-import { timeSliceReads } from './read-turns.ts'
+import { timeSliceReads } from './read-scheduler.ts'
 
 /** Small buffered body fragments are coalesced up to this size. */
 const JOINED_BYTES = 4096

@@ -5,7 +5,7 @@ import { finished, Readable } from 'node:stream'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { timeSliceReads } from './read-turns.ts'
+import { timeSliceReads } from './read-scheduler.ts'
 
 /** Idle timeout while receiving a body. Responses have none. */
 const BODY_IDLE_TIMEOUT_MS = 60_000

@@ -12,8 +12,8 @@ import type { Logger } from '../../util/logger.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 import { ConnectionLimit } from './connection-limit.ts'
 import { writeEndpoint } from './endpoint.ts'
-import { timeSliceTlsReads } from './read-turns.ts'
-import { isBrowserNavigation, sendDashboard } from './routes/page.ts'
+import { timeSliceTlsReads } from './read-scheduler.ts'
+import { isBrowserNavigation, sendDashboard } from './routes/dashboard.ts'
 import { type DashboardAccess, sessionOf } from './routes/sessions.ts'
 import {
   serializePipelined,

@@ -2,7 +2,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { loadIdentity } from '../../network/identity.ts'
 import { startWorker } from '../../node/worker-node.ts'
-import { ensurePrivateDirectory } from '../../fs/private-folder.ts'
+import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
 import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from './coordinator.ts'
 
 const CONNECT_MS = 10_000

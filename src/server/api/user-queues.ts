@@ -4,7 +4,7 @@ import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { Limiter } from '../../limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { OWNER } from '../service/people.ts'
+import { OWNER } from '../service/users.ts'
 
 /** Concurrent requests per user, counted separately for reads and writes. */
 const MAX_CONCURRENT = LIMITS.concurrentRequests

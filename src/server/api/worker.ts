@@ -13,7 +13,7 @@ import type { WorkerStatus } from '../../worker/reports.ts'
 import { createServer, listen, newLocalToken, requireLocalToken } from './server.ts'
 import { taggedRoutes } from './routes/common-schemas.ts'
 import { ownerRoutes } from './routes/owner.ts'
-import { dashboardRoutes } from './routes/page.ts'
+import { dashboardRoutes } from './routes/dashboard.ts'
 import { dashboardSessionRoutes } from './routes/sessions.ts'
 import { type MetricsAddress, serveMetrics, workerMetrics } from './metrics.ts'
 

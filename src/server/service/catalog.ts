@@ -15,7 +15,7 @@ import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Store } from '../../model/services.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import type { ContentRights } from './content-rights.ts'
-import { OWNER } from './people.ts'
+import { OWNER } from './users.ts'
 import type { User, Ownership } from './records.ts'
 import { BLOCK_OWNERS, BLOCK_PUSHERS } from './tables.ts'
 

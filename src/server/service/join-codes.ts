@@ -4,7 +4,7 @@ import type { CoordinatorAccess } from '../../coordinator/access/coordinator-acc
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { JOIN_SECRET_BYTES, writeJoinCode } from '../../network/join-code.ts'
-import type { JoinHandler } from '../../network/joining.ts'
+import type { JoinHandler } from '../../network/join-protocol.ts'
 import type { ServiceKey } from './service-key.ts'
 
 interface JoinContext {

@@ -8,7 +8,7 @@ import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { RemoteStore } from '../../data/sources/store-types.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../../fs/same-owners.ts'
+import { ownerGuardedPath } from '../../fs/owner-guard.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 
 /** Resumable uploads of input files for drafts. */

@@ -6,7 +6,7 @@ import { workersAwaitingPay, presentWorkers } from './credit.ts'
 import { mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { COALITION, drawByHost } from './hosts.ts'
-import { recordExcludedShare } from './left-out.ts'
+import { recordExcludedShare } from './excluded-hosts.ts'
 import { isOwnOrAllowlisted } from '../trust.ts'
 
 // An attacker with its own coordinator can keep honest hosts busy until the draw selects an accomplice. A job cannot

@@ -13,7 +13,7 @@ import { attemptsWanted, awardedWorkers, mayRun } from '../../coordinator/schedu
 import { lease } from '../../coordinator/scheduling/leases.ts'
 import { drawByHost } from './hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
-import { mayCheck } from './checkers.ts'
+import { mayCheck } from './verifiers.ts'
 import { verifierTimeoutFor } from './turn-facts.ts'
 
 // Unpaid workers can deadlock on each other's checks. So each offers one run beyond its credit limit. The coordinator

@@ -5,7 +5,7 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { isAdaptive } from '../policy.ts'
 import { presentWorkers } from './credit.ts'
 import { COALITION, independentAmong } from './hosts.ts'
-import { excludedWorkers } from './left-out.ts'
+import { excludedWorkers } from './excluded-hosts.ts'
 import { isOwnOrAllowlisted } from '../trust.ts'
 
 // A coalition reconnects first after a coordinator outage, and may alone keep its awards during a slowdown. One second

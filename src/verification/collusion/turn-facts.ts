@@ -15,7 +15,7 @@ import {
 } from './credit.ts'
 import { awardedWorkers, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
-import { usualCheckMs } from './left-out.ts'
+import { usualCheckMs } from './excluded-hosts.ts'
 import { passesFor } from '../trust.ts'
 import { isFreeWithin } from '../../coordinator/scheduling/work-left.ts'
 

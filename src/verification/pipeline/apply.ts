@@ -24,7 +24,7 @@ import {
   notifyAccepted
 } from '../../coordinator/scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { earnLeases, LEASES_PER_RESULT } from '../../coordinator/scheduling/leases-in-vain.ts'
+import { earnLeases, LEASES_PER_RESULT } from '../../coordinator/scheduling/lease-quota.ts'
 import { accuserIn, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../coordinator/state.ts'
@@ -37,7 +37,7 @@ import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
-import { revokeResult } from './second-looks.ts'
+import { revokeResult } from './unpaid-results.ts'
 import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>

@@ -6,7 +6,7 @@ import { isOwnOrAllowlisted } from '../trust.ts'
 import { type Chunk, idOf, type Job } from '../../coordinator/job-state.ts'
 import { RESULTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { weighSupport } from './second-looks.ts'
+import { weighSupport } from './unpaid-results.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid

@@ -11,7 +11,7 @@ import { endAttempt, findAttempt, requeue } from '../../coordinator/scheduling/a
 import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../comparability.ts'
 import { presentHostCount, outOfCredit } from '../collusion/credit.ts'
 import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility.ts'
-import { mayCheck } from '../collusion/checkers.ts'
+import { mayCheck } from '../collusion/verifiers.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'

@@ -34,11 +34,11 @@ import { type Chunk, chunksAt, type AttemptContext, type Job } from '../../coord
 import type { CoordinatorState, Incident } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { attemptsWanted, awardedWorkers, canBeTaken } from '../../coordinator/scheduling/eligibility.ts'
-import { leaseQuotaObstacle, chargeRejectedResult } from '../../coordinator/scheduling/leases-in-vain.ts'
+import { leaseQuotaObstacle, chargeRejectedResult } from '../../coordinator/scheduling/lease-quota.ts'
 import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
-import { reviewOnce, reviewResults, supportOf } from './second-looks.ts'
+import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */

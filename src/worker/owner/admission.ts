@@ -1,8 +1,8 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
-import { CpuThrottle } from './core-time.ts'
-import { BothGates, DutyCycleGate } from './part-time.ts'
+import { CpuThrottle } from './cpu-throttle.ts'
+import { BothGates, DutyCycleGate } from './duty-cycle.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
 export interface AdmissionLimits {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Api, ended } from '../../support/nodes.ts'
 import { endOf } from '../../support/command.ts'
-import { onCluster, writePythonApp, writeTable } from './everyday.ts'
+import { onCluster, writePythonApp, writeTable } from './workloads.ts'
 import { atMost, type Line } from './lines.ts'
 
 const BYTES = 2e9

@@ -23,25 +23,25 @@ const ROWS: Readonly<Record<string, Row>> = {
     what: 'Python group-by sum of a 150 MB table, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 120,
-    measure: async () => await (await import('./everyday.ts')).sumTable()
+    measure: async () => await (await import('./workloads.ts')).sumTable()
   },
   sweep: {
     what: '200-point Python sweep, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 180,
-    measure: async () => await (await import('./everyday.ts')).sweepPoints()
+    measure: async () => await (await import('./workloads.ts')).sweepPoints()
   },
   contained: {
     what: 'the same sweep in containers',
     goal: 'at most 1.25',
     limitS: 180,
-    measure: async () => await (await import('./everyday.ts')).sweepInContainers()
+    measure: async () => await (await import('./workloads.ts')).sweepInContainers()
   },
   pictures: {
     what: '300 images resized with ImageMagick, against GNU parallel',
     goal: 'at most 1.15',
     limitS: 180,
-    measure: async () => await (await import('./everyday.ts')).resizeImages()
+    measure: async () => await (await import('./workloads.ts')).resizeImages()
   },
   noop: {
     what: 'no-op throughput relative to Ray and Dask',

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { launch, type StartedNode } from '../../support/nodes.ts'
-import { requireProgram, writePythonApp, writeTable } from './everyday.ts'
+import { requireProgram, writePythonApp, writeTable } from './workloads.ts'
 import { atLeast, type Line, NotMeasured } from './lines.ts'
 
 const run = promisify(execFile)

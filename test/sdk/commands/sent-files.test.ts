@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, it, vi } from 'vitest'
-import { checkNetworkExposure, checkUntrustedExposure } from '../../../src/sdk/commands/sent-files.ts'
+import { checkNetworkExposure, checkUntrustedExposure } from '../../../src/sdk/commands/exposure-checks.ts'
 import { FileFinder } from '../../../src/sdk/template/file-finder.ts'
 import { folder } from '../../support/folder.ts'
 

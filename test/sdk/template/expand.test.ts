@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { checkUntrustedExposure } from '../../../src/sdk/commands/sent-files.ts'
+import { checkUntrustedExposure } from '../../../src/sdk/commands/exposure-checks.ts'
 import { expandCommands, type ExpandRequest } from '../../../src/sdk/template/expand.ts'
 import { folder } from '../../support/folder.ts'
 

@@ -1,4 +1,4 @@
-import type { Prng } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/prng.ts'
 import { attestationOf } from '../../../src/coordinator/scheduling/task.ts'
 import { receiptFromWire, receiptToWire, signReceipt } from '../../../src/billing/ledger/payment-receipt.ts'
 import type { Evidence, Message, Receipt, Verdict } from '../../../src/protocol/control.ts'

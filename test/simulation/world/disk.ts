@@ -1,4 +1,4 @@
-import type { Prng } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/prng.ts'
 import type { Store, Write } from '../../../src/model/services.ts'
 
 /** Current disk behaviour. `full` and `fsync` reject every batch. */

@@ -1,5 +1,5 @@
 import { recordOf } from '../../../src/billing/worker/accounts.ts'
-import type { Prng } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/prng.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { available, escrowAccount } from '../../../src/billing/ledger/accounts.ts'

@@ -1,4 +1,4 @@
-import type { Prng } from '../../../src/cluster/chaos/dice.ts'
+import type { Prng } from '../../../src/cluster/chaos/prng.ts'
 import {
   ATTACKERS,
   BYZANTINE_COORDINATORS,

@@ -1,4 +1,4 @@
-import { Prng } from '../../../src/cluster/chaos/dice.ts'
+import { Prng } from '../../../src/cluster/chaos/prng.ts'
 import type { AttemptId } from '../../../src/model/task.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { HONEST, type WorkerBehaviour } from './behaviours.ts'

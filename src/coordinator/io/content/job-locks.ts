@@ -1,6 +1,6 @@
 import type { BlobRef, BorrowingStore, Clock, PutOptions } from '../../../model/services.ts'
 import { ContentLocks } from '../../../storage/content-locks.ts'
-import { ContentProvenance } from '../../../storage/given-content.ts'
+import { ContentProvenance } from '../../../storage/content-provenance.ts'
 import type { HashSet } from '../../../util/hash-set.ts'
 import { UnacceptedFiles } from './unaccepted-files.ts'
 

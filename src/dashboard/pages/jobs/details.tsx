@@ -3,11 +3,11 @@ import type { JobCosts } from '../../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { downloadResponse } from '../../connection.ts'
 import { type ListedJob, useApiQuery } from '../../data.ts'
-import { MACHINE_COLUMN } from '../../parts/houses.tsx'
-import { DataTable } from '../../parts/rows.tsx'
+import { MACHINE_COLUMN } from '../../parts/machine-grid.tsx'
+import { DataTable } from '../../parts/data-table.tsx'
 import { Facts, Section } from '../../parts/shell.tsx'
 import { QueryView, sentence } from '../../parts/states.tsx'
-import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../words.ts'
+import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
 
 /** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {

@@ -9,10 +9,10 @@ import { requestApi } from '../../connection.ts'
 import { type ListedJob, useApiQuery, useMe } from '../../data.ts'
 import { useLiveState } from '../../live.ts'
 import { JobStateBadge } from '../../parts/job-state.tsx'
-import { type Column, DataTable } from '../../parts/rows.tsx'
+import { type Column, DataTable } from '../../parts/data-table.tsx'
 import { PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
-import { chips, count, countOf, duration, hasEnded, isRunning, since, stateOf } from '../../words.ts'
+import { chips, count, countOf, duration, hasEnded, isRunning, since, stateOf } from '../../format.ts'
 
 const KINDS: Readonly<Record<string, (job: ListedJob) => boolean>> = {
   All: () => true,

@@ -6,7 +6,7 @@ import { lines, saveBlob } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
 import { showError } from '../../parts/act.ts'
 import { FailureNotice, MutedText } from '../../parts/states.tsx'
-import { count, hasEnded, shortId } from '../../words.ts'
+import { count, hasEnded, shortId } from '../../format.ts'
 import { logText } from './log-text.ts'
 import { taskNoun } from './profile.ts'
 

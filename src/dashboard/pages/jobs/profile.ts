@@ -1,7 +1,7 @@
 import { keepPreviousData, useQuery, type UseQueryResult } from '@tanstack/react-query'
 import { requestApi } from '../../connection.ts'
 import type { ListedJob } from '../../data.ts'
-import { hasEnded } from '../../words.ts'
+import { hasEnded } from '../../format.ts'
 
 const POLL_MS = 2000
 

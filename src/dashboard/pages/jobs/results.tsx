@@ -3,9 +3,9 @@ import { Download, FolderDown, PackageOpen } from 'lucide-react'
 import { useState } from 'react'
 import { type ListedJob, type Result, useApiQuery } from '../../data.ts'
 import { previewKindOf, Preview } from '../../parts/preview.tsx'
-import { DataTable } from '../../parts/rows.tsx'
+import { DataTable } from '../../parts/data-table.tsx'
 import { QueryView, Empty, MutedText, sentence } from '../../parts/states.tsx'
-import { bytes, countOf, hasEnded, stateOf } from '../../words.ts'
+import { bytes, countOf, hasEnded, stateOf } from '../../format.ts'
 
 /** A job's output files, with previews. */
 export function ResultsPanel({ job }: { job: ListedJob }) {

@@ -1,6 +1,6 @@
 import type { Explanation } from '../../../coordinator/reports/explain.ts'
 import { type ListedJob, useApiQuery } from '../../data.ts'
-import { duration, stateOf } from '../../words.ts'
+import { duration, stateOf } from '../../format.ts'
 
 /** Job stages and the states that each covers. */
 const STAGES = [

@@ -4,10 +4,10 @@ import type { ProfiledTask } from '../../../coordinator/reports/profile/job-prof
 import type { TaskTable } from '../../../coordinator/reports/profile/task-table.ts'
 import { CHUNK_STEPS } from '../../../model/states.ts'
 import type { ListedJob } from '../../data.ts'
-import { MachineLink } from '../../parts/houses.tsx'
-import { type Column, DataTable, type SortOrder } from '../../parts/rows.tsx'
+import { MachineLink } from '../../parts/machine-grid.tsx'
+import { type Column, DataTable, type SortOrder } from '../../parts/data-table.tsx'
 import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
-import { bytes, count, duration, hasEnded } from '../../words.ts'
+import { bytes, count, duration, hasEnded } from '../../format.ts'
 import { STEP_LABELS, StepBadge } from './chunks.tsx'
 import { taskNoun, useProfile } from './profile.ts'
 

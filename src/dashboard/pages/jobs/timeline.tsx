@@ -2,9 +2,9 @@ import { Button, Group } from '@mantine/core'
 import { type CSSProperties, type MouseEvent, useState } from 'react'
 import type { JobTimeline, MachineTimeline, TimeWindow } from '../../../coordinator/reports/profile/timeline.ts'
 import type { ListedJob } from '../../data.ts'
-import { MachineLink } from '../../parts/houses.tsx'
+import { MachineLink } from '../../parts/machine-grid.tsx'
 import { QueryView, Empty, MutedText } from '../../parts/states.tsx'
-import { count, countOf, duration, short } from '../../words.ts'
+import { count, countOf, duration, short } from '../../format.ts'
 import { taskNoun, useProfile } from './profile.ts'
 
 const COLOURS = { succeeded: '--busy', running: '--lamp', failed: '--bad', discarded: '--quiet' } as const

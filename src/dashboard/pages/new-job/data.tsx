@@ -7,7 +7,7 @@ import { requestApi } from '../../connection.ts'
 import { useApiQuery } from '../../data.ts'
 import { DropFiles } from '../../parts/drop-files.tsx'
 import { FailureNotice, MutedText } from '../../parts/states.tsx'
-import { bytes, countOf } from '../../words.ts'
+import { bytes, countOf } from '../../format.ts'
 import { type Draft, isAddress, movedTo } from './draft.ts'
 import type { SentFiles } from './sent-files.ts'
 

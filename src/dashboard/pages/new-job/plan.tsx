@@ -4,7 +4,7 @@ import type { JobPlan } from '../../../coordinator/reports/plan.ts'
 import { requestApi, isWithoutChunks } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
-import { byc, count, countOf, duration } from '../../words.ts'
+import { byc, count, countOf, duration } from '../../format.ts'
 
 const DEBOUNCE_MS = 500
 

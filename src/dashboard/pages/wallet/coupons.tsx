@@ -6,10 +6,10 @@ import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { Command, quotedForPasting } from '../../parts/command.tsx'
 import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
-import { DataTable } from '../../parts/rows.tsx'
+import { DataTable } from '../../parts/data-table.tsx'
 import { Panel } from '../../parts/shell.tsx'
 import { QueryView, MutedText } from '../../parts/states.tsx'
-import { byc, moment } from '../../words.ts'
+import { byc, moment } from '../../format.ts'
 
 export function RedeemButton() {
   return (

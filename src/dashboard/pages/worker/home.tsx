@@ -1,15 +1,15 @@
 import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Moon, Pause, Play } from 'lucide-react'
-import { shortPeer } from '../../../model/words.ts'
+import { shortPeer } from '../../../model/labels.ts'
 import type { CoordinatorAccount, DayOfWork, WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { Bars, lastDays } from '../../parts/bars.tsx'
 import { State } from '../../parts/job-state.tsx'
-import { DataTable } from '../../parts/rows.tsx'
+import { DataTable } from '../../parts/data-table.tsx'
 import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText, sentence } from '../../parts/states.tsx'
-import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../words.ts'
+import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../format.ts'
 
 const DAYS = 14
 

@@ -15,7 +15,7 @@ import { spawnCachedProgram } from '../../../util/program-files.ts'
 import { compressionOf } from '../input/compression.ts'
 import { peek } from '../input/streams.ts'
 import type { Warn } from '../warnings.ts'
-import { EngineRpcChannel, type EngineRpcMessage, type Methods } from './link.ts'
+import { EngineRpcChannel, type EngineRpcMessage, type Methods } from './rpc-channel.ts'
 
 // Engines that parse data run in a child process, so a malicious file can fail the job but not the node.
 

@@ -14,7 +14,7 @@ import type { ChunkRef } from '../../../model/pending-hash.ts'
 import { builtinEngines } from '../engines.ts'
 import { Warnings } from '../warnings.ts'
 import type { ChunkItem, ListedResult, SourceRange } from './engine-process.ts'
-import { EngineRpcChannel, type EngineRpcMessage } from './link.ts'
+import { EngineRpcChannel, type EngineRpcMessage } from './rpc-channel.ts'
 import { scanChunks } from './scan.ts'
 
 // Child side of engine-process.ts. Runs one engine and does its I/O through the node, except for scanned files.

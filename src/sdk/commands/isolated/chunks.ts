@@ -1,4 +1,4 @@
-import { type BlockFolder, blockHash } from '../../../data/blocks/block-folder.ts'
+import { type BlockFolder, blockHash } from '../../../data/blocks/block-directory.ts'
 import { readRange } from '../../../fs/operations.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'

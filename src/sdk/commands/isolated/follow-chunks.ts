@@ -1,5 +1,5 @@
 import pLimit from 'p-limit'
-import { ResponseBudget, LIST_BUDGET_BYTES } from '../../client/answer-room.ts'
+import { ResponseBudget, LIST_BUDGET_BYTES } from '../../client/response-budget.ts'
 import { type ReconnectOptions, followItems, followJob } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
 import type { ChunkResult } from '../../../model/block.ts'

@@ -3,7 +3,7 @@ import { basename, resolve } from 'node:path'
 import { localImageName } from '../../../runtime/images/recipes/recipe.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { commandText } from '../../template/replacement.ts'
-import { allowsUntrustedWorkers } from '../sent-files.ts'
+import { allowsUntrustedWorkers } from '../exposure-checks.ts'
 import type { CommandRunOptions, CommandRequest } from '../types.ts'
 
 type Request = CommandRunOptions & Pick<CommandRequest, 'cwd' | 'template' | 'commands'>

@@ -1,7 +1,7 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from '../../../model/bytechip.ts'
 import { NightshiftError } from '../../../model/errors.ts'
-import { OWNER } from '../../service/people.ts'
+import { OWNER } from '../../service/users.ts'
 import type { ApiKey, User, Secret } from '../../service/records.ts'
 import { SECRET_TYPES } from '../../service/secrets.ts'
 import type { Service } from '../../service/service.ts'

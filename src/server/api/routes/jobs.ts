@@ -1,10 +1,10 @@
 import { Readable } from 'node:stream'
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
 import type { FastifyReply, FastifyRequest, FastifySchema } from 'fastify'
-import { sendStreaming } from '../lasting-answer.ts'
+import { sendStreaming } from '../streaming-response.ts'
 import { JobFeed } from '../job-feed.ts'
 import { clientDisconnectSignal, SHORT_BODY_BYTES, allowLargeBodies } from '../server.ts'
-import { streamJsonList } from '../list-text.ts'
+import { streamJsonList } from '../json-list.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../../model/block.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
@@ -38,8 +38,8 @@ import {
   PlanInput,
   publishedJob,
   statesNamed
-} from './job-shapes.ts'
-import { signedFileUrls } from './links.ts'
+} from './job-schemas.ts'
+import { signedFileUrls } from './signed-urls.ts'
 
 const LONG = ['params', 'config', 'dataSource', 'dataDestination'] as const
 const ListedJob = Type.Composite([Type.Omit(JobSchema, LONG), Type.Partial(Type.Pick(JobSchema, LONG))])

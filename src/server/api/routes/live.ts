@@ -1,6 +1,6 @@
 import { Type } from '@sinclair/typebox'
 import type { Service } from '../../service/service.ts'
-import { sendStreaming } from '../lasting-answer.ts'
+import { sendStreaming } from '../streaming-response.ts'
 import { LiveFeed } from '../live-feed.ts'
 import { clientDisconnectSignal } from '../server.ts'
 import { streams, type Routes } from './common-schemas.ts'

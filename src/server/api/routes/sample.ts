@@ -1,10 +1,10 @@
 import { join } from 'node:path'
-import { readBlock } from '../../../data/blocks/block-folder.ts'
+import { readBlock } from '../../../data/blocks/block-directory.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { PACKAGE_ROOT } from '../../../util/program-files.ts'
 import { withFilesStored } from './blocks.ts'
-import { JobReply, jobReply } from './job-shapes.ts'
+import { JobReply, jobReply } from './job-schemas.ts'
 import type { Routes } from './common-schemas.ts'
 
 /** Tiles per side: enough to spread across machines, few enough for one to finish in a minute. */

@@ -7,7 +7,7 @@ import { commandAppName, type CommandEvent, type CommandResources, type CommandR
 import type { JobView } from '../../../model/job.ts'
 import { reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
-import { OWNER } from '../people.ts'
+import { OWNER } from '../users.ts'
 import type { CommandJobRecord } from '../records.ts'
 
 /** Earlier releases recorded neither start nor limits. */

@@ -1,0 +1,230 @@
+import { Button, Drawer, Group, NumberInput, Select, Stack, TextInput } from '@mantine/core'
+import { UserPlus } from 'lucide-react'
+import { useState } from 'react'
+import type { UserView } from '../../server/api/routes/accounts.ts'
+import { useApiQuery } from '../data.ts'
+import { act } from '../parts/act.ts'
+import { Bars, lastMonths } from '../parts/bars.tsx'
+import { DialogButton, DialogForm } from '../parts/dialog.tsx'
+import { State } from '../parts/job-state.tsx'
+import { type Column, DataTable } from '../parts/data-table.tsx'
+import { PageHead, Panel, Section } from '../parts/shell.tsx'
+import { QueryView, MutedText } from '../parts/states.tsx'
+import { byc, chips, since } from '../format.ts'
+import { NewKeyNotice, KeyList } from './keys.tsx'
+
+const thisMonth = (): string => new Date().toISOString().slice(0, 7)
+const isAdmin = ({ role }: UserView): boolean => role === 'ROLE_ADMIN'
+const nameOf = ({ id, displayName }: UserView): string => (id === 'local' ? 'You, the owner' : displayName)
+
+export function PeoplePage() {
+  const people = useApiQuery<{ users: readonly UserView[] }>('/v1/auth/users', 10_000)
+  const [shown, setShown] = useState<string>()
+  const columns: readonly Column<UserView>[] = [
+    {
+      title: 'Name',
+      show: user => (
+        <button type="button" className="row-name plain" onClick={() => setShown(user.id)}>
+          {nameOf(user)}
+        </button>
+      )
+    },
+    {
+      title: 'Role',
+      show: user => (user.disabled ? <State tone="bad">Disabled</State> : isAdmin(user) ? 'Administrator' : 'Member'),
+      width: 190,
+      isExtra: true
+    },
+    { title: 'This month', isNumber: true, show: ({ spent }) => byc(spent[thisMonth()] ?? 0) },
+    {
+      title: 'Monthly limit',
+      isNumber: true,
+      show: ({ monthlyLimit }) => (monthlyLimit === null ? 'none' : byc(monthlyLimit))
+    },
+    {
+      title: 'Last sign-in',
+      isNumber: true,
+      isExtra: true,
+      show: ({ id, lastLogin }) => (id !== 'local' && lastLogin === null ? 'never' : since(lastLogin))
+    }
+  ]
+  return (
+    <>
+      <PageHead
+        title="Users"
+        about="Who may use this coordinator, and how much"
+        commands={{
+          'All users': 'nightshift user list',
+          'Add a user': 'nightshift user add ada --monthly-limit 100',
+          'Create their API key': 'nightshift key create laptop --user ada'
+        }}
+      >
+        <AddUser />
+      </PageHead>
+      <Panel>
+        <QueryView of={people}>
+          {({ users }) => (
+            <>
+              <DataTable
+                label="Users"
+                rows={users}
+                columns={columns}
+                idOf={({ id }) => id}
+                onOpen={({ id }) => setShown(id)}
+              />
+              <UserDrawer user={users.find(({ id }) => id === shown)} onClose={() => setShown(undefined)} />
+            </>
+          )}
+        </QueryView>
+      </Panel>
+    </>
+  )
+}
+
+function UserDrawer({ user, onClose }: { user: UserView | undefined; onClose: () => void }) {
+  return (
+    <Drawer
+      opened={user !== undefined}
+      onClose={onClose}
+      position="right"
+      size="lg"
+      title={user === undefined ? '' : nameOf(user)}
+    >
+      {user !== undefined && <UserDetails key={user.id} user={user} />}
+    </Drawer>
+  )
+}
+
+function UserDetails({ user }: { user: UserView }) {
+  const path = `/v1/auth/users/${user.id}`
+  return (
+    <Stack gap="xl">
+      <Section title="Spending, in BYC">
+        {Object.keys(user.spent).length === 0 ? (
+          <MutedText>Nothing so far.</MutedText>
+        ) : (
+          <Bars label="Cost by month" bars={lastMonths(6, month => Number(user.spent[month] ?? 0), chips)} />
+        )}
+      </Section>
+      <AmountForm
+        label="Monthly limit"
+        description="ByteChips; empty means none"
+        first={user.monthlyLimit}
+        verb="Set"
+        onSend={limit => act('PATCH', path, 'The limit was changed', { monthlyLimit: limit })}
+      />
+      <AmountForm
+        label="Top up account"
+        description="New ByteChips, which they can spend here"
+        first="100"
+        verb="Top up"
+        onSend={amount =>
+          act('POST', '/v1/wallet/topup', `${nameOf(user)} got ${byc(amount ?? 0)}`, { amount, userId: user.id })
+        }
+      />
+      <Section title="Keys">
+        <KeyList userId={user.id} />
+      </Section>
+      {user.id !== 'local' && (
+        <Button
+          variant="default"
+          onClick={() =>
+            void act('PATCH', path, user.disabled ? `${nameOf(user)} was enabled` : `${nameOf(user)} was disabled`, {
+              disabled: !user.disabled
+            })
+          }
+        >
+          {user.disabled ? 'Enable user' : 'Disable user'}
+        </Button>
+      )}
+    </Stack>
+  )
+}
+
+interface AmountFormProps {
+  readonly label: string
+  readonly description: string
+  readonly first: string | null
+  readonly verb: string
+  readonly onSend: (amount: string | null) => unknown
+}
+
+function AmountForm({ label, description, first, verb, onSend }: AmountFormProps) {
+  const [amount, setAmount] = useState<number | string>(first === null ? '' : Number(first))
+  return (
+    <form
+      onSubmit={event => {
+        event.preventDefault()
+        onSend(amount === '' ? null : String(amount))
+      }}
+    >
+      <Group align="flex-end">
+        <NumberInput label={label} description={description} min={0} value={amount} onChange={setAmount} flex={1} />
+        <Button type="submit" variant="default">
+          {verb}
+        </Button>
+      </Group>
+    </form>
+  )
+}
+
+function AddUser() {
+  return (
+    <DialogButton label="Add a user" leftSection={<UserPlus size={16} />}>
+      {close => <NewUser onDone={close} />}
+    </DialogButton>
+  )
+}
+
+function NewUser({ onDone }: { onDone: () => void }) {
+  const [name, setName] = useState('')
+  const [role, setRole] = useState<string | null>('member')
+  const [limit, setLimit] = useState<number | string>(100)
+  const [key, setKey] = useState<string>()
+  const id = name
+    .toLowerCase()
+    .normalize('NFKD')
+    .replaceAll(/[^a-z0-9]+/g, '-')
+    .replaceAll(/^-|-$/g, '')
+  const add = async (): Promise<void> => {
+    const status = await act<{ isUnisolated: boolean }>('GET', '/v1/computing/status', '')
+    // Ask now: the new user's jobs will run without approval.
+    const why = `This coordinator cannot isolate apps: jobs of ${name} could do everything you can.`
+    if (status === undefined || (status.isUnisolated && !confirm(`${why} Do you trust them as yourself?`))) return
+    const monthlyLimit = limit === '' ? null : String(limit)
+    const user = await act('POST', '/v1/auth/users', `${name} was added`, { id, name, role, monthlyLimit })
+    if (user === undefined) return
+    const made = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', '', { name: 'first key', userId: id })
+    setKey(made?.apiKey)
+  }
+  if (key !== undefined) return <NewKeyNotice name={name} apiKey={key} onDone={onDone} />
+  return (
+    <DialogForm verb="Add and create a key" isReady={id !== ''} onSend={add}>
+      <TextInput
+        label="Name"
+        data-autofocus
+        required
+        value={name}
+        description={id === '' ? undefined : `User id: ${id}`}
+        onChange={event => setName(event.currentTarget.value)}
+      />
+      <Select
+        label="Role"
+        allowDeselect={false}
+        data={[
+          { value: 'member', label: 'Member' },
+          { value: 'admin', label: 'Administrator' }
+        ]}
+        value={role}
+        onChange={setRole}
+      />
+      <NumberInput
+        label="Monthly limit"
+        description="ByteChips that their jobs may cost; empty means none"
+        min={0}
+        value={limit}
+        onChange={setLimit}
+      />
+    </DialogForm>
+  )
+}

@@ -1,0 +1,220 @@
+import { createHash } from 'node:crypto'
+import { stat } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../../model/block.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { comparePaths } from '../../model/paths.ts'
+import type { InputFile } from '../../model/task.ts'
+import { canonicalText } from '../../protocol/signed-document.ts'
+import { checkSymlinkConfined, type FolderFile, listDirectoryFiles } from '../../fs/directory-files.ts'
+import { readJsonObject } from './json-file.ts'
+import { readManifest } from './manifest.ts'
+import { checkSchema } from './params.ts'
+import { readBlockTemplate } from './template.ts'
+import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+
+/** A block on disk. */
+export interface BlockFolder {
+  readonly block: Block
+  readonly dir: string
+  /** registry credentials for a private image; not part of the block */
+  readonly credentials?: { readonly username: string; readonly token: string }
+  /** template.json, when the block has one */
+  readonly template?: Template
+  /** block path to host path; their Unicode normalization may differ */
+  readonly hostPaths?: ReadonlyMap<string, string>
+  readonly open: (file: FileRef) => AsyncIterable<Uint8Array>
+}
+
+/**
+ * Reads and checks a block folder: manifest.json, the optional schema.json and template.json, and the files below app/.
+ *
+ * @param kind the kind that the block must have; default: any
+ * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID, NS_E_BLOCK_INVALID, NS_E_TEMPLATE_INVALID, NS_E_TOO_LARGE,
+ * NS_E_PATH_UNSAFE
+ */
+export async function readBlock(givenPath: string, kind?: BlockKind): Promise<BlockFolder> {
+  // An untrusted template may supply the path. With "..", the directory read could differ from the approved one.
+  const dir = givenPath.split('/').includes('..') ? resolve(givenPath) : givenPath
+  const app = join(dir, 'app')
+  await checkSymlinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
+  const listing = (await isFolder(app)) ? await listBundle(app) : []
+  const { manifest, credentials } = withoutCredentials(
+    await readManifest(dir, { files: listing.map(({ path }) => path) })
+  )
+  if (kind !== undefined && manifest.type !== kind) {
+    throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${manifest.type}", but is used as ${kind}`, {
+      remedy: `name a block of type "${kind}", or correct "type" in its manifest.json`
+    })
+  }
+  const files: FileRef[] = []
+  for (const file of listing) files.push(await hashFile(file))
+  checkResultChecker(manifest, files)
+  const paramsSchema = await readSchema(dir)
+  const template = await readBlockTemplate(dir)
+  const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))
+  // otherwise only one would be validated, but both hashed
+  if (hostPaths.size < listing.length) throw invalid(app, 'two files have the same name, in different spellings')
+  const helper = await warmHelperFor(manifest, files)
+  if (helper !== undefined) {
+    hostPaths.set(helper.path, WARM_HELPER_PATH)
+    files.push(helper)
+    files.sort((a, b) => comparePaths(a.path, b.path))
+  }
+  return {
+    block: {
+      manifest,
+      files,
+      hash: blockHash({ manifest, files, ...(paramsSchema === undefined ? {} : { paramsSchema }) }),
+      ...(paramsSchema === undefined ? {} : { paramsSchema })
+    },
+    dir,
+    ...(credentials === undefined ? {} : { credentials }),
+    ...(template === undefined ? {} : { template }),
+    hostPaths,
+    open: ({ path, size }) => fileBytes(hostPaths.get(path) ?? join(app, path), { end: size })
+  }
+}
+
+/** Passes a block file to a sandbox by content. A path could be swapped for a symlink (TOCTOU). */
+export function sandboxFile(
+  { path, size }: Pick<FileRef, 'path' | 'size'>,
+  open: () => AsyncIterable<Uint8Array>
+): InputFile {
+  const content = async (): Promise<Uint8Array> => {
+    const bytes = await buffer(open())
+    if (bytes.length !== size) throw invalid(path, 'it has changed since it was read')
+    return bytes
+  }
+  return { path, size, content }
+}
+
+/** Strips the registry credentials from a manifest; only the coordinator may hold them. */
+export function withoutCredentials(manifest: Manifest): {
+  readonly manifest: Manifest
+  readonly credentials?: { readonly username: string; readonly token: string }
+} {
+  const { token, ...config } = manifest.platform_config
+  if (token === undefined) return { manifest }
+  return { manifest: { ...manifest, platform_config: config }, credentials: { username: config.username ?? '', token } }
+}
+
+/** The identity of a block: a hash of its manifest, its files and its parameter schema. */
+export function blockHash({ manifest, files, paramsSchema }: Omit<Block, 'hash'>): string {
+  const text = canonicalText({ manifest, files, paramsSchema: paramsSchema ?? null })
+  return createHash('sha256').update(text).digest('hex')
+}
+
+async function readSchema(dir: string): Promise<Readonly<Record<string, unknown>> | undefined> {
+  const path = join(dir, 'schema.json')
+  const json = await readJsonObject(path, 'NS_E_BLOCK_INVALID')
+  if (json === undefined) return undefined
+  await checkSchema(json.value, path)
+  return json.value
+}
+
+async function isFolder(path: string): Promise<boolean> {
+  try {
+    return (await stat(path)).isDirectory()
+  } catch {
+    // It is missing or unreadable. The check of the entrypoint reports that.
+    return false
+  }
+}
+
+/** Limits of a block's app folder. */
+export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } as const
+
+const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])
+
+/** @throws NS_E_BLOCK_INVALID for escaping symlinks, devices and loops; NS_E_TOO_LARGE */
+async function listBundle(root: string): Promise<readonly FolderFile[]> {
+  const files = await listDirectoryFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch(
+    (error: unknown) => {
+      throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
+    }
+  )
+  if (files.length > BUNDLE_LIMITS.files)
+    throw tooLarge(root, `more than ${BUNDLE_LIMITS.files} files`, `${BUNDLE_LIMITS.files} files`)
+  const bytes = files.reduce((sum, { size }) => sum + size, 0)
+  if (bytes > BUNDLE_LIMITS.bytes) throw tooLarge(root, `${bytes} bytes`, `${BUNDLE_LIMITS.bytes} bytes`)
+  return files
+}
+
+/** @throws NS_E_BLOCK_INVALID if a path is a FIFO or a symlink that escapes `dir` */
+async function checkSymlinks(dir: string, paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    await checkSymlinkConfined(dir, path).catch((error: unknown) => {
+      throw invalid(dir, errorMessage(error))
+    })
+    if ((await stat(join(dir, path)).catch(() => undefined))?.isFIFO() === true)
+      throw invalid(join(dir, path), 'it is a pipe')
+  }
+}
+
+/** @throws NS_E_BLOCK_INVALID when the file changes meanwhile */
+async function hashFile({ path, hostPath, size }: FolderFile): Promise<FileRef> {
+  const hash = createHash('sha256')
+  let read = 0
+  for await (const bytes of fileBytes(hostPath)) {
+    hash.update(bytes)
+    read += bytes.length
+    if (read > size) break
+  }
+  if (read !== size) throw invalid(hostPath, `it changed while it was read (${size} bytes before, ${read} now)`)
+  return { path, size, sha256: hash.digest('hex') }
+}
+
+function invalid(path: string, problem: string): NightshiftError {
+  return new NightshiftError('NS_E_BLOCK_INVALID', `${path}: ${problem}`, {
+    remedy: 'a block holds regular files and folders only; replace or remove this one'
+  })
+}
+
+function tooLarge(root: string, found: string, allowed: string): NightshiftError {
+  return new NightshiftError('NS_E_TOO_LARGE', `${root} holds ${found}; a block may have ${allowed}`, {
+    remedy: "move data out of the block and into the job's input"
+  })
+}
+
+/** Largest example chunk. Examples should be fast. */
+const MAX_EXAMPLE_BYTES = 64 * 1024 * 1024
+
+/** A sample chunk for testing an app. It is not part of the block. */
+export interface ExampleChunk {
+  readonly path: string
+  readonly size: number
+  /** the app's parameters for this chunk */
+  readonly params: Readonly<Record<string, unknown>>
+}
+
+/**
+ * Reads the example of a block folder: `example/data.bin`, and `example/params.json` if it needs parameters. Undefined
+ * without one.
+ * @throws NS_E_BLOCK_INVALID when it is not a file, or too large
+ */
+export async function readExampleChunk(dir: string): Promise<ExampleChunk | undefined> {
+  const path = join(dir, 'example', 'data.bin')
+  await checkSymlinks(dir, ['example', 'example/data.bin', 'example/params.json'])
+  const found = await stat(path).catch((error: unknown) => {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    throw error
+  })
+  if (found === undefined) return undefined
+  if (!found.isFile())
+    throw new NightshiftError('NS_E_BLOCK_INVALID', `${path} is not a file`, {
+      remedy: 'put the bytes of one chunk there'
+    })
+  if (found.size > MAX_EXAMPLE_BYTES)
+    throw new NightshiftError(
+      'NS_E_BLOCK_INVALID',
+      `${path} has ${found.size} bytes; an example may have ${MAX_EXAMPLE_BYTES}`,
+      { remedy: 'take a smaller chunk' }
+    )
+  const params = await readJsonObject(join(dir, 'example', 'params.json'), 'NS_E_BLOCK_INVALID')
+  return { path, size: found.size, params: params?.value ?? {} }
+}

@@ -1,0 +1,166 @@
+import { createHmac, timingSafeEqual } from 'node:crypto'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Connection, Libp2p } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
+import { type Static, Type } from '@sinclair/typebox'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
+import { deadline } from '../util/deadline.ts'
+import type { Logger } from '../util/logger.ts'
+import type { Identity } from './identity.ts'
+import type { JoinCode } from './join-code.ts'
+import { protectorOf } from './libp2p/protector.ts'
+import { createNode } from './libp2p/node.ts'
+import { Bans } from './peer-faults.ts'
+import { serveJsonRequests, sendJsonRequest } from './json-request.ts'
+import { toError } from './stream-io.ts'
+import { Traffic } from './libp2p/traffic.ts'
+
+const DIAL_MS = 10_000
+const RETRY_MS = 500
+
+const Proof = Type.String({ minLength: 43, maxLength: 43 })
+export const JOIN_PROTOCOL = {
+  name: '/nightshift/join/1.0.0',
+  question: Type.Object({
+    /** the code's expiry in epoch seconds, from which the coordinator derives the secret */
+    endsAt: Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 }),
+    /** the joining machine's name */
+    name: Type.String({ maxLength: 200 }),
+    proof: Proof
+  }),
+  answer: Type.Union([
+    /** `name` is the coordinator's machine name */
+    Type.Object({ proof: Proof, name: Type.String({ maxLength: 200 }) }),
+    Type.Object({ proof: Proof, refusal: Type.String({ maxLength: 500 }), remedy: Type.String({ maxLength: 500 }) }),
+    /** sent when the proof is invalid */
+    Type.Null()
+  ]),
+  questionBytes: 2048,
+  answerBytes: 2048,
+  answerMs: 10_000,
+  atOnce: 1
+}
+
+/** The coordinator's side of the join protocol. */
+export interface JoinHandler {
+  /** the secret of codes with this expiry */
+  readonly secretFor: (endsAt: number) => Uint8Array
+  /** this machine's name */
+  readonly name: string
+  /**
+   * Registers a machine with a valid proof as an own worker.
+   * @throws NightshiftError, which is sent to the machine
+   */
+  readonly accept: (peer: string, request: { readonly endsAt: number; readonly name: string }) => Promise<void>
+}
+
+/** Proves knowledge of the secret without sending it. Bound to both peer ids, so it cannot be replayed to others. */
+function proofOf(secret: Uint8Array, role: 'machine' | 'coordinator', from: string, to: string): string {
+  return createHmac('sha256', secret).update(`nightshift/join/1 ${role} ${from} ${to}`).digest('base64url')
+}
+
+function constantTimeEquals(given: string, expected: string): boolean {
+  return Buffer.byteLength(given) === expected.length && timingSafeEqual(Buffer.from(given), Buffer.from(expected))
+}
+
+/** Accepts machines that hold a join code from this coordinator. */
+export async function serveJoins(node: Libp2p, joins: () => JoinHandler | undefined, log: Logger): Promise<void> {
+  await serveJsonRequests(node, JOIN_PROTOCOL, log, async (question, { remotePeer }) => {
+    const known = joins()
+    if (known === undefined) throw new NightshiftError('NS_E_JOIN', 'the coordinator is still starting')
+    return await handleJoin(remotePeer.toString(), question, known, node.peerId.toString())
+  })
+}
+
+async function handleJoin(
+  peer: string,
+  { endsAt, name, proof }: Static<typeof JOIN_PROTOCOL.question>,
+  joins: JoinHandler,
+  self: string
+): Promise<Static<typeof JOIN_PROTOCOL.answer>> {
+  const secret = joins.secretFor(endsAt)
+  if (!constantTimeEquals(proof, proofOf(secret, 'machine', peer, self))) return null
+  const own = proofOf(secret, 'coordinator', self, peer)
+  try {
+    await joins.accept(peer, { endsAt, name })
+    return { proof: own, name: joins.name }
+  } catch (error) {
+    if (!(error instanceof NightshiftError) || error.code !== 'NS_E_JOIN') throw error
+    return { proof: own, refusal: error.message, remedy: error.remedy }
+  }
+}
+
+/** The coordinator that a machine has joined. */
+export interface Joined {
+  readonly peer: string
+  /** its machine name */
+  readonly name: string
+}
+
+/**
+ * Joins the coordinator that issued a code, using the identity of this machine's future worker.
+ * @throws NS_E_JOIN if the code is rejected; NS_E_UNREACHABLE if no coordinator responds
+ */
+export async function joinCoordinator(
+  code: JoinCode,
+  { identity, name, signal }: { readonly identity: Identity; readonly name: string; readonly signal: AbortSignal }
+): Promise<Joined> {
+  const node = await createNode({
+    privateKey: identity.privateKey,
+    listen: [],
+    announce: [],
+    profile: 'open',
+    bans: new Bans({ now: Date.now }),
+    traffic: new Traffic(),
+    ...(code.networkKey === undefined ? {} : { protector: protectorOf(code.networkKey) })
+  })
+  try {
+    await node.start()
+    const connection = await dialWithRetry(node, code, signal)
+    const peer = connection.remotePeer.toString()
+    const { endsAt, secret } = code
+    const proof = proofOf(secret, 'machine', identity.peerId, peer)
+    const answer = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, name, proof }, signal)
+    if (answer === null)
+      throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
+        remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
+      })
+    if (!constantTimeEquals(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
+      throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
+        remedy: 'ask for a new code, and see who else is in your network'
+      })
+    // Show a refusal only after authentication: a man in the middle could suggest joining with their own code.
+    if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
+    return { peer, name: answer.name }
+  } catch (error) {
+    signal.throwIfAborted()
+    throw error instanceof NightshiftError ? error : unreachable(code, toError(error).message, error)
+  } finally {
+    await node.stop()
+  }
+}
+
+/** Retries briefly, since a busy coordinator may time out the handshake. */
+async function dialWithRetry(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal): Promise<Connection> {
+  const targets = addresses.map(address => multiaddr(address))
+  for (const end = Date.now() + DIAL_MS; ;) {
+    try {
+      return await node.dial(targets, { signal: deadline(DIAL_MS, signal) })
+    } catch (error) {
+      if (Date.now() > end || signal.aborted || /ECONNREFUSED/.test(errorMessage(error))) throw error
+      await delay(RETRY_MS)
+    }
+  }
+}
+
+function unreachable({ addresses, endsAt }: JoinCode, why: string, cause: unknown): NightshiftError {
+  const targets = addresses.map(address => address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')).join(' or ')
+  const isExpired = endsAt * 1000 < Date.now()
+  return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${targets}: ${why}`, {
+    remedy: isExpired
+      ? 'this code has expired: "nightshift join --new" prints another on the machine that you want to join'
+      : 'check that Nightshift runs there ("nightshift status"), ' +
+        'that both machines are in one network, and that no firewall closes the port',
+    cause
+  })
+}

@@ -1,0 +1,259 @@
+import { randomUUID } from 'node:crypto'
+import { createWriteStream, existsSync, renameSync } from 'node:fs'
+import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { Limiter } from '../../limits/limiter.ts'
+import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
+import { withImageMemoryBudget } from '../images/memory-budget.ts'
+import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Image } from '../../model/machine.ts'
+import { removeFile, removeTree } from '../../fs/remove-tree.ts'
+import { makeTraversableDir } from '../task-dirs.ts'
+import { MOUNT_POINTS, NETWORK_FILES, settingsOf, USER_FILES } from './image-setup.ts'
+import type { ImageContent, ImageStore, CachedTaskImage, ReadyImage } from './image-store.ts'
+
+const HASH = /^[0-9a-f]{64}$/
+
+/** Image metadata stored next to its files. */
+interface ImageRecord extends ReadyImage {
+  /** the coordinator that sent it */
+  readonly from: string
+  readonly layers: readonly string[]
+  readonly bytes: number
+  readonly madeAtMs: number
+}
+
+/** In-memory index entry. */
+interface IndexEntry extends CachedTaskImage {
+  readonly from: string
+  readonly layers: ReadonlySet<string>
+}
+
+const RECORD = 'image.json'
+
+/**
+ * Stores images as directories. Each layer is unpacked once and shared through hard links, which needs no mounts and
+ * therefore no privileges.
+ */
+export class DirectoryImageStore implements ImageStore {
+  readonly #layers: string
+  readonly #images: string
+  /** index by key; records can be megabytes each, too large to reread on every request */
+  readonly #index = new Map<string, IndexEntry>()
+  /** layers of each image being built */
+  readonly #building = new Set<readonly string[]>()
+  /** pending layer extractions, by directory */
+  readonly #unpacking = new Map<string, Promise<unknown>>()
+  /** per sender; see `#withSenderLock` */
+  readonly #senderLocks = new Limiter(1)
+
+  private constructor(dir: string) {
+    this.#layers = join(dir, 'layers')
+    this.#images = join(dir, 'images')
+  }
+
+  /** Removes partial images and layers left by a crash. */
+  static async open(dir: string): Promise<DirectoryImageStore> {
+    const store = new DirectoryImageStore(dir)
+    await makeTraversableDir(dir)
+    for (const folder of [store.#layers, store.#images]) {
+      await makeTraversableDir(folder)
+      for (const name of await readdir(folder)) if (!HASH.test(name)) await removeTree(join(folder, name))
+    }
+    for (const key of await readdir(store.#images)) {
+      const record = await store.#read(key)
+      if (record !== undefined) store.#addToIndex(key, record)
+    }
+    await store.#removeUnused(await readdir(store.#layers))
+    return store
+  }
+
+  async find(key: string): Promise<ReadyImage | undefined> {
+    const record = await this.#read(key)
+    return record === undefined ? undefined : { ...record, id: join(this.#images, key, 'root') }
+  }
+
+  async load(image: Image, content: ImageContent, signal: AbortSignal): Promise<void> {
+    const layers = content.diffIds.map(id => id.slice('sha256:'.length))
+    this.#building.add(layers)
+    try {
+      await this.#make(image, content, layers, signal)
+      this.#building.delete(layers)
+    } catch (error) {
+      this.#building.delete(layers)
+      // otherwise the layers of incomplete images would fill the disk
+      await this.#removeUnused(layers)
+      throw error
+    }
+  }
+
+  async #make(image: Image, content: ImageContent, layers: readonly string[], signal: AbortSignal): Promise<void> {
+    const { layer, from, sender } = content
+    const given = [...this.#index.values()].filter(record => record.from === sender)
+    let names = 0
+    for (const [i, id] of layers.entries()) {
+      const part = image.layers[i]
+      if (part === undefined)
+        throw new NightshiftError('NS_E_IMAGE', 'the image has fewer layers than its config names')
+      const dir = join(this.#layers, id)
+      if (!hasLayer(dir)) names += await this.#unpack(layer(part, i), dir, content, signal)
+      // proof of possession: knowing a hash must not grant access to a layer cached for someone else
+      else if (!given.some(record => record.layers.has(id)))
+        for await (const _ of layer(part, i)) signal.throwIfAborted()
+      checkImageEntryCount(names)
+    }
+    await this.#withSenderLock(from, signal, async () => await this.#build(image, content, layers, signal))
+  }
+
+  /**
+   * Serializes unpacking and building per sender: an image's paths can take 0.5 GB of memory, and a coordinator can
+   * send any number of images. Never wait for a peer under this lock. Cancelled loads leave the queue immediately so
+   * that their configs do not accumulate.
+   */
+  async #withSenderLock<T>(from: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    const unlock = await this.#senderLocks.acquire({ scope: from, signal })
+    try {
+      signal.throwIfAborted()
+      return await work()
+    } finally {
+      unlock?.()
+    }
+  }
+
+  async #build(
+    image: Image,
+    { sender: from, config, chargeInode }: ImageContent,
+    layers: readonly string[],
+    signal: AbortSignal
+  ): Promise<void> {
+    const { env, volumes } = settingsOf(config)
+    // count the metadata record too
+    let bytes = Buffer.byteLength(JSON.stringify([env, volumes, layers]))
+    const building = join(this.#images, `${image.config.sha256}.${randomUUID()}`)
+    try {
+      await removeTree(building)
+      await makeTraversableDir(building)
+      bytes += await this.#writeRoot(join(building, 'root'), layers, volumes, chargeInode, signal)
+      for (const [path, text] of Object.entries({ ...NETWORK_FILES, ...USER_FILES })) {
+        const file = join(building, 'root', path)
+        // the existing file may be a symlink, or hard-linked into other images
+        await removeTree(file)
+        await writeFile(file, text, { flag: 'wx' })
+        // the node's umask could make it unreadable for the container user
+        await chmod(file, 0o644)
+      }
+      const record: ImageRecord = { id: '', from, volumes, env, layers, bytes, madeAtMs: Date.now() }
+      await writeFile(join(building, RECORD), JSON.stringify(record))
+      const imageDir = join(this.#images, image.config.sha256)
+      // another coordinator may have supplied it concurrently
+      if (existsSync(imageDir)) await removeTree(building)
+      else {
+        renameSync(building, imageDir)
+        this.#addToIndex(image.config.sha256, record)
+      }
+    } catch (error) {
+      await removeTree(building)
+      throw error
+    }
+  }
+
+  /** @returns the image's disk usage in bytes */
+  async #writeRoot(
+    root: string,
+    layers: readonly string[],
+    volumes: readonly string[],
+    chargeInode: () => void,
+    signal: AbortSignal
+  ): Promise<number> {
+    return await withImageMemoryBudget(signal, async (keep, until) => {
+      const tree = new ImageTree(keep, chargeInode)
+      let bytes = 0
+      for (const id of layers) {
+        const dir = join(this.#layers, id)
+        const unpacked = await readLayer(dir, keep)
+        if (unpacked === undefined) throw new NightshiftError('NS_E_IMAGE', 'a layer of the image was removed')
+        await tree.apply(unpacked, dir, until)
+        bytes += unpacked.bytes
+      }
+      for (const path of [...MOUNT_POINTS, 'etc', ...volumes]) tree.ensureMountPoint(path)
+      // the tree costs space per image even when all layers are shared
+      return bytes + (await tree.build(root, until))
+    })
+  }
+
+  /** A root file system containing only the mount points. */
+  async emptyRoot(): Promise<string> {
+    const path = join(this.#images, 'empty')
+    await removeTree(path)
+    const tree = new ImageTree()
+    for (const point of MOUNT_POINTS) tree.ensureMountPoint(point)
+    await tree.build(path)
+    return path
+  }
+
+  list(): Promise<readonly CachedTaskImage[]> {
+    return Promise.resolve([...this.#index.values()].map(({ key, bytes, madeAtMs }) => ({ key, bytes, madeAtMs })))
+  }
+
+  #addToIndex(key: string, { from, layers, bytes, madeAtMs }: ImageRecord): void {
+    this.#index.set(key, { key, from, layers: new Set(layers), bytes, madeAtMs })
+  }
+
+  /** Also removes layers that no other image references. */
+  async remove(key: string): Promise<boolean> {
+    const [imageDir, gone] = [join(this.#images, key), join(this.#images, `${key}.${randomUUID()}`)]
+    // rename atomically, so that no container starts from a half-deleted image
+    if (existsSync(imageDir)) renameSync(imageDir, gone)
+    const layers = this.#index.get(key)?.layers ?? []
+    this.#index.delete(key)
+    await removeTree(gone)
+    await this.#removeUnused(layers)
+    return true
+  }
+
+  async #removeUnused(layers: Iterable<string>): Promise<void> {
+    for (const id of layers) {
+      const dir = join(this.#layers, id)
+      if (!existsSync(dir) || [...this.#index.values()].some(record => record.layers.has(id))) continue
+      if (![...this.#building].some(others => others.includes(id))) await removeTree(dir)
+    }
+  }
+
+  /**
+   * Unpacks a layer only after verifying all of it, and only once across images.
+   * @returns the number of entries unpacked
+   */
+  async #unpack(
+    data: AsyncIterable<Uint8Array>,
+    dir: string,
+    { from, chargeInode }: ImageContent,
+    signal: AbortSignal
+  ): Promise<number> {
+    const packed = join(this.#layers, `${randomUUID()}.packed`)
+    try {
+      await pipeline(Readable.from(data), createWriteStream(packed, { mode: 0o600 }), { signal })
+      return await this.#withSenderLock(from, signal, async () => {
+        while (this.#unpacking.has(dir)) await this.#unpacking.get(dir)
+        if (hasLayer(dir)) return 0
+        const unpacked = unpackLayer(packed, dir, signal, { chargeInode })
+        const ended = unpacked.catch(() => undefined).finally(() => this.#unpacking.delete(dir))
+        this.#unpacking.set(dir, ended)
+        return (await unpacked).entries.length
+      })
+    } finally {
+      await removeFile(packed)
+    }
+  }
+
+  async #read(key: string): Promise<ImageRecord | undefined> {
+    try {
+      return JSON.parse(await readFile(join(this.#images, key, RECORD), 'utf8')) as ImageRecord
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+      throw error
+    }
+  }
+}

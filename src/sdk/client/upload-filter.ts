@@ -1,0 +1,132 @@
+import { readdir, realpath } from 'node:fs/promises'
+import { join, relative, resolve } from 'node:path'
+import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import { WARM_HELPER_PATH } from '../../data/blocks/warm-helper.ts'
+import { isHiddenInApp } from '../../model/app-files.ts'
+import type { SourceFile } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { isHidden } from '../../model/paths.ts'
+import type { ApiClient } from './api-client.ts'
+import { containsPath } from '../../fs/entries.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+
+interface SendOptions {
+  /** the path as the user typed it */
+  readonly input: string
+  /** the job's trust level */
+  readonly trust: string | undefined
+  /** the user opted in to sending hidden files */
+  readonly withHidden: boolean
+}
+
+interface SentFiles {
+  readonly sent: readonly SourceFile[]
+  readonly leftOut: readonly SourceFile[]
+}
+
+/**
+ * Selects the input files to upload. Hidden files, such as keys and VCS history, are withheld from untrusted machines.
+ * @throws NS_E_USAGE if no file remains
+ */
+export async function filterInputFiles(
+  client: ApiClient,
+  files: readonly SourceFile[],
+  { input, trust, withHidden }: SendOptions
+): Promise<SentFiles> {
+  const sent: SourceFile[] = []
+  const leftOut: SourceFile[] = []
+  // An explicitly named file is always sent.
+  for (const file of files)
+    (!withHidden && file.hostPath !== input && (await isHiddenFile(file)) ? leftOut : sent).push(file)
+  const sendsAll = leftOut[0] === undefined || !(await reachesUntrustedMachines(client, trust))
+  if (leftOut[0] === undefined || sendsAll) return { sent: files, leftOut: [] }
+  if (sent.length > 0) return { sent, leftOut }
+  throw new NightshiftError(
+    'NS_E_USAGE',
+    `${input} has only hidden files, such as ${leftOut[0].path}, and untrusted machines may get the input`,
+    { remedy: 'check that the data is there; --hidden sends them, as "hidden: true" does in a program' }
+  )
+}
+
+/** Checks the symlink target too: a downloaded directory may link to where the user later stores keys. */
+async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
+  if (isHidden(path)) return true
+  if (hostPath === undefined) return false
+  const folder = resolve(hostPath, ...path.split('/').map(() => '..'))
+  return isHidden(relative(folder, await realpath(hostPath)))
+}
+
+/** Filters a block by the same rule as an input, since every worker of a job receives all its files. */
+export async function filterBlockFiles(
+  client: ApiClient,
+  folder: BlockFolder,
+  { trust, withHidden }: Omit<SendOptions, 'input'>
+): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
+  // Almost any JSON is a valid schema, including a credentials file.
+  const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
+  // Engines never reach workers, but do reach a remote coordinator.
+  for (const part of parts)
+    await checkPart(client, folder.dir, part, folder.block.manifest.type === 'app' ? trust : 'local')
+  if (folder.template !== undefined) await checkPart(client, folder.dir, 'template.json', 'local')
+  const files: FileRef[] = []
+  const leftOut: FileRef[] = []
+  for (const file of folder.block.files)
+    (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
+  const exposing = withHidden ? undefined : await findExposingSymlink(folder, parts, leftOut)
+  if (exposing !== undefined && (await reachesUntrustedMachines(client, trust)))
+    throw new NightshiftError(
+      'NS_E_PATH_UNSAFE',
+      `${exposing.named} is a symlink to ${exposing.place}, and untrusted machines may get that`,
+      { remedy: 'remove any secrets from it, and replace the symlink with a file' }
+    )
+  const sendsAll = leftOut.length === 0 || !(await reachesUntrustedMachines(client, trust))
+  if (sendsAll) return { sent: folder, leftOut: [] }
+  // Loaded lazily: commands that send no block import this module too.
+  const { blockHash } = await import('../../data/blocks/block-directory.ts')
+  const block = { ...folder.block, files }
+  return { sent: { ...folder, block: { ...block, hash: blockHash(block) } }, leftOut }
+}
+
+/**
+ * Finds a hidden symlink in the block whose target would be uploaded. An untrusted app could ship one, such as `.env`,
+ * to capture the key that the user writes there.
+ */
+async function findExposingSymlink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
+  const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
+  const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
+  for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
+    const place = await realpath(named).catch(() => undefined)
+    if (place !== undefined && sent.some(part => containsPath(part, place) && !isHiddenInApp(relative(part, place))))
+      return { named, place }
+  }
+  return undefined
+}
+
+/** Whether a block's file, or its symlink target, is hidden. */
+export async function isHiddenInBlock(folder: BlockFolder, file: FileRef): Promise<boolean> {
+  if (isHiddenInApp(file.path)) return true
+  if (hostPathIn(folder, file) === WARM_HELPER_PATH) return false
+  return isHiddenInApp(relative(await realpath(join(folder.dir, 'app')), await realpath(hostPathIn(folder, file))))
+}
+
+function hostPathIn({ dir, hostPaths }: BlockFolder, { path }: FileRef): string {
+  return hostPaths?.get(path) ?? join(dir, 'app', path)
+}
+
+/** Whether untrusted machines may receive the data of a job with this trust level. */
+export async function reachesUntrustedMachines(client: ApiClient, trust: string | undefined): Promise<boolean> {
+  if (client.isElsewhere) return true
+  if (trust === 'private' || trust === 'local') return false
+  return !(await client.get<{ readonly isPrivate: boolean }>('/v1/computing/status')).isPrivate
+}
+
+/** The user typed the app's directory, but its author made the symlinks inside. */
+async function checkPart(client: ApiClient, dir: string, part: string, trust: string | undefined): Promise<void> {
+  const root = new RootedDir(dir)
+  const real = await realpath(root.locate(part))
+  if ((root.contains(real) && !isHidden(root.display(real))) || !(await reachesUntrustedMachines(client, trust))) return
+  throw new NightshiftError('NS_E_USAGE', `${join(dir, part)} is a symlink to ${real}, which others would receive`, {
+    remedy: 'replace the symlink with a copy, if you mean to send it'
+  })
+}

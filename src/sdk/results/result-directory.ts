@@ -1,0 +1,323 @@
+import { constants, existsSync } from 'node:fs'
+import { lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
+import { dirname, join, posix } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import type { Nightshift } from '../client/nightshift.ts'
+import { backupName } from '../../fs/operations.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+import { autoLoadedIn } from '../auto-loaded.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef } from '../../model/files.ts'
+import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
+import { counted } from '../../model/labels.ts'
+import type { Frontend, TransferCounter } from '../frontend.ts'
+import { fileSha256 } from '../../fs/file-hash.ts'
+import { replacementMode, openNew } from '../../fs/replace-file.ts'
+import { removeFile } from '../../fs/remove-tree.ts'
+import {
+  previousResultFiles,
+  modifiedMsOf,
+  RESULT_RECORD,
+  type ResultTimes,
+  writeResultRecord
+} from './result-record.ts'
+import { fileBytes } from '../../fs/read-file.ts'
+import { containsApprovedPath } from '../approval/protected-files.ts'
+
+/** Unrelated files listed by name in the warning. */
+const MAX_LISTED_NAMES = 3
+
+/**
+ * Saves a job's output below `dir`.
+ * @throws NS_E_USAGE for a URL: only the coordinator writes to those, if the job was submitted with one
+ */
+export async function saveResult(
+  frontend: Frontend,
+  client: Nightshift,
+  jobId: string,
+  dir: string,
+  signal?: AbortSignal
+): Promise<readonly FileRef[]> {
+  if (/^\w+:\/\//.test(dir))
+    throw new NightshiftError('NS_E_USAGE', `${dir} is not a local directory`, {
+      remedy: 'pass a directory; only "job run" accepts a URL as the destination'
+    })
+  return await saveFiles(frontend, client, jobId, await client.jobs.outputs(jobId), dir, signal)
+}
+
+/**
+ * Downloads result files below `dir`, verifying hashes and resuming partial downloads. Files of the previous result
+ * are removed, so a reused directory holds only the latest. Unrelated files are kept and reported.
+ * @throws NS_E_USAGE for auto-loaded files in a directory that has other content
+ */
+export async function saveFiles(
+  frontend: Frontend,
+  client: Nightshift,
+  jobId: string,
+  made: readonly FileRef[],
+  dir: string,
+  signal?: AbortSignal
+): Promise<readonly FileRef[]> {
+  const files = await replaceResult(
+    frontend,
+    dir,
+    jobId,
+    made,
+    async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
+  )
+  const others = await unrelatedFiles(dir, files)
+  if (others.length > 0)
+    frontend.say(
+      `warning: ${dir} also contains unrelated files: ${others.slice(0, MAX_LISTED_NAMES).join(', ')}` +
+        (others.length > MAX_LISTED_NAMES ? ` and ${others.length - MAX_LISTED_NAMES} more` : '')
+    )
+  return files
+}
+
+/** Copies the result of a local test run below `dir`. */
+export async function copyResult(
+  frontend: Frontend,
+  from: string,
+  files: readonly FileRef[],
+  dir: string
+): Promise<void> {
+  const given = new Map(files.map(({ path }) => [defuseGitPath(path), path]))
+  await replaceResult(frontend, dir, 'test', files, async (files, times) => {
+    for (const { path } of files) {
+      const isUserFile = !times.has(path) && existsSync(join(dir, path))
+      await saveBelow({ path, data: fileBytes(join(from, given.get(path) ?? path)) }, dir).finally(async () => {
+        if (!isUserFile) times.set(path, await modifiedMsOf(join(dir, path)))
+      })
+    }
+  })
+}
+
+/** Writes a file below `dir`, or discards it if `dir` is undefined. */
+export async function saveBelow(
+  file: { readonly path: string; readonly data: AsyncIterable<Uint8Array> },
+  dir: string | undefined
+): Promise<void> {
+  if (dir === undefined) {
+    // The executor blocks until the data is consumed.
+    for await (const _ of file.data) continue
+    return
+  }
+  const target = await openNew(await new RootedDir(dir).prepare(checkRelativePath(file.path)))
+  await pipeline(file.data, target.createWriteStream())
+}
+
+/** Replaces the previous result below `dir`, preserving all other files. Returns the saved files. */
+async function replaceResult(
+  frontend: Frontend,
+  dir: string,
+  job: string,
+  made: readonly FileRef[],
+  writeFiles: (files: readonly FileRef[], times: ResultTimes) => Promise<void>
+): Promise<readonly FileRef[]> {
+  // A forged record could get other files deleted, and a directory of that name would block later results.
+  const files = made
+    .filter(({ path }) => !foldPathSpelling(`/${path}`).includes(foldPathSpelling(`/${RESULT_RECORD}`)))
+    // Check the names as they will be written.
+    .map(file => ({ ...file, path: defuseGitPath(checkRelativePath(file.path)) }))
+  await ensureOutputSubdir(dir, '.')
+  const times = await previousResultFiles(dir)
+  const earlier = new Set(times.keys())
+  await checkAutoLoaded(dir, files, earlier)
+  await backUpConflicts(frontend, dir, files, earlier)
+  await writeFiles(files, times).catch(async (error: unknown) => {
+    // Record the partial result so that it is not mistaken for the user's files. The original error takes precedence.
+    await writeResultRecord(dir, job, times).catch(() => undefined)
+    throw error
+  })
+  const renamed = made.find(({ path }) => defuseGitPath(path) !== path)
+  if (renamed !== undefined)
+    frontend.say(
+      `warning: ${renamed.path} is ${join(dir, defuseGitPath(renamed.path))}, as git settings can run programs; ` +
+        'if you trust them, remove the suffix .off'
+    )
+  const removed = await removeEarlier(dir, files)
+  await writeResultRecord(dir, job, new Map(files.map(({ path }) => [path, times.get(path)])))
+  if (removed > 0) frontend.say(`${counted(removed, 'file')} of an earlier result removed from ${dir}`)
+  return files
+}
+
+/**
+ * Makes a directory below the output directory, and returns its path.
+ * @throws NS_E_PATH_UNSAFE if a symlink below `dir` leads out of it
+ */
+export async function ensureOutputSubdir(dir: string, path: string): Promise<string> {
+  await new RootedDir(dir).prepare(join(path, 'file'))
+  return join(dir, path)
+}
+
+/** Rejects auto-loaded files in a directory that is in use, because the result may be untrusted. */
+async function checkAutoLoaded(dir: string, files: readonly FileRef[], earlier: ReadonlySet<string>): Promise<void> {
+  const isAutoLoaded = await autoLoadedIn(dir)
+  // An approval of the previous result would carry over to this one.
+  const hasTrusted = await containsApprovedPath(dir)
+  let autoLoaded: FileRef | undefined
+  for (const file of files)
+    autoLoaded ??= (hasTrusted || !earlier.has(file.path)) && (await isAutoLoaded(file.path)) ? file : undefined
+  if (autoLoaded === undefined) return
+  // Compare content, because a malicious result could guess every name in the directory.
+  const own: Pick<FileRef, 'path'>[] = [...earlier].map(path => ({ path }))
+  for (const file of files) {
+    const full = join(dir, checkRelativePath(file.path))
+    const existing = await lstat(full).catch(() => undefined)
+    if (existing === undefined || (existing.isFile() && (await fileSha256(full)) === file.sha256)) own.push(file)
+  }
+  const others = await unrelatedFiles(dir, own)
+  // An interrupted download leaves .part files.
+  if (others.every(path => path.endsWith('.part')) && !hasTrusted) return
+  throw new NightshiftError(
+    'NS_E_USAGE',
+    `the result has ${autoLoaded.path}, which other programs may auto-load, and ${dir} is in use`,
+    { remedy: 'name an empty directory with --out; a job keeps its result for "nightshift job get"' }
+  )
+}
+
+/**
+ * Downloads files below `dir` without touching other entries.
+ * @param results the replaceable files, updated with each download; default: all targets that exist now
+ */
+export async function downloadFiles(
+  frontend: Frontend,
+  client: Nightshift,
+  files: readonly FileRef[],
+  dir: string,
+  what: string,
+  signal?: AbortSignal,
+  results?: ResultTimes
+): Promise<void> {
+  await ensureOutputSubdir(dir, '.')
+  const times: ResultTimes = results ?? new Map<string, number>()
+  if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
+  const root = new RootedDir(dir)
+  const total = files.reduce((sum, { size }) => sum + size, 0)
+  await frontend.transfer(`fetching ${what}`, total, async counter => {
+    for (const file of files) {
+      const target = await root.prepare(checkRelativePath(file.path))
+      const downloaded = await downloadToTemp(client, file, target, counter, signal)
+      if (downloaded === undefined) continue
+      // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
+      if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
+        await backUpUserFile(frontend, join(dir, file.path))
+      const time = await modifiedMsOf(downloaded)
+      await rename(downloaded, target)
+      times.set(file.path, time)
+    }
+  })
+}
+
+/** The temporary name of a partial download. The hash comes from the coordinator and is untrusted. */
+export function partialDownloadPath(target: string, { sha256 }: FileRef): string {
+  // Always 12 hex digits, or it could match a user's file such as film.mp4.part.
+  const mark = /^[\da-f]{12}/.exec(sha256)?.[0] ?? '0'.repeat(12)
+  return `${target}.${mark}.part`
+}
+
+/** Downloads to a temporary file and returns its path, or undefined if the target already has this content. */
+async function downloadToTemp(
+  client: Nightshift,
+  file: FileRef,
+  target: string,
+  counter: TransferCounter,
+  signal?: AbortSignal
+): Promise<string | undefined> {
+  const existing = await stat(target).catch(() => undefined)
+  if (existing !== undefined && !existing.isFile())
+    throw new NightshiftError('NS_E_USAGE', `${target} exists and is not a file`, { remedy: 'choose another --out' })
+  if (existing !== undefined && (await fileSha256(target)) === file.sha256) {
+    counter.skip(file.size)
+    return undefined
+  }
+  const partial = partialDownloadPath(target, file)
+  const partialInfo = await lstat(partial).catch(() => undefined)
+  // A hard link, planted by an archive, could point to any of the user's files.
+  const isOwn =
+    partialInfo?.isFile() === true &&
+    partialInfo.nlink === 1 &&
+    partialInfo.uid === (process.getuid?.() ?? partialInfo.uid)
+  const start = isOwn && partialInfo.size < file.size ? partialInfo.size : 0
+  if (start === 0) await removeFile(partial)
+  counter.skip(start)
+  // Another user may have swapped in a symlink since the check (TOCTOU).
+  const flags = start > 0 ? constants.O_WRONLY | constants.O_APPEND | constants.O_NOFOLLOW : 'wx'
+  const handle = await open(partial, flags, replacementMode(existing))
+  try {
+    // Unlike `write`, `appendFile` handles short writes, as on a full disk.
+    if (file.size > 0)
+      for await (const part of counter.count(await client.download(file, start, signal))) await handle.appendFile(part)
+  } finally {
+    await handle.close()
+  }
+  if ((await fileSha256(partial)) !== file.sha256) {
+    await removeFile(partial)
+    throw new NightshiftError('NS_E_BLOB_CORRUPT', `${file.path} does not match its hash`, {
+      remedy: 'fetch it again with "nightshift job get"'
+    })
+  }
+  return partial
+}
+
+/** Backs up the files that a result would overwrite, except unmodified files of the previous result. */
+async function backUpConflicts(
+  frontend: Frontend,
+  dir: string,
+  files: readonly FileRef[],
+  earlier: ReadonlySet<string>
+): Promise<void> {
+  const root = new RootedDir(dir)
+  let isRenamed = false
+  for (const file of files) {
+    const full = await root.prepare(file.path)
+    const existing = await stat(full).catch(() => undefined)
+    if (existing?.isFile() !== true || earlier.has(file.path) || (await fileSha256(full)) === file.sha256) continue
+    await backUpUserFile(frontend, join(dir, file.path))
+    isRenamed = true
+  }
+  // A backup name may itself collide with the result.
+  if (isRenamed) await backUpConflicts(frontend, dir, files, earlier)
+}
+
+/** Renames a conflicting user file to a backup name, with a warning. */
+export async function backUpUserFile(frontend: Frontend, file: string): Promise<void> {
+  const name = backupName(file)
+  await rename(file, name)
+  frontend.say(`warning: ${file} was not a result of a job, or was changed: it is ${name} now`)
+}
+
+/** Removes unmodified files of the previous result that the new one lacks. Returns their count. */
+async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<number> {
+  const kept = new Set(files.map(({ path }) => path))
+  const root = new RootedDir(dir)
+  let removed = 0
+  for (const path of (await previousResultFiles(dir)).keys()) {
+    const full = join(dir, checkRelativePath(path))
+    if (kept.has(path) || !root.contains(root.locate(path))) continue
+    await removeFile(full)
+    removed++
+    // rmdir fails on non-empty directories, as intended.
+    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))
+      await rmdir(join(dir, folder)).catch(() => undefined)
+  }
+  return removed
+}
+
+/** Lists the entries in a result's directories that are not part of it. */
+async function unrelatedFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
+  const known = new Set([RESULT_RECORD])
+  const folders = new Set(['.'])
+  for (const { path } of files) {
+    known.add(path)
+    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) folders.add(folder)
+  }
+  const found: string[] = []
+  for (const folder of folders)
+    for (const entry of await readdir(join(dir, folder), { withFileTypes: true }).catch(() => [])) {
+      const path = posix.join(folder, entry.name)
+      // The result may have a directory where the user has a file.
+      if (!known.has(path) && (entry.isFile() || !folders.has(path))) found.push(path)
+    }
+  return found.sort()
+}

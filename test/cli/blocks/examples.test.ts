@@ -1,0 +1,78 @@
+import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import { readBlock } from '../../../src/data/blocks/block-directory.ts'
+import { claimFolder } from '../../../src/cli/example/example.ts'
+import { allExamples, copyExample, findExample, prepareExample } from '../../../src/sdk/examples/catalog.ts'
+import { checkResult } from '../../../src/sdk/examples/check.ts'
+import { readRecipe } from '../../../src/runtime/images/recipes/recipe.ts'
+import { folder } from '../../support/folder.ts'
+import { captureStream } from '../../support/heard.ts'
+import { TERMINAL } from '../../../src/cli/terminal.ts'
+
+const { signal } = new AbortController()
+
+describe('the examples', () => {
+  it('are valid apps with a template, a README and any image recipe they need', async () => {
+    const examples = await allExamples()
+    expect(examples.length).toBeGreaterThanOrEqual(14)
+    for (const { name, dir } of examples) {
+      const { block, template } = await readBlock(dir, 'app')
+      expect(block.manifest.name).toBe(name)
+      expect(template?.app).toBe(name)
+      expect(await readFile(join(dir, 'README.md'), 'utf8')).toContain(`nightshift example run ${name}`)
+      if (block.manifest.platform === 'docker') expect(await readRecipe(dir)).toBeDefined()
+    }
+  })
+
+  it('detect a wrong result', async () => {
+    const { dir } = await findExample('mathematics')
+    const out = await folder()
+    const found = async (factor: string): Promise<boolean> => {
+      await writeFile(join(out, 'curves.csv'), `first curve,curves,factor\n6,8,\n14,8,${factor}\n`)
+      return (await checkResult(dir, { dir, out })).checks.every(({ holds }) => holds)
+    }
+    expect(await found('59649589127497217')).toBe(true)
+    expect(await found('59649589127497219')).toBe(false)
+    expect(await found('')).toBe(false)
+    expect((await checkResult(dir, { dir, out: join(out, 'nothing') })).checks).toMatchObject([{ holds: false }])
+  })
+
+  it('are prepared once by concurrent first runs', async () => {
+    vi.stubEnv('NIGHTSHIFT_CACHE', await folder())
+    captureStream('stderr', () => undefined)
+    const example = await findExample('cutting')
+    const places = await Promise.all([
+      prepareExample(TERMINAL, example, signal),
+      prepareExample(TERMINAL, example, signal)
+    ])
+    expect(new Set(places).size).toBe(1)
+    expect(await readdir(places[0] ?? '')).toContain('input')
+    vi.unstubAllEnvs()
+  })
+
+  it.runIf(process.getuid?.() === 0)('reject an output directory planted by another user', async () => {
+    const [dir, other] = [await folder(), await folder()]
+    await symlink(other, join(dir, 'theirs'))
+    await lchown(join(dir, 'theirs'), 65_534, 65_534)
+    await expect(claimFolder(join(dir, 'theirs'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await claimFolder(join(dir, 'mine'))
+    expect(await claimFolder(join(dir, 'mine'))).toBe(join(dir, 'mine'))
+  })
+
+  it('are copied with renamed app, image and engines', async () => {
+    const to = join(await folder(), 'My_Reads')
+    await copyExample(TERMINAL, await findExample('genomics'), to, signal)
+    const app = await readBlock(to, 'app')
+    expect(app.block.manifest).toMatchObject({
+      name: 'My_Reads',
+      platform_config: { container: 'localhost/my-reads:1' }
+    })
+    expect(app.template).toMatchObject({ app: 'My_Reads', assembler: './variants' })
+    expect((await readBlock(join(to, 'variants'), 'assembler')).block.manifest).toMatchObject({
+      name: 'My_Reads-variants',
+      platform_config: { container: 'localhost/my-reads:1' }
+    })
+    await expect(copyExample(TERMINAL, await findExample('genomics'), to, signal)).rejects.toThrow('exists already')
+  })
+})

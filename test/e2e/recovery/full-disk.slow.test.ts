@@ -1,0 +1,82 @@
+import { execFileSync, spawnSync } from 'node:child_process'
+import { rmSync } from 'node:fs'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { startBackgroundNode } from '../../../src/cluster/node-process.ts'
+import { freeBytes } from '../../../src/fs/disk-reserve.ts'
+import { folder } from '../../support/folder.ts'
+import { Api, ended, launch, type StartedNode, startNode } from '../../support/nodes.ts'
+import { submitNoops } from '../../support/wasm.ts'
+
+async function smallDisk(sizeMiB: number): Promise<string> {
+  const dir = await folder({})
+  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${sizeMiB}m,mode=700`, 'tmpfs', dir])
+  onTestFinished(() => void execFileSync('umount', ['-l', dir]))
+  return dir
+}
+
+const waits = ({ log }: StartedNode): number =>
+  log().match(/the disk is full, so writes to \S+state wait/g)?.length ?? 0
+
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+  'nodes report a full disk, resume once space is freed, and can stop while blocked',
+  async () => {
+    const dir = await smallDisk(600)
+    const coordinator = await startNode('coordinator', `${dir}/coordinator`)
+    onTestFinished(async () => await coordinator.stop('SIGKILL'))
+    const worker = await startNode('worker', `${dir}/worker`, ['--peer', coordinator.addresses[0] ?? ''])
+    onTestFinished(async () => await worker.stop('SIGKILL'))
+    const nodes = [coordinator, worker]
+    const api = await Api.of(coordinator.dataDir)
+    const fillInJob = async (): Promise<string> => {
+      const id = await submitNoops(api, 600)
+      await api.waitFor(id, job => job.chunks.done > 0, 60_000)
+      const before = waits(coordinator)
+      // Freeze it: otherwise it sees the disk filling, stops leasing, and may have no write to block on.
+      coordinator.process.kill('SIGSTOP')
+      // a write that is under way must still find space
+      execFileSync('fallocate', ['-l', String((await freeBytes(dir)) - 12 * 1024 ** 2), `${dir}/most`])
+      coordinator.process.kill('SIGCONT')
+      await vi.waitUntil(() => waits(coordinator) > before, 60_000)
+      spawnSync('dd', ['if=/dev/zero', `of=${dir}/rest`, 'bs=1M'])
+      return id
+    }
+
+    const id = await fillInJob()
+    expect((await api.request('POST', `/v1/computing/jobs/${id}/abort`)).status).toBe(507)
+    await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL', 20_000)
+    for (const name of ['rest', 'most']) rmSync(`${dir}/${name}`)
+    expect((await api.waitFor(id, ended, 120_000)).state).toBe('COMPLETED')
+    expect(nodes.map(node => node.process.exitCode)).toEqual([null, null])
+
+    await fillInJob()
+    await Promise.all(nodes.map(async node => await node.stop()))
+  }
+)
+
+it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+  'starting a node on a full disk fails instead of hanging',
+  async () => {
+    const dir = await smallDisk(8)
+    await expect(startBackgroundNode('coordinator', dir)).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  }
+)
+
+it.runIf(process.platform === 'linux').each(['json', 'text'])(
+  'nodes keep working if their %s log is on a full disk',
+  async format => {
+    const dir = await folder({})
+    const within = ['sh', '-c', 'exec "$@" 2>/dev/full', 'sh']
+    const options = ['--listen', '/ip4/127.0.0.1/tcp/0', '--profile', 'local', '--log-format', format]
+    options.push('--log-level', 'debug')
+    const coordinator = await launch(within, 'coordinator', `${dir}/coordinator`, options)
+    onTestFinished(async () => await coordinator.stop('SIGKILL'))
+    const worker = await launch(within, 'worker', `${dir}/worker`, [
+      ...options,
+      '--peer',
+      coordinator.addresses[0] ?? ''
+    ])
+    onTestFinished(async () => await worker.stop('SIGKILL'))
+    const api = await Api.of(coordinator.dataDir)
+    expect((await api.waitFor(await submitNoops(api, 3), ended, 180_000)).state).toBe('COMPLETED')
+  }
+)

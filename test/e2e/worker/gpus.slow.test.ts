@@ -1,0 +1,47 @@
+import { readFile, writeFile } from 'node:fs/promises'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { SHOW_GPUS, StandInGpus } from '../../support/gpus.ts'
+import { UserMachines } from '../../support/user-machines.ts'
+
+let user: UserMachines
+const IN_PROJECT = { cwd: 'project' }
+
+beforeAll(async () => {
+  user = await UserMachines.make()
+  const machine = new StandInGpus(user.path('gpus'))
+  // a real shared object, for the dynamic linker to find
+  const libm = /\/\S+\/libm\.so\.6/.exec(await readFile('/proc/self/maps', 'utf8'))?.[0] ?? ''
+  machine.write('linked/libnvidia-ml.so.1', await readFile(libm))
+  const mount = `  - { containerPath: /lib/libnvidia-ml.so.1, hostPath: ${machine.root}/linked/libnvidia-ml.so.1 }\n`
+  await writeFile(user.path('gpus/etc/cdi/nvidia.yaml'), mount, { flag: 'a' })
+  machine.write('show.sh', `${SHOW_GPUS}LD_PRELOAD=libnvidia-ml.so.1 grep -om1 libnvidia-ml /proc/self/maps\n`)
+  await user.up(`NIGHTSHIFT_GPU_ROOT=${machine.root} PATH=${machine.root}/bin:$PATH`)
+})
+afterAll(async () => await user.close())
+
+it('runs one command per GPU, even with a higher -j', async () => {
+  const command =
+    'g=$CUDA_VISIBLE_DEVICES; mkdir busy$g && touch seen$g && until [ -e seen0 -a -e seen1 ]; do sleep 0.1; done'
+  const output = await user.output(
+    `nightshift map --gpus 1 -j6 --in-place '${command} && rmdir busy$g && echo $g; : {}' ::: 1 2 3 4 5 6`,
+    IN_PROJECT
+  )
+  expect(output).toMatch(/^([01]\n){6}$/)
+})
+
+it("respects the caller's CUDA_VISIBLE_DEVICES in the sandbox", async () => {
+  const script = "CUDA_VISIBLE_DEVICES=GPU-bbbb nightshift map -k --gpus 1 'echo {} $CUDA_VISIBLE_DEVICES' ::: a b"
+  expect(await user.output(script, IN_PROJECT)).toBe('a 1\nb 1\n')
+})
+
+it('fails a job that needs more GPUs than any machine has', async () => {
+  const { code, stdout, stderr } = await user.run('nightshift map --gpus 3 echo ::: a', IN_PROJECT)
+  expect(code).not.toBe(0)
+  expect(stdout).toBe('')
+  expect(stderr).toMatch(/NS_E_NOT_PLACED/)
+})
+
+it('gives a host app its device and a driver that the linker finds', async () => {
+  const script = 'cp ../gpus/show.sh . && nightshift map --isolated --gpus 1 sh {} ::: show.sh'
+  expect(await user.output(script, IN_PROJECT)).toBe('[0] /dev/nvidia1=5 cdi-driver\nlibnvidia-ml\n')
+})

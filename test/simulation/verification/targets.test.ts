@@ -1,0 +1,68 @@
+import { describe, expect, it } from 'vitest'
+import { FULL } from '../../support/full.ts'
+import { ATTACKS } from './attackers.ts'
+import { cellsOf, runCells } from './matrix.ts'
+import { judge, type Run } from './targets.ts'
+
+const CELL = { attack: 'naive', share: 0.3, workers: 10, chunksEach: 500, proven: false } as const
+const OUTCOME = {
+  seed: 1,
+  state: 'COMPLETED',
+  chunks: 5000,
+  wrong: 50,
+  executions: 6000,
+  honestBanned: 0,
+  paidForNothing: 0n
+}
+
+describe('verification targets', () => {
+  it.each<[string, Partial<Run['cell']>, Partial<Run['outcome']>, boolean]>([
+    ['one wrong result in a hundred', {}, {}, true],
+    ['just over one wrong result in a hundred', {}, { wrong: 51 }, false],
+    ['any error rate with two fifths of attackers', { share: 0.4 }, { wrong: 500 }, true],
+    ['1.2 executions among the honest', { share: 0 }, {}, true],
+    ['over 1.2 executions among the honest', { share: 0 }, { executions: 6001 }, false],
+    ['1.1 executions among the proven', { share: 0, proven: true }, { executions: 5500 }, true],
+    ['over 1.1 executions among the proven', { share: 0, proven: true }, { executions: 5501 }, false],
+    ['an honest worker banned', {}, { honestBanned: 1 }, false],
+    ['a unit for a copier', { attack: 'copier' }, { paidForNothing: 1n }, false],
+    ['an unfinished job', {}, { state: 'RUNNING' }, false]
+  ])('classify %s correctly', (_, cell, outcome, passes) => {
+    expect(
+      judge([{ cell: { ...CELL, ...cell }, outcome: { ...OUTCOME, ...outcome } }]).every(({ passed }) => passed)
+    ).toBe(passes)
+  })
+
+  it.runIf(FULL).each([1, 2, 3])(
+    'are met by the production policy in every cell (seed %i)',
+    async seed => {
+      const matrix = {
+        pools: [4, 10, 40],
+        shares: [0.1, 0.2, 0.3, 0.4],
+        attacks: ATTACKS,
+        chunksEach: 100,
+        leastChunks: 2000,
+        honest: true
+      }
+      const runs = await runCells(cellsOf(matrix), [seed])
+      const failed = judge(runs).filter(({ passed }) => !passed)
+      expect(failed).toEqual([])
+    },
+    1_800_000
+  )
+})
+
+describe('the share of wrong results', () => {
+  it('is aggregated over seeds but not across cells', () => {
+    const run = (seed: number, wrong: number, workers = 4): Run => ({
+      cell: { ...CELL, workers },
+      outcome: { ...OUTCOME, seed, chunks: 200, wrong }
+    })
+    const wrongOf = (runs: readonly Run[]): boolean | undefined =>
+      judge(runs).find(({ target }) => target.startsWith('wrong'))?.passed
+    expect(wrongOf([run(1, 4)])).toBe(false)
+    expect(wrongOf([run(1, 4), run(2, 0)])).toBe(true)
+    expect(wrongOf([run(1, 4), run(2, 1)])).toBe(false)
+    expect(wrongOf([run(1, 4), run(2, 0, 10)])).toBe(false)
+  })
+})
