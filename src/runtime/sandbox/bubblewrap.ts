@@ -3,6 +3,7 @@ import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { processesOf, processFile, processCmdline, signalProcess } from '../processes.ts'
+import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
 
 const run = promisify(execFile)
 
@@ -81,8 +82,8 @@ export function bubblewrapFor(uid = process.getuid?.()): readonly string[] {
 }
 
 function programFile(name: string): string | undefined {
-  const folders = (process.env['PATH'] ?? '').split(':')
-  return folders.map(folder => resolve('/', folder, name)).find(path => existsSync(path))
+  const dirs = (process.env['PATH'] ?? '').split(':')
+  return dirs.map(dir => resolve('/', dir, name)).find(path => existsSync(path))
 }
 
 const CAP_SYS_ADMIN = 1n << 21n
@@ -121,19 +122,16 @@ export interface BubblewrapFeatures {
   readonly disableUserns: boolean
 }
 
-let features: Promise<BubblewrapFeatures> | undefined
-
-/** Probes each option once per process. The version does not tell: a setuid bubblewrap rejects both. */
-export function bubblewrapFeatures(): Promise<BubblewrapFeatures> {
-  features ??= Promise.all([accepts(['--size', '4096', '--tmpfs', '/dev']), accepts(['--disable-userns'])]).then(
+/** Probes each option. The version does not tell: a setuid bubblewrap rejects both. */
+export const bubblewrapFeatures = cachedProbe<BubblewrapFeatures>(() =>
+  Promise.all([accepts(['--size', '4096', '--tmpfs', '/dev']), accepts(['--disable-userns'])]).then(
     ([tmpfsSize, disableUserns]) => ({ tmpfsSize, disableUserns })
   )
-  return features
-}
+)
 
 async function accepts(options: readonly string[]): Promise<boolean> {
   const args = ['--unshare-user', '--ro-bind', '/', '/', ...options, '--', '/bin/sh', '-c', ':']
-  return await run('bwrap', args, { cwd: '/', timeout: 10_000 }).then(
+  return await run('bwrap', args, { cwd: '/', timeout: PROBE_TIMEOUT_MS }).then(
     () => true,
     () => false
   )

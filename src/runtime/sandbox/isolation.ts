@@ -11,6 +11,7 @@ import { diagnoseSandbox, NO_SANDBOX_ON_PLATFORM, type SandboxProblem } from './
 import { macSandbox } from './mac.ts'
 import { type RunnerKind, type Runtime, runtimeOf } from './runtime.ts'
 import { seccompFilter } from './seccomp.ts'
+import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
 
 const run = promisify(execFile)
 
@@ -29,19 +30,13 @@ export interface SandboxedOptions {
   readonly log?: (message: string) => void
 }
 
-/** Cached for the life of the process. */
-let probed: Promise<SandboxProblem | undefined> | undefined
-
 /** The strongest isolation on this machine: `namespaces` where bubblewrap works, `process` otherwise. */
 export async function detectIsolation(): Promise<RunnerIsolation> {
   return (await sandboxProblem()) === undefined ? 'namespaces' : 'process'
 }
 
 /** Why bubblewrap does not work here; undefined when it does. */
-export function sandboxProblem(): Promise<SandboxProblem | undefined> {
-  probed ??= probe()
-  return probed
-}
+export const sandboxProblem = cachedProbe(probe)
 
 async function probe(): Promise<SandboxProblem | undefined> {
   if (process.platform !== 'linux') return NO_SANDBOX_ON_PLATFORM
@@ -72,7 +67,6 @@ async function probe(): Promise<SandboxProblem | undefined> {
   }
 }
 
-const PROBE_TIMEOUT_MS = 30_000
 const FILTER = seccompFilter('runner')
 
 /** Sends the seccomp filter to a starting sandbox. */
@@ -190,17 +184,18 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
   return { file, args, env: ENVIRONMENT, inNamespaces: false, diesWithParent: pdeathsigPrefix.length > 0 }
 }
 
-let launcher: Promise<boolean> | undefined
+const PDEATHSIG = ['--pdeathsig', 'KILL', '--no-new-privs']
+const hasPdeathsig = cachedProbe(() =>
+  run('setpriv', [...PDEATHSIG, process.execPath, '--version'], { timeout: PROBE_TIMEOUT_MS }).then(
+    () => true,
+    () => false
+  )
+)
 
 /** Command prefix that makes the kernel kill a runner, even a busy one, when its node dies. Linux only. */
 export async function diesWithParent(): Promise<readonly string[]> {
   if (process.platform !== 'linux') return []
-  const prefix = ['setpriv', '--pdeathsig', 'KILL', '--no-new-privs']
-  launcher ??= run('setpriv', [...prefix.slice(1), process.execPath, '--version'], { timeout: 10_000 }).then(
-    () => true,
-    () => false
-  )
-  return (await launcher) ? prefix : []
+  return (await hasPdeathsig()) ? ['setpriv', ...PDEATHSIG] : []
 }
 
 function nodeFlags(readable: readonly string[]): string[] {
@@ -216,16 +211,13 @@ function nodeFlags(readable: readonly string[]): string[] {
   ]
 }
 
-let linked: Promise<readonly string[]> | undefined
-
 /** Node's shared libraries. These and its scripts are the only system files visible to a runner. */
-function nodeLibraries(): Promise<readonly string[]> {
-  linked ??= run('ldd', [process.execPath]).then(
+const nodeLibraries = cachedProbe<readonly string[]>(() =>
+  run('ldd', [process.execPath]).then(
     ({ stdout }) => [...stdout.matchAll(/(?:=> |^\s+)(\/\S+) \(0x/gm)].map(match => match[1] ?? ''),
     () => ['/lib', '/lib64', '/usr/lib'].filter(path => existsSync(path))
   )
-  return linked
-}
+)
 
 /** Some distributions, such as Debian, ship required Node builtins as external files. */
 function nodeScripts(): readonly string[] {
