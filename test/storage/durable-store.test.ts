@@ -284,7 +284,7 @@ describe('a store with a mirror', () => {
 
   const MUTATIONS = FULL ? 1000 : 8
   it(`detects or survives ${MUTATIONS} random corruptions without returning a wrong value`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? Date.now() % 1_000_000)
+    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (FULL ? Date.now() % 1_000_000 : 1))
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const seeded = new SeededRandom(seed)
     const random = (): number => seeded.fraction()

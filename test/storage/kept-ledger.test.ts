@@ -156,7 +156,7 @@ describe("a coordinator's persisted ledger", () => {
   }
 
   it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? Date.now() % 1_000_000)
+    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (FULL ? Date.now() % 1_000_000 : 1))
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
     const tally = { harmless: 0, healed: 0, repaired: 0, archive: 0 }
