@@ -9,7 +9,7 @@ import type { PrepareRequest, Request } from '../cluster/chaos/compare-results.t
 import { type ChaosReport, type ChaosVerdict, verdictOf, type WorkerRow } from '../cluster/chaos/report.ts'
 import { writeSampleJob } from '../cluster/chaos/sample-job.ts'
 import { checkSize } from '../cluster/cluster.ts'
-import { throwAwayFolder } from '../cluster/throw-away.ts'
+import { throwAwayDirectory } from '../cluster/throw-away.ts'
 import { measureBaseline } from '../compat/cli/baseline.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/labels.ts'
@@ -52,7 +52,7 @@ export function defineChaos(chaos: Command, run: Run): void {
     .option('--resets <n>', 'resets per connection per minute', numberIn(0, 600))
     .option('--seed <n>', 'seed of the fault schedule; default: random', integerInRange(0, 2 ** 32 - 1))
     .option('--duration <s>', 'maximum duration of fault injection', numberIn(1, 3600), 300)
-    .option('--keep <dir>', 'keep logs and data of every node in this folder')
+    .option('--keep <dir>', 'keep logs and data of every node in this directory')
     .addHelpText(
       'after',
       `
@@ -99,7 +99,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
   const isSample = runsSample(command)
   if (command.keep !== undefined && (await readdir(command.keep).catch(() => [])).length > 0)
     throw new NightshiftError('NS_E_USAGE', `${command.keep} is not empty`, {
-      remedy: 'name a folder that is empty or does not exist'
+      remedy: 'name a directory that is empty or does not exist'
     })
   const stop = new AbortController()
   const onSignal = (): void => {
@@ -111,7 +111,7 @@ async function runChaosCommand(command: ChaosCommand): Promise<number> {
   process.on('SIGINT', onSignal)
   process.on('SIGTERM', onSignal)
   await warnIfUnsandboxed(TERMINAL)
-  const files = await throwAwayFolder()
+  const files = await throwAwayDirectory()
   const progress = new JobProgress()
   try {
     const job = await prepareJob(TERMINAL, {

@@ -13,7 +13,7 @@ import {
 import { nodeIsRunning } from '../cluster/node-process.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { counted, shortPeer } from '../model/labels.ts'
-import { clusterFolder } from '../util/paths.ts'
+import { clusterDirectory } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
 import { addCommand, parseNonNegativeInt, type Run, integerInRange } from './options.ts'
 import { type Columns, type CommandOptions, EXIT, printResult, printRows, say } from './output.ts'
@@ -48,8 +48,8 @@ export function define(cluster: Command, run: Run): void {
     .action(run(status))
 }
 
-function folderOf({ data }: CommandOptions): string {
-  return resolve(data ?? clusterFolder())
+function dirOf({ data }: CommandOptions): string {
+  return resolve(data ?? clusterDirectory())
 }
 
 interface ClusterUpCommand extends CommandOptions {
@@ -61,7 +61,7 @@ interface ClusterUpCommand extends CommandOptions {
 const DEFAULT_WORKERS = 3
 
 export async function up(command: ClusterUpCommand): Promise<void> {
-  const dir = folderOf(command)
+  const dir = dirOf(command)
   const before = await readCluster(dir)
   const size = sizeOf(command, before)
   if (before === undefined || !(await clusterIsRunning(before)))
@@ -94,7 +94,7 @@ function sizeOf({ workers, liars, slow }: ClusterUpCommand, before: Cluster | un
 }
 
 async function stop(command: CommandOptions): Promise<void> {
-  const cluster = await readCluster(folderOf(command))
+  const cluster = await readCluster(dirOf(command))
   if (cluster !== undefined) await clusterStop(cluster)
   printResult(
     command.output,
@@ -107,7 +107,7 @@ async function stop(command: CommandOptions): Promise<void> {
 
 /** Deletes results, so it asks for confirmation on a terminal. Scripts only get a notice. */
 async function down(command: CommandOptions & { readonly yes?: boolean }): Promise<number> {
-  const cluster = await readCluster(folderOf(command))
+  const cluster = await readCluster(dirOf(command))
   if (cluster !== undefined) {
     const what = `the cluster in ${cluster.dir} with all its jobs, their results and its ledger`
     if (!process.stdin.isTTY) say(`removing ${what}`)
@@ -124,7 +124,7 @@ async function down(command: CommandOptions & { readonly yes?: boolean }): Promi
 
 /** Exits with 1 if any node is not running. */
 async function status(command: CommandOptions): Promise<number> {
-  const cluster = await readCluster(folderOf(command))
+  const cluster = await readCluster(dirOf(command))
   if (cluster === undefined)
     throw new NightshiftError('NS_E_CLUSTER', 'no cluster runs', {
       remedy: 'start one with "nightshift cluster up --workers 3"'

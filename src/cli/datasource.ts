@@ -15,8 +15,8 @@ export function define(datasource: Command, run: Run): void {
     .action(run(test))
 }
 
-interface Folder {
-  readonly directories: readonly Folder[]
+interface Directory {
+  readonly directories: readonly Directory[]
   readonly files: readonly { readonly path: string; readonly size: string }[]
 }
 
@@ -30,10 +30,10 @@ async function test(address: string, command: CommandOptions & { readonly secret
       remedy: 'write s3://BUCKET/PATH, gs://…, az://… or https://…'
     })
   const client = await findCoordinator(data)
-  const found = await client.post<{ readonly size: string; readonly files: Folder }>('/v1/computing/datasource/test', {
-    dataSource,
-    listFiles: true
-  })
+  const found = await client.post<{ readonly size: string; readonly files: Directory }>(
+    '/v1/computing/datasource/test',
+    { dataSource, listFiles: true }
+  )
   const files = filesIn(found.files)
   printResult(
     output,
@@ -44,6 +44,6 @@ async function test(address: string, command: CommandOptions & { readonly secret
   )
 }
 
-function filesIn({ files, directories }: Folder): Folder['files'] {
+function filesIn({ files, directories }: Directory): Directory['files'] {
   return [...files, ...directories.flatMap(filesIn)]
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { stopBackgroundNode } from '../cluster/node-process.ts'
 import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
-import { dataFolder } from '../util/paths.ts'
+import { dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
 import { managerOf, removeService } from '../cluster/service/service-node.ts'
@@ -15,10 +15,10 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   if (command.output !== 'json') say('stopping: running tasks may finish and hand over their results …')
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)
-    if (await stopBackgroundNode(role, dataFolder(role))) stopped.push(role)
+    if (await stopBackgroundNode(role, dataDirectory(role))) stopped.push(role)
   const left = command.leave === true && (await localMachineRole()) !== undefined
   // Remove the service first: it would restart the worker without its network key, open to any coordinator.
-  const manager = left ? await managerOf('worker', dataFolder('worker')) : undefined
+  const manager = left ? await managerOf('worker', dataDirectory('worker')) : undefined
   if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
   printResult(

@@ -9,7 +9,7 @@ import {
   localWorkerStatus
 } from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { claimMachineRoot, dataFolder } from '../util/paths.ts'
+import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { readSecret } from './user-input.ts'
 import { type Run, parseDurationOption, withOutput } from './options.ts'
@@ -69,7 +69,7 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
 
 /** Runs the worker as a child process that never sees the join code. Ctrl-C reaches both. */
 async function workInForeground(): Promise<number> {
-  const args = [builtProgram('cli/main.js'), 'worker', '--data', dataFolder('worker'), '--exit-with-parent']
+  const args = [builtProgram('cli/main.js'), 'worker', '--data', dataDirectory('worker'), '--exit-with-parent']
   const worker = spawn(process.execPath, args, { stdio: ['inherit', 'inherit', 'inherit', 'ipc'] })
   process.on('SIGINT', () => undefined)
   process.on('SIGTERM', () => worker.kill('SIGTERM'))

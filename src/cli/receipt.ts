@@ -3,7 +3,7 @@ import type { Command } from 'commander'
 import { formatByc } from '../model/bytechip.ts'
 import { counted } from '../model/labels.ts'
 import { peerVerifier } from '../protocol/signing.ts'
-import { dataFolder } from '../util/paths.ts'
+import { dataDirectory } from '../util/paths.ts'
 import type { JobReceiptCheck } from '../verification/rules/check-receipt.ts'
 import type { JobStatement } from '../verification/rules/job-receipt.ts'
 import type { Problems } from '../verification/rules/sealed-file.ts'
@@ -138,7 +138,7 @@ function jobLines(
 /** `nightshift receipt export` */
 async function exportLifetime(command: CommandOptions & { readonly out: string }): Promise<void> {
   const { out } = command
-  await exportWorkerReceipt(command.data ?? dataFolder('worker'), out)
+  await exportWorkerReceipt(command.data ?? dataDirectory('worker'), out)
   printResult(
     command.output,
     { out },

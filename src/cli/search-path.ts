@@ -8,11 +8,11 @@ let foundRelativeEntries = false
  */
 export function removeRelativePathEntries(): void {
   const named = (process.env['PATH'] ?? '').split(delimiter)
-  const folders = named.filter(isAbsolute)
-  foundRelativeEntries = folders.length < named.length
+  const dirs = named.filter(isAbsolute)
+  foundRelativeEntries = dirs.length < named.length
   // An empty PATH also means the working directory.
-  if (folders.length === 0) delete process.env['PATH']
-  else process.env['PATH'] = folders.join(delimiter)
+  if (dirs.length === 0) delete process.env['PATH']
+  else process.env['PATH'] = dirs.join(delimiter)
 }
 
 /** Whether the inherited PATH had relative entries. */

@@ -4,7 +4,7 @@ import { createInterface } from 'node:readline'
 import { Argument, Command, InvalidArgumentError } from 'commander'
 import { LEGACY_FLAGS } from '../compat/cli/flags.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { cacheFolder, claimMachineRoot, dataFolder } from '../util/paths.ts'
+import { cacheDirectory, claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { logLineText } from '../util/terminal-text.ts'
 import { addCommand, type Run, integerInRange } from './options.ts'
 import { EXIT, type Format, print, printResult, say } from './output.ts'
@@ -12,7 +12,7 @@ import { present } from '../util/format.ts'
 import { type ServiceRole, ROLES } from '../cluster/service/unit-files.ts'
 import { platformServiceManager } from '../cluster/service/manager.ts'
 import {
-  dataFolderIn,
+  dataDirectoryIn,
   installedFile,
   removeService,
   type StartOutcome,
@@ -76,7 +76,8 @@ async function install(
 ): Promise<number> {
   if (role !== undefined) return await installRole(role, given, command)
   const codes: number[] = []
-  for (const role of await configuredRoles()) codes.push(await installRole(role, ['--data', dataFolder(role)], command))
+  for (const role of await configuredRoles())
+    codes.push(await installRole(role, ['--data', dataDirectory(role)], command))
   return Math.max(...codes)
 }
 
@@ -117,7 +118,7 @@ function report(command: ServiceCommand, role: ServiceRole, outcome: StartOutcom
 
 async function start(role: ServiceRole, command: ServiceCommand): Promise<number> {
   const { manager, text } = await requireService(role)
-  return report(command, role, await startService(manager, role, dataFolderIn(manager.command(text), role)))
+  return report(command, role, await startService(manager, role, dataDirectoryIn(manager.command(text), role)))
 }
 
 async function stop(role: ServiceRole, command: ServiceCommand): Promise<void> {
@@ -180,15 +181,15 @@ async function uninstall(role: ServiceRole, command: ServiceCommand): Promise<vo
     return
   }
   await removeService(manager, role)
-  const data = dataFolderIn(manager.command(text), role)
+  const data = dataDirectoryIn(manager.command(text), role)
   const proves = role === 'worker' ? 'what this machine earned, and lets it be paid' : 'who this coordinator is'
   printResult(
     command.output,
-    { file, changed: true, data, cache: cacheFolder() },
+    { file, changed: true, data, cache: cacheDirectory() },
     `${file} is removed, and the ${role} is stopped`,
     `  its data stays in ${data}; identity.key there proves ${proves}: ` +
-      'keep it, or remove the folder if you need neither',
-    `  ${cacheFolder()} is only a cache: remove it once no node runs here`
+      'keep it, or remove the directory if you need neither',
+    `  ${cacheDirectory()} is only a cache: remove it once no node runs here`
   )
 }
 

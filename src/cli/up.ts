@@ -10,7 +10,7 @@ import {
 } from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
-import { claimMachineRoot, dataFolder } from '../util/paths.ts'
+import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { requestDashboardUrl } from '../sdk/dashboard-link.ts'
 import { tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
@@ -44,7 +44,7 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
     return
   }
   await startUnlessInterrupted(command.name)
-  const data = dataFolder('coordinator')
+  const data = dataDirectory('coordinator')
   const [status, join, page] = await Promise.all([localWorkerStatus(), newJoinCode(), requestDashboardUrl({ data })])
   printResult(
     command.output,
@@ -80,7 +80,7 @@ async function startUnlessInterrupted(name: string | undefined): Promise<void> {
 
 /** Suggests next commands, depending on whether any jobs exist. */
 async function nextSteps(): Promise<readonly string[]> {
-  const jobs = await (await findCoordinator(dataFolder('coordinator'))).jobs.list({ limit: 1 })
+  const jobs = await (await findCoordinator(dataDirectory('coordinator'))).jobs.list({ limit: 1 })
   return [
     ...(jobs.length === 0
       ? [

@@ -18,7 +18,7 @@ const RETRY_MS = 500
  * Removes a cluster's directory, along with orphaned processes and containers.
  * @throws NS_E_DISK if it cannot be removed
  */
-export async function removeClusterFolder(dir: string): Promise<void> {
+export async function removeClusterDirectory(dir: string): Promise<void> {
   for (const node of await nodesBelow(dir)) await stopNodeProcess(node, GRACE_MS)
   let lastError = await removeContainers(dir)
   for (let i = 0; i < TRIES; i++) {

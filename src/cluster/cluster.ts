@@ -19,7 +19,7 @@ import {
   stopNodeProcess,
   waitForAll
 } from './node-process.ts'
-import { removeClusterFolder } from './cleanup.ts'
+import { removeClusterDirectory } from './cleanup.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { ownText } from '../fs/read-file.ts'
 
@@ -71,7 +71,7 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
   if (found === undefined) return undefined
   if (found.uid !== (process.getuid?.() ?? found.uid))
     throw new NightshiftError('NS_E_CONFIG', `${file} belongs to another user`, {
-      remedy: 'run the command as that user, or choose another folder'
+      remedy: 'run the command as that user, or choose another directory'
     })
   // TOCTOU: another user's symlink could point at one of our clusters now and at their own file next.
   checkStatePath(file)
@@ -84,13 +84,13 @@ export async function readCluster(dir: string): Promise<Cluster | undefined> {
 const CLUSTER_ENTRIES = /^(coordinator|workers?-[\d-]+|logs|not-isolated|network\.key|cluster\.json\.new)$/
 
 /** Rejects a directory with unrelated files: it is deleted on teardown or a failed first start. */
-async function checkFolder(dir: string): Promise<void> {
+async function checkDirectory(dir: string): Promise<void> {
   const names = await readdir(dir).catch((): string[] => [])
   // The key is created first. Without it, a "coordinator" entry is a real node with a real ledger.
   const other = names.find(name => !CLUSTER_ENTRIES.test(name) || !names.includes('network.key'))
   if (other === undefined) return
   throw new NightshiftError('NS_E_USAGE', `${dir} has ${other}, which would be removed together with the cluster`, {
-    remedy: 'name a folder that is empty or does not exist'
+    remedy: 'name a directory that is empty or does not exist'
   })
 }
 
@@ -105,7 +105,7 @@ export async function clusterIsRunning(cluster: Cluster): Promise<boolean> {
  */
 export async function clusterUp(options: Omit<ClusterOptions, 'owned'>): Promise<Cluster> {
   const existing = await readCluster(options.dir)
-  if (existing === undefined) await checkFolder(options.dir)
+  if (existing === undefined) await checkDirectory(options.dir)
   if (existing !== undefined && (await clusterIsRunning(existing))) {
     throw new NightshiftError('NS_E_CLUSTER', `a cluster of ${existing.workers.length} workers runs already`, {
       remedy: 'use it, or end it with "nightshift cluster down"'
@@ -132,7 +132,7 @@ export async function clusterStop({ workers, coordinator }: Cluster): Promise<vo
 /** Stops a cluster and deletes its data. */
 export async function clusterDown(cluster: Cluster): Promise<void> {
   await clusterStop(cluster)
-  await removeClusterFolder(cluster.dir)
+  await removeClusterDirectory(cluster.dir)
 }
 
 /**
@@ -190,14 +190,14 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
       planWorkerPools(options).map(async pool => {
         const { count, behaviour } = pool
         const args = [...WORKER, ...flagsOf(behaviour), ...peers]
-        const node = await start(folderOf(pool), count === 1 ? args : [...args, '--crew', String(count)])
+        const node = await start(dirOf(pool), count === 1 ? args : [...args, '--crew', String(count)])
         return (node.crew ?? [node]).map(worker => ({ ...worker, behaviour }))
       })
     )
     return { dir, coordinator, workers: workers.flat() }
   } catch (error) {
     await Promise.allSettled(started.map(async node => await stopNodeProcess(node)))
-    if (before === undefined) await removeClusterFolder(dir)
+    if (before === undefined) await removeClusterDirectory(dir)
     throw error
   }
 }
@@ -209,20 +209,20 @@ export async function startCluster(options: ClusterOptions, before?: Cluster): P
 async function ownMachines(options: ClusterOptions): Promise<readonly ColocatedNode[]> {
   if (options.liars > 0) return []
   const { loadIdentity } = await import('../network/identity.ts')
-  const folders = planWorkerPools(options).flatMap(pool =>
+  const dirs = planWorkerPools(options).flatMap(pool =>
     pool.count === 1
-      ? [join(options.dir, folderOf(pool))]
-      : Array.from({ length: pool.count }, (_, i) => poolWorkerDir(join(options.dir, folderOf(pool)), i))
+      ? [join(options.dir, dirOf(pool))]
+      : Array.from({ length: pool.count }, (_, i) => poolWorkerDir(join(options.dir, dirOf(pool)), i))
   )
   return await Promise.all(
-    folders.map(async dataDir => {
+    dirs.map(async dataDir => {
       await mkdir(dataDir, { recursive: true, mode: 0o700 })
       return { peer: (await loadIdentity(dataDir)).peerId, dataDir }
     })
   )
 }
 
-function folderOf({ first, count }: PoolSpec): string {
+function dirOf({ first, count }: PoolSpec): string {
   return count === 1 ? `worker-${first}` : `workers-${first}-${first + count - 1}`
 }
 

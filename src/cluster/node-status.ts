@@ -15,8 +15,8 @@ export type CoordinatorStatus = ReturnType<CoordinatorAccess['status']> & { read
 export type NodeStatus = (CoordinatorStatus | ServedWorkerStatus) & { readonly reachability: Reachability }
 
 export async function readNodes(dataDir: string | undefined): Promise<NodeStatus[]> {
-  const folders = dataDir === undefined ? localNodeDirs() : [dataDir]
-  const endpoints = (await Promise.all(folders.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
+  const dirs = dataDir === undefined ? localNodeDirs() : [dataDir]
+  const endpoints = (await Promise.all(dirs.map(readEndpoint))).filter(endpoint => endpoint !== undefined)
   if (endpoints.length === 0)
     throw new NightshiftError(
       'NS_E_NO_COORDINATOR',

@@ -16,7 +16,7 @@ import type { Joined } from '../network/join-protocol.ts'
 import { writeNetworkKey } from '../network/network-key.ts'
 import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
-import { dataFolder, machineRoot, unisolatedMark } from '../util/paths.ts'
+import { dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
@@ -26,7 +26,7 @@ type MachineRole = { readonly kind: 'first' } | { readonly kind: 'joined'; reado
 
 /** Undefined before the first `up` or `join`. */
 export async function localMachineRole(): Promise<MachineRole | undefined> {
-  const cluster = await readOwnCluster(dataFolder('worker'))
+  const cluster = await readOwnCluster(dataDirectory('worker'))
   if (cluster === undefined) return undefined
   const { beside, coordinator } = cluster
   return beside === undefined
@@ -39,7 +39,7 @@ export async function localMachineRole(): Promise<MachineRole | undefined> {
  * each other's blobs from disk. On failure, stops whatever this call started.
  */
 export async function startFirstMachine(name?: string, signal?: AbortSignal): Promise<void> {
-  const [coordinatorDir, workerDir] = [dataFolder('coordinator'), dataFolder('worker')]
+  const [coordinatorDir, workerDir] = [dataDirectory('coordinator'), dataDirectory('worker')]
   await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
   const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
@@ -72,9 +72,9 @@ async function configureCoordinator(coordinatorDir: string, workerDir: string): 
 }
 
 async function joinLocalCoordinator(starting: Promise<unknown> | undefined, name?: string): Promise<void> {
-  const before = await readOwnCluster(dataFolder('worker'))
+  const before = await readOwnCluster(dataDirectory('worker'))
   await Promise.all([starting, before === undefined && preloadJoining()])
-  const coordinatorDir = dataFolder('coordinator')
+  const coordinatorDir = dataDirectory('coordinator')
   const address = `/ip4/127.0.0.1/tcp/${(await readFile(join(coordinatorDir, 'port'), 'utf8')).trim()}`
   // Skip the join if an earlier start completed it.
   const { peerId } = await loadIdentity(coordinatorDir)
@@ -99,16 +99,16 @@ export function runsUnsandboxed(): boolean {
 export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
   if (isAllowed === runsUnsandboxed()) return
   const role = await localMachineRole()
-  if (role !== undefined) await stopBackgroundNode('worker', dataFolder('worker'))
-  if (role?.kind === 'first') await stopBackgroundNode('coordinator', dataFolder('coordinator'))
+  if (role !== undefined) await stopBackgroundNode('worker', dataDirectory('worker'))
+  if (role?.kind === 'first') await stopBackgroundNode('coordinator', dataDirectory('coordinator'))
   if (!isAllowed) return await removeFile(unisolatedMark(machineRoot()))
-  await ensurePrivateDirectory(dataFolder('worker'))
+  await ensurePrivateDirectory(dataDirectory('worker'))
   await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })
 }
 
 /** Creates a join code for the local coordinator. */
 export async function newJoinCode(lifeMs?: number): Promise<{ readonly code: string; readonly endsAt: number }> {
-  const endpoint = await runningNode('coordinator', dataFolder('coordinator'))
+  const endpoint = await runningNode('coordinator', dataDirectory('coordinator'))
   if (endpoint === undefined)
     throw new NightshiftError(
       'NS_E_NO_COORDINATOR',
@@ -124,7 +124,7 @@ export async function newJoinCode(lifeMs?: number): Promise<{ readonly code: str
  * @param coordinatorDataDir set if the coordinator is on this machine
  */
 async function enrollWorker(code: JoinCode, name?: string, coordinatorDataDir?: string): Promise<Joined> {
-  const workerDir = dataFolder('worker')
+  const workerDir = dataDirectory('worker')
   const known = await readOwnCluster(workerDir)
   const own = name === undefined ? known?.name : machineName(name)
   const { profile, coordinators } = await readRawSettings(ownerFile(workerDir))
@@ -168,7 +168,7 @@ async function changeRules(workerDir: string, change: (settings: OwnerSettings) 
  */
 export async function joinWith(text: string, name?: string): Promise<Joined> {
   const code = readJoinCode(text)
-  const workerDir = dataFolder('worker')
+  const workerDir = dataDirectory('worker')
   const before = await readOwnCluster(workerDir)
   if (before?.beside !== undefined)
     throw new NightshiftError('NS_E_JOIN', 'this machine has a coordinator of its own, from "nightshift up"', {
@@ -196,13 +196,13 @@ export async function joinWith(text: string, name?: string): Promise<Joined> {
 
 /** Starts the worker of this machine, unless it runs. */
 export async function ensureLocalWorker(): Promise<void> {
-  const workerDir = dataFolder('worker')
+  const workerDir = dataDirectory('worker')
   if ((await runningNode('worker', workerDir)) === undefined) await startBackgroundNode('worker', workerDir)
 }
 
 /** Detaches the worker and reverts the settings that joining relaxed, so later coordinators do not inherit them. */
 export async function leaveCluster(): Promise<void> {
-  const workerDir = dataFolder('worker')
+  const workerDir = dataDirectory('worker')
   const { coordinator, before } = (await readOwnCluster(workerDir)) ?? {}
   await forgetOwnCluster(workerDir)
   await removeFile(unisolatedMark(machineRoot()))
@@ -223,7 +223,7 @@ const POLL_MS = 30
 
 /** The local worker's status, once a coordinator has admitted it or the wait times out. */
 export async function localWorkerStatus(): Promise<ServedWorkerStatus | undefined> {
-  const endpoint = await readEndpoint(dataFolder('worker'))
+  const endpoint = await readEndpoint(dataDirectory('worker'))
   if (endpoint === undefined) return undefined
   const client = new ApiClient(endpoint, 'worker')
   for (const end = Date.now() + CONNECT_MS; ; await delay(POLL_MS)) {

@@ -7,7 +7,7 @@ import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { staleProcessDirectories, createProcessDirectory } from '../fs/scratch-directory.ts'
 import { type Cluster, localNetwork, startCluster, stopNodes } from './cluster.ts'
 import { logTail, nodeIsRunning, startNodeProcess } from './node-process.ts'
-import { removeClusterFolder } from './cleanup.ts'
+import { removeClusterDirectory } from './cleanup.ts'
 
 export interface ThrowAwayCluster {
   /** throws NS_E_CLUSTER with the log tail if the coordinator has exited; it is never restarted */
@@ -39,7 +39,7 @@ const MAX_SLOTS = 256
 
 /** Starts a cluster that exits with this process, in a temporary directory that `close` removes. */
 export async function throwAwayCluster(options: StandaloneOptions | WorkersOptions): Promise<ThrowAwayCluster> {
-  const dir = await throwAwayFolder()
+  const dir = await throwAwayDirectory()
   const { coordinator, workers } =
     'slots' in options
       ? await startStandalone(dir, options)
@@ -60,7 +60,7 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
     close: async () => {
       // Nodes that fail to stop are killed by the cleanup below.
       await stopNodes([...workers, coordinator], GRACE_MS).catch(() => undefined)
-      await removeClusterFolder(dir)
+      await removeClusterDirectory(dir)
     }
   }
 }
@@ -77,7 +77,7 @@ async function startStandalone(dir: string, { slots, containers = true, signal }
     })
     return { dir, coordinator, workers: [] }
   } catch (error) {
-    await removeClusterFolder(dir)
+    await removeClusterDirectory(dir)
     throw error
   }
 }
@@ -86,11 +86,11 @@ async function startStandalone(dir: string, { slots, containers = true, signal }
  * Creates a per-process directory under a private parent, out of other users' reach. If this process is killed, the
  * next call from any process removes it.
  */
-export async function throwAwayFolder(): Promise<string> {
+export async function throwAwayDirectory(): Promise<string> {
   const parent = temporaryClustersDir()
   await ensurePrivateDirectory(parent)
   // Best effort; the next start retries.
   for (const name of await staleProcessDirectories(parent))
-    await removeClusterFolder(join(parent, name)).catch(() => undefined)
+    await removeClusterDirectory(join(parent, name)).catch(() => undefined)
   return await createProcessDirectory(parent)
 }

@@ -8,7 +8,7 @@ import { containsPath } from './entries.ts'
 import { RootedDir } from './rooted-dir.ts'
 import { checkInputPath } from './read-file.ts'
 
-export interface FolderFile {
+export interface DirectoryFile {
   /** relative to the directory, in NFC */
   readonly path: string
   readonly hostPath: string
@@ -23,7 +23,7 @@ interface Listing {
   readonly root: string
   readonly ignored: ReadonlySet<string>
   readonly most: number
-  readonly files: FolderFile[]
+  readonly files: DirectoryFile[]
   /** visit count by device and inode */
   readonly visits: Map<string, number>
 }
@@ -37,8 +37,8 @@ interface Listing {
 export async function listDirectoryFiles(
   folder: string,
   { ignored, most }: Pick<Listing, 'ignored' | 'most'>
-): Promise<readonly FolderFile[]> {
-  const files: FolderFile[] = []
+): Promise<readonly DirectoryFile[]> {
+  const files: DirectoryFile[] = []
   const root = await realpath(folder)
   await list('', 0, { root, ignored, most, files, visits: new Map() })
   checkInputPath(
@@ -68,7 +68,7 @@ async function list(folder: string, depth: number, listing: Listing): Promise<vo
     } else if (info.isFile()) {
       await access(hostPath, constants.R_OK)
       files.push({ path: checkRelativePath(path), hostPath, size: info.size })
-    } else throw new Error(`${path} is neither a file nor a folder`)
+    } else throw new Error(`${path} is neither a file nor a directory`)
   }
 }
 

@@ -3,7 +3,7 @@ import { access, chmod, constants, lstat, mkdir, readdir, stat } from 'node:fs/p
 import { homedir, tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { cacheFolder, privateFolders } from '../util/paths.ts'
+import { cacheDirectory, privateDirectories } from '../util/paths.ts'
 import { containsPath } from './entries.ts'
 import {
   checkOwner,
@@ -33,7 +33,7 @@ async function restrictToOwner(path: string): Promise<void> {
   const { mode } = await stat(path)
   if ((mode & 0o077) === 0) return
   await chmod(path, 0o700).catch((cause: unknown) => {
-    throw new NightshiftError('NS_E_CONFIG', `the folder ${path} cannot be closed to other users`, {
+    throw new NightshiftError('NS_E_CONFIG', `the directory ${path} cannot be closed to other users`, {
       remedy: 'choose a directory on a file system that supports permissions',
       cause
     })
@@ -58,16 +58,16 @@ export async function checkPersistentProgramPath(program: string): Promise<void>
     // The Nix store is sticky but only group-writable.
     if (!isSharedDirectory(at) || (info.mode & 0o002) === 0 || isTeamPath(at)) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `once ${at} is emptied, any user could make ${program} again`, {
-      remedy: `install it in another folder, or trust all users with ${TEAM_FOLDERS}=${at}`
+      remedy: `install it in another directory, or trust all users with ${TEAM_FOLDERS}=${at}`
     })
   }
 }
 
 /** Finds an entry owned by another user, who could inject settings or read a database through it. */
-async function findForeignEntry(folder: string): Promise<string | undefined> {
-  for (const name of await readdir(folder)) {
-    const uid = (await lstat(join(folder, name)).catch(() => undefined))?.uid ?? 0
-    if (uid !== 0 && uid !== process.getuid?.()) return join(folder, name)
+async function findForeignEntry(dir: string): Promise<string | undefined> {
+  for (const name of await readdir(dir)) {
+    const uid = (await lstat(join(dir, name)).catch(() => undefined))?.uid ?? 0
+    if (uid !== 0 && uid !== process.getuid?.()) return join(dir, name)
   }
   return undefined
 }
@@ -75,14 +75,14 @@ async function findForeignEntry(folder: string): Promise<string | undefined> {
 /** @throws NS_E_CONFIG if the data directory is missing or owned by another user, and as `checkOwner` */
 export async function checkOwnDirectory(path: string): Promise<void> {
   const { uid } = await stat(path).catch((cause: unknown) => {
-    throw new NightshiftError('NS_E_CONFIG', `there is no folder ${path} that you may read`, {
-      remedy: 'name the folder of a node with --data',
+    throw new NightshiftError('NS_E_CONFIG', `there is no directory ${path} that you may read`, {
+      remedy: 'name the directory of a node with --data',
       cause
     })
   })
   if (uid !== (process.getuid?.() ?? uid))
-    throw new NightshiftError('NS_E_CONFIG', `the folder ${path} belongs to another user`, {
-      remedy: 'run the command as that user, choose another folder, or make it yours with "chown"'
+    throw new NightshiftError('NS_E_CONFIG', `the directory ${path} belongs to another user`, {
+      remedy: 'run the command as that user, choose another directory, or make it yours with "chown"'
     })
   checkOwner(path)
 }
@@ -93,12 +93,12 @@ export async function checkOwnDirectory(path: string): Promise<void> {
  * @throws NS_E_PATH_UNSAFE if another user has squatted one, or still could
  */
 export async function claimStateDirectories(): Promise<void> {
-  for (const folder of [...privateFolders(), cacheFolder()]) {
-    checkStatePath(folder)
+  for (const dir of [...privateDirectories(), cacheDirectory()]) {
+    checkStatePath(dir)
     // A command that needs the directory reports why it cannot be created.
-    if (!containsPath(homedir(), resolve(folder)) || isSharedDirectory(tracePath(folder).end))
-      await mkdir(folder, { recursive: true, mode: 0o700 }).catch(() => undefined)
-    await checkStateDirectory(folder)
+    if (!containsPath(homedir(), resolve(dir)) || isSharedDirectory(tracePath(dir).end))
+      await mkdir(dir, { recursive: true, mode: 0o700 }).catch(() => undefined)
+    await checkStateDirectory(dir)
   }
 }
 
@@ -108,7 +108,7 @@ export async function claimStateDirectories(): Promise<void> {
  */
 export async function claimTempDirectory(): Promise<void> {
   if (isSafeTemporaryDirectory(resolve(tmpdir()))) return
-  const own = join(cacheFolder(), 'tmp')
+  const own = join(cacheDirectory(), 'tmp')
   // A command that needs the directory reports why it cannot be created.
   await mkdir(own, { recursive: true, mode: 0o700 }).catch(() => undefined)
   process.env['TMPDIR'] = own

@@ -25,7 +25,7 @@ const MAX_IN_PROCESS_ENTRIES = 512
  * Removes a directory with untrusted contents.
  * @param mayChange false only if nothing can concurrently swap a subdirectory for a symlink
  */
-export async function removeFolder(path: string, { mayChange = false } = {}): Promise<void> {
+export async function removeDirectory(path: string, { mayChange = false } = {}): Promise<void> {
   // Node's `rm` stats all entries at once; 100,000 of them block the event loop for seconds.
   const isGone = await rmdir(path).then(
     () => true,
@@ -39,17 +39,17 @@ export async function removeFolder(path: string, { mayChange = false } = {}): Pr
 /** @returns false, removing nothing, if there are too many entries or a subdirectory could become a symlink */
 async function removeInProcess(root: string, mayChange: boolean): Promise<boolean> {
   const [folders, files]: [string[], string[]] = [[root], []]
-  for (const folder of folders) {
-    for await (const entry of await opendir(folder)) {
+  for (const dir of folders) {
+    for await (const entry of await opendir(dir)) {
       // A name that is not valid UTF-8 cannot be traversed here.
       if (folders.length + files.length > MAX_IN_PROCESS_ENTRIES || entry.name.includes('\uFFFD')) return false
       if (mayChange && entry.isDirectory()) return false
       const kind = entry.isDirectory() ? folders : files
-      kind.push(join(folder, entry.name))
+      kind.push(join(dir, entry.name))
     }
   }
   await Promise.all(files.map(async file => await unlink(file)))
-  for (const folder of folders.reverse()) await rmdir(folder)
+  for (const dir of folders.reverse()) await rmdir(dir)
   return true
 }
 

@@ -127,10 +127,10 @@ export async function moveByHardLink(from: string, to: string): Promise<void> {
 
 /** Fsyncs a directory, making creations and renames in it durable. */
 export async function fsyncDirectory(path: string): Promise<void> {
-  const folder = await open(path, 'r')
+  const dir = await open(path, 'r')
   try {
-    await folder.sync()
+    await dir.sync()
   } finally {
-    await folder.close()
+    await dir.close()
   }
 }

@@ -115,8 +115,8 @@ export function fileListProblem(files: readonly FileRef[], bounds: FileListBound
   const before: string[] = []
   for (const path of [...paths].sort(comparePaths)) {
     while (before.length > 0 && !path.startsWith(before.at(-1) ?? '')) before.pop()
-    const folder = before.find(({ length }) => path[length] === '/')
-    if (folder !== undefined) return `lists ${JSON.stringify(folder)} both as a file and as a directory`
+    const dir = before.find(({ length }) => path[length] === '/')
+    if (dir !== undefined) return `lists ${JSON.stringify(dir)} both as a file and as a directory`
     before.push(path)
   }
   return excessOfDirs(files, bounds.outputFiles)
@@ -129,14 +129,14 @@ export function excessOfPaths(files: readonly FileRef[], maxDirs: number): strin
 
 function excessOfChars(files: readonly FileRef[]): string | undefined {
   const chars = files.reduce((sum, { path }) => sum + path.length, 0)
-  const most = LIMITS.resultPathChars
-  return chars > most ? `has ${chars} characters in its paths, ${most} are allowed` : undefined
+  const max = LIMITS.resultPathChars
+  return chars > max ? `has ${chars} characters in its paths, ${max} are allowed` : undefined
 }
 
 function excessOfDirs(files: readonly FileRef[], maxDirs: number): string | undefined {
   // each directory costs space and time, and a short list can imply millions
-  const folders = countImpliedDirs(files.map(({ path }) => path))
-  return folders > maxDirs ? `has ${folders} directories, ${maxDirs} are allowed` : undefined
+  const dirs = countImpliedDirs(files.map(({ path }) => path))
+  return dirs > maxDirs ? `has ${dirs} directories, ${maxDirs} are allowed` : undefined
 }
 
 /** Number of distinct directories that these paths imply. */

@@ -36,7 +36,7 @@ interface HostContent {
   /** in a Nightshift store: tasks get hard links to it, which changes its permissions */
   readonly isStored?: true
   /** a user-supplied path, which another user could swap for a symlink (TOCTOU) */
-  readonly isNamed?: true
+  readonly isUserPath?: true
 }
 
 /** Content by its SHA-256 in hex. The store verifies it when it is written. */

@@ -41,7 +41,7 @@ interface BlobServerInit {
   /** see `HostRates` */
   readonly local: boolean
   /** whether a peer is allowlisted */
-  readonly isNamed: (peer: string) => boolean
+  readonly isAllowlisted: (peer: string) => boolean
   readonly onFault: (peer: string, fault: PeerFault) => void
   readonly log: Logger
 }
@@ -52,14 +52,14 @@ export class BlobServer {
   readonly #stop = new AbortController()
   readonly #memory = new Limiter(READ_AHEAD_BYTES)
   /** Separate, because peers behind a relay or proxy share an address and new connections inherit its debt. */
-  readonly #rates: { readonly ofNamed: HostRates; readonly ofStrangers: HostRates }
+  readonly #rates: { readonly ofAllowlisted: HostRates; readonly ofUntrusted: HostRates }
   /** Shared by all streams: with a time slice each, one host could block the event loop for almost a second. */
   readonly #timeSlicer = new TimeSlicer()
   readonly #shares = new WeakMap<Connection, Share>()
 
   constructor(init: BlobServerInit) {
     this.#init = init
-    this.#rates = { ofNamed: new HostRates(RATE, init), ofStrangers: new HostRates(RATE, init) }
+    this.#rates = { ofAllowlisted: new HostRates(RATE, init), ofUntrusted: new HostRates(RATE, init) }
   }
 
   async start(): Promise<void> {
@@ -103,8 +103,8 @@ export class BlobServer {
   #shareOf(connection: Connection): Share {
     const known = this.#shares.get(connection)
     if (known !== undefined) return known
-    const isNamed = this.#init.isNamed(connection.remotePeer.toString())
-    const share = this.#rates[isNamed ? 'ofNamed' : 'ofStrangers'].shareAt(connection.remoteAddr)
+    const isAllowlisted = this.#init.isAllowlisted(connection.remotePeer.toString())
+    const share = this.#rates[isAllowlisted ? 'ofAllowlisted' : 'ofUntrusted'].shareAt(connection.remoteAddr)
     this.#shares.set(connection, share)
     if (connection.status === 'open') connection.addEventListener('close', share.end, { once: true })
     else share.end()

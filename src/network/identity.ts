@@ -33,7 +33,7 @@ const CLEARED_ON_START = new Set(['containers', 'host', 'lent', 'uploads'])
 async function checkNew(dataDir: string): Promise<void> {
   const other = (await readdir(dataDir).catch((): string[] => [])).find(name => CLEARED_ON_START.has(name))
   if (other === undefined) return
-  throw new NightshiftError('NS_E_CONFIG', `${dataDir} is no node's folder, and a node would empty ${other} there`, {
+  throw new NightshiftError('NS_E_CONFIG', `${dataDir} is no node's directory, and a node would empty ${other} there`, {
     remedy: 'pass a new or empty directory as --data'
   })
 }

@@ -70,7 +70,7 @@ export interface TransportOptions extends ReachOptions {
   /** whether this node has worked with a peer, so that untrusted peers cannot evict it; default none */
   readonly isKnown?: (peer: string) => boolean
   /** whether a peer is allowlisted, and so always gets a connection slot; default none */
-  readonly isNamed?: (peer: string) => boolean
+  readonly isAllowlisted?: (peer: string) => boolean
   /** whether the traffic quota is exhausted, which limits relaying to allowlisted peers; default never */
   readonly hasNoTrafficLeft?: () => boolean
   /** whether event processing is stalled, as on a full disk; default never */
@@ -91,7 +91,7 @@ export interface TransportOptions extends ReachOptions {
  * is unsafe on a public network
  */
 export async function openTransport(options: TransportOptions): Promise<Transport> {
-  const { log, role, events, isKnown = () => false, isNamed = () => false } = options
+  const { log, role, events, isKnown = () => false, isAllowlisted = () => false } = options
   const clock = options.clock ?? { now: () => Date.now() }
   const random = { fraction: Math.random }
   const local = options.profile === 'local'
@@ -106,8 +106,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   // A relay in a configured address stays connected but is limited as an untrusted peer.
   const transitRelays = new Set(peers.map(relayOf).filter(relay => !peers.some(address => peerOf(address) === relay)))
   const isAllowlistedOrConfigured = (peer: string): boolean =>
-    isNamed(peer) || (dialer.isConfigured(peer) && !transitRelays.has(peer))
-  const bans = new Bans(clock, (peer): boolean => isNamed(peer) || dialer.isConfigured(peer))
+    isAllowlisted(peer) || (dialer.isConfigured(peer) && !transitRelays.has(peer))
+  const bans = new Bans(clock, (peer): boolean => isAllowlisted(peer) || dialer.isConfigured(peer))
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
   for (const address of peers) policy.allow(address)
@@ -121,12 +121,12 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     traffic,
     log,
     policy,
-    isNamed: isAllowlistedOrConfigured,
+    isAllowlisted: isAllowlistedOrConfigured,
     hasConfiguredRoute: (peer): boolean => dialer.hasConfiguredRoute(peer),
     protector,
     dht: options.dht ?? !local,
     serveRelay: options.serveRelay === true,
-    mayRelay: (from, to) => options.hasNoTrafficLeft?.() !== true || isNamed(from) || isNamed(to),
+    mayRelay: (from, to) => options.hasNoTrafficLeft?.() !== true || isAllowlisted(from) || isAllowlisted(to),
     onDiscovered: options.mdns
       ? peer => {
           if (role !== 'worker') return
@@ -144,7 +144,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     dialer.isWanted(peer) || node.services.relays.reservationExpiry(peer) !== undefined
   const slots = new ConnectionSlots({
     node,
-    isNamed,
+    isAllowlisted,
     isKnown,
     isWanted,
     isConfigured: peer => dialer.isConfigured(peer),
@@ -167,7 +167,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       clock,
       // Coordinators mint their own currency, so having paid earns them no higher rate.
       untrustedWeight: peer =>
-        local || isNamed(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_PEER_WEIGHT : 1,
+        local || isAllowlisted(peer) ? 0 : role === 'coordinator' && isKnown(peer) ? KNOWN_PEER_WEIGHT : 1,
       ratesOf: peer => limitsOf(peer).rates,
       decodePermitsOf: peer => limitsOf(peer).turns,
       backlogs: new Backlogs(),
@@ -226,7 +226,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     node,
     log,
     local,
-    isNamed: isAllowlistedOrConfigured,
+    isAllowlisted: isAllowlistedOrConfigured,
     blobs: options.blobs,
     authorize: options.authorize,
     onFault: (peer, fault) => control.punish(peer, fault)
@@ -234,10 +234,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const client = new BlobClient(node)
   const seenAt = trackObservedIps(node)
   const forwarding = options.upnp === true ? new PortForwarding({ own: node.services.own, log }) : undefined
-  const stopUnread = local ? undefined : boundUnread({ node, isNamed: isAllowlistedOrConfigured, log })
+  const stopUnread = local ? undefined : boundUnread({ node, isAllowlisted: isAllowlistedOrConfigured, log })
   const acceptsUntrusted = role === 'coordinator' && !local && protector === undefined
   const direct = acceptsUntrusted
-    ? requireDirectConnections({ node, policy, isNamed: isAllowlistedOrConfigured, log })
+    ? requireDirectConnections({ node, policy, isAllowlisted: isAllowlistedOrConfigured, log })
     : undefined
 
   const close = async (): Promise<void> => {

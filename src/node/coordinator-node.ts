@@ -42,7 +42,7 @@ import { openService, openServiceParts, type Service } from '../server/service/s
 import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
-import { lentFolder } from '../util/paths.ts'
+import { lentDirectory } from '../util/paths.ts'
 import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
 import {
@@ -224,7 +224,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       'borrowed content',
       await BorrowedContent.open(stored, {
         store,
-        dir: lentFolder(dataDir),
+        dir: lentDirectory(dataDir),
         onLost: (sha256, error) => {
           for (const id of jobsWithInput(state, sha256))
             post({ kind: 'step-failed', jobId: id, error: errorView(error) })
@@ -262,7 +262,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
         role: 'coordinator',
         hello: () => ({ version: 1, role: 'coordinator', agent: `nightshift/${VERSION}` }),
         blobs,
-        isNamed: peer => isOwnOrAllowlisted(state, peer),
+        isAllowlisted: peer => isOwnOrAllowlisted(state, peer),
         isKnown: peer =>
           isOwnOrAllowlisted(state, peer) ||
           (state.workers.get(peer)?.inFlight.size ?? 0) > 0 ||
@@ -294,7 +294,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       needed: () => imagesInUse(state),
       now: systemClock.now,
       log: message => log.info({}, message),
-      allowsInner: options.allowInnerSources === true
+      allowsPrivate: options.allowInnerSources === true
     })
     const credentials = new ImageCredentials(join(dataDir, 'image-credentials.json'))
     const changes = new JobListeners()

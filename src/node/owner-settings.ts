@@ -1,6 +1,6 @@
 import type { OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from './owner-watch.ts'
-import { dataFolder } from '../util/paths.ts'
+import { dataDirectory } from '../util/paths.ts'
 
 /** Selects a settings file: `config`, or else the one in the data directory. */
 interface SettingsLocation {
@@ -9,7 +9,7 @@ interface SettingsLocation {
 }
 
 export function settingsFile({ data, config }: SettingsLocation): string {
-  return ownerFile(data ?? dataFolder('worker'), { file: config })
+  return ownerFile(data ?? dataDirectory('worker'), { file: config })
 }
 
 /** Applies `change` to the owner's settings file and returns the resulting rules. */

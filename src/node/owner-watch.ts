@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { untrustedDirs } from '../runtime/containers/directories.ts'
 import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
-import { CpuLoad, folderSize } from '../runtime/hardware/usage.ts'
+import { CpuLoad, dirSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import type { Logger } from '../util/logger.ts'
@@ -226,7 +226,7 @@ export class OwnerWatch {
     const { dataDir } = this.#watched
     this.#freeBytes = free
     this.#scanStartPoll = pollCount
-    this.#scanning = folderSize(dataDir, [...untrustedDirs(dataDir), commandScratch(dataDir)], this.#stop.signal)
+    this.#scanning = dirSize(dataDir, [...untrustedDirs(dataDir), commandScratch(dataDir)], this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }

@@ -232,7 +232,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         hello: () => ({ version: 1, role: 'worker', agent: `nightshift/${VERSION}` }),
         blobs,
         commands,
-        isNamed: peer => state.config.own?.has(peer) === true,
+        isAllowlisted: peer => state.config.own?.has(peer) === true,
         isKnown: peer => !isNew(state, peer),
         isHeldUp: (): boolean => loop.isHeldUp,
         hasNoTrafficLeft: () => hasNoTrafficLeft(state),

@@ -3,7 +3,7 @@ import { errorMessage } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
-import { cacheFolder } from '../util/paths.ts'
+import { cacheDirectory } from '../util/paths.ts'
 import { createHostExecutor, type HostExecutorOptions } from './host/host-executor.ts'
 import { LazyExecutor } from './lazy-executor.ts'
 import { pyodideVersion } from './python/memory-snapshot.ts'
@@ -36,7 +36,7 @@ interface PlatformSupport {
 /** Built-in platforms. To add one, create a subdirectory and an entry here. */
 const PLATFORMS: Readonly<Record<EmbeddedPlatform, PlatformSupport>> = {
   'python-wasm': {
-    open: options => createPythonWasmExecutor({ cacheDir: cacheFolder(), ...options }),
+    open: options => createPythonWasmExecutor({ cacheDir: cacheDirectory(), ...options }),
     version: () => `pyodide-${pyodideVersion()} ${nodeVersion()}`,
     isLazy: true
   },

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { comparePaths, pathProblem } from '../model/paths.ts'
 import type { Limits, TaskIo } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
-import { removeFolder } from '../fs/remove-tree.ts'
+import { removeDirectory } from '../fs/remove-tree.ts'
 import {
   type Failure,
   outputBytesFailure,
@@ -80,7 +80,7 @@ export class ResultAreas {
   async release({ path }: ResultArea): Promise<void> {
     this.#usedBytes.delete(path)
     // a container that its engine considers dead may still run, and the node cannot always kill it
-    await removeFolder(path, { mayChange: true })
+    await removeDirectory(path, { mayChange: true })
   }
 }
 

@@ -8,7 +8,7 @@ import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../fs/disk-reserve.ts'
-import { removeFolder } from '../fs/remove-tree.ts'
+import { removeDirectory } from '../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
 import { APP_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
@@ -47,7 +47,7 @@ export async function createTaskDirs(
   signal: AbortSignal
 ): Promise<TaskDirs> {
   const dir = join(inputs, randomUUID())
-  const undo: (() => Promise<void>)[] = [async () => await removeFolder(dir)]
+  const undo: (() => Promise<void>)[] = [async () => await removeDirectory(dir)]
   const remove = async (): Promise<void> => {
     const results = await Promise.allSettled(undo.splice(0).map(async step => await step()))
     for (const result of results) if (result.status === 'rejected') throw result.reason
@@ -61,8 +61,8 @@ export async function createTaskDirs(
     await makeTraversableDir(dir)
     const options = { share: copies !== true, signal }
     await placeFiles(join(dir, 'input'), task.input.files, options)
-    const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
-    for (const { name, files } of extraFolders) await placeFiles(join(dir, name), files, options)
+    const { inputDir, outputDir, extraDirs, env } = taskLayout(task)
+    for (const { name, files } of extraDirs) await placeFiles(join(dir, name), files, options)
     const cache = await task.userCache?.acquire()
     if (cache !== undefined) undo.push(cache.release)
     const detach = await task.attach?.({
@@ -78,7 +78,7 @@ export async function createTaskDirs(
         { host: join(dir, 'input'), target: inputDir, writable: false },
         { host: area.path, target: outputDir, writable: true },
         ...(cache === undefined ? [] : [{ host: cachePath(cache.path), target: USER_CACHE_DIR, writable: true }]),
-        ...extraFolders.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
+        ...extraDirs.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
       ],
       env: { USER_CACHE_DIR, SHARED_CACHE_DIR, ...env },
       remove: detach === undefined ? remove : async () => await detach().finally(remove)
@@ -111,12 +111,9 @@ async function placeFiles(
   options: { share: boolean; signal?: AbortSignal }
 ): Promise<number> {
   // too many directories would cost memory, and hours outside the task's time limit to create and remove
-  const folders = countImpliedDirs(files.map(({ path }) => path))
-  if (folders > LIMITS.folders)
-    throw new NightshiftError(
-      'NS_E_TOO_LARGE',
-      `its files are in ${folders} directories, ${LIMITS.folders} are allowed`
-    )
+  const dirs = countImpliedDirs(files.map(({ path }) => path))
+  if (dirs > LIMITS.folders)
+    throw new NightshiftError('NS_E_TOO_LARGE', `its files are in ${dirs} directories, ${LIMITS.folders} are allowed`)
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])
@@ -148,7 +145,7 @@ async function makeReadable(folder: string, made: Set<string>): Promise<void> {
 
 async function placeFile(path: string, file: InputFile, share: boolean): Promise<void> {
   const content = await readContent(file)
-  if (content instanceof Uint8Array || content.isNamed === true) {
+  if (content instanceof Uint8Array || content.isUserPath === true) {
     const data = content instanceof Uint8Array ? content : fileBytes(content.hostPath, { highWaterMark: 1024 ** 2 })
     await withinDisk(path, file.size, async () => await writeFile(path, data, { flag: 'wx' }))
     await chmod(path, 0o555)
@@ -236,7 +233,7 @@ export class AppDirCache {
       if (this.#refCounts.has(oldest)) continue
       this.#ready.delete(oldest)
       total -= bytes
-      await removeFolder(await path)
+      await removeDirectory(await path)
     }
   }
 
@@ -248,7 +245,7 @@ export class AppDirCache {
       onPlaced(await placeFiles(building, bundle, { share: false }))
       await rename(building, path)
     } catch (error) {
-      await removeFolder(building)
+      await removeDirectory(building)
       throw error
     }
     return path

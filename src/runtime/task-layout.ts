@@ -20,7 +20,7 @@ const SANDBOX_DIRS = {
 interface TaskLayout {
   readonly inputDir: string
   readonly outputDir: string
-  readonly extraFolders: readonly ExtraDir[]
+  readonly extraDirs: readonly ExtraDir[]
   readonly env: Readonly<Record<string, string>>
 }
 
@@ -38,7 +38,7 @@ interface ExtraDir {
 export function taskLayout(task: Task): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
-  const extraFolders = extraDirsOf(task)
+  const extraDirs = extraDirsOf(task)
   const env: Record<string, string> = {
     ...REPRODUCIBLE_ENV,
     ...(task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)),
@@ -46,8 +46,8 @@ export function taskLayout(task: Task): TaskLayout {
     [task.input.directory]: inputDir,
     [task.output]: outputDir
   }
-  for (const { name, value } of extraFolders) env[name] = value
-  return { inputDir, outputDir, extraFolders, env }
+  for (const { name, value } of extraDirs) env[name] = value
+  return { inputDir, outputDir, extraDirs, env }
 }
 
 /** Bytes of all files that a task is given. */

@@ -4,7 +4,7 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { findCoordinator, connectWorker } from './client/connect.ts'
-import { cacheFolder } from '../util/paths.ts'
+import { cacheDirectory } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
 /** Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. */
@@ -30,9 +30,9 @@ const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {
 
 /** Passes the URL through a private file, because other users can read process arguments. */
 export async function openInBrowser(url: string): Promise<boolean> {
-  const folder = cacheFolder()
-  await mkdir(folder, { recursive: true, mode: 0o700 })
-  const file = join(folder, 'open.html')
+  const dir = cacheDirectory()
+  await mkdir(dir, { recursive: true, mode: 0o700 })
+  const file = join(dir, 'open.html')
   await replaceFile(
     file,
     `<!doctype html><title>Nightshift</title><script>location.replace(${JSON.stringify(url)})</script>`

@@ -6,7 +6,7 @@ import { type BuiltImage, ImageBuilder } from '../runtime/images/recipes/image-b
 import { LOCAL_IMAGE_PREFIX, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { formatReference, parseReference } from '../runtime/images/references.ts'
 import { type ErrorCode, NightshiftError } from '../model/errors.ts'
-import { cacheFolder } from '../util/paths.ts'
+import { cacheDirectory } from '../util/paths.ts'
 import type { Frontend } from './frontend.ts'
 import { approveBuild } from './approval/approve.ts'
 
@@ -49,7 +49,7 @@ export function imageTools(frontend: Frontend) {
     // Even the cache lookup walks a model directory, and an untrusted one may be unbounded.
     if (recipe.models.some(({ folder }) => folder !== undefined)) await approveBuild(frontend, recipe.dir, 'image')
     const steps = frontend.steps()
-    const builder = new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell })
+    const builder = new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: steps.tell })
     try {
       return await builder.build(recipe, async () => {
         await approveBuild(frontend, recipe.dir, 'image')

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import type { Nightshift } from './client/nightshift.ts'
-import { type BlockFolder, readBlock } from '../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../data/blocks/block-directory.ts'
 import { blockToSend } from './approval/sharing.ts'
 import { pushBlock } from './client/uploads.ts'
 import { requireApproval } from './approval/approve.ts'
@@ -23,52 +23,47 @@ export interface PushOptions {
 export async function pushBlockDir(
   frontend: Frontend,
   client: Nightshift,
-  read: BlockFolder,
+  read: BlockDirectory,
   typedPath: string,
   options: PushOptions
 ) {
   const isApp = read.block.manifest.type === 'app'
   await approveForCluster(frontend, [read], client)
-  const folder = await blockToSend(frontend, client, read, options)
+  const dir = await blockToSend(frontend, client, read, options)
   if (isApp && options.selfTest !== false)
-    await (await import('./local/self-test.ts')).testExample(frontend, folder, client)
+    await (await import('./local/self-test.ts')).testExample(frontend, dir, client)
   else if (isApp)
     frontend.say('pushed without a test: jobs will show whether its results are as deterministic as it says')
   const mode = options.force === true ? 'replace' : true
-  const pushed = await withPushedEngines(frontend, client, folder, mode, options)
+  const pushed = await withPushedEngines(frontend, client, dir, mode, options)
   // The user has seen the directory name, but perhaps not the name in the manifest.
-  if (!hasVisibleBasename(typedPath, folder.block.manifest.name))
+  if (!hasVisibleBasename(typedPath, dir.block.manifest.name))
     await requireApproval(frontend, pushed.dir, async () => await blockReplacement(client, pushed))
-  return { ...(await pushBlock(client, pushed, mode)), templateId: folder.template?.id }
+  return { ...(await pushBlock(client, pushed, mode)), templateId: dir.template?.id }
 }
 
 /** Pushes the engine directories that the template refers to, and replaces those references with tags. */
 async function withPushedEngines(
   frontend: Frontend,
   client: Nightshift,
-  folder: BlockFolder,
+  dir: BlockDirectory,
   mode: true | 'replace',
   options: PushOptions
-): Promise<BlockFolder> {
-  if (folder.template === undefined) return folder
-  const template = { ...folder.template }
+): Promise<BlockDirectory> {
+  if (dir.template === undefined) return dir
+  const template = { ...dir.template }
   await requireApproval(
     frontend,
-    join(folder.dir, 'template.json'),
-    templateCapabilities(join(folder.dir, 'template.json'), { ...template, app: undefined })
+    join(dir.dir, 'template.json'),
+    templateCapabilities(join(dir.dir, 'template.json'), { ...template, app: undefined })
   )
   for (const kind of ['partitioner', 'assembler'] as const)
     if (template[kind].startsWith('./')) {
-      const engine = await blockToSend(
-        frontend,
-        client,
-        await readBlock(join(folder.dir, template[kind]), kind),
-        options
-      )
+      const engine = await blockToSend(frontend, client, await readBlock(join(dir.dir, template[kind]), kind), options)
       await requireApproval(frontend, engine.dir, blockCapabilities(engine.block))
       await approveForCluster(frontend, [engine], client)
       await requireApproval(frontend, engine.dir, async () => await blockReplacement(client, engine))
       template[kind] = (await pushBlock(client, engine, mode)).tag
     }
-  return { ...folder, template }
+  return { ...dir, template }
 }

@@ -1,7 +1,7 @@
 import { dirname } from 'node:path'
 import type { Write } from '../model/services.ts'
 import { requireDatabaseSpace } from '../fs/disk-reserve.ts'
-import { removeFolder } from '../fs/remove-tree.ts'
+import { removeDirectory } from '../fs/remove-tree.ts'
 import { moveFile } from '../fs/replace-file.ts'
 import { openLevel, syncError } from './leveldb.ts'
 import { CHAIN_START } from './mirror-files.ts'
@@ -17,14 +17,14 @@ const POSITION = { n: 1, hash: CHAIN_START }
  */
 export async function writeBackup(dir: string, entries: AsyncIterable<readonly [string, string]>): Promise<void> {
   const partial = `${dir}.part`
-  await removeFolder(partial)
+  await removeDirectory(partial)
   await requireDatabaseSpace(dirname(dir))
   try {
     await fill(partial, entries)
-    await removeFolder(dir)
+    await removeDirectory(dir)
     await moveFile(partial, dir)
   } catch (error) {
-    await removeFolder(partial)
+    await removeDirectory(partial)
     throw syncError(error, dir)
   }
 }

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Write } from '../model/services.ts'
-import { removeFolder } from '../fs/remove-tree.ts'
+import { removeDirectory } from '../fs/remove-tree.ts'
 import { moveFile } from '../fs/replace-file.ts'
 import { openError, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position, type Snapshot, intactSnapshots } from './mirror-files.ts'
@@ -65,7 +65,7 @@ async function build(
   mirrorDir: string,
   log: (message: string) => void
 ): Promise<Pick<RepairResult, 'position' | 'batches'> | undefined> {
-  await removeFolder(dir)
+  await removeDirectory(dir)
   const level = await openLevel(dir)
   try {
     let pending: Write[] = []
@@ -130,7 +130,7 @@ export async function finishRepair(dir: string, log: (message: string) => void):
 /** Removes the temporary directories of an interrupted repair. */
 export async function removeUnfinished(dir: string): Promise<void> {
   // in an archive unpacked by root, subdirectories may belong to another user
-  for (const left of [buildingAt(dir), repairedAt(dir)]) await removeFolder(left, { mayChange: true })
+  for (const left of [buildingAt(dir), repairedAt(dir)]) await removeDirectory(left, { mayChange: true })
 }
 
 type DatabaseCheck =

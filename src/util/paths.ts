@@ -30,12 +30,12 @@ export function homeSharing(): 'none' | 'first' | 'later' {
 }
 
 /** Default directory for a node's durable data. */
-export function dataFolder(role: 'coordinator' | 'worker'): string {
+export function dataDirectory(role: 'coordinator' | 'worker'): string {
   return join(machineRoot(), role)
 }
 
 /** Where the same user's commands place files for a coordinator to read instead of uploading them. */
-export function lentFolder(dataDir: string): string {
+export function lentDirectory(dataDir: string): string {
   return join(dataDir, 'lent')
 }
 
@@ -45,7 +45,7 @@ export function commandScratch(dataDir: string): string {
 }
 
 /** Default directory of `nightshift cluster up`. */
-export function clusterFolder(): string {
+export function clusterDirectory(): string {
   return envOverride('NIGHTSHIFT_CLUSTER') ?? join(machineRootIn(paths.data), 'cluster')
 }
 
@@ -70,7 +70,7 @@ export function temporaryClustersDir(): string {
 }
 
 /** Optional dependencies of built-in engines, shared by this user's nodes. */
-export function enginePartsFolder(): string {
+export function enginePartsDirectory(): string {
   return join(dataRoot(), 'engine-parts')
 }
 
@@ -80,22 +80,22 @@ export function mapRecords(): string {
 }
 
 /** User configuration, such as logins. */
-export function configFolder(): string {
+export function configDirectory(): string {
   return envOverride('NIGHTSHIFT_CONFIG') ?? paths.config
 }
 
 /** Default directories for this user's keys and data. */
-export function privateFolders(): readonly string[] {
-  return [dataRoot(), configFolder()]
+export function privateDirectories(): readonly string[] {
+  return [dataRoot(), configDirectory()]
 }
 
 /** Environment variables that give a child process the same directories. */
 export function directoryEnv(): Readonly<Record<string, string>> {
   return {
     NIGHTSHIFT_DATA: resolve(dataRoot()),
-    NIGHTSHIFT_CONFIG: resolve(configFolder()),
-    NIGHTSHIFT_CLUSTER: resolve(clusterFolder()),
-    NIGHTSHIFT_CACHE: cacheFolder()
+    NIGHTSHIFT_CONFIG: resolve(configDirectory()),
+    NIGHTSHIFT_CLUSTER: resolve(clusterDirectory()),
+    NIGHTSHIFT_CACHE: cacheDirectory()
   }
 }
 
@@ -103,6 +103,6 @@ export function directoryEnv(): Readonly<Record<string, string>> {
  * The cache shared by this user's nodes. Absolute, because children start in "/", where a relative "tmp/cache" could
  * be squatted.
  */
-export function cacheFolder(): string {
+export function cacheDirectory(): string {
   return resolve(envOverride('NIGHTSHIFT_CACHE') ?? paths.cache)
 }

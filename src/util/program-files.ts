@@ -46,7 +46,7 @@ export function spawnCachedProgram(
 }
 
 function findPackageRoot(file: string): string {
-  let folder = dirname(realpathSync(file))
-  while (!existsSync(join(folder, 'package.json')) && folder !== dirname(folder)) folder = dirname(folder)
-  return folder
+  let dir = dirname(realpathSync(file))
+  while (!existsSync(join(dir, 'package.json')) && dir !== dirname(dir)) dir = dirname(dir)
+  return dir
 }

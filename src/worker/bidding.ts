@@ -74,11 +74,11 @@ function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, 
   const { state } = turn
   if (answer.kind === 'failed') {
     const { own, told: publicReason } = priceScriptFailure(answer.why)
-    state.priceTrouble = { at: turn.now, reason: own }
+    state.priceError = { at: turn.now, reason: own }
     turn.warn(own.text, { job: announce.jobId, code: own.code })
     return declineToBid(turn, coordinator, announce, own, publicReason)
   }
-  delete state.priceTrouble
+  delete state.priceError
   if (answer.kind === 'no')
     return declineToBid(turn, coordinator, announce, reason('PRICE_REFUSED', `its owner says no: ${answer.why}`))
   // recheck: conditions may have changed while the script ran

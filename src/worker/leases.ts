@@ -192,8 +192,8 @@ export function fileListFits(turn: WorkerTurn, tenant: Tenant, bytes: number, ca
 /** Whether a coordinator's unsettled results are nearing a quota at which its leases are declined. */
 export function isNearResultQuota({ state, tally }: WorkerTurn, coordinator: string): boolean {
   const parts = tally.parts.filter(part => part.coordinator === coordinator)
-  const share = (most: number, of: (part: (typeof parts)[number]) => number): number =>
-    parts.reduce((sum, part) => sum + of(part), 0) / most
+  const share = (max: number, of: (part: (typeof parts)[number]) => number): number =>
+    parts.reduce((sum, part) => sum + of(part), 0) / max
   return (
     (coordinatorPolicy(state, coordinator).enforcesQuotas &&
       share(MAX_USERS, part => Number(part.results > 0)) > 1 / 2) ||
@@ -331,15 +331,15 @@ export function announcementViolation(spec: TaskSpec, announced: AnnouncedRequir
   if (network !== 'none' && network !== announced.network)
     return `the job was announced with the network ${announced.network}, and its task asks for ${network}`
   const gpus = container?.gpus ?? []
-  const isNamed = typeof gpus !== 'number'
-  if (isNamed && gpus.length > 0 && [...gpus].sort().join() !== [...announced.gpus].sort().join())
+  const isAllowlisted = typeof gpus !== 'number'
+  if (isAllowlisted && gpus.length > 0 && [...gpus].sort().join() !== [...announced.gpus].sort().join())
     return `the job was announced with other GPUs than ${gpus.join(', ')}`
-  const most: readonly (readonly [what: string, asked: number, most: number])[] = [
-    ['GPUs', isNamed ? 0 : gpus, announced.gpuCount],
+  const max: readonly (readonly [what: string, asked: number, most: number])[] = [
+    ['GPUs', isAllowlisted ? 0 : gpus, announced.gpuCount],
     ['cores', (container ?? host)?.cores ?? 0, announced.minCores],
     ['MiB of memory', limits.memoryMiB, announced.minMemoryMiB]
   ]
-  const [what, asked, allowed] = most.find(([, asked, allowed]) => asked > allowed) ?? []
+  const [what, asked, allowed] = max.find(([, asked, allowed]) => asked > allowed) ?? []
   return what === undefined
     ? undefined
     : `the job was announced with ${allowed} ${what}, and its task asks for ${asked}`
@@ -372,8 +372,8 @@ export function specExcess({ limits, files }: TaskSpec, bounds: TaskBounds): str
     ['bytes of results', limits.outputBytes, LIMITS.resultBytes],
     ['bytes of logs', limits.logBytes, LIMITS.attemptLogBytes]
   ]
-  for (const [what, wanted, most] of asked)
-    if (wanted > most) return `it asks for ${wanted} ${what}, this worker lends ${most}`
+  for (const [what, wanted, max] of asked)
+    if (wanted > max) return `it asks for ${wanted} ${what}, this worker lends ${max}`
   const problem = fileListProblem(files, {
     outputFiles: BUNDLE_LIMITS.files,
     outputBytes: Math.min(BUNDLE_LIMITS.bytes, bounds.diskMiB * MIB)

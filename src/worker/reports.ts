@@ -116,7 +116,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     today: { earned: formatByc(day.amount), accepted: day.accepted, rejected: day.rejected },
     price: {
       strategy: priceRules(state).strategy,
-      ...(state.priceTrouble === undefined ? {} : { trouble: state.priceTrouble })
+      ...(state.priceError === undefined ? {} : { trouble: state.priceError })
     },
     pending: formatByc(pending)
   }

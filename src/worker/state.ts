@@ -95,7 +95,7 @@ export interface WorkerState {
   /** announcements that wait for the owner's price script */
   readonly priceQueue: PriceQueue
   /** the price script's latest failure */
-  priceTrouble?: { readonly at: number; readonly reason: Reason }
+  priceError?: { readonly at: number; readonly reason: Reason }
   offered: Offered
   machine: Machine
   /** failed images by coordinator, and when bidding on them resumes */

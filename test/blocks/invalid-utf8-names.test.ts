@@ -2,7 +2,7 @@ import { mkdir, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-directory.ts'
-import { folderSize } from '../../src/runtime/hardware/usage.ts'
+import { dirSize } from '../../src/runtime/hardware/usage.ts'
 import { readRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { openSource } from '../../src/data/sources/input-files.ts'
 import { folder } from '../support/folder.ts'
@@ -38,7 +38,7 @@ describe.runIf(process.platform === 'linux')('invalid UTF-8 names in an untruste
 
   it('cannot add outside files to the disk usage of a worker', async () => {
     const dir = await dirRedirectingTo(await folder({ large: 'x'.repeat(10_000) }))
-    expect(await folderSize(dir, [], new AbortController().signal)).toBeLessThan(10_000)
+    expect(await dirSize(dir, [], new AbortController().signal)).toBeLessThan(10_000)
   })
 
   it('are not confused with names containing a literal U+FFFD', async () => {

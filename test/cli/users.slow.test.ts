@@ -219,6 +219,9 @@ open(os.path.join(os.environ['TASK_RESULTS_DIR'], 'upper.txt'), 'w').write(text.
     const refused = await command(...job)
     expect(refused).toMatchObject({ exitCode: 1, out: { error: { code: 'NS_E_FUNDS' } } })
     expect(refused.out.error.message).toMatch(/ana may cost 0\.000000001 BYC a month, and have taken 0\.\d+ BYC in 20/)
+    expect(await runOnCoordinator('user', 'change', 'ana', '--monthly-limit', 'none')).toMatchObject({
+      monthlyLimit: null
+    })
 
     await runOnCoordinator('user', 'add', 'ben')
     await login(String((await runOnCoordinator('key', 'create', 'laptop', '--user', 'ben')).key))

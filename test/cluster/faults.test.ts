@@ -48,8 +48,8 @@ describe('a faulty worker of a test cluster', () => {
   })
 
   it('returns wrong results always, or alternately after an honest period', async () => {
-    const liar = await results({ lie: true }, 2)
-    for (const value of values(liar.results)) expect(value).not.toBe(liar.honest)
+    const attacker = await results({ lie: true }, 2)
+    for (const value of values(attacker.results)) expect(value).not.toBe(attacker.honest)
     const onOff = await results({ onOff: 3 }, 8)
     expect(values(onOff.results).map(value => value === onOff.honest)).toEqual([
       true,

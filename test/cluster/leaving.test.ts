@@ -6,7 +6,7 @@ import type { OwnerSettings } from '../../src/model/owner-rules.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../../src/node/owner-watch.ts'
 import { JoinCodes } from '../../src/server/service/join-codes.ts'
 import { ServiceKey } from '../../src/server/service/service-key.ts'
-import { dataFolder } from '../../src/util/paths.ts'
+import { dataDirectory } from '../../src/util/paths.ts'
 import { startNode, tempDir } from '../network/support/nodes.ts'
 
 it.each<[string, OwnerSettings]>([
@@ -15,8 +15,8 @@ it.each<[string, OwnerSettings]>([
 ])('a machine that leaves has %s, as before it joined', async (_, settings) => {
   vi.stubEnv('NIGHTSHIFT_DATA', await tempDir())
   onTestFinished(() => void vi.unstubAllEnvs())
-  await mkdir(dataFolder('worker'), { mode: 0o700 })
-  const file = ownerFile(dataFolder('worker'))
+  await mkdir(dataDirectory('worker'), { mode: 0o700 })
+  const file = ownerFile(dataDirectory('worker'))
   await writeOwnerSettings(file, settings)
   const codes: JoinCodes = new JoinCodes({
     key: new ServiceKey(randomBytes(32)),

@@ -8,8 +8,8 @@ import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promi
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { clusterUp, readCluster } from '../../src/cluster/cluster.ts'
 import { nodeIsRunning } from '../../src/cluster/node-process.ts'
-import { removeClusterFolder } from '../../src/cluster/cleanup.ts'
-import { throwAwayFolder } from '../../src/cluster/throw-away.ts'
+import { removeClusterDirectory } from '../../src/cluster/cleanup.ts'
+import { throwAwayDirectory } from '../../src/cluster/throw-away.ts'
 import { folder } from '../support/folder.ts'
 
 describe('a cluster whose coordinator was killed', () => {
@@ -76,13 +76,13 @@ it.runIf(process.getuid?.() === 0)('rejects a cluster.json owned by another user
   await expect(readCluster(dir)).rejects.toMatchObject({ code: 'NS_E_CONFIG' })
 })
 
-describe('removeClusterFolder', () => {
+describe('removeClusterDirectory', () => {
   it.runIf(process.platform === 'linux')('kills leftover nodes and removes the directory', async () => {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     const left = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)', '--', '--data', join(dir, 'worker-1')])
     const ended = once(left, 'exit')
     await once(left, 'spawn')
-    await removeClusterFolder(dir)
+    await removeClusterDirectory(dir)
     await ended
     expect(existsSync(dir)).toBe(false)
   })
@@ -93,7 +93,7 @@ describe('removeClusterFolder', () => {
     try {
       await once(other, 'spawn')
       await delay(100)
-      await removeClusterFolder(dir)
+      await removeClusterDirectory(dir)
       expect(other.signalCode).toBeNull()
     } finally {
       other.kill()
@@ -117,7 +117,7 @@ describe('removeClusterFolder', () => {
       const other = spawn('setpriv', ['--ruid', '65534', ...words])
       try {
         await once(other.stdout, 'data')
-        await removeClusterFolder(dir)
+        await removeClusterDirectory(dir)
         expect(await nodeIsRunning({ pid: other.pid ?? 0, dataDir: join(dir, 'w') })).toBe(true)
       } finally {
         other.kill()
@@ -143,7 +143,7 @@ describe('a temporary cluster directory', () => {
     const trap = join(dir, 'tmp', 'nightshift-local-trap')
     await mkdir(trap, { recursive: true })
     await writeFile(join(trap, 'owner'), String(DEAD))
-    const own = await throwAwayFolder()
+    const own = await throwAwayDirectory()
     expect(await readFile(join(trap, 'owner'), 'utf8')).toBe(String(DEAD))
     const parent = dirname(own)
     expect(parent.startsWith(join(dir, 'data'))).toBe(true)
@@ -156,7 +156,7 @@ describe('a temporary cluster directory', () => {
       const pipe = join(dir, 'tmp', 'nightshift-local-trap', 'owner')
       await mkdir(dirname(pipe), { recursive: true })
       execFileSync('mkfifo', [pipe])
-      const made = await Promise.race([throwAwayFolder(), delay(10_000, 'it hangs', { ref: false })])
+      const made = await Promise.race([throwAwayDirectory(), delay(10_000, 'it hangs', { ref: false })])
       // Unblock any reader, which would keep the test process alive.
       closeSync(openSync(pipe, 'r+'))
       expect(made).toContain(join(dir, 'data'))
@@ -165,7 +165,7 @@ describe('a temporary cluster directory', () => {
 
   it.skipIf(process.platform === 'win32').each([
     ['where others can write', async () => join(dir, 'tmp', 'nightshift-local-trap')],
-    ['in what a killed command left', async () => (await throwAwayFolder()).replace(`/${process.pid}-`, `/${DEAD}-`)]
+    ['in what a killed command left', async () => (await throwAwayDirectory()).replace(`/${process.pid}-`, `/${DEAD}-`)]
   ])('is cleaned up safely during a symlink race %s', async (_, trapFolder) => {
     const trap = await trapFolder()
     const [bait, victim] = [join(trap, 'bait'), join(dir, 'victim')]
@@ -184,20 +184,20 @@ describe('a temporary cluster directory', () => {
       renameSync(bait, join(dir, 'moved'))
       symlinkSync(victim, bait)
     })().catch(() => undefined) // the folder may be gone by then
-    await throwAwayFolder().finally(() => (isOver = true))
+    await throwAwayDirectory().finally(() => (isOver = true))
     await swapping
     expect(existsSync(join(victim, deep))).toBe(true)
   })
 
   it('is removed by the next command if its owner was killed', async () => {
-    const own = await throwAwayFolder()
+    const own = await throwAwayDirectory()
     const parent = dirname(own)
     const left = own.replace(`${process.pid}-`, `${DEAD}-`)
     // A home directory may be shared between machines.
     const elsewhere = join(parent, `${DEAD}-another-abcdef`)
     for (const folder of [left, elsewhere]) await mkdir(folder)
-    const running = await throwAwayFolder()
-    await throwAwayFolder()
+    const running = await throwAwayDirectory()
+    await throwAwayDirectory()
     await expect(access(left)).rejects.toThrow()
     for (const folder of [running, elsewhere]) await access(folder)
   })

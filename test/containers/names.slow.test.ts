@@ -37,8 +37,8 @@ it.skipIf(CONTAINER_SKIP_REASON !== undefined || spawnSync('python3', ['-V']).st
       (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
     await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
     // Query the container ID, as the engine forwards queries for generated names to the host's DNS servers.
-    const answers = async (together: number, most: number): Promise<number> =>
-      Number(await inside('python3', '-c', DNS_FLOOD_SOURCE, Id.slice(0, 12), String(together), String(most)))
+    const answers = async (together: number, max: number): Promise<number> =>
+      Number(await inside('python3', '-c', DNS_FLOOD_SOURCE, Id.slice(0, 12), String(together), String(max)))
     expect(await answers(1, 500)).toBe(500)
     expect(await answers(64, 20_000)).toBeLessThan(20_000)
   }

@@ -6,7 +6,7 @@ import { Bench } from './support.ts'
 it.each([
   [50_000, 1],
   [1, 4]
-])('limits per-user concurrency for receipts with %i output files', async (outputs, most) => {
+])('limits per-user concurrency for receipts with %i output files', async (outputs, max) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const ids = ['j-a', 'j-b', 'j-c', 'j-d', 'j-e', 'j-removed', 'j-other']
@@ -25,6 +25,6 @@ it.each([
   bench.io.state.jobs.delete('j-removed')
   await vi.waitUntil(() => bench.posted.length >= 6)
   await runner.close()
-  expect(atOnce).toBe(most + 1)
+  expect(atOnce).toBe(max + 1)
   expect(bench.posted).toHaveLength(6)
 })

@@ -45,7 +45,7 @@ it('holds one long output list per user in memory while the destination is slow'
 it.each([
   [8 * 1024 ** 2, 16],
   [64 * 1024 ** 2, 4]
-])('limits concurrent uploads of %i bytes per user without blocking small ones', async (size, most) => {
+])('limits concurrent uploads of %i bytes per user without blocking small ones', async (size, max) => {
   const bench = await Bench.open()
   onTestFinished(async () => await bench.close())
   const file = await bench.put('')
@@ -64,11 +64,11 @@ it.each([
     await bench.io.store.batch([OUTPUTS.put(`j-${i}`, files)])
     steps.push(deliverOutputs({ ...bench.io, openPlace }, job, stop.signal).catch(() => undefined))
   }
-  await vi.waitUntil(() => begun.includes(1) && begun.length >= most + 4)
+  await vi.waitUntil(() => begun.includes(1) && begun.length >= max + 4)
   const count = begun.filter(bytes => bytes === size).length
   stop.abort()
   await Promise.all(steps)
-  expect(count).toBe(most)
+  expect(count).toBe(max)
 })
 
 it('renames output files that would form a git repository in the bucket', async () => {

@@ -24,7 +24,7 @@ import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.
 import { openPlainStore } from '../support/plain-store.ts'
 import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { createLogger } from '../../src/util/logger.ts'
-import { lentFolder } from '../../src/util/paths.ts'
+import { lentDirectory } from '../../src/util/paths.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { namedSigner } from '../support/signer.ts'
@@ -124,7 +124,7 @@ export class Bench {
   static async open(): Promise<Bench> {
     const dir = await mkdtemp(join(tmpdir(), 'nightshift-test-'))
     const [store, stored] = [await openPlainStore(join(dir, 'state')), await openBlobStore(join(dir, 'blobs'))]
-    const borrowing = { store, dir: lentFolder(dir), onLost: () => undefined }
+    const borrowing = { store, dir: lentDirectory(dir), onLost: () => undefined }
     return new Bench(dir, store, stored, await BorrowedContent.open(stored, borrowing))
   }
 
@@ -152,7 +152,7 @@ export class Bench {
   async borrow({ sha256, size }: BlobRef, of: string, start: number): Promise<void> {
     await this.#blobs.close()
     await this.#store.batch([BORROWED.put(sha256, { of, size, parts: [{ start, end: start + size }] })])
-    const options = { store: this.#store, dir: lentFolder(this.#dir), onLost: () => undefined }
+    const options = { store: this.#store, dir: lentDirectory(this.#dir), onLost: () => undefined }
     this.#blobs = await BorrowedContent.open(this.#stored, options)
     Object.assign(this.io, { blobs: this.#blobs })
   }

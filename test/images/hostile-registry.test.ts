@@ -86,7 +86,7 @@ describe('a hostile registry', () => {
       return Promise.resolve(new Response(null, { status: 307, headers: { location: 'https://inner.example/' } }))
     })
     const client = new RegistryClient('evil.example')
-    expect(await client.isInner()).toBe(false)
+    expect(await client.isPrivateHost()).toBe(false)
     await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['evil.example'])
   })
@@ -115,7 +115,7 @@ describe('a hostile registry', () => {
     server?.on('connection', () => connections++)
     stubDns({ 'evil.example': ['127.0.0.1', '127.0.0.2'] })
     const client = new RegistryClient(`evil.example:${port}`)
-    await client.isInner()
+    await client.isPrivateHost()
     // The server does not speak TLS.
     await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
     expect(connections).toBe(1)
@@ -142,7 +142,7 @@ describe('a hostile registry', () => {
   })
 
   it('cannot disguise a private address with hex notation', async () => {
-    expect(await new RegistryClient('10.0x.0x.1:5000').isInner()).toBe(true)
+    expect(await new RegistryClient('10.0x.0x.1:5000').isPrivateHost()).toBe(true)
   })
 
   it('cannot exhaust memory with an infinite config', async () => {

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { ModelHub } from '../../src/runtime/images/recipes/model-hub.ts'
-import { folderState, placeModel } from '../../src/runtime/images/recipes/models.ts'
+import { dirState, placeModel } from '../../src/runtime/images/recipes/models.ts'
 import { completeRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { FULL } from '../support/full.ts'
@@ -142,8 +142,8 @@ describe('a model from a local directory', () => {
     const { models } = await completeRecipe(dir, { models: [{ name: 'me/tuned', folder: 'tuned' }] })
     const [model] = models
     if (model === undefined) throw new Error('the recipe lost its model')
-    const before = await folderState(model, dir)
-    expect(await folderState(model, dir)).toEqual(before)
+    const before = await dirState(model, dir)
+    expect(await dirState(model, dir)).toEqual(before)
 
     const root = join(dir, 'root')
     await placeModel(model, dir, root, options)
@@ -151,7 +151,7 @@ describe('a model from a local directory', () => {
     expect(await readlink(join(root, 'models/models--me--tuned/snapshots/folder'))).toBe('../../me/tuned')
 
     await writeFile(join(dir, 'tuned/config.json'), '{"changed": true}')
-    expect(await folderState(model, dir)).not.toEqual(before)
+    expect(await dirState(model, dir)).not.toEqual(before)
     await expect(placeModel({ name: 'me/tuned', folder: 'gone' }, dir, root, options)).rejects.toMatchObject({
       code: 'NS_E_IMAGE',
       remedy: expect.stringContaining('folder') as string
@@ -180,7 +180,7 @@ describe('a model from a local directory', () => {
     const model = { name: 'me/tuned', folder: link.split('/', 2).join('/') }
     await expect(placeModel(model, dir, await folder(), options)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
     // Otherwise a cached layer would be used.
-    await expect(folderState(model, dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
+    await expect(dirState(model, dir)).rejects.toMatchObject({ code: 'NS_E_PATH_UNSAFE' })
   })
 
   it('must have a valid name', async () => {

@@ -204,8 +204,8 @@ describe('a payment channel', () => {
     expect(line.to.seq).toBe(0)
     expect(line.deliver(forged({})).kind).toBe('accepted')
     expect(line.deliver(forged({})).kind).toBe('repeated')
-    const stranger = forged({}, namedSigner('stranger'))
-    expect(() => openReceipt(stranger.body, stranger.signature, payee)).toThrow('signature')
+    const untrusted = forged({}, namedSigner('stranger'))
+    expect(() => openReceipt(untrusted.body, untrusted.signature, payee)).toThrow('signature')
   })
 
   it('produces an equivocation proof that verifies offline', async () => {

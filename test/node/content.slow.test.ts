@@ -69,11 +69,11 @@ describe('content access control', () => {
       ['worker', { peerId: network.coordinator.peerId, addresses: network.coordinator.addresses }],
       ['coordinator', { peerId: worker.peerId, addresses: worker.addresses() }]
     ] as const) {
-      const stranger = await startNode({ role, peers: node.addresses })
-      await until(() => stranger.ups.length === 1)
+      const untrusted = await startNode({ role, peers: node.addresses })
+      await until(() => untrusted.ups.length === 1)
       const fetched = async (bytes: Uint8Array): Promise<unknown> => {
         const ref = { sha256: createHash('sha256').update(bytes).digest('hex'), size: bytes.length }
-        return await stranger.transport.fetch(node.peerId, ref, stranger.blobs, deadline(10_000)).then(
+        return await untrusted.transport.fetch(node.peerId, ref, untrusted.blobs, deadline(10_000)).then(
           () => 'given',
           (error: unknown) => (error as { code: string }).code
         )

@@ -56,7 +56,7 @@ test('measures disk usage early when writes exceed the remaining quota', async (
 test('counts lost free space as usage during a slow measurement', async () => {
   const dataDir = await folder()
   const free = vi.spyOn(disk, 'freeBytes').mockResolvedValue(100e9)
-  vi.spyOn(usage, 'folderSize')
+  vi.spyOn(usage, 'dirSize')
     .mockResolvedValueOnce(1e9)
     .mockImplementation(async (_, __, signal) => await once(signal, 'abort').then(() => 0))
   onTestFinished(() => void vi.restoreAllMocks())

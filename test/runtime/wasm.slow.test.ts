@@ -234,9 +234,9 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
   })
 
   it.each(['another app', 'the same app'])('is not charged for memory that %s used earlier', async before => {
-    const count = (most: number, body = ''): string =>
+    const count = (max: number, body = ''): string =>
       `(local i32) (loop $l ${body} (br_if $l (i32.lt_u (local.tee 0 ` +
-      `(i32.add (local.get 0) (i32.const 1))) (i32.const ${most}))))`
+      `(i32.add (local.get 0) (i32.const 1))) (i32.const ${max}))))`
     const touch = '(i32.store (i32.shl (local.get 0) (i32.const 12)) (i32.const 1))'
     const bundle = [
       inMemory('large.wasm', command(count(179_000, touch), '11200')),

@@ -26,21 +26,21 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Attack) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
   const chunkAt = (index: number) => net.coordinator.jobs.get(ID)?.chunks[index] as Chunk
-  const liars = Array.from({ length: 0.3 * hosts }, (_, i) => `x${i}`)
+  const attackers = Array.from({ length: 0.3 * hosts }, (_, i) => `x${i}`)
   const isKey = (worker: string): boolean => worker.startsWith('key')
   const quick = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x' }
-  const slots = Math.floor((0.8 * chunkCount) / liars.length)
+  const slots = Math.floor((0.8 * chunkCount) / attackers.length)
   // A proven key risks nothing by supplying the last check that a forgery needs.
   const isSure = ({ chunk }: { chunk: number }): boolean => {
     const shown = revealedAttempts(chunkAt(chunk))
     return shown.some(({ isCheck }) => isCheck) && shown.every(({ worker }) => isKey(worker))
   }
-  for (const network of liars) net.addWorker(network, { ...quick, slots, network, lies: isSure })
-  for (let i = liars.length; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
+  for (const network of attackers) net.addWorker(network, { ...quick, slots, network, lies: isSure })
+  for (let i = attackers.length; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
   proveAll(net, record)
   // Without a few passes, three agreeing keys would not be credible.
   const apps = { [appClass(record.spec.app)]: { passes: 2, at: net.now } }
-  for (const network of liars)
+  for (const network of attackers)
     for (let i = 0; i < keysOfHost; i++) {
       const name = `key ${i} ${network}`
       net.addWorker(name, { ...quick, slots: 1, network, lies: true })
@@ -97,13 +97,13 @@ export function throwawayKeys({ seed, chunkCount, hosts, keysOfHost }: Attack) {
 export function attackUnprovenPool({ seed, chunkCount, hosts, keysOfHost }: Attack) {
   const net = new SimulatedNetwork(seed, { unchecked: true, platforms: [] })
   const record = simulatedJob(ID, { replicas: undefined, estimate: TASK_MS / 1000, taskTimeout: 600 }, 900_000_000_000n)
-  const liars = Math.floor(0.3 * hosts)
+  const attackers = Math.floor(0.3 * hosts)
   const addKey = (network?: string): void => {
     const lying = { taskMs: 50, claimsMs: TASK_MS, coalition: 'x', lies: true }
     net.addWorker(`key${net.workers.size}`, { ...lying, slots: 1, network })
   }
-  for (let i = 0; i < liars * keysOfHost; i++) addKey(`x${i % liars}`)
-  for (let i = liars; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
+  for (let i = 0; i < attackers * keysOfHost; i++) addKey(`x${i % attackers}`)
+  for (let i = attackers; i < hosts; i++) net.addWorker(`w${i}`, { taskMs: TASK_MS, slots: 1, network: `w${i}` })
   const handle = net.onCoordinator.bind(net)
   const chunkOfKey = new Map<string, number>()
   net.onCoordinator = event => {

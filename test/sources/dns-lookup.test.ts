@@ -29,8 +29,8 @@ function stallSystemResolver(): readonly string[] {
   return asked
 }
 
-function lister(allowInner: boolean): (name: string) => Promise<unknown> {
-  const connections = openConnections(allowInner)
+function lister(allowPrivate: boolean): (name: string) => Promise<unknown> {
+  const connections = openConnections(allowPrivate)
   onTestFinished(connections.close)
   return async name => await openHttp({ kind: 'http', url: `http://${name}/a` }, connections).list(deadline(5000))
 }
@@ -40,11 +40,11 @@ it('resolves and checks names while another lookup hangs', async () => {
   const [guarded, open] = [lister(false), lister(true)]
   void open('silent.example').catch(() => undefined)
   await vi.waitFor(() => expect(asked).toEqual(['silent.example']))
-  const isInner = new RegistryClient('registry.example').isInner()
+  const isPrivateHost = new RegistryClient('registry.example').isPrivateHost()
   await expect.soft(guarded('data.example')).rejects.toThrow("data.example is an address inside the coordinator's own")
   // getaddrinfo calls share one queue and cannot be cancelled.
   expect(asked).toEqual(['silent.example'])
-  expect(await isInner).toBe(true)
+  expect(await isPrivateHost).toBe(true)
 })
 
 it('caps the number of addresses per name', async () => {

@@ -96,7 +96,7 @@ describe('openSource', () => {
       ['empty', 'holds no file'],
       ['leaky', 'leaves its directory'],
       ['loop', 'self'],
-      ['pipe', 'neither a file nor a folder'],
+      ['pipe', 'neither a file nor a directory'],
       ['doubled', 'too many symlinks']
     ]
     for (const [path, words] of cases) {

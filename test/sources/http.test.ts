@@ -100,9 +100,15 @@ describe('the HTTP source', () => {
   it('refuses to resume a file that changed or has no validator', async () => {
     let version = 0
     answer = interruptedHandler({ ranges: false, headers: () => ({ etag: `"${version++}"` }) })
-    await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
+    await expect(fetched('/a')).rejects.toMatchObject({
+      code: 'NS_E_INPUT_UNREADABLE',
+      message: expect.stringMatching(/changed/)
+    })
     answer = interruptedHandler({ ranges: false, headers: () => ({}) })
-    await expect(fetched('/a')).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE', message: /changed/ })
+    await expect(fetched('/a')).rejects.toMatchObject({
+      code: 'NS_E_INPUT_UNREADABLE',
+      message: expect.stringMatching(/changed/)
+    })
   })
 
   it('reads a file without Content-Length', async () => {
@@ -142,7 +148,10 @@ describe('the HTTP source', () => {
 
   it('blocks private addresses in any notation (SSRF)', async () => {
     const { port } = new URL(url)
-    const refused = { code: 'NS_E_INPUT_UNREADABLE', message: /inside the coordinator's own network/ }
+    const refused = {
+      code: 'NS_E_INPUT_UNREADABLE',
+      message: expect.stringMatching(/inside the coordinator's own network/)
+    }
     const hosts = [
       '127.0.0.1',
       'localhost',

@@ -124,7 +124,7 @@ it('pulls from a registry that only the proxy resolves, treating it as private',
     CONTENT.length
   )
   expect(asked).toEqual(['CONNECT far.test:443', 'CONNECT cdn.test:443'])
-  expect(await client.isInner()).toBe(true)
+  expect(await client.isPrivateHost()).toBe(true)
 })
 
 it.each([

@@ -301,3 +301,13 @@ it.each([
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   await expect(store.list(deadline(20_000))).rejects.toThrow(why)
 })
+
+it('resumes a read on a server that ignores ranges', async () => {
+  const { connections, endpoint } = await startService((_, response) => {
+    response.writeHead(200, { 'content-length': 6 }).end('abcdef')
+  })
+  const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: 'a', region: 'r', endpoint }, connections)
+  const { signal } = new AbortController()
+  const reads = (await store.list(signal)).map(async file => String(await buffer(file.open(4, signal))))
+  expect(await Promise.all(reads)).toEqual(['ef'])
+})

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { folderSize } from '../../src/runtime/hardware/usage.ts'
+import { dirSize } from '../../src/runtime/hardware/usage.ts'
 import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
 
 it.each([
@@ -23,5 +23,5 @@ it.each([
   if (restarts) await again.keepOnly(new Set([kept.sha256]))
   expect(await again.has(kept.sha256)).toBe(true)
   await again.close()
-  expect(await folderSize(dir, [], new AbortController().signal)).toBeLessThan(2 * 1024 ** 2)
+  expect(await dirSize(dir, [], new AbortController().signal)).toBeLessThan(2 * 1024 ** 2)
 })

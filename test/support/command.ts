@@ -17,7 +17,7 @@ export interface Ran {
 export async function nightshift(...args: readonly string[]): Promise<Ran> {
   return await new Promise(resolve => {
     execFile(process.execPath, [MAIN, ...args], { env: { ...process.env, NO_COLOR: '1' } }, (error, stdout, stderr) => {
-      resolve({ code: typeof error?.code === 'number' ? error.code : 0, stdout, stderr })
+      resolve({ code: error === null ? 0 : typeof error.code === 'number' ? error.code : -1, stdout, stderr })
     })
   })
 }

@@ -5,7 +5,7 @@ import { Apt } from '../../src/runtime/images/recipes/debian.ts'
 import { createNetworkKey, readNetworkKey } from '../../src/network/network-key.ts'
 import { readOwnerSettings } from '../../src/node/owner-watch.ts'
 import { claimStateDirectories, ensurePrivateDirectory } from '../../src/fs/private-directory.ts'
-import { cacheFolder } from '../../src/util/paths.ts'
+import { cacheDirectory } from '../../src/util/paths.ts'
 import { folder } from '../support/folder.ts'
 
 describe.runIf(process.getuid?.() === 0)('a cache directory that another user could create first (TOCTOU)', () => {
@@ -51,7 +51,7 @@ describe.runIf(process.getuid?.() === 0)('a cache directory that another user co
 it('resolves a relative cache path, so that child processes in "/" use the same directory', () => {
   vi.stubEnv('NIGHTSHIFT_CACHE', 'tmp/cache')
   onTestFinished(() => void vi.unstubAllEnvs())
-  expect(cacheFolder()).toBe(join(process.cwd(), 'tmp/cache'))
+  expect(cacheDirectory()).toBe(join(process.cwd(), 'tmp/cache'))
 })
 
 async function claimCache(path: string): Promise<void> {

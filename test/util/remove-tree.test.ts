@@ -2,13 +2,13 @@ import { execFileSync } from 'node:child_process'
 import { chmod, chown, mkdir, readdir, stat, symlink, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { removeFolder, removeTree } from '../../src/fs/remove-tree.ts'
+import { removeDirectory, removeTree } from '../../src/fs/remove-tree.ts'
 import { folder } from '../support/folder.ts'
 
 it('removes a tree without following symlinks', async () => {
   const dir = await folder({ 'gone/a/b/file': '', 'gone/file': '', 'kept/file': '' })
   for (const link of ['gone/a/link', 'link']) await symlink(join(dir, 'kept'), join(dir, link))
-  for (const name of ['gone', 'link', 'missing']) await removeFolder(join(dir, name))
+  for (const name of ['gone', 'link', 'missing']) await removeDirectory(join(dir, name))
   expect((await readdir(dir, { recursive: true })).sort()).toEqual(['kept', join('kept', 'file')])
 })
 

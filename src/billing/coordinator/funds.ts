@@ -60,11 +60,11 @@ export function fundEscrow(turn: Turn, job: Job, price: bigint): void {
   const { state } = turn
   const onHand = available(escrowOf(state, job))
   if (onHand >= price) return
-  const most = withdrawable(turn, job)
+  const max = withdrawable(turn, job)
   const rest = (price * BigInt(Math.max(1, executionsWanted(job))) * MARGIN_PERCENT) / 100n - onHand
   const missing = price - onHand
   const wanted = rest > missing ? rest : missing
-  const amount = wanted < most ? wanted : most
+  const amount = wanted < max ? wanted : max
   turn.book({ key: `funds:${job.record.id}:${state.ledger.head.seq}`, transfers: withdrawals(state, job, amount) })
   countSpending(turn, job.record.user, amount)
 }

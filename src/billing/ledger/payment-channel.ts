@@ -254,9 +254,9 @@ const MAX_CREDIT_MULTIPLE = 50n
  */
 export function creditLimit(base: bigint, settled: bigint, lost: bigint): bigint {
   const limit = base + settled / 2n - lost
-  const most = base * MAX_CREDIT_MULTIPLE
+  const max = base * MAX_CREDIT_MULTIPLE
   if (limit <= 0n) return 0n
-  return limit < most ? limit : most
+  return limit < max ? limit : max
 }
 
 /** From half of the limit on, the worker asks for payment. */

@@ -88,12 +88,12 @@ export function evictUnexplained(turn: WorkerTurn): void {
 /**
  * Evicts offline coordinators beyond a capacity: lowest pay per slot first, then oldest. One that has paid for an hour
  * loses only its proof; otherwise it could flush the evidence of its debt with Sybil keys.
- * @param most total slots
+ * @param max total slots
  * @param placesOf slots a record occupies; 0 exempts it
  */
 export function evictCoordinators(
   turn: WorkerTurn,
-  most: number,
+  max: number,
   placesOf: (peer: string, record: CoordinatorRecord) => number
 ): void {
   const { records, coordinators } = turn.state
@@ -104,7 +104,7 @@ export function evictCoordinators(
   let taken = 0
   for (const { peer, record, places } of offline.reverse().sort((a, b) => b.paid - a.paid)) {
     taken += places
-    if (taken <= most) continue
+    if (taken <= max) continue
     if (hasPaid(turn.state, peer)) {
       saveRecord(turn, peer, { proof: undefined })
       continue

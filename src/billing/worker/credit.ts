@@ -181,11 +181,11 @@ function sharedLimitProblem(
     : undefined
 }
 
-function sharedLimitReason(where: string, owed: bigint, most: bigint): Reason {
+function sharedLimitReason(where: string, owed: bigint, max: bigint): Reason {
   return reason(
     'CREDIT_LIMIT',
     `coordinators that are new here${where} owe ${formatByc(owed)} BYC together, ` +
-      `and may owe ${formatByc(most)} BYC: this one has to wait until they have paid`
+      `and may owe ${formatByc(max)} BYC: this one has to wait until they have paid`
   )
 }
 

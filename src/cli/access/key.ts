@@ -70,7 +70,7 @@ async function revoke(id: string, { data, output }: CommandOptions): Promise<voi
 async function makeNetworkKey({ out, output }: CommandOptions & { readonly out: string }): Promise<void> {
   await createNetworkKey(resolveOutput(out)).catch((cause: unknown) => {
     if (cause instanceof NightshiftError) throw cause
-    throw new NightshiftError('NS_E_CONFIG', `${out} cannot be written`, { remedy: 'choose another folder', cause })
+    throw new NightshiftError('NS_E_CONFIG', `${out} cannot be written`, { remedy: 'choose another directory', cause })
   })
   printResult(
     output,

@@ -4,7 +4,7 @@ import type { ApiClient } from '../../sdk/client/api-client.ts'
 import { connect, findCoordinator } from '../../sdk/client/connect.ts'
 import { endpointFile, readLogin } from '../../server/api/endpoint.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
-import { configFolder } from '../../util/paths.ts'
+import { configDirectory } from '../../util/paths.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
@@ -70,9 +70,9 @@ async function login(address: string, { output, ca: caFile, keyFile }: LoginComm
   const client = await connect({ url: asked, key: token, ca })
   const { url } = client
   const user = await currentUser(client)
-  const folder = configFolder()
-  await mkdir(folder, { recursive: true, mode: 0o700 })
-  await replaceFile(endpointFile(folder), JSON.stringify({ url, token, ca }))
+  const dir = configDirectory()
+  await mkdir(dir, { recursive: true, mode: 0o700 })
+  await replaceFile(endpointFile(dir), JSON.stringify({ url, token, ca }))
   printResult(
     output,
     { url, user },
@@ -103,7 +103,7 @@ function urlOf(address: string): string {
 
 async function logout({ output }: CommandOptions): Promise<void> {
   const left = await readLogin().catch(() => undefined)
-  await removeFile(endpointFile(configFolder()))
+  await removeFile(endpointFile(configDirectory()))
   printResult(
     output,
     { url: left?.url ?? null },

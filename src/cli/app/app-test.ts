@@ -1,4 +1,4 @@
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
@@ -51,7 +51,7 @@ export async function testBlock(dir: string, command: TestCommand): Promise<numb
 
 async function testOn(
   { params, allowWasm, timeoutMs, ...given }: TestInput,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   command: TestCommand,
   signal: AbortSignal
 ): Promise<number> {

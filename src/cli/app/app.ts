@@ -1,7 +1,7 @@
 import { basename, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
 import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
@@ -186,7 +186,7 @@ async function createLike(name: string, dir: string, command: NewCommand): Promi
 }
 
 async function validate(noun: Noun, dir: string, command: CommandOptions): Promise<void> {
-  const { block } = await readFolder(noun, dir)
+  const { block } = await readDirectory(noun, dir)
   const { name, version, type, platform, entrypoint } = block.manifest
   printResult(
     command.output,
@@ -195,7 +195,7 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
   )
 }
 
-async function readFolder(noun: Noun, dir: string): Promise<BlockFolder> {
+async function readDirectory(noun: Noun, dir: string): Promise<BlockDirectory> {
   const folder = await readBlockWithPackages(
     dir,
     undefined,
@@ -215,7 +215,7 @@ function nounOf(kind: BlockKind): Noun {
 }
 
 async function push(noun: Noun, dir: string, command: CommandOptions & PushOptions): Promise<void> {
-  const read = await readFolder(noun, dir)
+  const read = await readDirectory(noun, dir)
   await requireApproval(TERMINAL, read.dir, blockCapabilities(read.block))
   const client = await findCoordinator(command.data)
   noteRemoteCoordinator(client)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobError } from '../../model/job.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { type JobEnd, runToEnd } from '../job/job-run.ts'
 import { WaitController } from '../wait-controller.ts'
@@ -84,7 +84,7 @@ async function runRounds(example: Example, dir: string, options: RunOptions): Pr
     })
   const input = options.input ?? (hasInput ? join(inputs, chosen?.input ?? '') : undefined)
   const isRunning = options.data !== undefined || (await hasLocalCoordinator())
-  const work = count === 1 ? undefined : await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
+  const work = count === 1 ? undefined : await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
   const folder = work === undefined ? dir : join(work, example.name)
   const leaving = new WaitController()
   let shared: ThrowAwayCluster | undefined

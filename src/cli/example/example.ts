@@ -69,7 +69,7 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
   const example = await findExample(name)
   if (example.cases !== undefined && example.chosen === undefined) return await runCases(example, command)
   const startedAt = Date.now()
-  const out = command.out ?? (await claimFolder(`example-${name.replace('/', '-')}`))
+  const out = command.out ?? (await claimDirectory(`example-${name.replace('/', '-')}`))
   const { exitCode, ranMs, verdict } = await runAndCheck(example, { ...command, out })
   if (verdict === undefined) {
     if (exitCode === EXIT.done) await sayProblems(out)
@@ -101,14 +101,14 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
  * Creates the default output directory.
  * @throws NS_E_USAGE if another user owns it (as is possible in /tmp) and could redirect the output
  */
-export async function claimFolder(dir: string): Promise<string> {
+export async function claimDirectory(dir: string): Promise<string> {
   await mkdir(dir).catch((error: NodeJS.ErrnoException) => {
     if (error.code !== 'EEXIST') throw error
   })
   const { uid } = await lstat(dir)
   if (uid === (process.getuid?.() ?? uid)) return dir
   throw new NightshiftError('NS_E_USAGE', `${dir} is there already, and belongs to another user`, {
-    remedy: 'name a folder for the result with --out'
+    remedy: 'name a directory for the result with --out'
   })
 }
 
@@ -146,7 +146,7 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
     throw new NightshiftError('NS_E_USAGE', `--input is for one case, and ${example.name} has several`, {
       remedy: `name one of them: ${cases.map(([name]) => `${example.name}/${name}`).join(', ')}`
     })
-  const out = command.out ?? (await claimFolder(`example-${example.name}`))
+  const out = command.out ?? (await claimDirectory(`example-${example.name}`))
   const isRunning = command.data !== undefined || (await hasLocalCoordinator())
   if (!isRunning) await warnIfUnsandboxed(TERMINAL)
   const results: CaseResult[] = []

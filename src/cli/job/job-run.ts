@@ -170,8 +170,8 @@ async function submitAndWait(
   }
   const { out = `job-${job.id}/outputs`, ...rest } = command
   const place = locationOf(out) === undefined ? { out } : { sentTo: out }
-  const appFolder = typeof prepared.app === 'string' ? {} : { appFolder: prepared.app.dir }
-  const waiting = { ...destination, ...appFolder, job, command: { ...rest, ...place } }
+  const appDirectory = typeof prepared.app === 'string' ? {} : { appFolder: prepared.app.dir }
+  const waiting = { ...destination, ...appDirectory, job, command: { ...rest, ...place } }
   submitted.waiting = waiting
   return await waitForResult(waiting)
 }

@@ -208,8 +208,8 @@ export function sayNextCommands({ id }: JobView): void {
 async function withDebugRemedy({ job, connect, isLocal, appFolder = 'DIR', leaving }: AwaitedJob): Promise<JobView> {
   const { error } = job
   if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
-  const folder = quoted(appFolder)
-  if (!isLocal) return { ...job, error: { ...error, remedy: error.remedy.replaceAll(' DIR', () => ` ${folder}`) } }
+  const dir = quoted(appFolder)
+  if (!isLocal) return { ...job, error: { ...error, remedy: error.remedy.replaceAll(' DIR', () => ` ${dir}`) } }
   const client = await connect()
   const { tasks } = await client.get<{ tasks: readonly AttemptView[] }>(
     `/v1/computing/jobs/${job.id}/tasks?state=failed`
@@ -225,7 +225,7 @@ async function withDebugRemedy({ job, connect, isLocal, appFolder = 'DIR', leavi
   )
   const remedy = [
     `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again:`,
-    `nightshift app test ${folder} --input ${quoted(data)}${params.join('')}`
+    `nightshift app test ${dir} --input ${quoted(data)}${params.join('')}`
   ].join('\n    ')
   return { ...job, error: { ...error, remedy } }
 }

@@ -35,8 +35,8 @@ const DATABASE_TEXT = {
 }
 
 /** Verifies a node's database, mirror, and ledger or receipts. Exits with 4 on any damage. */
-export async function verifyFolder(folder: string, format: Format): Promise<number> {
-  const { ok, isRepairable, database, mirror, money } = await checkNodeData(folder)
+export async function verifyDirectory(dir: string, format: Format): Promise<number> {
+  const { ok, isRepairable, database, mirror, money } = await checkNodeData(dir)
   printResult(
     format,
     {
@@ -56,7 +56,7 @@ export async function verifyFolder(folder: string, format: Format): Promise<numb
         '  what to do: if another process runs with a newer ledger, keep that one; ' +
           'if not: nightshift ledger adopt-receipts'
       )
-    if (isRepairable) say(`  what to do: nightshift ledger repair --data ${folder}`)
+    if (isRepairable) say(`  what to do: nightshift ledger repair --data ${dir}`)
     else if (mirror.damages.length > 0) say('  what to do: start the node; it makes a new mirror from its database')
   }
   return ok ? EXIT.done : EXIT.verification

@@ -9,12 +9,12 @@ import { checkDataDir, storeDirs } from '../../node/data-dir.ts'
 import { archiveDirs, repairArchive } from '../../storage/journal-archive.ts'
 import { checkMirror } from '../../storage/mirror-files.ts'
 import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { dataDirectory } from '../../util/paths.ts'
 import { saveToUserPath } from '../../fs/replace-file.ts'
 import { localCoordinatorDirs, findCoordinator } from '../../sdk/client/connect.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
-import { verifyFile, verifyFolder } from './ledger-verify.ts'
+import { verifyFile, verifyDirectory } from './ledger-verify.ts'
 import { confirmed } from '../prompt.ts'
 
 export function define(ledger: Command, run: Run): void {
@@ -47,13 +47,15 @@ async function verify(
       remedy: 'nightshift ledger export --out FILE, then: nightshift ledger verify FILE --checkpoint CHECKPOINT'
     })
   return file === undefined
-    ? await verifyFolder(folderOf(command.data), command.output)
+    ? await verifyDirectory(dirOf(command.data), command.output)
     : await verifyFile(file, command.checkpoint, command.output)
 }
 
 /** The given data directory, or the coordinator's. The node need not be running. */
-function folderOf(data: string | undefined): string {
-  return data ?? localCoordinatorDirs().find(folder => existsSync(join(folder, 'mirror'))) ?? dataFolder('coordinator')
+function dirOf(data: string | undefined): string {
+  return (
+    data ?? localCoordinatorDirs().find(folder => existsSync(join(folder, 'mirror'))) ?? dataDirectory('coordinator')
+  )
 }
 
 async function checkpoint(command: CommandOptions & { readonly out?: string }): Promise<void> {
@@ -115,7 +117,7 @@ async function adoptReceipts(command: ConfirmedCommand): Promise<number> {
 }
 
 async function repair(command: ConfirmedCommand): Promise<number> {
-  const folder = folderOf(command.data)
+  const folder = dirOf(command.data)
   const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Continue?`
   if (!(await confirmed(command, question))) return EXIT.error
   await checkDataDir(folder)

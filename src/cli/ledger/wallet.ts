@@ -6,7 +6,7 @@ import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/vie
 import { NightshiftError } from '../../model/errors.ts'
 import { shortPeer } from '../../model/labels.ts'
 import { readWallet } from '../../node/wallet-file.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { dataDirectory } from '../../util/paths.ts'
 import type { CoordinatorAccount } from '../../worker/reports.ts'
 import { queryOf } from '../connection.ts'
 import { defineCoupons } from './coupon.ts'
@@ -54,7 +54,7 @@ export function define(wallet: Command, run: Run): void {
 
 /** A worker-only machine has no ledger, so its earnings are shown instead. */
 async function balance(command: CommandOptions): Promise<number> {
-  const coordinators = (await readWallet(command.data ?? dataFolder('worker')))?.coordinators
+  const coordinators = (await readWallet(command.data ?? dataDirectory('worker')))?.coordinators
   // Prefer the coordinator unless --data names a worker's directory.
   const client =
     coordinators !== undefined && command.data !== undefined
@@ -172,15 +172,15 @@ async function transactions(
 
 /** Queries a running coordinator, or reads a worker's wallet file, which also works offline. */
 async function peers(command: CommandOptions & { readonly worker?: boolean }): Promise<void> {
-  const folder = command.data ?? (command.worker === true ? dataFolder('worker') : undefined)
-  if (folder !== undefined) {
-    const coordinators = (await readWallet(folder))?.coordinators
+  const dir = command.data ?? (command.worker === true ? dataDirectory('worker') : undefined)
+  if (dir !== undefined) {
+    const coordinators = (await readWallet(dir))?.coordinators
     if (coordinators !== undefined) {
       printCoordinators(command.output, coordinators)
       return
     }
     if (command.worker === true)
-      throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${folder}`, {
+      throw new NightshiftError('NS_E_CONFIG', `no worker has run on ${dir}`, {
         remedy: 'name its data directory with --data'
       })
   }
@@ -191,10 +191,10 @@ const DAY_MS = 86_400_000
 
 /** Reads the wallet file, so the worker need not be running. */
 async function earnings(command: CommandOptions & { readonly days: number }): Promise<void> {
-  const folder = command.data ?? dataFolder('worker')
-  const wallet = await readWallet(folder)
+  const dir = command.data ?? dataDirectory('worker')
+  const wallet = await readWallet(dir)
   if (wallet === undefined)
-    throw new NightshiftError('NS_E_NO_WORKER', `no worker has run on ${folder}`, {
+    throw new NightshiftError('NS_E_NO_WORKER', `no worker has run on ${dir}`, {
       remedy: 'name its data directory with --data'
     })
   const first = new Date(Date.now() - (command.days - 1) * DAY_MS).toISOString().slice(0, 10)

@@ -55,7 +55,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
       env,
       mode,
       slots: async () => (await slotsOf(client)) || availableParallelism(),
-      spoolDirectory: async () => (spool = await (await import('../../cluster/throw-away.ts')).throwAwayFolder())
+      spoolDirectory: async () => (spool = await (await import('../../cluster/throw-away.ts')).throwAwayDirectory())
     })
     if (options.dryRun === true) {
       await printCommands(request.commands)

@@ -2,7 +2,7 @@ import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
-import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
+import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { present } from '../../util/format.ts'
@@ -62,7 +62,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   hardenProcess()
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
-  const dataDir = resolve(given.data ?? dataFolder('coordinator'))
+  const dataDir = resolve(given.data ?? dataDirectory('coordinator'))
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
   // Imported lazily (about a second), so that --help and usage errors are instant.

@@ -11,7 +11,7 @@ import type { WorkerNode } from '../../node/worker-node.ts'
 import type { OwnCluster } from '../../node/own-cluster.ts'
 import { systemRandom } from '../../node/system-services.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import { claimMachineRoot, dataFolder } from '../../util/paths.ts'
+import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { say } from '../output.ts'
 import { containerConsent } from './container-consent.ts'
@@ -109,7 +109,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   const { serveWorker } = await import('../../server/api/worker.ts')
   // The probe is cached, so run it while waiting.
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
-  const dataDir = given.data ?? dataFolder('worker')
+  const dataDir = given.data ?? dataDirectory('worker')
   const command = await withOwnCluster(given, dataDir)
   if (command.crew !== undefined) return await runWorkerPool(command, command.crew)
   const consent = await containerConsent(command, dataDir)
@@ -137,8 +137,8 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 
 async function runWorkerPool(command: WorkerCommand, count: number): Promise<void> {
   const { serveWorkerPool } = await import('../../server/api/worker-pool.ts')
-  const crew = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
-  const members = crew.workers.map(({ node, dataDir }) => ({
+  const pool = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
+  const members = pool.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,
     addresses: node.addresses(),
     dataDir
@@ -150,9 +150,9 @@ async function runWorkerPool(command: WorkerCommand, count: number): Promise<voi
   )
   await serveUntilStopped({
     say,
-    failed: crew.failed,
+    failed: pool.failed,
     stopping: STOPPING,
-    close: async hurry => await crew.close({ drain: true, hurry })
+    close: async hurry => await pool.close({ drain: true, hurry })
   })
 }
 
@@ -172,7 +172,7 @@ function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnClust
   const { ownCluster, slots, priceLevel, creditLimit, operator, cores, memory, faults = {} } = command
   return {
     ...nodeOptions(command, 'worker'),
-    dataDir: resolve(command.data ?? dataFolder('worker')),
+    dataDir: resolve(command.data ?? dataDirectory('worker')),
     slots,
     priceLevel,
     creditLimit: creditLimit === undefined ? undefined : parseByc(creditLimit),

@@ -7,7 +7,7 @@ import { readEndpoint } from '../../server/api/endpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type BehaviourName, flagsOf, localNetwork, WORKER } from '../cluster.ts'
 import { nodeIsRunning, type NodeProcess, startNodeProcess, stopNodeProcess, waitForAll } from '../node-process.ts'
-import { removeClusterFolder } from '../cleanup.ts'
+import { removeClusterDirectory } from '../cleanup.ts'
 import { derivePrng } from './prng.ts'
 import { behavioursOf, type ChaosOptions, conditionsOf } from './plan.ts'
 import { ChaosProxy } from './proxy.ts'
@@ -73,7 +73,7 @@ export class ChaosCluster {
         ...nodes.map(async node => await node.stop()),
         ...links.map(async link => await link.close())
       ])
-      if (!keep) await removeClusterFolder(dir)
+      if (!keep) await removeClusterDirectory(dir)
       throw error
     }
   }
@@ -111,7 +111,7 @@ export class ChaosCluster {
     await stopped.catch(() => undefined)
     await Promise.all(this.workers.map(async ({ link }) => await link.close()))
     await stopped
-    if (!this.#keep) await removeClusterFolder(this.#dir)
+    if (!this.#keep) await removeClusterDirectory(this.#dir)
   }
 }
 

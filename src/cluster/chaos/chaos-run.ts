@@ -2,7 +2,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
-import { throwAwayFolder } from '../throw-away.ts'
+import { throwAwayDirectory } from '../throw-away.ts'
 import { ChaosCluster } from './chaos-cluster.ts'
 import { type InjectedFault, injectPlannedFaults } from './fault-injector.ts'
 import type { ChaosOptions } from './plan.ts'
@@ -29,7 +29,7 @@ export async function runChaos(run: ChaosRun, signal: AbortSignal): Promise<Chao
   const { options, prepare, onPhase } = run
   onPhase(`starting a coordinator and ${options.workers} workers, each behind its own proxy`)
   const keeps = run.keep !== undefined
-  const cluster = await ChaosCluster.open(run.keep ?? (await throwAwayFolder()), options, keeps, signal).catch(
+  const cluster = await ChaosCluster.open(run.keep ?? (await throwAwayDirectory()), options, keeps, signal).catch(
     (error: unknown) => {
       throwIfStopped(signal)
       throw error

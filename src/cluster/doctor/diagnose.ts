@@ -6,13 +6,13 @@ import type { ServedWorkerStatus } from '../../server/api/worker.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import type { PeerIntroduction } from '../../protocol/transport.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { dataDirectory } from '../../util/paths.ts'
 import { VERSION } from '../../util/program-files.ts'
 import { localNodeDirs } from '../../sdk/client/connect.ts'
 import type { CoordinatorStatus } from '../node-status.ts'
 import { formatDuration } from '../../util/format.ts'
 import { stoppedServiceOf } from '../service/service-node.ts'
-import { broken, checkFolder, checkMachine, checkOpenFiles, type Finding, ok } from './machine-checks.ts'
+import { broken, checkDirectory, checkMachine, checkOpenFiles, type Finding, ok } from './machine-checks.ts'
 import {
   checkAuctions,
   checkClock,
@@ -38,11 +38,11 @@ export async function diagnose(options: {
   readonly data?: string
   readonly selfTests?: boolean
 }): Promise<DoctorReport[]> {
-  const folders = options.data === undefined ? usedFolders() : [options.data]
+  const dirs = options.data === undefined ? usedDirectories() : [options.data]
   const selfTests = options.selfTests === false ? [] : [runSelfTests()]
   return await Promise.all([
     findingsOf(checkMachine(), ...selfTests).then(findings => ({ findings })),
-    ...folders.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
+    ...dirs.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
   ])
 }
 
@@ -56,15 +56,15 @@ async function findingsOf(...checks: readonly Promise<readonly Finding[]>[]): Pr
 }
 
 /** Data directories that a node has used, or else the default worker directory. */
-function usedFolders(): readonly string[] {
-  const used = localNodeDirs().filter(folder => existsSync(join(folder, 'identity.key')))
-  return used.length > 0 ? used : [dataFolder('worker')]
+function usedDirectories(): readonly string[] {
+  const used = localNodeDirs().filter(dir => existsSync(join(dir, 'identity.key')))
+  return used.length > 0 ? used : [dataDirectory('worker')]
 }
 
 /** Queries the node if it is running, and checks its data directory either way. */
 async function checkNode(dataDir: string): Promise<readonly Finding[]> {
   const { findings, pid } = await askNode(dataDir)
-  return [...findings, ...(await checkFolder(dataDir)), ...(await checkOpenFiles(pid))]
+  return [...findings, ...(await checkDirectory(dataDir)), ...(await checkOpenFiles(pid))]
 }
 
 async function askNode(dataDir: string): Promise<{ readonly findings: readonly Finding[]; readonly pid?: number }> {
@@ -89,7 +89,7 @@ async function askNode(dataDir: string): Promise<{ readonly findings: readonly F
 }
 
 function startAdvice(dataDir: string, hasJoined: boolean): string {
-  const isDefault = [dataFolder('worker'), dataFolder('coordinator')].includes(dataDir)
+  const isDefault = [dataDirectory('worker'), dataDirectory('coordinator')].includes(dataDir)
   if (isDefault && hasJoined) return 'start it with "nightshift up"'
   if (isDefault && !existsSync(join(dataDir, 'identity.key')))
     return 'run "nightshift up" on your first machine, and "nightshift join CODE" on the others'

@@ -28,27 +28,23 @@ const MIN_OPEN_FILES = 4096
 const MAX_FD_USAGE = 0.8
 
 /** Checks the data directory for write access, fsync latency and free space. */
-export async function checkFolder(folder: string): Promise<readonly Finding[]> {
-  const nearest = nearestExisting(folder)
-  if (nearest !== folder) {
+export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
+  const nearest = nearestExisting(dir)
+  if (nearest !== dir) {
     const writable = await access(nearest, constants.W_OK).then(
       () => true,
       () => false
     )
     const found = writable
-      ? note('DATA_FOLDER', `there is no data directory ${folder} yet: a node makes it when it starts`)
-      : broken(
-          'DATA_FOLDER',
-          `the data directory ${folder} is not there, and cannot be made in ${nearest}`,
-          FOLDER_REMEDY
-        )
+      ? note('DATA_FOLDER', `there is no data directory ${dir} yet: a node makes it when it starts`)
+      : broken('DATA_FOLDER', `the data directory ${dir} is not there, and cannot be made in ${nearest}`, FOLDER_REMEDY)
     return [found, await space(nearest)]
   }
-  const syncs = await timeSyncs(folder)
+  const syncs = await timeSyncs(dir)
   if (typeof syncs === 'string')
-    return [broken('DATA_FOLDER', `the data directory ${folder} cannot be written: ${syncs}`, FOLDER_REMEDY)]
+    return [broken('DATA_FOLDER', `the data directory ${dir} cannot be written: ${syncs}`, FOLDER_REMEDY)]
   return [
-    ok('DATA_FOLDER', folder),
+    ok('DATA_FOLDER', dir),
     syncs > SLOW_SYNC_MS
       ? warning(
           'DISK_SLOW',
@@ -56,19 +52,19 @@ export async function checkFolder(folder: string): Promise<readonly Finding[]> {
           'put the data directory on an SSD or a local disk: results and payments wait for these writes'
         )
       : ok('DISK_SYNC', `a synced write takes ${syncs.toFixed(1)} ms`),
-    await space(folder)
+    await space(dir)
   ]
 }
 
 /** The folder itself, or the nearest parent that exists. */
-function nearestExisting(folder: string): string {
-  const path = resolve(folder)
-  return existsSync(path) || dirname(path) === path ? folder : nearestExisting(dirname(path))
+function nearestExisting(dir: string): string {
+  const path = resolve(dir)
+  return existsSync(path) || dirname(path) === path ? dir : nearestExisting(dirname(path))
 }
 
 /** Median latency of synced writes in milliseconds, or an error message. */
-async function timeSyncs(folder: string): Promise<number | string> {
-  const file = join(folder, `.doctor-${process.pid}`)
+async function timeSyncs(dir: string): Promise<number | string> {
+  const file = join(dir, `.doctor-${process.pid}`)
   try {
     const handle = await open(file, 'wx', 0o600)
     try {
@@ -89,24 +85,24 @@ async function timeSyncs(folder: string): Promise<number | string> {
   }
 }
 
-async function space(folder: string): Promise<Finding> {
-  const free = await freeBytes(folder)
+async function space(dir: string): Promise<Finding> {
+  const free = await freeBytes(dir)
   const remedy = 'free space on that disk, or move the data directory with --data'
   if (free < RESERVE_BYTES)
-    return broken('DISK_FULL', `${formatBytes(free)} are free for ${folder}: the database may fail to write`, remedy)
+    return broken('DISK_FULL', `${formatBytes(free)} are free for ${dir}: the database may fail to write`, remedy)
   return free < GIB
-    ? warning('DISK_LOW', `${formatBytes(free)} are free for ${folder}`, remedy)
+    ? warning('DISK_LOW', `${formatBytes(free)} are free for ${dir}`, remedy)
     : ok('DISK_SPACE', `${formatBytes(free)} are free`)
 }
 
 /** Checks the file descriptor limit and, for a running node, its usage. */
 export async function checkOpenFiles(pid: number | undefined): Promise<readonly Finding[]> {
   if (process.platform !== 'linux') return []
-  const folder = `/proc/${pid ?? 'self'}`
+  const dir = `/proc/${pid ?? 'self'}`
   const limit = openFileLimitOf(pid)
   if (limit === undefined)
     return [note('OPEN_FILES', 'how many files the node may open is not known: it runs as another user')]
-  const used = pid === undefined ? 0 : (await readdir(`${folder}/fd`).catch(() => [])).length
+  const used = pid === undefined ? 0 : (await readdir(`${dir}/fd`).catch(() => [])).length
   const text = `${used === 0 ? '' : `${used} of `}${limit === Infinity ? 'unlimited' : limit} files may be open`
   const remedy = 'raise the limit: "ulimit -n 65536" before its start, or LimitNOFILE in its service'
   if (used > limit * MAX_FD_USAGE) return [broken('OPEN_FILES', `${text}: connections will be refused`, remedy)]

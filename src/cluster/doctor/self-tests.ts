@@ -10,7 +10,7 @@ import { claimStateDirectories, claimTempDirectory } from '../../fs/private-dire
 import { removeTree } from '../../fs/remove-tree.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
 import { createLogger } from '../../util/logger.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import { broken, type Finding, ok, warning } from './machine-checks.ts'
 
 /**
@@ -22,7 +22,7 @@ export async function runSelfTests(): Promise<readonly Finding[]> {
   await claimStateDirectories()
   await claimTempDirectory()
   const results = new Map<string, string | undefined>()
-  const dir = await createScratchDirectory(join(cacheFolder(), 'doctor'))
+  const dir = await createScratchDirectory(join(cacheDirectory(), 'doctor'))
   try {
     await testPlatforms(dir, (platform, failure) => results.set(platform, failure))
   } finally {

@@ -4,13 +4,13 @@ import { stopBackgroundNode } from '../node-process.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { checkPersistentProgramPath } from '../../fs/private-directory.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { dataDirectory } from '../../util/paths.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { type ServiceRole, ROLES, type ServiceSpec } from './unit-files.ts'
 import { platformServiceManager, type ServiceState, type ServiceManager } from './manager.ts'
 import {
-  dataFolderIn,
+  dataDirectoryIn,
   installedFile,
   findConflictingNode,
   type StartOutcome,
@@ -50,10 +50,10 @@ export async function serviceReports(roles: readonly ServiceRole[]): Promise<Ser
     }
     await manager.check()
     const state = await manager.state(role)
-    const held = await findConflictingNode(role, dataFolderIn(manager.command(text), role), state)
-    const trouble = held ?? (state.failed || state.restarts > 0 ? await lastServiceFailure(manager, role) : undefined)
+    const held = await findConflictingNode(role, dataDirectoryIn(manager.command(text), role), state)
+    const problem = held ?? (state.failed || state.restarts > 0 ? await lastServiceFailure(manager, role) : undefined)
     const stopped = { why: 'it was stopped', remedy: `"nightshift service start ${role}"` }
-    const { why, remedy } = trouble ?? (state.active ? {} : stopped)
+    const { why, remedy } = problem ?? (state.active ? {} : stopped)
     services.push({ role, installed: true, file: manager.file(role), ...state, why, remedy })
   }
   return services
@@ -61,7 +61,7 @@ export async function serviceReports(roles: readonly ServiceRole[]): Promise<Ser
 
 /** The roles that `up` or `join` set up on this machine. */
 export async function configuredRoles(): Promise<ServiceRole[]> {
-  const isOwn = await Promise.all(ROLES.map(async role => (await readOwnCluster(dataFolder(role))) !== undefined))
+  const isOwn = await Promise.all(ROLES.map(async role => (await readOwnCluster(dataDirectory(role))) !== undefined))
   const roles = ROLES.filter((_, i) => isOwn[i])
   if (roles.length === 0)
     throw new NightshiftError(
@@ -83,7 +83,7 @@ export async function installService(
   const file = manager.file(role)
   await manager.check()
   for (const program of [process.execPath, PACKAGE_ROOT]) await checkPersistentProgramPath(program)
-  const dataDir = dataFolderIn(spec.command, role)
+  const dataDir = dataDirectoryIn(spec.command, role)
   // The service takes over from a background node.
   if (
     (await readOwnCluster(dataDir)) !== undefined &&

@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { ApiClient } from '../../sdk/client/api-client.ts'
 import { readEndpoint } from '../../server/api/endpoint.ts'
 import { lastErrorIn } from '../node-process.ts'
-import { dataFolder } from '../../util/paths.ts'
+import { dataDirectory } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { platformServiceManager, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
@@ -35,9 +35,9 @@ export async function removeService(manager: ServiceManager, role: ServiceRole):
   await manager.forget()
 }
 
-export function dataFolderIn(command: readonly string[], role: ServiceRole): string {
+export function dataDirectoryIn(command: readonly string[], role: ServiceRole): string {
   const given = command.find((word, i) => command[i - 1] === '--data' || word.startsWith('--data='))
-  return given?.replace(/^--data=/, '') ?? dataFolder(role)
+  return given?.replace(/^--data=/, '') ?? dataDirectory(role)
 }
 
 /** Detects a node other than the service's own running on its data directory. */
@@ -109,7 +109,7 @@ export async function managerOf(role: ServiceRole, dataDir: string): Promise<Ser
   const text = await installedFile(manager, role)
   if (text === undefined) return undefined
   const canonical = async (dir: string): Promise<string> => await realpath(dir).catch(() => resolve(dir))
-  return (await canonical(dataFolderIn(manager.command(text), role))) === (await canonical(dataDir))
+  return (await canonical(dataDirectoryIn(manager.command(text), role))) === (await canonical(dataDir))
     ? manager
     : undefined
 }

@@ -5,7 +5,7 @@ import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import {} from '../../fs/private-directory.ts'
-import { dataFolder, directoryEnv, homeSharing } from '../../util/paths.ts'
+import { dataDirectory, directoryEnv, homeSharing } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import type { ServiceRole, ServiceSpec } from './unit-files.ts'
 import { systemdVersion } from './manager.ts'
@@ -44,7 +44,7 @@ export async function serviceSpec(
       builtProgram('cli/main.js'),
       role,
       ...args,
-      ...(hasData ? [] : ['--data', resolve(dataFolder(role))])
+      ...(hasData ? [] : ['--data', resolve(dataDirectory(role))])
     ],
     // The node needs the other nodes' directories too, to hide them from apps.
     env: { ...directoryEnv(), ...Object.fromEntries(inherited) },
@@ -69,8 +69,8 @@ function withAbsolutePaths(options: readonly string[]): readonly string[] {
 }
 
 async function isSetuid(program: string): Promise<boolean> {
-  for (const folder of (process.env['PATH'] ?? '').split(delimiter)) {
-    const found = await stat(join(folder, program)).catch(() => undefined)
+  for (const dir of (process.env['PATH'] ?? '').split(delimiter)) {
+    const found = await stat(join(dir, program)).catch(() => undefined)
     if (found !== undefined) return (found.mode & 0o4000) !== 0
   }
   return false

@@ -66,7 +66,7 @@ export class BlockRegistry {
     const problem = fileListProblem(files, { outputFiles: BUNDLE_LIMITS.files, outputBytes: BUNDLE_LIMITS.bytes })
     if (problem !== undefined)
       throw new NightshiftError('NS_E_BLOCK_INVALID', `${manifest.name} ${problem}`, {
-        remedy: "list the files of one folder, and move large data into the job's input"
+        remedy: "list the files of one directory, and move large data into the job's input"
       })
     if (!files.some(file => file.path === manifest.entrypoint)) {
       throw new NightshiftError(

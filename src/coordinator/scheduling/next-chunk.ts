@@ -79,9 +79,9 @@ function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
     return false
   if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
-  const { mostUndecided, isFairDraw } = factsOf(turn, job)
-  if (mostUndecided === Infinity) return true
-  const hasCapacity = active.size < mostUndecided || mayStartTimingRun(turn, job, worker, active.size - mostUndecided)
+  const { maxUndecided, isFairDraw } = factsOf(turn, job)
+  if (maxUndecided === Infinity) return true
+  const hasCapacity = active.size < maxUndecided || mayStartTimingRun(turn, job, worker, active.size - maxUndecided)
   return hasCapacity && isFairDraw(chunks[freshFrom] as Chunk)
 }
 

@@ -4,7 +4,7 @@ import { Link } from 'wouter'
 import { requestApi, ApiRequestError } from '../connection.ts'
 import { type CatalogItem, useApiQuery, useOwnerLabel } from '../data.ts'
 import { act, showDone, showError } from '../parts/act.ts'
-import { chosenFolder, droppedFolder, packBlockUpload } from '../parts/block-upload.ts'
+import { chosenDirectory, droppedDirectory, packBlockUpload } from '../parts/block-upload.ts'
 import { DropArea } from '../parts/drop-files.tsx'
 import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
@@ -48,9 +48,9 @@ const UNISOLATED = 'this coordinator cannot isolate apps: outside of a container
 const isTrusted = (why: string): boolean => confirm(`${sentence(why)} Do you trust its author?`)
 
 function DropBlock() {
-  const push = async (folder: ReturnType<typeof droppedFolder>): Promise<void> => {
+  const push = async (dir: ReturnType<typeof droppedDirectory>): Promise<void> => {
     try {
-      const { name, files } = await folder
+      const { name, files } = await dir
       const { kind, data, leftOut } = await packBlockUpload(files)
       // Ask now: no approval is requested for blocks already on the coordinator.
       const { isUnisolated } = await requestApi<{ isUnisolated: boolean }>('GET', '/v1/computing/status')
@@ -73,8 +73,8 @@ function DropBlock() {
   return (
     <DropArea
       icon={<Box size={22} aria-hidden />}
-      label="Drop the folder of an app or engine here"
-      onDrop={({ items }) => void push(droppedFolder(items))}
+      label="Drop the directory of an app or engine here"
+      onDrop={({ items }) => void push(droppedDirectory(items))}
     >
       <input
         type="file"
@@ -83,7 +83,7 @@ function DropBlock() {
         ref={input => input?.setAttribute('webkitdirectory', '')}
         onChange={event => {
           const { files } = event.currentTarget
-          if (files !== null && files.length > 0) void push(Promise.resolve(chosenFolder(files)))
+          if (files !== null && files.length > 0) void push(Promise.resolve(chosenDirectory(files)))
         }}
       />
     </DropArea>

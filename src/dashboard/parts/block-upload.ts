@@ -4,33 +4,33 @@ import { isHiddenInApp } from '../../model/app-files.ts'
 /** Size limit for packing in the browser. Larger directories need the CLI. */
 const MAX_BYTES = 64 * 1024 * 1024
 
-interface FolderFile {
+interface DirectoryFile {
   /** relative to the directory */
   readonly path: string
   readonly file: File
 }
 
-interface Folder {
+interface Directory {
   readonly name: string
-  readonly files: readonly FolderFile[]
+  readonly files: readonly DirectoryFile[]
 }
 
 /** A directory chosen in the file picker. */
-export const chosenFolder = (files: FileList): Folder => ({
+export const chosenDirectory = (files: FileList): Directory => ({
   name: files[0]?.webkitRelativePath.split('/', 1)[0] ?? '',
   files: [...files].map(file => ({ path: file.webkitRelativePath.replace(/^[^/]+\//, ''), file }))
 })
 
 /** A directory from drag and drop. */
-export async function droppedFolder(items: DataTransferItemList): Promise<Folder> {
+export async function droppedDirectory(items: DataTransferItemList): Promise<Directory> {
   const [entry] = [...items].map(item => item.webkitGetAsEntry()).filter(it => it !== null)
   const files = entry?.isDirectory === true ? await filesBelow(entry as FileSystemDirectoryEntry, '') : []
   return { name: entry?.name ?? '', files }
 }
 
-async function filesBelow(folder: FileSystemDirectoryEntry, path: string): Promise<readonly FolderFile[]> {
-  const reader = folder.createReader()
-  const found: FolderFile[] = []
+async function filesBelow(dir: FileSystemDirectoryEntry, path: string): Promise<readonly DirectoryFile[]> {
+  const reader = dir.createReader()
+  const found: DirectoryFile[] = []
   for (;;) {
     // readEntries returns at most 100 entries per call.
     const entries = await new Promise<FileSystemEntry[]>((resolve, reject) => reader.readEntries(resolve, reject))
@@ -57,13 +57,13 @@ interface Packed {
  * Packs a block directory for the API and detects its kind. Hidden files are excluded, since untrusted workers may
  * receive the app. Throws a user-facing error if it is not a block.
  */
-export async function packBlockUpload(all: readonly FolderFile[]): Promise<Packed> {
+export async function packBlockUpload(all: readonly DirectoryFile[]): Promise<Packed> {
   const files = all.filter(({ path }) => !isHiddenInApp(path))
   const leftOut = all.find(({ path }) => isHiddenInApp(path) && /^app\/(?!.*\.(DS_Store$|git\/))/.test(path))?.path
   const manifest = files.find(({ path }) => path === 'manifest.json')
-  if (manifest === undefined) throw new Error('This folder has no manifest.json, so it is not an app or engine')
+  if (manifest === undefined) throw new Error('This directory has no manifest.json, so it is not an app or engine')
   if (files.reduce((sum, { file }) => sum + file.size, 0) > MAX_BYTES)
-    throw new Error('This folder is too large for the browser: use "nightshift app push" instead')
+    throw new Error('This directory is too large for the browser: use "nightshift app push" instead')
   const text = (await manifest.file.text()).toLowerCase()
   const kind = /"type"\s*:\s*"(partitioner|assembler)"/.test(text) ? 'engines' : 'apps'
   const tar = createTar(
@@ -78,7 +78,7 @@ async function base64(bytes: Uint8Array): Promise<string> {
   const url = await new Promise<string>((resolve, reject) => {
     const reader = new FileReader()
     reader.onload = () => resolve(reader.result as string)
-    reader.onerror = () => reject(new Error('The folder could not be read'))
+    reader.onerror = () => reject(new Error('The directory could not be read'))
     reader.readAsDataURL(new Blob([bytes as Uint8Array<ArrayBuffer>]))
   })
   return url.slice(url.indexOf(',') + 1)

@@ -11,7 +11,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { DiskReserve, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
-import { removeFolder } from '../../fs/remove-tree.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { BUNDLE_LIMITS } from './block-directory.ts'
 
@@ -52,7 +52,7 @@ async function withUnpacked<T>(
     await unpack(archive, dir, signal)
     return await use(await findBlockRoot(dir))
   } finally {
-    await removeFolder(dir)
+    await removeDirectory(dir)
   }
 }
 
@@ -68,7 +68,7 @@ async function* bounded(data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Ar
 }
 
 function tooLarge(): NightshiftError {
-  return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or folders, or too large or deep ones')
+  return new NightshiftError('NS_E_TOO_LARGE', 'the block has too many files or directories, or too large or deep ones')
 }
 
 async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): Promise<void> {
@@ -76,7 +76,7 @@ async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): P
   const entries = tarReader()
   const reserve = new DiskReserve(dir, RESERVE_BYTES / 4)
   let [files, bytes] = [0, 0]
-  const folders = new Set<string>()
+  const dirs = new Set<string>()
   const data = Readable.from([archive])
   const feeding = isGzip ? pipeline(data, createGunzip(), bounded, entries) : pipeline(data, entries)
   feeding.catch(() => undefined)
@@ -91,8 +91,8 @@ async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): P
         if (++files > BUNDLE_LIMITS.files || bytes > BUNDLE_LIMITS.bytes || depth > MAX_DEPTH) throw tooLarge()
         await reserve.admit(size + depth * DIR_BYTES)
         const target = join(dir, checkRelativePath(path))
-        for (let at = dirname(path); at !== '.' && !folders.has(at); at = dirname(at)) folders.add(at)
-        if (folders.size > MAX_DIRS) throw tooLarge()
+        for (let at = dirname(path); at !== '.' && !dirs.has(at); at = dirname(at)) dirs.add(at)
+        if (dirs.size > MAX_DIRS) throw tooLarge()
         await mkdir(dirname(target), { recursive: true })
         // pipeline() would miss an already destroyed entry and leak the file descriptor
         await writeFile(target, entry as AsyncIterable<Uint8Array>, { flag: 'wx' })
@@ -110,7 +110,7 @@ async function unpack(archive: Uint8Array, dir: string, signal?: AbortSignal): P
       : thrown
     if (error instanceof NightshiftError) throw error
     throw new NightshiftError('NS_E_BLOCK_INVALID', `the data is not a block tarball: ${errorMessage(error)}`, {
-      remedy: 'send the folder with manifest.json and app/ as a tar, in base64',
+      remedy: 'send the directory with manifest.json and app/ as a tar, in base64',
       cause: error
     })
   }

@@ -9,7 +9,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
-import { checkSymlinkConfined, type FolderFile, listDirectoryFiles } from '../../fs/directory-files.ts'
+import { checkSymlinkConfined, type DirectoryFile, listDirectoryFiles } from '../../fs/directory-files.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
@@ -18,7 +18,7 @@ import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 
 /** A block on disk. */
-export interface BlockFolder {
+export interface BlockDirectory {
   readonly block: Block
   readonly dir: string
   /** registry credentials for a private image; not part of the block */
@@ -37,12 +37,12 @@ export interface BlockFolder {
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID, NS_E_BLOCK_INVALID, NS_E_TEMPLATE_INVALID, NS_E_TOO_LARGE,
  * NS_E_PATH_UNSAFE
  */
-export async function readBlock(givenPath: string, kind?: BlockKind): Promise<BlockFolder> {
+export async function readBlock(givenPath: string, kind?: BlockKind): Promise<BlockDirectory> {
   // An untrusted template may supply the path. With "..", the directory read could differ from the approved one.
   const dir = givenPath.split('/').includes('..') ? resolve(givenPath) : givenPath
   const app = join(dir, 'app')
   await checkSymlinks(dir, ['app', 'manifest.json', 'schema.json', 'template.json', 'requirements.txt', 'image.json'])
-  const listing = (await isFolder(app)) ? await listBundle(app) : []
+  const listing = (await isDirectory(app)) ? await listBundle(app) : []
   const { manifest, credentials } = withoutCredentials(
     await readManifest(dir, { files: listing.map(({ path }) => path) })
   )
@@ -117,7 +117,7 @@ async function readSchema(dir: string): Promise<Readonly<Record<string, unknown>
   return json.value
 }
 
-async function isFolder(path: string): Promise<boolean> {
+async function isDirectory(path: string): Promise<boolean> {
   try {
     return (await stat(path)).isDirectory()
   } catch {
@@ -132,7 +132,7 @@ export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } 
 const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])
 
 /** @throws NS_E_BLOCK_INVALID for escaping symlinks, devices and loops; NS_E_TOO_LARGE */
-async function listBundle(root: string): Promise<readonly FolderFile[]> {
+async function listBundle(root: string): Promise<readonly DirectoryFile[]> {
   const files = await listDirectoryFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch(
     (error: unknown) => {
       throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
@@ -157,7 +157,7 @@ async function checkSymlinks(dir: string, paths: readonly string[]): Promise<voi
 }
 
 /** @throws NS_E_BLOCK_INVALID when the file changes meanwhile */
-async function hashFile({ path, hostPath, size }: FolderFile): Promise<FileRef> {
+async function hashFile({ path, hostPath, size }: DirectoryFile): Promise<FileRef> {
   const hash = createHash('sha256')
   let read = 0
   for await (const bytes of fileBytes(hostPath)) {
@@ -171,7 +171,7 @@ async function hashFile({ path, hostPath, size }: FolderFile): Promise<FileRef> 
 
 function invalid(path: string, problem: string): NightshiftError {
   return new NightshiftError('NS_E_BLOCK_INVALID', `${path}: ${problem}`, {
-    remedy: 'a block holds regular files and folders only; replace or remove this one'
+    remedy: 'a block holds regular files and directories only; replace or remove this one'
   })
 }
 

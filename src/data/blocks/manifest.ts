@@ -13,7 +13,7 @@ import {
 } from './json-file.ts'
 
 /** The app folder supplies values that a manifest leaves out. */
-interface AppFolder {
+interface AppDirectory {
   /** files below `app/`, by their relative paths */
   readonly files: readonly string[]
 }
@@ -24,12 +24,12 @@ interface AppFolder {
  *
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID
  */
-export async function readManifest(dir: string, app: AppFolder): Promise<Manifest> {
+export async function readManifest(dir: string, app: AppDirectory): Promise<Manifest> {
   const path = join(dir, 'manifest.json')
   const json = await readJsonObject(path, 'NS_E_MANIFEST_INVALID')
   if (json === undefined) {
     throw new NightshiftError('NS_E_MANIFEST_MISSING', `there is no manifest.json in ${dir}`, {
-      remedy: 'name the folder that holds manifest.json and app/, or make one with `nightshift app new`'
+      remedy: 'name the directory that holds manifest.json and app/, or make one with `nightshift app new`'
     })
   }
   return normaliseManifest(json.value, json.text, app, path)
@@ -40,7 +40,7 @@ export async function readManifest(dir: string, app: AppFolder): Promise<Manifes
  * @param text the raw file, because parsing drops the zero of `1.0`
  * @param path used in errors
  */
-export function normaliseManifest(raw: JsonObject, text: string, app: AppFolder, path: string): Manifest {
+export function normaliseManifest(raw: JsonObject, text: string, app: AppDirectory, path: string): Manifest {
   try {
     const manifest = gather(raw, text)
     const entrypoint = entrypointOf(manifest['entrypoint'], app)
@@ -139,14 +139,14 @@ function kindOf(value: string): string {
   return KINDS[kind] ?? kind
 }
 
-function entrypointOf(value: unknown, { files }: AppFolder): unknown {
+function entrypointOf(value: unknown, { files }: AppDirectory): unknown {
   if (value === undefined || value === null || value === '') return defaultEntrypoint(files)
   if (typeof value !== 'string') return value
   const path = value.trim().replace(/^(\.\/)+/, '')
   const entry = files.includes(path) ? path : relative(path)
   if (files.includes(entry)) return entry
   throw new Error(
-    `entrypoint: "${value}" is not a file of the app folder, ` +
+    `entrypoint: "${value}" is not a file of the app directory, ` +
       `which holds ${files.length === 0 ? 'nothing' : files.slice(0, 10).join(', ')}`
   )
 }

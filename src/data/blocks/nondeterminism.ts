@@ -6,7 +6,7 @@ export function likelyCause(first: Uint8Array, second: Uint8Array, now: number):
   if (isArchive(first) && isArchive(second))
     return 'the times of files inside an archive: set them to SOURCE_DATE_EPOCH'
   if (Buffer.from(first).sort().equals(Buffer.from(second).sort()))
-    return 'the order of things: sort what comes from a set, a folder or threads'
+    return 'the order of things: sort what comes from a set, a directory or threads'
   const [a, b] = [text(first), text(second)]
   if (a === undefined || b === undefined) return UNKNOWN
   for (const [mask, cause] of MASKS) if (a.replace(mask, '?') === b.replace(mask, '?')) return cause

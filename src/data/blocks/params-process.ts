@@ -16,7 +16,7 @@ export interface ParamsCheckRequest {
   readonly schema: string
   readonly params: string
   /** maximum length of the returned parameters */
-  readonly mostChars: number
+  readonly maxChars: number
 }
 
 /** The parameters with defaults applied, or an error message. */
@@ -40,7 +40,7 @@ const MAX_ERROR_CHARS = 20_000
 /** Compiled schemas, because compiling takes milliseconds. */
 const compiled = new BoundedMap<string, ValidateFunction>(64)
 
-function handleRequest({ schema, params, mostChars }: ParamsCheckRequest): ParamsCheckResponse {
+function handleRequest({ schema, params, maxChars }: ParamsCheckRequest): ParamsCheckResponse {
   try {
     const validate = compiled.get(schema) ?? compile(JSON.parse(schema) as Record<string, unknown>)
     compiled.set(schema, validate)
@@ -49,7 +49,7 @@ function handleRequest({ schema, params, mostChars }: ParamsCheckRequest): Param
     // defaults can nest recursively
     if (isTooDeep(effective)) return { schemaProblem: `its defaults make more than ${MAX_JSON_DEPTH} levels` }
     const text = JSON.stringify(effective)
-    if (text.length > mostChars) return { schemaProblem: `its defaults make ${text.length} bytes of parameters` }
+    if (text.length > maxChars) return { schemaProblem: `its defaults make ${text.length} bytes of parameters` }
     return { params: text }
   } catch (error) {
     return { schemaProblem: errorMessage(error).slice(0, MAX_ERROR_CHARS) }

@@ -71,7 +71,7 @@ async function runValidation(
   if (text.length > SCHEMA_BYTES) throw invalidSchema(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
   const userQueue = userQueues.get(user) ?? pLimit(1)
   userQueues.set(user, userQueue)
-  const request = { schema: text, params, mostChars: PARAMS_BYTES + SCHEMA_BYTES }
+  const request = { schema: text, params, maxChars: PARAMS_BYTES + SCHEMA_BYTES }
   const response = await userQueue(async () => await oneAtATime(async () => await sendToValidator(request, where)))
   if ('schemaProblem' in response) throw invalidSchema(where, response.schemaProblem)
   return response

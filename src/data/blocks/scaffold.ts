@@ -70,7 +70,7 @@ function checkOptions(name: string, platform: Platform): void {
         `not for "${String(platform)}" (platforms are ${PLATFORMS.join(', ')})`,
       {
         remedy:
-          'a wasm block is a folder with app/main.wasm, ' +
+          'a wasm block is a directory with app/main.wasm, ' +
           'compiled for WASI preview 1, and a manifest.json of platform "wasm"'
       }
     )

@@ -61,7 +61,7 @@ export function resolveTag<T extends Tagged>(text: string, available: Iterable<T
     named.length > 0
       ? `there is no ${text}; pushed versions of ${tag.name}: ${versions}`
       : `there is no block "${tag.name}"; pushed are: ${known === '' ? 'none' : known}`,
-    { remedy: 'push it with `nightshift app push` or `nightshift engine push`, or name its folder' }
+    { remedy: 'push it with `nightshift app push` or `nightshift engine push`, or name its directory' }
   )
 }
 

@@ -131,10 +131,10 @@ async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
       writers.set(path, (writers.get(path) ?? 0) + 1)
       // a few deep paths can imply millions of directories
       for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
-        const folder = path.slice(0, end)
-        if (folders.has(folder)) break
-        countFolder(folder)
-        folders.add(folder)
+        const dir = path.slice(0, end)
+        if (folders.has(dir)) break
+        countFolder(dir)
+        folders.add(dir)
       }
     }
   }
@@ -142,7 +142,7 @@ async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
 }
 
 export function tooManyResults(): NightshiftError {
-  return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files or folders than can be listed', {
+  return new NightshiftError('NS_E_TOO_LARGE', 'the results have more files or directories than can be listed', {
     remedy: 'let the app write fewer files, or join them with an assembler such as "concat" or "sum"'
   })
 }

@@ -29,7 +29,7 @@ the folders, or with by=file each file.`,
         minimum: 1,
         maximum: 32,
         default: 1,
-        description: 'Levels of folders above the modules: 2 for packages/NAME'
+        description: 'Levels of directories above the modules: 2 for packages/NAME'
       },
       include: patterns('Glob patterns to include, such as ["**/*.py"]'),
       exclude: { ...patterns('Glob patterns to exclude'), default: DEFAULT_EXCLUDES }

@@ -9,7 +9,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { InputFile } from '../../model/task.ts'
 import { ModelHub } from '../../runtime/images/recipes/model-hub.ts'
 import { WITHOUT_COMPILE_CACHE } from '../../runtime/images/recipes/programs.ts'
-import { enginePartsFolder } from '../../util/paths.ts'
+import { enginePartsDirectory } from '../../util/paths.ts'
 import { cachedProgramSource, PACKAGE_ROOT } from '../../util/program-files.ts'
 
 interface PartContent {
@@ -86,7 +86,7 @@ async function keepOnly(files: readonly string[], name: string, dir: string): Pr
 }
 
 function partDir(part: EnginePart): string {
-  return join(enginePartsFolder(), part)
+  return join(enginePartsDirectory(), part)
 }
 
 export async function isPartInstalled(part: EnginePart): Promise<boolean> {

@@ -44,7 +44,7 @@ export function openAzureStorage(location: AzureLocation, connections: Connectio
   const { account, endpoint, sas, key: accountKey } = azureLogin(login)
   if (!/^[\w$][\w-]*$/.test(location.container))
     throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(location.container)} is not a valid container name`, {
-      remedy: 'give the container alone as bucketName, and the folder in it as name'
+      remedy: 'give the container alone as bucketName, and the directory in it as name'
     })
   const url = checkCustomEndpoint(endpoint, connections) ?? `https://${account}.blob.core.windows.net`
   // the SDK forwards `agent`, although its types omit it

@@ -90,7 +90,7 @@ export function bucketStore(
         throw new NightshiftError(
           'NS_E_TOO_LARGE',
           `${name}: ${MAX_UNMATCHED_PAGES} pages of its list have no such file`,
-          { remedy: 'name a folder that has little else, or check the endpoint' }
+          { remedy: 'name a directory that has little else, or check the endpoint' }
         )
     }
     // listing order varies by service

@@ -52,7 +52,7 @@ export function openGoogleStorage(location: GoogleLocation, connections: Connect
   // The SDK does not escape the name in URLs, and could be made to buffer an object of any size as a listing.
   if (!/^\w[\w.-]*$/.test(bucket.name))
     throw new NightshiftError('NS_E_CONFIG', `${JSON.stringify(location.bucket)} is not a valid bucket name`, {
-      remedy: 'give the bucket alone as bucketName, and the folder in it as name'
+      remedy: 'give the bucket alone as bucketName, and the directory in it as name'
     })
   const objectOf = ({ name = '', size, generation, contentEncoding }: FileMetadata): StoredObject => ({
     key: name,

@@ -8,7 +8,7 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
-import { type FolderFile, listDirectoryFiles } from '../../fs/directory-files.ts'
+import { type DirectoryFile, listDirectoryFiles } from '../../fs/directory-files.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 
@@ -103,18 +103,18 @@ const OS_METADATA_FILES: ReadonlySet<string> = new Set(['.DS_Store', 'Thumbs.db'
 
 async function listFiles(path: string): Promise<SourceFile[]> {
   const info = await stat(path)
-  if (!info.isDirectory() && !info.isFile()) throw new Error('it is neither a file nor a folder')
+  if (!info.isDirectory() && !info.isFile()) throw new Error('it is neither a file nor a directory')
   if (info.isFile()) {
     await access(path, constants.R_OK)
     return [sourceFile({ path: checkRelativePath(basename(await realpath(path))), hostPath: path, size: info.size })]
   }
   const files = await listDirectoryFiles(path, { ignored: OS_METADATA_FILES, most: LIMITS.inputFiles })
-  if (files.length === 0) throw new Error('the folder holds no file')
+  if (files.length === 0) throw new Error('the directory holds no file')
   if (files.length > LIMITS.inputFiles) throw new Error(`it holds more than ${LIMITS.inputFiles} files`)
   return files.map(sourceFile)
 }
 
-function sourceFile({ path, hostPath, size }: FolderFile): SourceFile {
+function sourceFile({ path, hostPath, size }: DirectoryFile): SourceFile {
   return { path, size, hostPath, open: range => readRange(hostPath, size, range) }
 }
 

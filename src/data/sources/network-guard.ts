@@ -172,11 +172,11 @@ export const IDLE_MS = 4_000
 
 /**
  * Creates the HTTP clients for user data.
- * @param allowInner whether private addresses are allowed; if not, redirects are checked too
+ * @param allowPrivate whether private addresses are allowed; if not, redirects are checked too
  * @param routers public IPv4 addresses of local routers, which serve their admin pages there to the LAN
  */
-export function openConnections(allowInner: boolean, routers: () => readonly string[] = () => []): Connections {
-  const refuse = allowInner ? () => undefined : rejectPrivate(routers)
+export function openConnections(allowPrivate: boolean, routers: () => readonly string[] = () => []): Connections {
+  const refuse = allowPrivate ? () => undefined : rejectPrivate(routers)
   const check: CheckAddress = (host, ip) => {
     refuse(host, ip)
     requireSpareFiles()
@@ -184,9 +184,9 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
   const lookup = guardedLookup(check)
   // No socket limit: Node's queue would retain aborted requests and their data. Concurrency is limited elsewhere.
   const options = { keepAlive: true, timeout: IDLE_MS, lookup }
-  const tunnel = tunnelByEnvironment(allowInner ? undefined : async target => await checkedHost(target, check))
+  const tunnel = tunnelByEnvironment(allowPrivate ? undefined : async target => await checkedHost(target, check))
   const dispatcherUntil = (signal?: AbortSignal): Dispatcher =>
-    guardedDispatcher(check, tunnel, signal).compose(allowInner ? [forwardPlainHttp] : [])
+    guardedDispatcher(check, tunnel, signal).compose(allowPrivate ? [forwardPlainHttp] : [])
   const dispatcher = dispatcherUntil()
   const httpAgent = new HttpAgent(options)
   const httpsAgent = new HttpsAgent(options)
@@ -199,7 +199,7 @@ export function openConnections(allowInner: boolean, routers: () => readonly str
     checkConnections(agent, check, tunnel)
   }
   return {
-    allowsEndpoints: allowInner,
+    allowsEndpoints: allowPrivate,
     dispatcher,
     dispatcherUntil,
     httpAgent,

@@ -56,11 +56,11 @@ interface Encrypted extends WithDecoder {
  * Yamux hardened for untrusted peers. Unpatched, it buffers a frame of any declared length, and one unread byte pins
  * its whole packet.
  * @param options.local see `HostRates`
- * @param options.isNamed whether a peer is allowlisted; default none
+ * @param options.isAllowlisted whether a peer is allowlisted; default none
  */
 export function boundedMuxer(
   init: Omit<YamuxMuxerInit, 'streamOptions'> = {},
-  options: { readonly local?: boolean; readonly isNamed?: (peer: string) => boolean } = {}
+  options: { readonly local?: boolean; readonly isAllowlisted?: (peer: string) => boolean } = {}
 ): ReturnType<typeof yamux> {
   // Separate budgets: behind a shared relay or proxy, untrusted peers' debt could exceed the Hello timeout.
   const [allowlistedRates, untrustedRates] = [new HostRates(CPU_BUDGET, options), new HostRates(CPU_BUDGET, options)]
@@ -84,7 +84,8 @@ export function boundedMuxer(
         }
       }
       const encrypted = connection as unknown as Encrypted
-      const work = options.isNamed?.(securedPeer(encrypted.stream) ?? '') === true ? allowlistedRates : untrustedRates
+      const work =
+        options.isAllowlisted?.(securedPeer(encrypted.stream) ?? '') === true ? allowlistedRates : untrustedRates
       const spend = cpuMeter(encrypted, work.shareAt(encrypted.stream.remoteAddr), () =>
         muxer.streams.some(isRelayStream)
       )

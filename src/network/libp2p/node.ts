@@ -67,7 +67,7 @@ interface NodeInit {
   /** addresses that may be dialled; default all */
   readonly policy?: DialPolicy
   /** whether a peer is allowlisted; default none */
-  readonly isNamed?: (peer: string) => boolean
+  readonly isAllowlisted?: (peer: string) => boolean
   /** see `isolateConfiguredDials`; default: for none */
   readonly hasConfiguredRoute?: (peer: string) => boolean
   /** encryption layer of a private network; default none */
@@ -99,7 +99,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
     hasDescriptors(now) && (local || hasHandshakeSlot(host)) && dials.of(host, now).tryTake(now)
   // The relay's claim of the peer id is unverified, but a false one gains only a second rate bucket.
   const relayedHost = (address: Multiaddr): string =>
-    `${init.isNamed?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
+    `${init.isAllowlisted?.(peerOf(address) ?? '') === true ? 'named ' : ''}${hostAt(address)}`
   const node: NetworkNode = await createLibp2p<NodeServices>({
     start: false,
     privateKey: init.privateKey,
@@ -115,11 +115,13 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       announceFilter: addresses => node.services.own.announced(addresses)
     },
     transports: [
-      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isNamed)),
+      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isAllowlisted)),
       relays.create
     ],
     ...encryption(init.protector),
-    streamMuxers: [boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isNamed: init.isNamed })],
+    streamMuxers: [
+      boundedMuxer({ maxInboundStreams: 256, maxOutboundStreams: 256 }, { local, isAllowlisted: init.isAllowlisted })
+    ],
     connectionManager: {
       // Must exceed the sum of all connection slots: beyond it libp2p rejects the owner's machines too.
       maxConnections: 3000,

@@ -24,7 +24,7 @@ const WARN_EVERY_MS = 60_000
 interface SlotsInit {
   readonly node: Libp2p
   /** whether a peer is allowlisted, and so always gets a slot */
-  readonly isNamed: (peer: string) => boolean
+  readonly isAllowlisted: (peer: string) => boolean
   /** whether this node has done work or business with a peer */
   readonly isKnown: (peer: string) => boolean
   /** whether this node maintains a connection to a peer; these have their own limit */
@@ -117,12 +117,12 @@ export class ConnectionSlots {
   }
 
   #untrusted(connections: readonly Connection[]): readonly Connection[] {
-    const { isNamed, isKnown } = this.#init
+    const { isAllowlisted, isKnown } = this.#init
     const known = new Map<string | undefined, number>()
     let all = 0
     return connections.filter(({ remotePeer, remoteAddr }) => {
       const peer = remotePeer.toString()
-      if (isNamed(peer)) return false
+      if (isAllowlisted(peer)) return false
       if (!isKnown(peer)) return true
       // Undefined for shared addresses.
       const subnet = publicNetwork(remoteAddr)

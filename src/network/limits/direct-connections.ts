@@ -8,7 +8,7 @@ import type { NetworkNode } from '../libp2p/node.ts'
 interface OpenPortInit {
   readonly node: NetworkNode
   readonly policy: DialPolicy
-  readonly isNamed: (peer: string) => boolean
+  readonly isAllowlisted: (peer: string) => boolean
   readonly log: Logger
 }
 
@@ -23,7 +23,7 @@ interface DirectConnectionGuard {
  * (Sybil attack), and any peer can force relay use by reporting a failed dial-back. So the only accepted proof of
  * reachability is an inbound connection from the internet, which no peer can fake or retract.
  */
-export function requireDirectConnections({ node, policy, isNamed, log }: OpenPortInit): DirectConnectionGuard {
+export function requireDirectConnections({ node, policy, isAllowlisted, log }: OpenPortInit): DirectConnectionGuard {
   /** our listen addresses at the last inbound connection from the internet */
   let openAt: readonly string[] | undefined
   let hasWarned = false
@@ -46,7 +46,7 @@ export function requireDirectConnections({ node, policy, isNamed, log }: OpenPor
     // Includes outbound connections, such as the DHT's.
     for (const connection of node.getConnections()) {
       const peer = connection.remotePeer.toString()
-      if (!(isRelayed(connection.remoteAddr) || asRelayed.has(connection)) || isNamed(peer)) continue
+      if (!(isRelayed(connection.remoteAddr) || asRelayed.has(connection)) || isAllowlisted(peer)) continue
       const why = 'this coordinator is publicly reachable, so untrusted peers must dial it directly'
       log[hasWarned ? 'debug' : 'warn']({ peer, why }, 'a connection through a relay was closed')
       hasWarned = true
@@ -57,7 +57,7 @@ export function requireDirectConnections({ node, policy, isNamed, log }: OpenPor
     const { direction, remotePeer } = connection
     const address = resolvedRemoteAddress(connection)
     const isDialled = direction === 'outbound' && publicNetwork(address) !== undefined
-    if (!isDialled || isNamed(remotePeer.toString())) return workerHost(address)
+    if (!isDialled || isAllowlisted(remotePeer.toString())) return workerHost(address)
     if (isOtherIpFamily(address)) connection.abort(new Error('untrusted peers must dial this coordinator directly'))
     else if (isOpen()) return workerHost(address)
     // Anyone can get dialled through the DHT, and could then verify the results of their own relayed keys.

@@ -12,7 +12,7 @@ const POLL_MS = 1000
 interface UnreadInit {
   readonly node: Libp2p
   /** whether a peer is allowlisted, and so exempt */
-  readonly isNamed: (peer: string) => boolean
+  readonly isAllowlisted: (peer: string) => boolean
   readonly log: Logger
 }
 
@@ -25,10 +25,10 @@ export function boundUnread(init: UnreadInit): () => void {
   return () => clearInterval(timer)
 }
 
-function closeLargest({ node, isNamed, log }: UnreadInit): void {
+function closeLargest({ node, isAllowlisted, log }: UnreadInit): void {
   const unread = new Limiter<Connection>()
   for (const connection of node.getConnections())
-    if (!isNamed(connection.remotePeer.toString()))
+    if (!isAllowlisted(connection.remotePeer.toString()))
       unread.hold(connection, connectionSubnet(connection), heldBy(connection))
   if (unread.total <= LIMITS.unreadBytes) return
   log.debug({ bytes: unread.total }, 'closing connections: too much unread data from untrusted peers')

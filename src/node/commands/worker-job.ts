@@ -13,7 +13,7 @@ import type {
   SnapshotEntry,
   WorkerJobMessage
 } from '../../protocol/commands.ts'
-import { removeFolder } from '../../fs/remove-tree.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { CommandQueue, type CommandHost, fileKeys, withSources } from './command-queue.ts'
 import { Downloads, type FileLease } from './file-cache.ts'
@@ -58,7 +58,7 @@ export class WorkerJob {
     await Promise.all([closing, this.#preparing])
     this.#snapshotFiles?.release()
     this.#host.cache.evict()
-    if (this.#dir !== undefined) await removeFolder(this.#dir)
+    if (this.#dir !== undefined) await removeDirectory(this.#dir)
   }
 
   #isCallersMachine(): boolean {

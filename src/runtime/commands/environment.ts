@@ -2,7 +2,7 @@ import { existsSync, realpathSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { Variables } from '../../model/task.ts'
-import { clusterFolder, privateFolders } from '../../util/paths.ts'
+import { clusterDirectory, privateDirectories } from '../../util/paths.ts'
 import { isWithin, outermost } from '../host/machine-programs.ts'
 import { threadCounts } from '../task-layout.ts'
 import type { ViewLayout } from './view.ts'
@@ -39,7 +39,7 @@ export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Vari
 
 /** The directories with keys and state, except one that the user works in. */
 export function hiddenDirectories(dataDirs: readonly string[], used: readonly string[]): readonly string[] {
-  const all = existing([...privateFolders(), clusterFolder(), ...dataDirs])
+  const all = existing([...privateDirectories(), clusterDirectory(), ...dataDirs])
   return outermost(all.filter(directory => !used.some(path => isWithin(path, [directory]))))
 }
 

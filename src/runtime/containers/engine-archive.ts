@@ -54,16 +54,16 @@ const EMPTIED = ['extra', 'run', 'cache/shared']
  * A layer that overrides the paths an engine reads or mounts on. A symlink there could point the engine at the app's
  * FIFO or make it create root-owned directories among the results. Long symlink chains can take hours to resolve, and
  * a container cannot be killed before it starts.
- * @param sbinFolder the directory that /sbin is to resolve to; by default /sbin is unchanged
+ * @param sbinDirectory the directory that /sbin is to resolve to; by default /sbin is unchanged
  */
-export async function topLayer(config: Uint8Array, sbinFolder?: string): Promise<Buffer> {
+export async function topLayer(config: Uint8Array, sbinDirectory?: string): Promise<Buffer> {
   const { volumes } = settingsOf(config)
   const tar = pack()
   const mtime = new Date(0)
   const writable = [...WRITABLE, ...volumes].map(path => path.split('/').filter(Boolean).join('/'))
-  const folders = ['etc', ...EMPTIED, ...MOUNT_POINTS, ...writable].flatMap(withParents)
-  const sbin = folders.includes('sbin') ? 'sbin' : sbinFolder
-  for (const path of new Set([...folders, ...withParents(sbin ?? '')])) {
+  const dirs = ['etc', ...EMPTIED, ...MOUNT_POINTS, ...writable].flatMap(withParents)
+  const sbin = dirs.includes('sbin') ? 'sbin' : sbinDirectory
+  for (const path of new Set([...dirs, ...withParents(sbin ?? '')])) {
     tar.entry({ name: `${path}/`, type: 'directory', mode: writable.includes(path) ? 0o1777 : 0o755, mtime })
     if ([...EMPTIED, ...writable].includes(path)) tar.entry({ name: `${path}/.wh..wh..opq`, mtime }, '')
   }

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { type GpuAccess, gpuCountOf, type GpuRequest, isGpuVisible } from '../../model/gpu.ts'
 import { type Gpu, pickGpus } from '../../model/machine.ts'
 import type { TaskOutcome, Variables } from '../../model/task.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import { cancelledFailure, TaskFailure, withoutRun } from '../failures.ts'
 import { GpuLocks } from './locks.ts'
 
@@ -38,7 +38,7 @@ export class GpuPool {
   /** until then, a released device is left to another node that waits */
   #yieldsUntil = 0
 
-  constructor(gpus: readonly Gpu[] = [], lockDir = join(cacheFolder(), 'gpu-locks')) {
+  constructor(gpus: readonly Gpu[] = [], lockDir = join(cacheDirectory(), 'gpu-locks')) {
     this.#locks = new GpuLocks(lockDir)
     this.replace(gpus)
   }

@@ -26,7 +26,7 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
         const path = own.get(mount.v2 ? '' : controller)
         return path === undefined
           ? []
-          : foldersOf(mount, path).map(async folder => await (mount.v2 ? v2 : v1)(join(root, folder)))
+          : dirsOf(mount, path).map(async folder => await (mount.v2 ? v2 : v1)(join(root, folder)))
       })
     return Math.min(Infinity, ...(await Promise.all(found)))
   }
@@ -44,7 +44,7 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
 }
 
 /** A cgroup of this process, or an ancestor. */
-export interface CgroupFolder {
+export interface CgroupDirectory {
   readonly folder: string
   readonly isV2: boolean
   /** 0 for the process's own cgroup */
@@ -54,13 +54,13 @@ export interface CgroupFolder {
 }
 
 /** This process's cgroups and their visible ancestors. */
-export async function ownCgroups(): Promise<readonly CgroupFolder[]> {
+export async function ownCgroups(): Promise<readonly CgroupDirectory[]> {
   const mounts = await cgroupMounts()
   const own = parseOwn((await textOf('/proc/self/cgroup')) ?? '')
   const found = mounts.flatMap(mount => {
     const path = own.get(mount.v2 ? '' : (mount.controllers.find(name => own.has(name)) ?? '-'))
-    const folders = path === undefined ? [] : [...foldersOf(mount, path)].reverse()
-    return folders.map(async (folder, depth) => ({
+    const dirs = path === undefined ? [] : [...dirsOf(mount, path)].reverse()
+    return dirs.map(async (folder, depth) => ({
       folder,
       depth,
       isV2: mount.v2,
@@ -149,7 +149,7 @@ function parseOwn(text: string): ReadonlyMap<string, string> {
 }
 
 /** Directories of the cgroup and its ancestors, or just the mount point if they are not visible. */
-function foldersOf({ root, at }: CgroupMount, path: string): readonly string[] {
+function dirsOf({ root, at }: CgroupMount, path: string): readonly string[] {
   const above = root === '/' ? '' : root
   const below = path === root || !path.startsWith(`${above}/`) || path.includes('..') ? '' : path.slice(above.length)
   const parts = below.split('/').filter(part => part !== '')

@@ -30,11 +30,11 @@ async function terminalIdle(now: number): Promise<number | undefined> {
   return reads.length === 0 ? undefined : now - Math.max(...reads)
 }
 
-async function lastRead(folder: string, names: RegExp): Promise<number[]> {
-  const entries = await readdir(folder).catch(() => [])
-  const stats = entries.filter(name => names.test(name)).map(name => tryStat(join(folder, name)))
+async function lastRead(dir: string, names: RegExp): Promise<number[]> {
+  const entries = await readdir(dir).catch(() => [])
+  const stats = entries.filter(name => names.test(name)).map(name => tryStat(join(dir, name)))
   return stats
-    .filter(found => found !== undefined && (folder === '/dev/pts' || found.uid !== 0))
+    .filter(found => found !== undefined && (dir === '/dev/pts' || found.uid !== 0))
     .map(found => found?.atimeMs ?? 0)
 }
 

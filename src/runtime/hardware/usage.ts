@@ -131,9 +131,9 @@ function text(path: string): string | undefined {
  * Total size of the files under a directory, excluding sparse holes and files deleted during the walk.
  * @param excluded subdirectories to skip
  */
-export async function folderSize(folder: string, excluded: readonly string[], signal: AbortSignal): Promise<number> {
+export async function dirSize(dir: string, excluded: readonly string[], signal: AbortSignal): Promise<number> {
   let bytes = 0
-  const pending = [folder]
+  const pending = [dir]
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     signal.throwIfAborted()
     for await (const entry of (await opendir(next).catch(ignoreMissing)) ?? []) {

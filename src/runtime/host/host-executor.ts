@@ -5,7 +5,7 @@ import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
-import { cacheFolder, directoryEnv } from '../../util/paths.ts'
+import { cacheDirectory, directoryEnv } from '../../util/paths.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { ownerChangeCheck } from '../../fs/owner-guard.ts'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
@@ -45,7 +45,7 @@ export interface HostExecutorOptions extends SandboxedOptions {
  */
 export async function createHostExecutor(options: HostExecutorOptions): Promise<Executor> {
   const mark = processMark() ?? `${process.pid}-0`
-  const root = options.scratchDir ?? join(cacheFolder(), 'host')
+  const root = options.scratchDir ?? join(cacheDirectory(), 'host')
   const dir = join(root, `${mark}.${++opened}.${HOST_TAG}`)
   await mkdir(root, { recursive: true, mode: 0o700 })
   // kills a crashed node's apps, which must happen before their directories are removed

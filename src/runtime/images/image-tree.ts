@@ -8,7 +8,7 @@ import { TimeSlicer } from '../../util/time-slicing.ts'
 import type { ChargeImageEntry } from './memory-budget.ts'
 import { contentFile, type UnpackedLayer } from './unpack-layer.ts'
 
-interface Folder {
+interface Directory {
   readonly kind: 'folder'
   mode: number
   readonly children: Map<string, Node>
@@ -24,7 +24,7 @@ interface File {
   copying?: Promise<number>
 }
 
-type Node = Folder | File | { readonly kind: 'link'; readonly to: string }
+type Node = Directory | File | { readonly kind: 'link'; readonly to: string }
 
 /** Same as the kernel's limit. */
 const MAX_SYMLINK_DEPTH = 40
@@ -44,10 +44,10 @@ const DIRENT_BYTES = 12
 
 /** An image's merged file tree, built in memory layer by layer. Only `build` writes to disk. */
 export class ImageTree {
-  readonly #root: Folder = { kind: 'folder', mode: 0o755, children: new Map() }
+  readonly #root: Directory = { kind: 'folder', mode: 0o755, children: new Map() }
   readonly #keep: ChargeImageEntry | undefined
   readonly #chargeInode: (() => void) | undefined
-  #folders = 0
+  #dirs = 0
   #names = 0
   #characters = 0
   #steps = 0
@@ -84,7 +84,7 @@ export class ImageTree {
       const name = nameOf(entry.path)
       const before = parent.children.get(name)
       if (entry.kind === 'folder' && before?.kind === 'folder') before.mode = entry.mode
-      else if (entry.kind === 'folder') parent.children.set(name, this.#folder(entry.mode))
+      else if (entry.kind === 'folder') parent.children.set(name, this.#dir(entry.mode))
       else if (entry.kind === 'file') parent.children.set(name, { kind: 'file', dir, content: entry.content })
       else if (entry.kind === 'link') parent.children.set(name, { kind: 'link', to: entry.to })
       else {
@@ -101,7 +101,7 @@ export class ImageTree {
       const next = at.children.get(name)
       if (next?.kind === 'folder') at = next
       else {
-        const made = this.#folder(0o755)
+        const made = this.#dir(0o755)
         at.children.set(name, made)
         at = made
       }
@@ -113,7 +113,7 @@ export class ImageTree {
    * @returns disk usage of its directories, symlinks and copies, in bytes
    */
   async build(dir: string, signal?: AbortSignal): Promise<number> {
-    return await buildFolder(this.#root, dir, 0, signal)
+    return await buildDirectory(this.#root, dir, 0, signal)
   }
 
   /** The target of the symlink at `path`, if there is one. */
@@ -131,15 +131,15 @@ export class ImageTree {
     }
   }
 
-  #folder(mode: number): Folder {
-    if (++this.#folders > MAX_DIRS)
-      throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MAX_DIRS} folders`)
+  #dir(mode: number): Directory {
+    if (++this.#dirs > MAX_DIRS)
+      throw new NightshiftError('NS_E_IMAGE', `the image has more than ${MAX_DIRS} directories`)
     this.#keep?.(0)
     return { kind: 'folder', mode, children: new Map() }
   }
 
   /** The parent directory of `path`. Symlinks resolve within the image root, as in a container engine. */
-  #parentOf(path: string, make: boolean): Folder | undefined {
+  #parentOf(path: string, make: boolean): Directory | undefined {
     const names = path.split('/').slice(0, -1)
     const found = this.#walk(names, make, { left: MAX_SYMLINK_DEPTH })
     return found?.kind === 'folder' ? found : undefined
@@ -158,7 +158,7 @@ export class ImageTree {
     this.#steps += from.length + names.length
     if (this.#steps > MAX_RESOLUTION_STEPS)
       throw new NightshiftError('NS_E_IMAGE', 'resolving the paths of the image takes too many steps')
-    const trail: Folder[] = [this.#root]
+    const trail: Directory[] = [this.#root]
     const walked: string[] = []
     for (const [i, name] of [...from, ...names].entries()) {
       const at = trail.at(-1) ?? this.#root
@@ -181,7 +181,7 @@ export class ImageTree {
         if (!make) return undefined
         // an implicit directory has no entry that was charged
         this.#chargeInode?.()
-        next = this.#folder(0o755)
+        next = this.#dir(0o755)
         at.children.set(name, next)
       }
       trail.push(next)
@@ -204,8 +204,8 @@ function nameOf(path: string): string {
 
 const LINK_CONCURRENCY = 64
 
-async function buildFolder(
-  { mode, children }: Folder,
+async function buildDirectory(
+  { mode, children }: Directory,
   path: string,
   depth: number,
   signal: AbortSignal | undefined
@@ -214,10 +214,10 @@ async function buildFolder(
   if (depth > MAX_DIR_DEPTH) throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the directory depth limit')
   await mkdir(path)
   let bytes = BLOCK_BYTES
-  const others: (readonly [string, Exclude<Node, Folder>])[] = []
+  const others: (readonly [string, Exclude<Node, Directory>])[] = []
   for (const [name, node] of children) {
     bytes += Buffer.byteLength(name) + DIRENT_BYTES
-    if (node.kind === 'folder') bytes += await buildFolder(node, join(path, name), depth + 1, signal)
+    if (node.kind === 'folder') bytes += await buildDirectory(node, join(path, name), depth + 1, signal)
     else {
       if (node.kind === 'link') bytes += BLOCK_BYTES
       others.push([name, node])

@@ -44,7 +44,7 @@ interface LibraryOptions {
   readonly now: () => number
   readonly log: (message: string) => void
   /** guests may use registries at private addresses, though not on loopback */
-  readonly allowsInner?: boolean
+  readonly allowsPrivate?: boolean
 }
 
 interface StoredImage {
@@ -93,7 +93,7 @@ export class ImageLibrary {
     if (local?.pulled === false) return await this.#fromEngine(full, local, cached, options)
     const client = new RegistryClient(reference.registry, options.credentials)
     // A registry at a private address often needs no login, yet is not public.
-    if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isInner()))
+    if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isPrivateHost()))
       return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
     if (options.onlyOwn === true && local === undefined && (cached === undefined || cached.image.registry === true))
       throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
@@ -167,7 +167,7 @@ export class ImageLibrary {
   }
 
   async #isRestrictedRegistry(registry: string, client: RegistryClient): Promise<boolean> {
-    return isLoopback(registry) || (this.#options.allowsInner !== true && (await client.isInner()))
+    return isLoopback(registry) || (this.#options.allowsPrivate !== true && (await client.isPrivateHost()))
   }
 
   async #find(name: string): Promise<StoredImage> {

@@ -63,7 +63,7 @@ export class RegistryClient {
   }
 
   /** Whether the registry has a private address. */
-  async isInner(): Promise<boolean> {
+  async isPrivateHost(): Promise<boolean> {
     if (this.#host !== 'docker.io' && (await this.#isKnownOnlyToProxy(new URL(this.#base)))) return true
     // A DNS failure is reported by the request itself.
     return (await this.#ownAddresses().catch(() => [])).some(isPrivateResult)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { NightshiftError } from '../../model/errors.ts'
-import { removeFolder } from '../../fs/remove-tree.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { decompressor, requireAllRead } from './layers.ts'
@@ -105,7 +105,7 @@ async function unpack(
   options: UnpackOptions
 ): Promise<UnpackedLayer> {
   const building = `${dir}.new`
-  await removeFolder(building)
+  await removeDirectory(building)
   await mkdir(join(building, 'files'), { recursive: true, mode: 0o711 })
   const reader = new LayerReader(building, keep, options)
   try {
@@ -132,13 +132,13 @@ async function unpack(
     requireAllRead(inflate, (await stat(packed)).size)
     const layer = { entries: reader.entries, bytes: reader.bytes }
     await writeFile(join(building, INDEX), linesOf(layer))
-    await removeFolder(dir)
+    await removeDirectory(dir)
     await rename(building, dir)
     return layer
   } catch (error) {
     // Free the entries now: they may no longer be charged, and the removal can take minutes.
     reader.entries.length = 0
-    await removeFolder(building)
+    await removeDirectory(building)
     signal.throwIfAborted()
     throw error instanceof NightshiftError
       ? error

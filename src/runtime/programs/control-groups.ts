@@ -1,7 +1,7 @@
 import { chmod, mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { type CgroupFolder, ownCgroups } from '../hardware/cgroup-limits.ts'
+import { type CgroupDirectory, ownCgroups } from '../hardware/cgroup-limits.ts'
 import { isAlive, processMark, cpuWeight, signalProcess } from '../processes.ts'
 
 /** cgroup limits of one task. */
@@ -43,10 +43,10 @@ let nextGroupId = 0
 
 /** Creates task cgroups under cgroup v1 or v2. */
 export class ControlGroups {
-  readonly #bases: readonly CgroupFolder[]
+  readonly #bases: readonly CgroupDirectory[]
   readonly #mark: string
 
-  private constructor(bases: readonly CgroupFolder[], mark: string) {
+  private constructor(bases: readonly CgroupDirectory[], mark: string) {
     this.#bases = bases
     this.#mark = mark
   }
@@ -71,7 +71,7 @@ export class ControlGroups {
   }
 
   /** Parent cgroups with the required controllers, best first. They may not be writable. */
-  static candidates(found: readonly CgroupFolder[], mark: string): readonly ControlGroups[] {
+  static candidates(found: readonly CgroupDirectory[], mark: string): readonly ControlGroups[] {
     return [basesV1(found), ...basesV2(found)]
       .filter(bases => bases.length > 0)
       .map(bases => new ControlGroups(bases, mark))
@@ -108,10 +108,10 @@ export class ControlGroups {
 
 const REQUIRED_CONTROLLERS = ['memory', 'pids'] as const
 
-const hasCpu = ({ controllers }: CgroupFolder): boolean => controllers.includes('cpu')
+const hasCpu = ({ controllers }: CgroupDirectory): boolean => controllers.includes('cpu')
 
 /** In v1 each controller has its own hierarchy, and task cgroups can be children of ours. */
-function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
+function basesV1(found: readonly CgroupDirectory[]): readonly CgroupDirectory[] {
   const own = found.filter(({ isV2, depth }) => !isV2 && depth === 0)
   const wanted = [...REQUIRED_CONTROLLERS, 'cpu', 'cpuacct', 'freezer']
   const bases = own.filter(({ controllers }) => controllers.some(name => wanted.includes(name)))
@@ -119,7 +119,7 @@ function basesV1(found: readonly CgroupFolder[]): readonly CgroupFolder[] {
 }
 
 /** v2's "no internal processes" rule means task cgroups must be siblings of ours, or higher up. */
-function basesV2(found: readonly CgroupFolder[]): readonly (readonly CgroupFolder[])[] {
+function basesV2(found: readonly CgroupDirectory[]): readonly (readonly CgroupDirectory[])[] {
   return found
     .filter(({ isV2, controllers }) => isV2 && REQUIRED_CONTROLLERS.every(name => controllers.includes(name)))
     .sort((a, b) => Number(hasCpu(b)) - Number(hasCpu(a)) || a.depth - b.depth)

@@ -4,7 +4,7 @@ import { readFile, realpath, rename, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
@@ -33,7 +33,7 @@ export async function readBlockWithPackages(
   kind: BlockKind | undefined,
   log: (text: string) => void,
   requireTrust: (dir: string) => Promise<void>
-): Promise<BlockFolder> {
+): Promise<BlockDirectory> {
   const found = await readBlock(named, kind)
   // trust applies to the directory actually read, which may differ from the given name
   const { dir } = found

@@ -127,10 +127,10 @@ function isDirectory(node: FsNode): boolean {
 
 function treeBytes(root: FsNode): number {
   let bytes = 0
-  const folders = [root]
-  for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
+  const dirs = [root]
+  for (let folder = dirs.pop(); folder !== undefined; folder = dirs.pop()) {
     for (const node of Object.values<FsNode>(folder.contents)) {
-      if (isDirectory(node)) folders.push(node)
+      if (isDirectory(node)) dirs.push(node)
       else if ((node.mode & KIND) === REGULAR) bytes += node.usedBytes
     }
   }

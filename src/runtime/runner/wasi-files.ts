@@ -213,8 +213,8 @@ export class WritableDirectory extends Directory {
       if (part === '..') names.pop()
       else names.push(part)
     }
-    return names.reduce<Directory | undefined>((folder, name) => {
-      const next = folder?.contents.get(name)
+    return names.reduce<Directory | undefined>((dir, name) => {
+      const next = dir?.contents.get(name)
       return next instanceof Directory ? next : undefined
     }, this)
   }

@@ -116,13 +116,13 @@ function tree(files: Files, root: string): ReadonlyDirectory {
   for (const [path, bytes] of files) {
     if (!path.startsWith(`${root}/`)) continue
     const parts = path.slice(root.length + 1).split('/')
-    let folder: Directory = top
+    let dir: Directory = top
     for (const part of parts.slice(0, -1)) {
-      const next = folder.contents.get(part) ?? new ReadonlyDirectory(new Map<string, Inode>())
-      folder.contents.set(part, next)
-      folder = next as Directory
+      const next = dir.contents.get(part) ?? new ReadonlyDirectory(new Map<string, Inode>())
+      dir.contents.set(part, next)
+      dir = next as Directory
     }
-    folder.contents.set(parts.at(-1) ?? '', new TaskFile(bytes))
+    dir.contents.set(parts.at(-1) ?? '', new TaskFile(bytes))
   }
   return top
 }

@@ -124,14 +124,14 @@ export interface TaskMessage {
  * @throws NS_E_PATH_UNSAFE on path traversal
  */
 export function taskMessage(task: Task, withBundle = true): TaskMessage {
-  const { inputDir, outputDir, extraFolders, env } = taskLayout(task)
+  const { inputDir, outputDir, extraDirs, env } = taskLayout(task)
   const { limits } = task
   return {
     header: {
       entrypoint: task.entrypoint,
       env: { PATH: '/usr/bin:/bin', ...env },
       outputDir,
-      directories: [inputDir, outputDir, ...extraFolders.map(({ target }) => target)],
+      directories: [inputDir, outputDir, ...extraDirs.map(({ target }) => target)],
       limits: {
         memoryBytes: limits.memoryMiB * MIB,
         outputBytes: limits.outputBytes,
@@ -141,10 +141,10 @@ export function taskMessage(task: Task, withBundle = true): TaskMessage {
       ...(withBundle ? { bundle: task.bundle.map(file => placed(APP_DIR, file)) } : {}),
       files: [
         ...task.input.files.map(file => placed(inputDir, file)),
-        ...extraFolders.flatMap(({ target, files }) => files.map(file => placed(target, file)))
+        ...extraDirs.flatMap(({ target, files }) => files.map(file => placed(target, file)))
       ]
     },
-    contents: [...(withBundle ? task.bundle : []), ...task.input.files, ...extraFolders.flatMap(({ files }) => files)]
+    contents: [...(withBundle ? task.bundle : []), ...task.input.files, ...extraDirs.flatMap(({ files }) => files)]
   }
 }
 

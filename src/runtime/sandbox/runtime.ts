@@ -5,7 +5,7 @@ import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { ownerChangeCheck } from '../../fs/owner-guard.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import { builtProgram, PACKAGE_ROOT } from '../../util/program-files.ts'
 
 export type RunnerKind = 'python-runner' | 'wasm-runner'
@@ -44,7 +44,7 @@ export async function pinRuntimes(log: (message: string) => void): Promise<void>
 
 async function pinRuntime(kind: RunnerKind, log: (message: string) => void): Promise<Runtime> {
   const parts = partsOf(kind)
-  const dir = join(cacheFolder(), `${PREFIX}${await hashOf(parts)}`)
+  const dir = join(cacheDirectory(), `${PREFIX}${await hashOf(parts)}`)
   try {
     await copyOnce(parts, dir)
     touchDaily(dir)
@@ -142,9 +142,9 @@ function touchDaily(dir: string): void {
 }
 
 async function removeUnused(): Promise<void> {
-  for (const name of await readdir(cacheFolder())) {
+  for (const name of await readdir(cacheDirectory())) {
     if (!name.startsWith(PREFIX)) continue
-    const path = join(cacheFolder(), name)
+    const path = join(cacheDirectory(), name)
     const used = await stat(path).catch(() => undefined)
     if (used !== undefined && Date.now() - used.mtimeMs > UNUSED_DAYS * DAY_MS)
       await rm(path, { recursive: true, force: true })

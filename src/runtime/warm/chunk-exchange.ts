@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { promisify } from 'node:util'
 import type { InputFile, Limits, SandboxDirs, TaskIo } from '../../model/task.ts'
-import { removeFolder } from '../../fs/remove-tree.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
 import { outputFilesFailure, outputInvalidFailure, TaskFailure } from '../failures.ts'
 import { collectResults, EXTRA_ENTRIES } from '../result-area.ts'
 import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
@@ -98,13 +98,13 @@ export class ChunkExchange {
     await this.#moveOutput(results, limits)
     const collected = await collectResults(results, limits, collect, signal)
     if ('failure' in collected) throw new TaskFailure(collected.failure)
-    await removeFolder(results)
+    await removeDirectory(results)
     return collected.bytes
   }
 
   async close(): Promise<void> {
     closeSync(this.#fifo)
-    await removeFolder(this.#staging)
+    await removeDirectory(this.#staging)
   }
 
   /**
@@ -128,7 +128,7 @@ export class ChunkExchange {
         moves.push({ from: original, to: target })
       }
     }
-    for (const { from } of moves.slice(1)) await removeFolder(from, { mayChange: true })
+    for (const { from } of moves.slice(1)) await removeDirectory(from, { mayChange: true })
   }
 }
 

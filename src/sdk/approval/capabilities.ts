@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { RegisteredBlock } from '../../coordinator/io/block-registry.ts'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { tryRealpath } from '../../fs/entries.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { addressOf, isRemote } from '../../model/address.ts'
@@ -121,7 +121,7 @@ export async function sharingCapabilities(
 }
 
 /** Pushing a block under a name that the user's jobs and templates may already use. */
-export async function blockReplacement(client: ApiClient, folder: BlockFolder): Promise<readonly Capability[]> {
+export async function blockReplacement(client: ApiClient, folder: BlockDirectory): Promise<readonly Capability[]> {
   const { block, template } = folder
   const route = `/v1/dev/blocks/${encodeURIComponent(block.manifest.name)}`
   const earlier = await client.get<RegisteredBlock>(route).catch((error: unknown) => {

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { dirname, join, relative, resolve } from 'node:path'
 import { foldPathSpelling } from '../../model/paths.ts'
-import { cacheFolder, clusterFile, clusterFolder, configFolder, dataFolder } from '../../util/paths.ts'
+import { cacheDirectory, clusterFile, clusterDirectory, configDirectory, dataDirectory } from '../../util/paths.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { mayContain } from '../../fs/directory-files.ts'
 import { containsPath } from '../../fs/entries.ts'
@@ -43,10 +43,16 @@ export async function protectedFileMatcher(folder: string): Promise<(file: strin
   const parts = new Map<string, (file: string) => boolean>()
   for (const part of await approvedPathsAround(folder)) parts.set(part, await buildFileMatcher(part))
   // Includes the directories of nodes that have not run yet.
-  const folders = [configFolder(), cacheFolder(), clusterFolder(), dataFolder('coordinator'), dataFolder('worker')]
+  const dirs = [
+    configDirectory(),
+    cacheDirectory(),
+    clusterDirectory(),
+    dataDirectory('coordinator'),
+    dataDirectory('worker')
+  ]
   // A checkout may be among the user's projects, and its examples are pre-approved.
   const program = ['dist', 'examples'].map(name => join(PACKAGE_ROOT, name))
-  const own = [...folders, ...program].map(path => realLocation(resolve(path)))
+  const own = [...dirs, ...program].map(path => realLocation(resolve(path)))
   return async file => {
     // An allowlisted directory covers all blocks and recipes below it.
     for (

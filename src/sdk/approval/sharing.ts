@@ -1,5 +1,5 @@
 import type { ApiClient } from '../client/api-client.ts'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { type SendOptions, sendableBlock } from '../jobs/sending.ts'
 import { LOCAL_IMAGE_PREFIX } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -15,7 +15,7 @@ import { sharingCapabilities } from './capabilities.ts'
 export async function approveSharing(
   frontend: Frontend,
   client: ApiClient,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   signal?: AbortSignal
 ): Promise<void> {
   const isOwn = async (name: string) => await isPrivateImage(frontend, client, name, signal)
@@ -26,10 +26,10 @@ export async function approveSharing(
 export async function blockToSend(
   frontend: Frontend,
   client: ApiClient,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   { hidden, trust }: Pick<SendOptions, 'hidden' | 'trust'>,
   signal?: AbortSignal
-): Promise<BlockFolder> {
+): Promise<BlockDirectory> {
   await approveSharing(frontend, client, folder, signal)
   return await sendableBlock(client, folder, { frontend, hidden, trust })
 }

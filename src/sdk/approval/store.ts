@@ -7,7 +7,7 @@ import { replaceFile } from '../../fs/replace-file.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { foldPathSpelling } from '../../model/paths.ts'
-import { cacheFolder, configFolder } from '../../util/paths.ts'
+import { cacheDirectory, configDirectory } from '../../util/paths.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 /** Lists directories and files that need no approval, separated as in PATH. */
@@ -27,7 +27,7 @@ interface Approval {
 /** By path. A bare identity grants full access; earlier releases know only that form, and ask again for the other. */
 type StoredApprovals = Record<string, string | Omit<Approval, 'path'>>
 
-const storeFile = (): string => join(configFolder(), 'trusted-folders.json')
+const storeFile = (): string => join(configDirectory(), 'trusted-folders.json')
 
 /** Approvals of paths that other users can write to. They last for this process only. */
 const transient = new Map<string, readonly string[]>()
@@ -49,7 +49,7 @@ async function save(approvals: readonly Approval[]): Promise<void> {
   const stored: StoredApprovals = {}
   for (const { path, identity, granted } of approvals.slice(-MAX_APPROVALS))
     stored[path] = granted.includes(FULL_ACCESS) ? identity : { identity, granted }
-  await mkdir(configFolder(), { recursive: true, mode: 0o700 })
+  await mkdir(configDirectory(), { recursive: true, mode: 0o700 })
   await replaceFile(storeFile(), JSON.stringify(stored))
 }
 
@@ -102,7 +102,7 @@ export async function approvedPathsAround(real: string): Promise<readonly string
 export async function grantedTo(named: string): Promise<readonly string[]> {
   const real = await realpath(named)
   if (isRedirected(named, real)) return []
-  const examples = realPaths([PACKAGE_ROOT, cacheFolder()].map(directory => join(directory, 'examples')))
+  const examples = realPaths([PACKAGE_ROOT, cacheDirectory()].map(directory => join(directory, 'examples')))
   if ([...examples, ...allowlistedPaths()].some(path => containsPath(path, real))) return [FULL_ACCESS]
   if (isTransient(named)) return transient.get(real) ?? []
   const ids: (readonly string[])[] = []

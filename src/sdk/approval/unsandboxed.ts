@@ -1,4 +1,4 @@
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import type { ApiClient } from '../client/api-client.ts'
@@ -21,7 +21,7 @@ export async function warnIfUnsandboxed({ say }: Frontend): Promise<void> {
  */
 export async function approveForCluster(
   frontend: Frontend,
-  blocks: readonly (string | BlockFolder)[],
+  blocks: readonly (string | BlockDirectory)[],
   client?: Pick<ApiClient, 'dataDir'>
 ): Promise<void> {
   if (client === undefined ? (await detectIsolation()) === 'namespaces' : !(await isUnisolated(client))) return

@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { clusterFolder, dataFolder } from '../../util/paths.ts'
+import { clusterDirectory, dataDirectory } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {
-  return [join(clusterFolder(), 'coordinator'), dataFolder('coordinator')]
+  return [join(clusterDirectory(), 'coordinator'), dataDirectory('coordinator')]
 }
 
 /** Connection details of a remote coordinator. */
@@ -35,8 +35,8 @@ export async function connect(at?: Address): Promise<Nightshift> {
 
 /** @param dataDir restricts the search to the local coordinator with this data directory */
 export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
-  const folders = dataDir === undefined ? localCoordinatorDirs() : [dataDir]
-  const all = await Promise.all(folders.map(async folder => ({ folder, endpoint: await readEndpoint(folder) })))
+  const dirs = dataDir === undefined ? localCoordinatorDirs() : [dataDir]
+  const all = await Promise.all(dirs.map(async folder => ({ folder, endpoint: await readEndpoint(folder) })))
   const found = all.flatMap(({ folder, endpoint }) => (endpoint === undefined ? [] : [{ folder, endpoint }]))
   // The stale endpoint of a killed coordinator must not shadow a running one.
   const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
@@ -76,14 +76,14 @@ export async function ifCoordinatorRunning<T>(request: Promise<T>): Promise<T | 
 
 /** Data directories in which commands look for local nodes. */
 export function localNodeDirs(): readonly string[] {
-  return [...localCoordinatorDirs(), dataFolder('worker')]
+  return [...localCoordinatorDirs(), dataDirectory('worker')]
 }
 
 /**
  * Connects to the local worker with this data directory.
  * @throws NS_E_NO_WORKER if none is running
  */
-export async function connectWorker(dataDir = dataFolder('worker')): Promise<ApiClient> {
+export async function connectWorker(dataDir = dataDirectory('worker')): Promise<ApiClient> {
   const endpoint = await readEndpoint(dataDir)
   if (endpoint !== undefined) return new ApiClient(endpoint, 'worker')
   throw new NightshiftError('NS_E_NO_WORKER', `no worker runs on ${dataDir}`, {

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { unisolatedMark } from '../../util/paths.ts'
@@ -13,7 +13,7 @@ export async function isUnisolated({ dataDir }: Pick<ApiClient, 'dataDir'>): Pro
 }
 
 /** A block with a stock image can be moved out of its container, by its manifest or by any later job. */
-export function staysInContainer({ block }: Pick<BlockFolder, 'block'>): boolean {
+export function staysInContainer({ block }: Pick<BlockDirectory, 'block'>): boolean {
   return choosePlatform(block.manifest, true, () => undefined) === 'docker'
 }
 
@@ -21,11 +21,9 @@ export function staysInContainer({ block }: Pick<BlockFolder, 'block'>): boolean
  * The non-interactive check before a block is sent to a cluster.
  * @throws NS_E_ISOLATION if the block would run with the user's privileges
  */
-export async function requireIsolation(client: Pick<ApiClient, 'dataDir'>, folder: BlockFolder): Promise<void> {
-  if (staysInContainer(folder) || !(await isUnisolated(client))) return
-  throw new NightshiftError(
-    'NS_E_ISOLATION',
-    `${folder.dir} would run in a cluster that was started without isolation`,
-    { remedy: 'if you fully trust it, pass "allowProcessIsolation: true"' }
-  )
+export async function requireIsolation(client: Pick<ApiClient, 'dataDir'>, dir: BlockDirectory): Promise<void> {
+  if (staysInContainer(dir) || !(await isUnisolated(client))) return
+  throw new NightshiftError('NS_E_ISOLATION', `${dir.dir} would run in a cluster that was started without isolation`, {
+    remedy: 'if you fully trust it, pass "allowProcessIsolation: true"'
+  })
 }

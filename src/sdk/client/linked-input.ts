@@ -5,7 +5,7 @@ import type { SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { lentFolder } from '../../util/paths.ts'
+import { lentDirectory } from '../../util/paths.ts'
 import type { ApiClient } from './api-client.ts'
 import { hasOtherOwner, isRedirected, tracePath } from '../../fs/ownership.ts'
 import { openChecked } from '../../fs/read-file.ts'
@@ -34,7 +34,7 @@ export async function linkIntoDataDir(
 ): Promise<LinkedInput | undefined> {
   if (dataDir === undefined || hostPath === undefined || size < MIN_LINKED_BYTES) return undefined
   const name = randomUUID()
-  const linkPath = join(lentFolder(dataDir), name)
+  const linkPath = join(lentDirectory(dataDir), name)
   const path = await realpath(hostPath)
   // Fall back to an upload, which has its own checks.
   if (isRedirected(hostPath, path)) return undefined

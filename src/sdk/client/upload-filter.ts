@@ -1,6 +1,6 @@
 import { readdir, realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { WARM_HELPER_PATH } from '../../data/blocks/warm-helper.ts'
 import { isHiddenInApp } from '../../model/app-files.ts'
 import type { SourceFile } from '../../model/block.ts'
@@ -60,9 +60,9 @@ async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
 /** Filters a block by the same rule as an input, since every worker of a job receives all its files. */
 export async function filterBlockFiles(
   client: ApiClient,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   { trust, withHidden }: Omit<SendOptions, 'input'>
-): Promise<{ readonly sent: BlockFolder; readonly leftOut: readonly FileRef[] }> {
+): Promise<{ readonly sent: BlockDirectory; readonly leftOut: readonly FileRef[] }> {
   // Almost any JSON is a valid schema, including a credentials file.
   const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
   // Engines never reach workers, but do reach a remote coordinator.
@@ -92,7 +92,7 @@ export async function filterBlockFiles(
  * Finds a hidden symlink in the block whose target would be uploaded. An untrusted app could ship one, such as `.env`,
  * to capture the key that the user writes there.
  */
-async function findExposingSymlink(folder: BlockFolder, parts: readonly string[], leftOut: readonly FileRef[]) {
+async function findExposingSymlink(folder: BlockDirectory, parts: readonly string[], leftOut: readonly FileRef[]) {
   const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
   const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
   for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
@@ -104,13 +104,13 @@ async function findExposingSymlink(folder: BlockFolder, parts: readonly string[]
 }
 
 /** Whether a block's file, or its symlink target, is hidden. */
-export async function isHiddenInBlock(folder: BlockFolder, file: FileRef): Promise<boolean> {
+export async function isHiddenInBlock(folder: BlockDirectory, file: FileRef): Promise<boolean> {
   if (isHiddenInApp(file.path)) return true
   if (hostPathIn(folder, file) === WARM_HELPER_PATH) return false
   return isHiddenInApp(relative(await realpath(join(folder.dir, 'app')), await realpath(hostPathIn(folder, file))))
 }
 
-function hostPathIn({ dir, hostPaths }: BlockFolder, { path }: FileRef): string {
+function hostPathIn({ dir, hostPaths }: BlockDirectory, { path }: FileRef): string {
   return hostPaths?.get(path) ?? join(dir, 'app', path)
 }
 

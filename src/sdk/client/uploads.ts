@@ -1,5 +1,5 @@
 import { pipe } from 'it-pipe'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { SourceFile } from '../../model/block.ts'
 import type { FileRef } from '../../model/files.ts'
 import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
@@ -62,13 +62,13 @@ async function* abortable(data: AsyncIterable<Uint8Array>, signal?: AbortSignal)
 /** Uploads a block and its files. `register` makes it usable by tag; `'replace'` overwrites an existing tag. */
 export async function uploadBlock(
   client: ApiClient,
-  folder: BlockFolder,
+  dir: BlockDirectory,
   register: boolean | 'replace',
   signal?: AbortSignal
 ): Promise<{ readonly hash: string; readonly tag: string }> {
-  const { manifest, files, paramsSchema } = folder.block
-  const { credentials } = folder
-  for (const file of files) if (!(await client.hasContent(file.sha256))) await client.upload(folder.open(file), signal)
+  const { manifest, files, paramsSchema } = dir.block
+  const { credentials } = dir
+  for (const file of files) if (!(await client.hasContent(file.sha256))) await client.upload(dir.open(file), signal)
   return await client.post('/v1/dev/blocks', {
     manifest,
     files,
@@ -82,12 +82,12 @@ export async function uploadBlock(
 /** Registers a block and its template. An unrelated template with the same ID is kept. */
 export async function pushBlock(
   client: ApiClient,
-  folder: BlockFolder,
+  dir: BlockDirectory,
   register: true | 'replace'
 ): Promise<{ readonly hash: string; readonly tag: string; readonly isTemplateStored: boolean }> {
-  const pushed = await uploadBlock(client, folder, register)
-  if (folder.template === undefined) return { ...pushed, isTemplateStored: false }
+  const pushed = await uploadBlock(client, dir, register)
+  if (dir.template === undefined) return { ...pushed, isTemplateStored: false }
   const path = `/v1/dev/blocks/${encodeURIComponent(pushed.tag)}/template`
-  const { isStored } = await client.post<{ readonly isStored: boolean }>(path, folder.template)
+  const { isStored } = await client.post<{ readonly isStored: boolean }>(path, dir.template)
   return { ...pushed, isTemplateStored: isStored }
 }

@@ -35,7 +35,7 @@ export async function checkUntrustedExposure(files: readonly NamedFile[], cwd: s
   const hiddenLinks = await hiddenLinksIn(here)
   for (const { hostPath, path, root } of new Map(files.map(file => [file.hostPath, file])).values()) {
     const named = containsPath(cwd, hostPath) ? here : (root ?? dirname(hostPath))
-    const folder = named === here ? here : await realpath(named)
+    const dir = named === here ? here : await realpath(named)
     if (!leaving.has(named)) leaving.set(named, await escapesViaSymlink(named))
     const realPath = await realpath(hostPath)
     const exposing = hiddenLinks.find(({ target }) => containsPath(target, realPath))
@@ -46,9 +46,9 @@ export async function checkUntrustedExposure(files: readonly NamedFile[], cwd: s
         { remedy: 'remove any secrets from it, and replace the symlink with a file or directory' }
       )
     const isSecret =
-      isHidden(path) || isHidden(relative(folder, realPath)) || (await isHiddenViaSymlink(hostPath, realPath))
+      isHidden(path) || isHidden(relative(dir, realPath)) || (await isHiddenViaSymlink(hostPath, realPath))
     const isOutsideRoot = root !== undefined && ![cwd, root].some(inside => containsPath(inside, hostPath))
-    const stays = containsPath(folder, realPath) && leaving.get(named) === false
+    const stays = containsPath(dir, realPath) && leaving.get(named) === false
     // A symlink must stay in its own directory too: archives are often unpacked beside the user's files.
     if (!isSecret && !isOutsideRoot && stays && (realPath === hostPath || !(await escapesViaSymlink(hostPath))))
       continue
@@ -66,13 +66,13 @@ export async function checkUntrustedExposure(files: readonly NamedFile[], cwd: s
 }
 
 /** An untrusted directory may ship a symlink like `.env` or `.secrets` to capture a key that the user writes there. */
-async function hiddenLinksIn(folder: string): Promise<readonly { readonly name: string; readonly target: string }[]> {
-  const entries = await readdir(folder, { withFileTypes: true }).catch(() => [])
+async function hiddenLinksIn(dir: string): Promise<readonly { readonly name: string; readonly target: string }[]> {
+  const entries = await readdir(dir, { withFileTypes: true }).catch(() => [])
   const found: { name: string; target: string }[] = []
   for (const { name } of entries.filter(entry => entry.isSymbolicLink() && isHidden(entry.name))) {
-    const target = await realpath(join(folder, name)).catch(() => undefined)
+    const target = await realpath(join(dir, name)).catch(() => undefined)
     // A symlink to an ancestor, such as the project root, would block every input.
-    if (target !== undefined && !containsPath(target, dirname(folder))) found.push({ name, target })
+    if (target !== undefined && !containsPath(target, dirname(dir))) found.push({ name, target })
   }
   return found
 }

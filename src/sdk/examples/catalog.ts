@@ -4,12 +4,12 @@ import { basename, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { isPartInstalled, loadPart } from '../../data/engines/optional-dependencies.ts'
 import { ImageBuilder } from '../../runtime/images/recipes/image-builder.ts'
 import { keyOf, localImageName, PackageFilesSchema } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
@@ -130,7 +130,7 @@ async function preparedDir({
   const own = await Promise.all(
     (await filesBelow(dir)).map(async file => [file.slice(dir.length), await readFile(file, 'base64')])
   )
-  const place = join(cacheFolder(), 'examples', `${name}-${keyOf(own, files)}`)
+  const place = join(cacheDirectory(), 'examples', `${name}-${keyOf(own, files)}`)
   return { place, isThere: existsSync(place) }
 }
 
@@ -144,7 +144,7 @@ export async function isInstalled(example: Example): Promise<boolean> {
   const { isThere } = await preparedDir(example)
   if (!isThere || (example.part !== undefined && !(await isPartInstalled(example.part)))) return false
   const builder = new ImageBuilder({
-    cacheDir: cacheFolder(),
+    cacheDir: cacheDirectory(),
     signal: new AbortController().signal,
     tell: () => undefined
   })
@@ -156,7 +156,7 @@ export async function isInstalled(example: Example): Promise<boolean> {
 }
 
 /** Reads an app and the engines in its subdirectories. */
-async function blocksOf(dir: string): Promise<readonly BlockFolder[]> {
+async function blocksOf(dir: string): Promise<readonly BlockDirectory[]> {
   const app = await readBlock(dir)
   const engines = [app.template?.partitioner, app.template?.assembler].filter(name => name?.startsWith('./') === true)
   return [app, ...(await Promise.all(engines.map(async name => await readBlock(join(dir, name ?? '')))))]
@@ -189,11 +189,11 @@ async function populateDir(frontend: Frontend, example: Example, place: string, 
   const { name, dir, files } = example
   frontend.say(`fetching the dependencies of ${name} (first run only)`)
   const steps = frontend.steps()
-  const work = await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
+  const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
   const folder = join(work, name)
   try {
     await cp(dir, folder, { recursive: true })
-    await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: steps.tell }).placeFiles(files, folder)
+    await new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: steps.tell }).placeFiles(files, folder)
     // Import the original, not the copy, so that it resolves the program's packages.
     const script = join(dir, 'prepare.mjs')
     if (existsSync(script)) {
@@ -228,13 +228,13 @@ export async function copyExample(
   await makeDirectory(to)
   const { dir, files } = example
   // Edit in a private directory: in a shared one, a file could become a symlink between read and write (TOCTOU).
-  const work = await createScratchDirectory(join(cacheFolder(), 'examples', 'unfinished'))
+  const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
   const folder = join(work, basename(resolve(to)))
   try {
     await cp(dir, folder, { recursive: true, filter: path => !EXAMPLE_ONLY_ENTRIES.has(relative(dir, path)) })
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
-      await new ImageBuilder({ cacheDir: cacheFolder(), signal, tell: frontend.say }).placeFiles(missing, folder)
+      await new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: frontend.say }).placeFiles(missing, folder)
     await renameBlocks(folder, example.name)
     for (const file of await filesBelow(folder)) await addFile(join(to, relative(folder, file)), await readFile(file))
   } finally {

@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import type { ApiClient } from '../client/api-client.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
 import { uploadBlock } from '../client/uploads.ts'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
@@ -10,16 +10,16 @@ import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
 /** A job whose blocks and input may still be on this machine. */
-export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockFolder } & {
+export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockDirectory } & {
   /** a file, a directory, `-` for standard input, or the data itself */
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
 }
 
 interface BuildOptions extends SendOptions {
   /** throws if a directory must not go to this coordinator */
-  readonly approve: (folder: BlockFolder) => Promise<void>
+  readonly approve: (folder: BlockDirectory) => Promise<void>
   /** called with each block after filtering */
-  readonly onBlock?: (kind: BlockKind, sent: BlockFolder) => Promise<void>
+  readonly onBlock?: (kind: BlockKind, sent: BlockDirectory) => Promise<void>
   /** handles a failed pull or build, after which submission continues; by default the error is thrown */
   readonly onImageError?: (error: unknown) => void
 }
@@ -28,7 +28,7 @@ interface BuildOptions extends SendOptions {
 export async function buildJob(client: ApiClient, job: LocalJob, options: BuildOptions): Promise<JobRequest> {
   const { input, app: _app, partitioner: _partitioner, assembler: _assembler, ...rest } = job
   const request: JobRequest = rest
-  const folders = new Map<BlockKind, BlockFolder>()
+  const dirs = new Map<BlockKind, BlockDirectory>()
   for (const kind of BLOCK_KINDS) {
     const block = job[kind]
     if (typeof block === 'string') request[kind] = block
@@ -36,16 +36,16 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
     await options.approve(block)
     const sent = await sendableBlock(client, block, { ...options, trust: job.config?.trust })
     await options.onBlock?.(kind, sent)
-    folders.set(kind, sent)
+    dirs.set(kind, sent)
   }
   if (job.config?.allowWasm !== true)
-    for (const folder of folders.values()) await provideImageOf(client, folder, options).catch(options.onImageError)
+    for (const folder of dirs.values()) await provideImageOf(client, folder, options).catch(options.onImageError)
   if (typeof input === 'string') request.files = await uploadInput(client, input, options)
   else if (input !== undefined) {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
     request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
   }
-  for (const [kind, folder] of folders)
+  for (const [kind, folder] of dirs)
     request[kind] = `sha256:${(await uploadBlock(client, folder, false, options.signal)).hash}`
   return request
 }
@@ -53,7 +53,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
 /** The coordinator would pull a public image by itself, but could show no progress. */
 async function provideImageOf(
   client: ApiClient,
-  { dir, block: { manifest } }: BlockFolder,
+  { dir, block: { manifest } }: BlockDirectory,
   { frontend, signal = new AbortController().signal }: SendOptions
 ): Promise<void> {
   const { container, private_image: isPrivate, allow_wasm: allowsWasm } = manifest.platform_config

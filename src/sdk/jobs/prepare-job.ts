@@ -2,7 +2,7 @@ import { basename, join } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { JsonObject } from '../../data/blocks/json-file.ts'
 import { normaliseTemplate, readTemplate } from '../../data/blocks/template.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
@@ -25,9 +25,9 @@ import { refersToBlockDir } from './block-name.ts'
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
   readonly template: Template | undefined
-  readonly app: string | BlockFolder
-  readonly partitioner: string | BlockFolder
-  readonly assembler: string | BlockFolder
+  readonly app: string | BlockDirectory
+  readonly partitioner: string | BlockDirectory
+  readonly assembler: string | BlockDirectory
   readonly params: BlockParams
   readonly options: JobOptions
   /** one-line summary of the settings taken from a template, if any */
@@ -39,7 +39,7 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
   const named = options.template === undefined ? undefined : await loadTemplate(frontend, options.template, options)
   // A stored template is untrusted, so its block names never resolve to local directories.
-  const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockFolder> =>
+  const blockOf = async (typed: string | undefined, name: string, kind: BlockKind): Promise<string | BlockDirectory> =>
     typed === undefined && isStored ? name : await blockOrTag(frontend, typed ?? name, kind)
   const appName = options.app ?? named?.app
   if (appName === undefined)
@@ -91,17 +91,17 @@ async function loadTemplate(frontend: Frontend, name: string, { data, runsHere }
 const TAG = /^([\w-]+@|sha256:)[^/\\]+$/
 
 /** Resolves a name to a block directory, or else leaves it as the name of a pushed block or built-in engine. */
-export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockFolder> {
+export async function blockOrTag(frontend: Frontend, name: string, kind: BlockKind): Promise<string | BlockDirectory> {
   if (TAG.test(name) || (kind !== 'app' && builtinEngines[kind](name) !== undefined)) return name
   if (await refersToBlockDir(frontend, name)) {
-    const folder = await readBlockWithPackages(
+    const dir = await readBlockWithPackages(
       name,
       kind,
       frontend.say,
       async real => await approveBuild(frontend, real, 'packages')
     )
-    await requireApproval(frontend, folder.dir, blockCapabilities(folder.block))
-    return folder
+    await requireApproval(frontend, dir.dir, blockCapabilities(dir.block))
+    return dir
   }
   if (/[/\\]/.test(name) || name.startsWith('.')) {
     throw new NightshiftError('NS_E_INPUT_UNREADABLE', `there is no directory ${name}`, {
@@ -187,7 +187,7 @@ export async function uploadJob(
     hidden: options.hidden,
     trust: options.trust,
     signal,
-    approve: async folder => await approveSharing(frontend, client, folder, signal),
+    approve: async dir => await approveSharing(frontend, client, dir, signal),
     onBlock: async (kind, sent) =>
       kind === 'app' ? await reportShadowedApp(frontend, client, options.app ?? '', sent) : undefined
   })
@@ -203,7 +203,7 @@ async function reportShadowedApp(
   frontend: Frontend,
   client: Nightshift,
   typed: string,
-  { block }: BlockFolder
+  { block }: BlockDirectory
 ): Promise<void> {
   if (!/^[\w-]+$/.test(typed)) return
   const pushed = (await client.blocks.list('apps')).filter(({ tag }) => tag.startsWith(`${typed}@`)).at(-1)

@@ -2,7 +2,7 @@ import { basename, join, resolve } from 'node:path'
 import type { ApiClient } from '../client/api-client.ts'
 import { requireIsolation } from '../client/isolation.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
-import { type BlockFolder, readBlock } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import { locationOf } from '../../model/address.ts'
@@ -43,12 +43,12 @@ export async function requestOf(
   const folder = typeof app === 'object' ? app : undefined
   // A downloaded app's template must not weaken the privacy settings of a stored template.
   const template = (request.templateId ?? '') === '' ? folder?.template : undefined
-  const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockFolder | undefined> => {
+  const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory | undefined> => {
     const name = template?.[kind]
     if (request[kind] !== undefined || folder === undefined) return await blockNamed(request[kind], kind)
     if (name?.startsWith('./') !== true) return name
     const dir = resolve(templateEngine(name, join(folder.dir, 'template.json')))
-    return new RootedDir(folder.dir).contains(realLocation(dir)) ? await readFolder(dir, kind) : name
+    return new RootedDir(folder.dir).contains(realLocation(dir)) ? await readDirectory(dir, kind) : name
   }
   const params = { ...request.params }
   const defaults = defaultParams(template, request, params)
@@ -81,17 +81,17 @@ export async function pushedBlock(
   client: ApiClient,
   dir: string,
   { hidden, allowProcessIsolation }: Pick<RunRequest, 'hidden' | 'allowProcessIsolation'>
-): Promise<BlockFolder> {
-  const folder = await readFolder(dir)
+): Promise<BlockDirectory> {
+  const folder = await readDirectory(dir)
   if (allowProcessIsolation !== true) await requireIsolation(client, folder)
   return await sendableBlock(client, folder, { frontend: UNATTENDED, hidden })
 }
 
-async function blockNamed(name: string | undefined, kind: BlockKind): Promise<string | BlockFolder | undefined> {
-  return name !== undefined && /^\.|[/\\]/.test(name) ? await readFolder(name, kind) : name
+async function blockNamed(name: string | undefined, kind: BlockKind): Promise<string | BlockDirectory | undefined> {
+  return name !== undefined && /^\.|[/\\]/.test(name) ? await readDirectory(name, kind) : name
 }
 
-async function readFolder(dir: string, kind?: BlockKind): Promise<BlockFolder> {
+async function readDirectory(dir: string, kind?: BlockKind): Promise<BlockDirectory> {
   const approve = async (real: string): Promise<void> => await approveBuild(UNATTENDED, real, 'packages')
   return await readBlockWithPackages(dir, kind, UNATTENDED.say, approve).catch(async (error: unknown) => {
     const folder = await readBlock(dir, kind)

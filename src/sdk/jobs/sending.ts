@@ -1,7 +1,7 @@
 import type { ApiClient } from '../client/api-client.ts'
 import { filterBlockFiles, filterInputFiles } from '../client/upload-filter.ts'
 import { uploadFile } from '../client/uploads.ts'
-import type { BlockFolder } from '../../data/blocks/block-directory.ts'
+import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { FileRef } from '../../model/files.ts'
 import { counted } from '../../model/labels.ts'
 import { openSource } from '../../data/sources/input-files.ts'
@@ -18,9 +18,9 @@ export interface SendOptions {
 /** Removes the files that this coordinator must not receive, and warns about them. */
 export async function sendableBlock(
   client: ApiClient,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   { frontend, hidden: withHidden = false, trust }: SendOptions
-): Promise<BlockFolder> {
+): Promise<BlockDirectory> {
   const { sent, leftOut } = await filterBlockFiles(client, folder, { trust, withHidden })
   warnOfExcluded(frontend, folder.block.manifest.name, leftOut)
   const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))

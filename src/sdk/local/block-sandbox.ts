@@ -1,7 +1,7 @@
 import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type BlockFolder, sandboxFile } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
 import { blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { platformSettingsOf } from '../../coordinator/scheduling/task.ts'
@@ -83,7 +83,7 @@ const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directo
 /** @throws NS_E_PLATFORM and others where this machine cannot run the block */
 export async function openBlockSandbox(
   frontend: Frontend,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
   const { block } = folder

@@ -10,9 +10,9 @@ import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
-import { removeFolder } from '../../fs/remove-tree.ts'
+import { removeDirectory } from '../../fs/remove-tree.ts'
 import { createScratchDirectory } from '../../fs/scratch-directory.ts'
-import { cacheFolder } from '../../util/paths.ts'
+import { cacheDirectory } from '../../util/paths.ts'
 import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts'
 import type { Frontend } from '../frontend.ts'
 import { fileBytes, openChecked } from '../../fs/read-file.ts'
@@ -48,7 +48,7 @@ export async function runRepeatedly(
     await ensureOutputSubdir(out, '.')
   }
   // Not inside `out`: another user could swap in one of this user's directories and have it removed.
-  const scratch = await createScratchDirectory(join(cacheFolder(), 'tried')).catch(
+  const scratch = await createScratchDirectory(join(cacheDirectory(), 'tried')).catch(
     // In a container the user may have no home directory.
     async () => await mkdtemp(join(tmpdir(), 'nightshift-tried-'))
   )
@@ -73,7 +73,7 @@ export async function runRepeatedly(
       // Copy only after comparing, because saving may rename files.
       if (out !== undefined && kept !== undefined) await copyResult(frontend, kept.dir, kept.files, out)
     } finally {
-      await removeFolder(scratch)
+      await removeDirectory(scratch)
     }
   }
 }

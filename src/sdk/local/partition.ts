@@ -96,7 +96,7 @@ async function partitionWithProgram(
         files: files.map(({ path, size }) => ({
           path,
           size,
-          content: { hostPath: isDir ? join(input, path) : input, isNamed: true }
+          content: { hostPath: isDir ? join(input, path) : input, isUserPath: true }
         }))
       },
       limits: engineLimits(timeout),

@@ -1,5 +1,5 @@
 import type { ApiClient } from '../client/api-client.ts'
-import { type BlockFolder, readExampleChunk } from '../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readExampleChunk } from '../../data/blocks/block-directory.ts'
 import { isScaffoldExample } from '../../data/blocks/scaffold.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -19,10 +19,10 @@ const SELF_TEST_TIMEOUT_S = 60
  * @param client the target coordinator, for its imported images
  * @throws NS_E_NOT_DETERMINISTIC, or NS_E_APP_FAILED if the example fails
  */
-export async function testExample(frontend: Frontend, folder: BlockFolder, client?: ApiClient): Promise<void> {
-  const { manifest } = folder.block
+export async function testExample(frontend: Frontend, dir: BlockDirectory, client?: ApiClient): Promise<void> {
+  const { manifest } = dir.block
   const name = `${manifest.name}@${manifest.version}`
-  const example = await readExampleChunk(folder.dir)
+  const example = await readExampleChunk(dir.dir)
   if (example === undefined) {
     frontend.say(
       `${name} has no example (example/data.bin), so it is not tested whether its results are ` +
@@ -30,10 +30,10 @@ export async function testExample(frontend: Frontend, folder: BlockFolder, clien
     )
     return
   }
-  const memoryMiB = appMemoryMiB(folder.block)
+  const memoryMiB = appMemoryMiB(dir.block)
   const notTested = (why: string): void =>
     frontend.say(`${name} was not tested on its example, which this machine cannot run: ${why}`)
-  const sandbox = await openBlockSandbox(frontend, folder, {
+  const sandbox = await openBlockSandbox(frontend, dir, {
     allowWasm: false,
     timeoutS: SELF_TEST_TIMEOUT_S,
     memoryMiB,
@@ -50,7 +50,7 @@ export async function testExample(frontend: Frontend, folder: BlockFolder, clien
     if (failure !== undefined && failure.failureClass !== 'app') notTested(failure.message)
     else if (failure !== undefined)
       throw new NightshiftError('NS_E_APP_FAILED', `the example of ${name} fails: ${failure.message}`, {
-        remedy: `nightshift app test ${folder.dir} shows what it prints; --no-self-test pushes it anyway`
+        remedy: `nightshift app test ${dir.dir} shows what it prints; --no-self-test pushes it anyway`
       })
     else if (problems.length > 0) throw notDeterministic(manifest, problems, SELF_TEST_RUNS)
   } catch (error) {

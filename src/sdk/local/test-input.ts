@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import {
-  type BlockFolder,
+  type BlockDirectory,
   type ExampleChunk,
   readExampleChunk,
   sandboxFile
@@ -34,7 +34,7 @@ export interface TestInput extends Pick<SandboxRun, 'params' | 'input' | 'chunk'
 
 export async function openTestInput(
   frontend: Frontend,
-  folder: BlockFolder,
+  folder: BlockDirectory,
   options: TestSource,
   signal: AbortSignal
 ): Promise<TestInput> {

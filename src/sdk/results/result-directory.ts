@@ -307,17 +307,17 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
 /** Lists the entries in a result's directories that are not part of it. */
 async function unrelatedFiles(dir: string, files: readonly Pick<FileRef, 'path'>[]): Promise<readonly string[]> {
   const known = new Set([RESULT_RECORD])
-  const folders = new Set(['.'])
+  const dirs = new Set(['.'])
   for (const { path } of files) {
     known.add(path)
-    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) folders.add(folder)
+    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) dirs.add(folder)
   }
   const found: string[] = []
-  for (const folder of folders)
+  for (const folder of dirs)
     for (const entry of await readdir(join(dir, folder), { withFileTypes: true }).catch(() => [])) {
       const path = posix.join(folder, entry.name)
       // The result may have a directory where the user has a file.
-      if (!known.has(path) && (entry.isFile() || !folders.has(path))) found.push(path)
+      if (!known.has(path) && (entry.isFile() || !dirs.has(path))) found.push(path)
     }
   return found.sort()
 }

@@ -68,7 +68,7 @@ export async function expandCommands(request: ExpandRequest): Promise<Expansion>
   const rows =
     blocks?.map((): Row => ({ values: [], names: [] })) ??
     (await readInputs(sources, request, async paths => await finder.named(paths)))
-  const columns = rows.reduce((most, { values }) => Math.max(most, values.length), 0)
+  const columns = rows.reduce((max, { values }) => Math.max(max, values.length), 0)
   const width = columns * Math.max(1, request.maxArgs ?? 1)
   const sample: Arguments = { seq: 1, values: [], ...rows[0], width }
   const template = blocks === undefined ? completed(given, sample) : given

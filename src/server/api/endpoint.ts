@@ -5,7 +5,7 @@ import { isAlive, processMark } from '../../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { configFolder } from '../../util/paths.ts'
+import { configDirectory } from '../../util/paths.ts'
 import { readStateFile } from '../../fs/read-file.ts'
 
 /** The URL and token of a node's HTTP API. */
@@ -71,7 +71,7 @@ async function isLogin({ url, pid = 0, boot }: Endpoint): Promise<boolean> {
 
 /** Reads the endpoint saved by `nightshift login`. */
 export async function readLogin(): Promise<Endpoint | undefined> {
-  return await endpointIn(configFolder())
+  return await endpointIn(configDirectory())
 }
 
 async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {

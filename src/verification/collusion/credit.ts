@@ -79,8 +79,8 @@ export function runsLeftOf(state: CoordinatorState, job: Job, each: number): Map
   for (const host of open.map(hostOf)) runs.set(host, (runs.get(host) ?? 0) + 1)
   // owners may lend less than is usual
   const ofUnpaid = [...unpaid].flatMap(host => runs.get(host) || []).sort((a, b) => a - b)
-  const most = Math.min(each, ofUnpaid[colluders] ?? each)
-  return new Map([...runs].map(([host, count]) => [host, most - count]))
+  const max = Math.min(each, ofUnpaid[colluders] ?? each)
+  return new Map([...runs].map(([host, count]) => [host, max - count]))
 }
 
 /** Credit limit of a worker with default settings, in units. Grows once the base credit has been paid. */

@@ -16,7 +16,7 @@ import { COALITION, independentAmong } from './hosts.ts'
  */
 export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Job): readonly string[] {
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.needsAttempt)])]
-  const most = maxColluders(state, job, independentAmong(awarded))
+  const max = maxColluders(state, job, independentAmong(awarded))
   const fixed = fixedReplicas(job)
   const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
     if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
@@ -24,7 +24,7 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
     // with fixed replicas, any agreeing workers suffice
     if (fixed !== undefined) return size >= fixed
     const isCheckedHere = size === 1 && canRunReference(state, job, numericClass)
-    if (size <= most && !isCheckedHere) return false
+    if (size <= max && !isCheckedHere) return false
     return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
   }
   // workers without an offer, as after an outage, would inflate the empty class, which attackers can claim

@@ -26,7 +26,7 @@ interface Facts {
   /** passes of unproven workers for this app class, by host */
   readonly passes: ReadonlyMap<string, number>
   /** see `maxUndecidedOf` */
-  readonly mostUndecided: number
+  readonly maxUndecided: number
   /** see `runsLeftOf` */
   readonly runsLeft: Map<string, number> | undefined
   /** see `fairDrawsOf` */
@@ -65,7 +65,7 @@ function newFacts(turn: Turn, job: Job): Facts {
   return {
     begun: begunByHost(job),
     passes: passesByHost(turn, job),
-    mostUndecided: maxUndecidedOf(turn, job, each),
+    maxUndecided: maxUndecidedOf(turn, job, each),
     runsLeft,
     isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
     isHandedAround: handedAroundOf(turn.state, job),

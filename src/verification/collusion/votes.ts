@@ -263,8 +263,8 @@ export function votersAmong(state: CoordinatorState, job: Job, workers: readonly
 export function weighVotes(state: CoordinatorState, job: Job, voters: readonly Attempt[], now: number): WeighedVote[] {
   const votes = voters.map(voter => weighedVote(state, job, voter, now))
   const countOf = ({ value }: WeighedVote): number => votes.filter(vote => vote.value === value).length
-  const most = Math.max(...votes.map(countOf))
-  return votes.map(vote => (countOf(vote) < most ? { ...vote, bad: BAD_SHARE } : vote))
+  const max = Math.max(...votes.map(countOf))
+  return votes.map(vote => (countOf(vote) < max ? { ...vote, bad: BAD_SHARE } : vote))
 }
 
 /** Maximum results in a dispute that only votes can settle. All are kept in memory with their file lists. */

@@ -142,9 +142,9 @@ export function demoteWorker(turn: Turn, { job, chunk: audited, attempt }: Attem
 export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, message: string): void {
   const results = chunk.state === 'ACTIVE' && comparesBytes(job) ? revealedAttempts(chunk) : []
   const votes = countsOf(results.map(countedValue))
-  const most = Math.max(...votes.values())
+  const max = Math.max(...votes.values())
   for (const attempt of results)
-    if (votes.get(countedValue(attempt)) !== most) demoteWorker(turn, { job, chunk, attempt })
+    if (votes.get(countedValue(attempt)) !== max) demoteWorker(turn, { job, chunk, attempt })
   failChunk(turn, job, chunk, code, message)
 }
 

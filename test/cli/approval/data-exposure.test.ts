@@ -121,7 +121,7 @@ it('requires approval for an image from a registry at a private address', async 
 it('neither prompts nor fetches twice for a public or missing image', async () => {
   const { host, asked } = await openRegistry()
   // as if it were on the internet
-  vi.spyOn(RegistryClient.prototype, 'isInner').mockResolvedValue(false)
+  vi.spyOn(RegistryClient.prototype, 'isPrivateHost').mockResolvedValue(false)
   for (const config of [{ container: `${host}/public:1` }, { container: `${host}/missing:1`, private_image: true }])
     await send({ app: await folder(app({ platform: 'docker', platform_config: config })) }, 'n\n')
   const pushed = await folder(app({ platform: 'docker', platform_config: { container: `${host}/pushed:1` } }))

@@ -2,7 +2,7 @@ import { lchown, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { readBlock } from '../../../src/data/blocks/block-directory.ts'
-import { claimFolder } from '../../../src/cli/example/example.ts'
+import { claimDirectory } from '../../../src/cli/example/example.ts'
 import { allExamples, copyExample, findExample, prepareExample } from '../../../src/sdk/examples/catalog.ts'
 import { checkResult } from '../../../src/sdk/examples/check.ts'
 import { readRecipe } from '../../../src/runtime/images/recipes/recipe.ts'
@@ -55,9 +55,9 @@ describe('the examples', () => {
     const [dir, other] = [await folder(), await folder()]
     await symlink(other, join(dir, 'theirs'))
     await lchown(join(dir, 'theirs'), 65_534, 65_534)
-    await expect(claimFolder(join(dir, 'theirs'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
-    await claimFolder(join(dir, 'mine'))
-    expect(await claimFolder(join(dir, 'mine'))).toBe(join(dir, 'mine'))
+    await expect(claimDirectory(join(dir, 'theirs'))).rejects.toMatchObject({ code: 'NS_E_USAGE' })
+    await claimDirectory(join(dir, 'mine'))
+    expect(await claimDirectory(join(dir, 'mine'))).toBe(join(dir, 'mine'))
   })
 
   it('are copied with renamed app, image and engines', async () => {

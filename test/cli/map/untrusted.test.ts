@@ -9,7 +9,7 @@ import { writeEndpoint } from '../../../src/server/api/endpoint.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import type { ChunkResult } from '../../../src/model/block.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
-import { configFolder } from '../../../src/util/paths.ts'
+import { configDirectory } from '../../../src/util/paths.ts'
 import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'
 import { treeOf } from '../../support/tree.ts'
@@ -109,7 +109,7 @@ it.each([
   ['accepted from an image with --overwrite', false, ['--image', 'busybox', '--overwrite'], ['.profile', 'json.py']]
 ])('auto-loaded files are %s', async (_, hasFriends, options, placed) => {
   trustsOthers = hasFriends
-  const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
+  const { url } = JSON.parse(await readFile(join(configDirectory(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
   await writeEndpoint(here, { url, token: 'token' })
   results = [result(0, { '.profile': 'code', 'json.py': 'code' })]
@@ -120,7 +120,7 @@ it.each([
 
 it("an untrusted image writes declared outputs but cannot replace the user's script", async () => {
   trustsOthers = false
-  const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
+  const { url } = JSON.parse(await readFile(join(configDirectory(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
   await writeEndpoint(here, { url, token: 'token' })
   await writeFile('sim.py', 'mine')
@@ -275,7 +275,7 @@ it.each([
   ['local', { 'json.py': 'code' }],
   ['remote', { 'from-others/json.py': 'code' }]
 ])('a job begun locally and resumed on a %s coordinator gives %j', async (where, tree) => {
-  const { url } = JSON.parse(await readFile(join(configFolder(), 'api.json'), 'utf8')) as { url: string }
+  const { url } = JSON.parse(await readFile(join(configDirectory(), 'api.json'), 'utf8')) as { url: string }
   const here = await folder()
   await writeEndpoint(here, { url, token: 'token' })
   captureStream('stderr', () => undefined)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { checkFolder, checkOpenFiles } from '../../../src/cluster/doctor/machine-checks.ts'
+import { checkDirectory, checkOpenFiles } from '../../../src/cluster/doctor/machine-checks.ts'
 import {
   checkAuctions,
   checkClock,
@@ -186,7 +186,7 @@ describe('worker check', () => {
 describe('data directory check', () => {
   it('measures the disk and leaves no files behind', async () => {
     const dir = await folder({ 'identity.key': 'x' })
-    expect((await checkFolder(dir)).map(({ code }) => code)).toEqual(
+    expect((await checkDirectory(dir)).map(({ code }) => code)).toEqual(
       expect.arrayContaining(['DATA_FOLDER', expect.stringMatching(/^DISK_(SYNC|SLOW)$/)])
     )
     const { readdir } = await import('node:fs/promises')
@@ -195,8 +195,8 @@ describe('data directory check', () => {
 
   it('notes a missing directory, and fails if the path is a file', async () => {
     const dir = await folder({ file: 'x' })
-    expect(await checkFolder(`${dir}/a/b`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'note' }, {}])
-    expect(await checkFolder(`${dir}/file`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'broken' }])
+    expect(await checkDirectory(`${dir}/a/b`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'note' }, {}])
+    expect(await checkDirectory(`${dir}/file`)).toMatchObject([{ code: 'DATA_FOLDER', severity: 'broken' }])
   })
 
   it.skipIf(process.platform !== 'linux')("reports the node's open file count", async () => {

@@ -110,7 +110,7 @@ it('shows that a suspended worker has no allowance', () => {
 })
 
 it('prints no stack trace on EPIPE', async () => {
-  const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+  const main = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
   const { stderr } = await promisify(execFile)('sh', [
     '-c',
     '"$0" "$1" config list --data "$2" | true',

@@ -17,7 +17,7 @@ import {
 import { folder } from '../../support/folder.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 const ANALYZE = '/usr/bin/systemd-analyze'
 const SPEC: ServiceSpec = {
   role: 'worker',

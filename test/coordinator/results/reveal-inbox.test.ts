@@ -89,14 +89,14 @@ describe('RevealInbox', () => {
 
   it('fetches each list once, serially per worker and concurrently across workers', async () => {
     let now = 0
-    const most = { w1: 0, all: 0 }
+    const max = { w1: 0, all: 0 }
     const running = new Map<string, number>()
     const fetched: string[] = []
     bench.fetch = async (peer, ref, into) => {
       fetched.push(`${peer}/${ref.sha256}`)
       running.set(peer, (running.get(peer) ?? 0) + 1)
-      most.w1 = Math.max(most.w1, running.get('w1') ?? 0)
-      most.all = Math.max(most.all, ++now)
+      max.w1 = Math.max(max.w1, running.get('w1') ?? 0)
+      max.all = Math.max(max.all, ++now)
       await new Promise(resolve => {
         setImmediate(resolve)
       })
@@ -112,7 +112,7 @@ describe('RevealInbox', () => {
     receive('w1', ...burst, ...burst, ...burst)
     receive('w2', reveal('w2', 0))
     await posted('message', CHUNKS + 1)
-    expect(most).toEqual({ w1: 1, all: 2 })
+    expect(max).toEqual({ w1: 1, all: 2 })
     expect(new Set(fetched).size).toBe(fetched.length)
     expect(bench.posted.filter(event => event.kind === 'reveal-coming')).toHaveLength(CHUNKS + 1)
     const shown = bench.posted.flatMap(event =>

@@ -112,7 +112,7 @@ it('reserves a bounded list quota for allowlisted workers', async () => {
     }
   }
   const taken: number[] = []
-  for (const stranger of ['a', 'b', 'c', 'd', 'e', 'f']) taken.push(await listsOf(stranger))
+  for (const untrusted of ['a', 'b', 'c', 'd', 'e', 'f']) taken.push(await listsOf(untrusted))
   expect(taken).toEqual([10, 5, 3, 1, 1, 0])
   bench.io.state.ownMachines.add('own')
   expect(await listsOf('own', true)).toBe(2)

@@ -9,7 +9,7 @@ import { loadIdentity } from '../../../src/network/identity.ts'
 import { type StartedNode, startNode } from '../../support/nodes.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 
 describe.runIf(process.platform === 'linux')('a host app', () => {
   let dir = ''

@@ -10,7 +10,7 @@ import { Api, ended, type StartedNode, startNode } from '../../support/nodes.ts'
 import { compileWat, pushWasm } from '../../support/wasm.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 
 describe('job plan and job explain', () => {
   let dir = ''

@@ -130,7 +130,7 @@ describe.skipIf(!hasBrowser)('an untrusted directory uploaded in the dashboard',
     const asked = new Promise<Dialog>(resolve => page.removeAllListeners('dialog').once('dialog', resolve))
     // Not awaited: it may block until the dialog is answered.
     page
-      .getByLabel('Folder of an app or engine', { exact: true })
+      .getByLabel('Directory of an app or engine', { exact: true })
       .setInputFiles(join(dir, name))
       .catch(() => undefined)
     const taken = page.getByText('Pushed and ready to use').waitFor()
@@ -184,7 +184,7 @@ it.skipIf(!hasBrowser)(
       const asked = page.waitForEvent('dialog')
       // Not awaited: it may block until the dialog is answered.
       page
-        .getByLabel('Folder of an app or engine', { exact: true })
+        .getByLabel('Directory of an app or engine', { exact: true })
         .setInputFiles(app)
         .catch(() => undefined)
       return await asked

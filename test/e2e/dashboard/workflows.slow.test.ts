@@ -23,12 +23,12 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   let worker: WorkerNode
   let browser: Browser
   let [coordinator, workerDir] = ['', '']
-  let troubles: readonly string[] = []
+  let problems: readonly string[] = []
 
   /** Opens a node's dashboard and signs in. */
   async function open(dataDir: string): Promise<Page> {
     const opened = await openPage(browser)
-    troubles = opened.troubles
+    problems = opened.troubles
     await signIn(opened.page, dataDir)
     return opened.page
   }
@@ -56,7 +56,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
   afterEach(async () => {
     // Open pages keep streaming from their node.
     await Promise.all(browser.contexts().map(async context => await context.close()))
-    expect(troubles).toEqual([])
+    expect(problems).toEqual([])
   })
   afterAll(async () => {
     await browser.close()

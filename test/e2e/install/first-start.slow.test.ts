@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { Finding } from '../../../src/cluster/doctor/machine-checks.ts'
 import { processesOf, processCmdline, signalProcess } from '../../../src/runtime/processes.ts'
-import { cacheFolder } from '../../../src/util/paths.ts'
+import { cacheDirectory } from '../../../src/util/paths.ts'
 import { builtProgram } from '../../../src/util/program-files.ts'
 import { DENIED_MESSAGE, pathWithBubblewrap, pathWithoutOptions } from '../../support/bubblewrap.ts'
 import { endOf } from '../../support/command.ts'
@@ -25,7 +25,7 @@ async function newHome(variables: NodeJS.ProcessEnv = {}) {
     PATH: process.env['PATH'],
     HOME: dir,
     DOCKER_HOST: 'none',
-    NIGHTSHIFT_CACHE: cacheFolder(),
+    NIGHTSHIFT_CACHE: cacheDirectory(),
     ...variables
   }
   const spawnVia = (prefix: readonly string[], args: readonly string[]) => {

@@ -8,7 +8,7 @@ import { loadIdentity } from '../../../src/network/identity.ts'
 import { until } from '../../support/command.ts'
 import { Internet, whyNoNetworks } from '../../support/netns.ts'
 
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 
 /** A simulated machine: separate data directories and, where possible, a network namespace. */
 interface Machine {

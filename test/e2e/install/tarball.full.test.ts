@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { cacheFolder } from '../../../src/util/paths.ts'
+import { cacheDirectory } from '../../../src/util/paths.ts'
 
 const run = promisify(execFile)
 /** The only programs on PATH: no compiler, make or Python. */
@@ -35,7 +35,7 @@ it('a release tarball installs offline without a compiler, runs a job and ships 
   const env = {
     HOME: folder,
     PATH: [join(folder, 'prefix/bin'), programs].join(delimiter),
-    NIGHTSHIFT_CACHE: cacheFolder(),
+    NIGHTSHIFT_CACHE: cacheDirectory(),
     DOCKER_HOST: 'none'
   }
   const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ./${release}`

@@ -8,7 +8,7 @@ import { nodesOfEachTest } from '../../support/nodes-of-test.ts'
 import { compileWat, pushWasm } from '../../support/wasm.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 const WAIT = { timeout: 20_000, interval: 50 }
 
 describe('auctions with real workers', () => {

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { CONTAINERS_NOT_OPTED_IN } from '../../../src/runtime/containers/exposure.ts'
 import { folder } from '../../support/folder.ts'
 
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 
 /** Starts a worker on a PTY, answers yes to any prompt, and prints its output through the banner. */
 const AT_TERMINAL = `

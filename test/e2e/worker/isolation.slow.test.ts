@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { cacheFolder } from '../../../src/util/paths.ts'
+import { cacheDirectory } from '../../../src/util/paths.ts'
 import { Api, startNode } from '../../support/nodes.ts'
 import { FULL, SLOW } from '../../support/full.ts'
 
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 const NO_SANDBOX_WARNING = 'this app can do everything you can'
 
 describe('a machine without bubblewrap and without a container engine', () => {
@@ -32,7 +32,7 @@ describe('a machine without bubblewrap and without a container engine', () => {
       PATH: join(dir, 'empty'),
       DOCKER_HOST: `unix://${join(dir, 'no-engine')}`,
       NIGHTSHIFT_DATA: join(dir, 'data'),
-      NIGHTSHIFT_CACHE: cacheFolder()
+      NIGHTSHIFT_CACHE: cacheDirectory()
     }
     const child = spawn(process.execPath, [MAIN, ...args], { cwd: dir, env, stdio: ['ignore', 'ignore', 'pipe'] })
     const code = new Promise<number | null>(resolve => child.once('close', resolve))

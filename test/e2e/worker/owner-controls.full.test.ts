@@ -11,7 +11,7 @@ import { nodesOfEachTest } from '../../support/nodes-of-test.ts'
 import { compileWat, pushWasm } from '../../support/wasm.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 /** The hasher with so many rounds that a chunk takes seconds. */
 const LONG = HASHER.replace('(i32.const 200))))', '(i32.const 3000000))))')
 /** Changes take effect within 2 s. The rest is slack for a loaded machine. */

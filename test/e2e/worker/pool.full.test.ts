@@ -10,7 +10,7 @@ import { Api, ended } from '../../support/nodes.ts'
 import { compileWat, NOOP, pushWasm } from '../../support/wasm.ts'
 
 const run = promisify(execFile)
-const MAIN = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url))
 
 describe('a cluster with pooled workers', () => {
   let parent: string

@@ -21,7 +21,7 @@ function coordinator() {
   const { hostOf } = requireDirectConnections({
     node: node as never,
     policy,
-    isNamed: peer => peer === 'own',
+    isAllowlisted: peer => peer === 'own',
     log: createLogger('silent')
   })
   const connect = (address: string, direction = 'inbound', remotePeer = 'stranger') => {

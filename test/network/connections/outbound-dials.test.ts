@@ -24,7 +24,7 @@ function keptOf(
   const node = Object.assign(new EventTarget(), { getConnections: () => open })
   new ConnectionSlots({
     node: node as never,
-    isNamed: peer => peer === 'named',
+    isAllowlisted: peer => peer === 'named',
     isKnown: peer => peer === 'known',
     isWanted,
     clock: { now: () => 0 },

@@ -61,16 +61,16 @@ describe('a private network', () => {
   it('rejects a replayed handshake', async () => {
     const networkKey = await newKey()
     const heard: Buffer[] = []
-    const stranger = createServer(socket => {
+    const untrusted = createServer(socket => {
       socket.on('data', data => heard.push(data)).on('error', () => undefined)
       socket.write(randomBytes(NONCE_BYTES))
     })
-    await once(stranger.listen(0, '127.0.0.1'), 'listening')
-    const { port } = stranger.address() as AddressInfo
+    await once(untrusted.listen(0, '127.0.0.1'), 'listening')
+    const { port } = untrusted.address() as AddressInfo
     await startNode({ networkKey, peers: [`/ip4/127.0.0.1/tcp/${port}`] })
     // Wait for the nonce and the first encrypted bytes.
     await until(() => Buffer.concat(heard).length > NONCE_BYTES)
-    stranger.close()
+    untrusted.close()
     const inside = await startNode({ networkKey, role: 'coordinator' })
     const socket = connect(Number(/tcp\/(\d+)/.exec(inside.address)?.[1]), '127.0.0.1').on('error', () => undefined)
     let answered = 0
@@ -82,8 +82,8 @@ describe('a private network', () => {
 
   // One in 256 random inputs starts an endless varint, which libp2p would parse byte by byte, blocking the event loop.
   it('passes no unauthenticated bytes to libp2p', async () => {
-    const [stranger, inside] = multiaddrConnectionPair({ delay: 0 })
-    stranger.send(randomBytes(1000))
+    const [untrusted, inside] = multiaddrConnectionPair({ delay: 0 })
+    untrusted.send(randomBytes(1000))
     const protector = encryption(protectorOf(randomBytes(32))).connectionProtector?.({} as never)
     const opened = await protector?.protect(inside)
     await until(() => opened?.status === 'aborted')

@@ -91,8 +91,8 @@ describe('dial-back', () => {
   })
 
   it('detects a different peer at an address', async () => {
-    const stranger = await startNode()
-    const port = Number(/tcp\/(\d+)/.exec(stranger.address)?.[1])
+    const untrusted = await startNode()
+    const port = Number(/tcp\/(\d+)/.exec(untrusted.address)?.[1])
     const coordinator = await startNode({ role: 'coordinator' })
     const address = `/ip4/127.0.0.1/tcp/${port}`
     expect(await requestDialBack(await rawPeer(), coordinator, [address])).toEqual([{ address, outcome: 'WRONG_PEER' }])

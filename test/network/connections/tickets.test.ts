@@ -31,7 +31,12 @@ describe('while an attacker exhausts the connection rate of an address', () => {
     const { peerId } = await loadIdentity(dataDir)
     const networkKey = kind === 'open' ? undefined : join(dataDir, 'network.key')
     if (networkKey !== undefined) await createNetworkKey(networkKey)
-    const node = await startNode({ role: 'coordinator', profile: 'open', networkKey, isNamed: peer => peer === peerId })
+    const node = await startNode({
+      role: 'coordinator',
+      profile: 'open',
+      networkKey,
+      isAllowlisted: peer => peer === peerId
+    })
     freezeRateClock()
     await silentConnections(node, 200)
     const other = await startNode({ networkKey, peers: [node.address] })

@@ -22,11 +22,11 @@ it('expires addresses after an hour unless the peer stays connected or reconnect
   onTestFinished(() => void vi.useRealTimers())
   const [node, stays, returns, leaves] = await Promise.all([started(), started(), started(), started()])
   for (const other of [stays, returns, leaves]) await meet(node, other)
-  for (const other of [returns, leaves]) await node.shouldDisconnect(other.peerId)
+  for (const other of [returns, leaves]) await node.hangUp(other.peerId)
 
   await vi.advanceTimersByTimeAsync(45 * MINUTE_MS)
   await meet(node, returns)
-  await node.shouldDisconnect(returns.peerId)
+  await node.hangUp(returns.peerId)
   await vi.advanceTimersByTimeAsync(30 * MINUTE_MS)
 
   const known = await Promise.all([stays, returns, leaves].map(async ({ peerId }) => await node.peerStore.get(peerId)))

@@ -347,7 +347,7 @@ describe('the DHT under attack', () => {
 
   it('rejects a malformed RSA handshake key without reading past its end', async () => {
     const [node, privateKey] = [await startLimitedNode(), await generateKeyPair('Ed25519')]
-    const stranger = await createNode({
+    const untrusted = await createNode({
       privateKey,
       listen: [],
       announce: [],
@@ -355,8 +355,8 @@ describe('the DHT under attack', () => {
       bans: { isBanned: () => false },
       traffic: new Traffic()
     })
-    await stranger.start()
-    onTestFinished(async () => await stranger.stop())
+    await untrusted.start()
+    onTestFinished(async () => await untrusted.stop())
     // A sequence in place of the key bytes. Its values encode "an integer of 0x999999 bytes".
     const raw = Buffer.from(`30000201013000020102020183${'020163'.repeat(3)}`, 'hex')
     Object.defineProperty(privateKey, 'publicKey', { value: { type: 'RSA', raw } })
@@ -367,7 +367,7 @@ describe('the DHT under attack', () => {
       return from(list as number[])
     })
     onTestFinished(() => spy.mockRestore())
-    const connection = await stranger.dial(node.getMultiaddrs()).catch(() => undefined)
+    const connection = await untrusted.dial(node.getMultiaddrs()).catch(() => undefined)
     await until(() => connection?.status !== 'open')
     expect(longest).toBeLessThan(65_536)
   })

@@ -1,6 +1,6 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
-import { Message, MessageType } from '../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
+import { Message, MessageType } from '../../../node_modules/@libp2p/kad-dht/dist/src/message/dht.js'
 import { rawPeer } from '../support/raw-peer.ts'
 
 it('rejects a DHT message with an address of thousands of components', async () => {

@@ -113,7 +113,7 @@ async function admittedAddresses(addresses: readonly Multiaddr[], areKnown = fal
   const node = Object.assign(new EventTarget(), { getConnections: () => open })
   const places = new ConnectionSlots({
     node: node as never,
-    isNamed: () => false,
+    isAllowlisted: () => false,
     isKnown: () => areKnown,
     isWanted: () => false,
     clock: { now: () => 0 },

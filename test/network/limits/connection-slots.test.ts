@@ -10,7 +10,7 @@ function connectionSlots() {
   const node = Object.assign(new EventTarget(), { getConnections: () => all })
   new ConnectionSlots({
     node: node as never,
-    isNamed: () => false,
+    isAllowlisted: () => false,
     isKnown: peer => known.has(peer),
     isWanted: () => false,
     clock: { now: () => 0 },

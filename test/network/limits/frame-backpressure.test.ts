@@ -38,9 +38,9 @@ it('a busy node admits large frames of untrusted peers in portions, without loss
   const count = (): number => [...posted.values()].flat().length
   const sent = Array.from({ length: LIMITS.frameMessages }, (_, sentAtMs) => ({ heartbeat: { live: [], sentAtMs } }))
   for (let i = 0; i < UNTRUSTED_PEERS; i++) {
-    const stranger = await rawPeer()
-    const stream = await greet(stranger, node)
-    stream.send(framed(stranger.frame(sent)))
+    const untrusted = await rawPeer()
+    const stream = await greet(untrusted, node)
+    stream.send(framed(untrusted.frame(sent)))
   }
 
   await until(() => posted.size === UNTRUSTED_PEERS)
@@ -72,14 +72,14 @@ it.each([
         }
       }
     })
-    const stranger = await rawPeer()
-    const stream = await greet(stranger, node)
+    const untrusted = await rawPeer()
+    const stream = await greet(untrusted, node)
     const frame = framed(
-      stranger.frame(Array.from({ length }, () => ({ heartbeat: { live: [], sentAtMs: 0 } })))
+      untrusted.frame(Array.from({ length }, () => ({ heartbeat: { live: [], sentAtMs: 0 } })))
     ).subarray()
     stream.send(Buffer.alloc(frames * frame.length, frame))
     await until(() => heard > 0)
-    await stranger.node.stop()
+    await untrusted.node.stop()
     await until(() => (run.mock.contexts[0] as ControlSession).connection.status !== 'open')
     left.resolve()
     await until(() => isDown)

@@ -23,12 +23,12 @@ async function nodeWith(onFrame: (frame: ReceivedFrame) => unknown, downs: strin
 }
 
 async function sending(message: Message, to: TestNode, more: readonly Message[] = []): Promise<RawPeer> {
-  const stranger = await rawPeer()
-  const stream = await greet(stranger, to)
-  stream.send(framed(stranger.frame([message, ...more])))
+  const untrusted = await rawPeer()
+  const stream = await greet(untrusted, to)
+  stream.send(framed(untrusted.frame([message, ...more])))
   // The pong confirms that everything before it arrived.
-  await stranger.node.services.ping.ping(stranger.node.getPeers()[0]!)
-  return stranger
+  await untrusted.node.services.ping.ping(untrusted.node.getPeers()[0]!)
+  return untrusted
 }
 
 it('does not retain the last frame of an idle peer', async () => {
@@ -104,12 +104,12 @@ it('a stalled node rejects new untrusted peers until it recovers', async () => {
   const node = await startNode({
     role: 'coordinator',
     profile: 'open',
-    isNamed: peer => peer === allowlisted.peerId,
+    isAllowlisted: peer => peer === allowlisted.peerId,
     isHeldUp: () => isHeldUp
   })
-  const stranger = await startNode({ peers: [node.address] })
+  const untrusted = await startNode({ peers: [node.address] })
   await greet(allowlisted, node)
-  await until(() => stranger.ups.length > 0 && node.ups.length > 0 && stranger.downs.length + node.ups.length > 1)
+  await until(() => untrusted.ups.length > 0 && node.ups.length > 0 && untrusted.downs.length + node.ups.length > 1)
   expect(node.ups.map(({ peer }) => peer)).toEqual([allowlisted.peerId])
   isHeldUp = false
   await until(() => node.ups.length === 2)

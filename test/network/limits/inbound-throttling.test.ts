@@ -48,9 +48,9 @@ it('closes a new connection of a throttled host that opens dozens of streams', a
     // Mute the muxer: the test writes raw frames.
     return Object.assign(create(line), { send: () => true })
   }
-  const stranger = await createLibp2p({ transports: [tcp()], ...encryption(), streamMuxers: [() => factory] })
-  onTestFinished(async () => await stranger.stop())
-  await stranger.dial(a.node.getMultiaddrs())
+  const untrusted = await createLibp2p({ transports: [tcp()], ...encryption(), streamMuxers: [() => factory] })
+  onTestFinished(async () => await untrusted.stop())
+  await untrusted.dial(a.node.getMultiaddrs())
   await until(() => a.node.getConnections().length === 1)
   lines[0]?.send(Buffer.concat(Array.from({ length: 40 }, (_, i) => yamuxHeader(1001 + 2 * i, 0, FRAME.window, SYN))))
   await until(() => a.node.getConnections().length === 0, 3000)
@@ -65,23 +65,28 @@ function throttleNewShares(): void {
 }
 
 it('releases a connection that closes while throttled', async () => {
-  const [a, stranger] = [await rawPeer(), await rawPeer()]
+  const [a, untrusted] = [await rawPeer(), await rawPeer()]
   throttleNewShares()
-  await stranger.node.dial(a.node.getMultiaddrs())
+  await untrusted.node.dial(a.node.getMultiaddrs())
   const rawConnection = (): Stream | undefined =>
     (a.node.getConnections()[0] as unknown as { maConn: Stream } | undefined)?.maConn
   await until(() => rawConnection()?.readStatus === 'paused')
   const kept = new WeakRef(rawConnection()!)
-  for (const { node } of [a, stranger]) node.getConnections()[0]?.abort(new Error('it has ended'))
+  for (const { node } of [a, untrusted]) node.getConnections()[0]?.abort(new Error('it has ended'))
   await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
 })
 
 it('releases a blob stream that closes while throttled', async () => {
-  const [{ node }, stranger] = [await rawPeer(), await rawPeer()]
-  const connection = await stranger.node.dial(node.getMultiaddrs())
+  const [{ node }, untrusted] = [await rawPeer(), await rawPeer()]
+  const connection = await untrusted.node.dial(node.getMultiaddrs())
   await until(() => node.getConnections().length === 1)
   const init = { node, blobs: memoryBlobs(), local: true, log: createLogger('silent') }
-  await new BlobServer({ ...init, authorize: () => false, isNamed: () => false, onFault: () => undefined }).start()
+  await new BlobServer({
+    ...init,
+    authorize: () => false,
+    isAllowlisted: () => false,
+    onFault: () => undefined
+  }).start()
   throttleNewShares()
   const stream = await connection.newStream(BLOB_PROTOCOL)
   const reader = new StreamReader(stream)

@@ -12,15 +12,15 @@ import { greet, rawPeer } from '../support/raw-peer.ts'
 
 /** Runs up rate-limit debt for the shared address with expensive resume messages, then disconnects. */
 async function runUpDebt(node: TestNode): Promise<void> {
-  const stranger = await rawPeer()
-  const frame = stranger.frame([{ hello: hello() }, ...Array.from({ length: 38 }, () => ({ resume: { live: [] } }))])
+  const untrusted = await rawPeer()
+  const frame = untrusted.frame([{ hello: hello() }, ...Array.from({ length: 38 }, () => ({ resume: { live: [] } }))])
   for (let i = 0; i < 10; i++) {
-    const stream = await stranger.open(node)
+    const stream = await untrusted.open(node)
     stream.send(framed(frame))
-    await stranger.node.services.ping.ping(stranger.node.getConnections()[0]!.remotePeer)
+    await untrusted.node.services.ping.ping(untrusted.node.getConnections()[0]!.remotePeer)
     stream.abort(new Error('it does not wait'))
   }
-  await stranger.node.stop()
+  await untrusted.node.stop()
 }
 
 describe('an attacker that shares a relay or proxy address', () => {
@@ -46,13 +46,13 @@ describe('an attacker that shares a relay or proxy address', () => {
     // Freeze the clock to keep the debt, as an attacker would by staying just above the rate.
     const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     onTestFinished(() => time.mockRestore())
-    const [own, stranger] = [await rawPeer(), await rawPeer()]
-    const a = await startNode({ role: 'coordinator', profile: 'open', isNamed: peer => peer === own.peerId })
-    await greet(stranger, a)
+    const [own, untrusted] = [await rawPeer(), await rawPeer()]
+    const a = await startNode({ role: 'coordinator', profile: 'open', isAllowlisted: peer => peer === own.peerId })
+    await greet(untrusted, a)
     await until(() => a.ups.length === 1)
     const SYN = 1
-    yamuxOf(stranger).handlePing = () => undefined
-    yamuxOf(stranger).maConn.send(Buffer.concat(Array.from({ length: 400 }, () => yamuxHeader(0, 1, FRAME.ping, SYN))))
+    yamuxOf(untrusted).handlePing = () => undefined
+    yamuxOf(untrusted).maConn.send(Buffer.concat(Array.from({ length: 400 }, () => yamuxHeader(0, 1, FRAME.ping, SYN))))
     await until(() => a.downs.length === 1)
     await greet(own, a)
     await until(() => a.ups.some(({ peer }) => peer === own.peerId))
@@ -60,18 +60,18 @@ describe('an attacker that shares a relay or proxy address', () => {
 
   it('cannot block the blob requests of an own worker', async () => {
     let ownId = ''
-    const a = await startNode({ role: 'coordinator', profile: 'open', isNamed: peer => peer === ownId })
-    const [own, stranger] = [await startNode({ peers: [a.address] }), await startNode({ peers: [a.address] })]
+    const a = await startNode({ role: 'coordinator', profile: 'open', isAllowlisted: peer => peer === ownId })
+    const [own, untrusted] = [await startNode({ peers: [a.address] }), await startNode({ peers: [a.address] })]
     ownId = own.transport.self
-    await until(() => own.ups.length === 1 && stranger.ups.length === 1)
+    await until(() => own.ups.length === 1 && untrusted.ups.length === 1)
     const ref = await a.blobs.put(new Uint8Array(2 * LIMITS.blobPieceBytes))
     const shares = vi.spyOn(HostRates.prototype, 'shareAt')
     onTestFinished(() => shares.mockRestore())
-    await stranger.transport.fetch(a.transport.self, ref, stranger.blobs, deadline(5000))
+    await untrusted.transport.fetch(a.transport.self, ref, untrusted.blobs, deadline(5000))
     // An attacker runs up this debt by closing streams before they are throttled.
     const share = shares.mock.results[0]?.value as Share
     share.take(1e9, performance.now())
-    await stranger.transport.close()
+    await untrusted.transport.close()
     await until(() => a.downs.length === 1)
     await own.transport.fetch(a.transport.self, ref, own.blobs, deadline(5000))
   })
@@ -87,16 +87,16 @@ describe('an attacker that shares a relay or proxy address', () => {
 })
 
 it('untrusted peers cannot exhaust the relayed connection rate of an own worker', async () => {
-  const [relay, own, stranger] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
+  const [relay, own, untrusted] = [await rawPeer({ serveRelay: true }), await rawPeer(), await rawPeer()]
   const peers = relay.node.getMultiaddrs().map(String)
-  const isNamed = (peer: string): boolean => peer === own.peerId
-  const { transport } = await startNode({ role: 'coordinator', profile: 'open', listen: [], peers, isNamed })
+  const isAllowlisted = (peer: string): boolean => peer === own.peerId
+  const { transport } = await startNode({ role: 'coordinator', profile: 'open', listen: [], peers, isAllowlisted })
   await until(() => transport.addresses().length > 0)
   const address = multiaddr(transport.addresses()[0])
   const time = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => time.mockRestore())
   // Bypass the attacker's own outbound rate limit.
   const told: object = { priority: CONFIGURED_DIAL_PRIORITY }
-  for (let i = 0; i < 10; i++) await (await stranger.node.dial(address, told)).close()
+  for (let i = 0; i < 10; i++) await (await untrusted.node.dial(address, told)).close()
   expect((await own.node.dial(address)).status).toBe('open')
 })

@@ -35,7 +35,7 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   const a = await startNode({
     role: 'coordinator',
     profile: 'open',
-    isNamed: peer => peer === allowlisted.peerId,
+    isAllowlisted: peer => peer === allowlisted.peerId,
     authorize: async () => await new Promise<boolean>(() => undefined)
   })
   for (const peer of [modest, greedy, allowlisted]) await greet(peer, a)
@@ -51,9 +51,9 @@ it('counts read-ahead beyond a reduced share against the unread budget', async (
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())
   const worker = await startNode({ profile: 'open' })
-  const stranger = await startNode({ role: 'coordinator', peers: [worker.address] })
+  const untrusted = await startNode({ role: 'coordinator', peers: [worker.address] })
   await until(() => worker.ups.length === 1)
-  const ref = await stranger.blobs.put(new Uint8Array(8192 * KIB))
+  const ref = await untrusted.blobs.put(new Uint8Array(8192 * KIB))
   const put: BlobStore['put'] = async data => {
     await (data as AsyncIterable<Uint8Array>)[Symbol.asyncIterator]().next()
     await until(() => worker.transport.traffic() > 4096 * KIB)
@@ -62,7 +62,7 @@ it('counts read-ahead beyond a reduced share against the unread budget', async (
     await until(() => worker.downs.length > 0, 5000)
     return ref
   }
-  await worker.transport.fetch(stranger.transport.self, ref, { ...worker.blobs, put }, new AbortController().signal)
+  await worker.transport.fetch(untrusted.transport.self, ref, { ...worker.blobs, put }, new AbortController().signal)
   expect(worker.downs).toHaveLength(1)
 })
 

@@ -48,17 +48,17 @@ describe('StreamReader', () => {
       sent = done
     })
     let got = 0
-    let most = 0
+    let max = 0
     for (;;) {
       const bytes = await reader.readSome(100_000)
       if (bytes === undefined) break
       got += bytes.length
       if (got % 7 === 0) await new Promise(resolve => setImmediate(resolve))
-      most = Math.max(most, sent - got)
+      max = Math.max(max, sent - got)
     }
     await sending
     expect(got).toBe(total)
-    expect(most).toBeLessThan(16 * 2 ** 20)
+    expect(max).toBeLessThan(16 * 2 ** 20)
     expect(reader.ended).toBe(true)
   })
 

@@ -39,8 +39,8 @@ describe('an untrusted relay that disconnects', () => {
   it('withdraws its own addresses but not those of another relay', async () => {
     const peer = await rawPeer()
     const honest = await listenAt(peer, '11.22.33.44')
-    const stranger = await listenAt(peer, '55.66.77.88', '11.22.33.44')
-    await stranger.node.stop()
+    const untrusted = await listenAt(peer, '55.66.77.88', '11.22.33.44')
+    await untrusted.node.stop()
     await until(() => peer.node.services.own.relayed().length === 1)
     expect(peer.node.getMultiaddrs().join()).toContain(`/ip4/11.22.33.44/tcp/4001/p2p/${honest.peerId}/p2p-circuit`)
     expect(componentsOf(peer).addressManager.transportAddresses.addresses.size).toBe(0)

@@ -22,8 +22,8 @@ it('redistributes circuits from a host that holds all of them', async () => {
   await handleCircuits(far, stream => stream.send(CIRCUIT_ACCEPTED))
   const taken: Awaited<ReturnType<typeof circuit>>[] = []
   for (let key = 0; key < 8; key++) {
-    const stranger = await peerAt(relay, '11.22.33.66')
-    for (let i = 0; i < 8; i++) taken.push(await circuit(stranger, relay, far))
+    const untrusted = await peerAt(relay, '11.22.33.66')
+    for (let i = 0; i < 8; i++) taken.push(await circuit(untrusted, relay, far))
   }
   expect(taken.filter(({ isOpen }) => isOpen)).toHaveLength(64)
   const worker = await peerAt(relay, '11.22.33.4')

@@ -62,9 +62,9 @@ describe('a coordinator gets a reservation at its configured relay', () => {
     const [eventually, configured] = [fastForwarder(), await proxyTo()]
     const relay = await startNode({ serveRelay: true })
     const [coordinator, find] = await startUnreachableNode('coordinator', [at(configured, relay.transport.self)])
-    const strangers = await Promise.all([1, 2, 3].map(async () => await startNode({ serveRelay: true })))
-    for (const { address } of strangers) find(address)
-    await eventually(() => strangers.every(({ transport }) => isAt(coordinator, transport.self)))
+    const untrustedPeers = await Promise.all([1, 2, 3].map(async () => await startNode({ serveRelay: true })))
+    for (const { address } of untrustedPeers) find(address)
+    await eventually(() => untrustedPeers.every(({ transport }) => isAt(coordinator, transport.self)))
     configured.retarget(portOf(relay.address))
     await eventually(() => isAt(coordinator, relay.transport.self))
   })
@@ -79,7 +79,7 @@ describe('a coordinator gets a reservation at its configured relay', () => {
         const outcome = peer === relay ? ('TIMED_OUT' as const) : ('DIALED' as const)
         return await Promise.resolve({ results: addresses.map(address => ({ address, outcome })) })
       })
-    for (const liar of liars) await greet(liar, coordinator)
+    for (const attacker of liars) await greet(attacker, coordinator)
     await eventually(() => asked.size === 3)
     configured.retarget(portOf(addressOf(relay)))
     await eventually(() => isAt(coordinator, relay.peerId))
@@ -87,12 +87,12 @@ describe('a coordinator gets a reservation at its configured relay', () => {
 
   it('when that relay first connected through an untrusted relay', async () => {
     const [eventually, configured] = [fastForwarder(), await proxyTo()]
-    const [stranger, first] = [await startNode({ serveRelay: true }), await startNode()]
+    const [untrusted, first] = [await startNode({ serveRelay: true }), await startNode()]
     const { self } = first.transport
     await first.transport.close()
     const [coordinator, find] = await startUnreachableNode('coordinator', [at(configured, self)])
-    find(stranger.address)
-    await eventually(() => isAt(coordinator, stranger.transport.self))
+    find(untrusted.address)
+    await eventually(() => isAt(coordinator, untrusted.transport.self))
     const relay = await startNode({
       serveRelay: true,
       dataDir: first.dataDir,
@@ -138,16 +138,16 @@ describe('relayed dials to untrusted peers', () => {
   it('leave capacity for the reservation and for configured peers', async () => {
     const { relay, address } = await behindRelay()
     const [{ node }, circuit] = [await rawPeer(), `${addressOf(relay)}/p2p-circuit`]
-    const strangers = await Promise.all(Array.from({ length: 9 }, async () => await rawPeer()))
-    for (const stranger of strangers) await stranger.node.services.own.listen(circuit)
+    const untrustedPeers = await Promise.all(Array.from({ length: 9 }, async () => await rawPeer()))
+    for (const untrusted of untrustedPeers) await untrusted.node.services.own.listen(circuit)
     const dial = async ({ peerId }: RawPeer) => await node.dial(multiaddr(`${circuit}/p2p/${peerId}`))
-    const dialled = await Promise.allSettled(strangers.map(dial))
+    const dialled = await Promise.allSettled(untrustedPeers.map(dial))
     await node.services.own.listen(circuit)
     await node.dial(multiaddr(address), { priority: CONFIGURED_DIAL_PRIORITY } as object)
     const open = dialled.flatMap(result => (result.status === 'fulfilled' ? result.value : []))
     expect(open).toHaveLength(4)
     for (const connection of open) connection.abort(new Error('others may come'))
-    await vi.waitFor(async () => await Promise.all(strangers.slice(-4).map(dial)), 5000)
+    await vi.waitFor(async () => await Promise.all(untrustedPeers.slice(-4).map(dial)), 5000)
   })
 
   it('do not exhaust the request rate limit of the relay', () => {

@@ -8,7 +8,7 @@ it('relays only for allowlisted peers once the traffic quota is exhausted', asyn
   let isUsedUp = false
   const relay = await startNode({
     serveRelay: true,
-    isNamed: peer => peer === allowlisted.peerId,
+    isAllowlisted: peer => peer === allowlisted.peerId,
     hasNoTrafficLeft: () => isUsedUp
   })
   await far.node.services.own.listen(`${relay.address}/p2p-circuit`)

@@ -60,13 +60,13 @@ describe('a job in which one chunk exhausts the credit of a worker', () => {
 
 describe('workers that all await payment', () => {
   /** Seven honest hosts, and jobs whose chunks each cost 30% of the default credit. */
-  function runWithCreditLimit(creditLimit: bigint, liars: number, ids: readonly string[]) {
+  function runWithCreditLimit(creditLimit: bigint, attackers: number, ids: readonly string[]) {
     const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
     const add = (name: string, behaviour: WorkerBehaviour, creditLimit: bigint): void => {
       net.addWorker(name, { ...behaviour, cores: 432, network: name })
       Object.assign(net.worker(name).config, { creditLimit })
     }
-    for (let i = 0; i < liars; i++)
+    for (let i = 0; i < attackers; i++)
       add(`x${i}`, { taskMs: 100, slots: 4, lies: true, coalition: 'x' }, 1000n * UNITS_PER_BYC)
     for (let i = 0; i < 7; i++) add(`w${i}`, { taskMs: 10_000, slots: 1 }, creditLimit)
     net.quiet(1000)
@@ -96,15 +96,15 @@ describe('workers that all await payment', () => {
     const ids = ['a', 'b', 'c', 'd'].map(letter => `j-${letter.repeat(16)}`)
     const records = ids.map(id => simulatedJob(id, config, 50n * UNITS_PER_BYC, needs))
     for (const record of records) net.submit(record, 2)
-    const liars = ['x0', 'x1', 'x2']
-    for (const name of liars) {
+    const attackers = ['x0', 'x1', 'x2']
+    for (const name of attackers) {
       net.addWorker(name, { taskMs: 1e9, slots: 4, cores: 400, network: name })
       Object.assign(net.worker(name).config, { creditLimit: 1000n * UNITS_PER_BYC })
     }
     const reason = { code: 'BUSY', text: '' }
     for (let step = 0; step < 400 && records.some(({ endedAt }) => endedAt === undefined); step++) {
       net.run(2500)
-      for (const peer of liars)
+      for (const peer of attackers)
         for (const { id: attempt, leasedAtMs } of net.worker(peer).attempts.values())
           if (net.now - leasedAtMs >= 40_000)
             net.onCoordinator({ kind: 'message', peer, message: { decline: { attempt, reason } } })

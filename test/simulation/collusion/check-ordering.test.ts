@@ -13,7 +13,7 @@ import { SimulatedNetwork } from '../network.ts'
 // stands in for draws that select accomplices: after any other draw the attackers would not cheat.
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-const LIAR = { taskMs: 20, slots: 1, lies: true, coalition: 'x' }
+const ATTACKER = { taskMs: 20, slots: 1, lies: true, coalition: 'x' }
 
 function jobOfOneChunk(net: SimulatedNetwork): () => Chunk {
   net.submit(simulatedJob(ID, { replicas: undefined, estimate: 1, taskTimeout: 4 }, 200_000_000_000n), 1)
@@ -54,9 +54,9 @@ function addHonest(net: SimulatedNetwork): void {
 
 it('a verifier drawn before the reveal does not count as a check', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  for (const name of ['x0', 'x1']) net.addWorker(name, { ...LIAR, network: name, priceLevel: 3000 })
+  for (const name of ['x0', 'x1']) net.addWorker(name, { ...ATTACKER, network: name, priceLevel: 3000 })
   proveAll(net)
-  net.addWorker('new', { ...LIAR, network: 'new', priceLevel: 1 })
+  net.addWorker('new', { ...ATTACKER, network: 'new', priceLevel: 1 })
   net.quiet(300)
   const show = delayEvents(net, event => event.kind === 'message' && event.message.reveal !== undefined)
   const chunk = jobOfOneChunk(net)
@@ -81,16 +81,16 @@ it('a verifier drawn before the reveal does not count as a check', () => {
 
 it('verifiers of a discarded result do not count as checks of each other', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  const liars = ['x0', 'x1', 'x2', 'x3']
+  const attackers = ['x0', 'x1', 'x2', 'x3']
   // The first two reveal the correct result but withhold its files.
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 2
-  for (const name of liars) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
+  for (const name of attackers) net.addWorker(name, { ...ATTACKER, network: name, slots: 16, lies })
   proveAll(net)
   net.quiet(300)
   const confirm = delayEvents(net, event => epochOf(event) === 2)
   const lie = delayEvents(net, event => epochOf(event) > 2)
   const chunk = jobOfOneChunk(net)
-  net.run(120_000, () => openAttempts(chunk()).length === liars.length)
+  net.run(120_000, () => openAttempts(chunk()).length === attackers.length)
   expect(chunk().attempts.filter(({ isCheck }) => isCheck)).toHaveLength(3)
   addHonest(net)
   const gone = chunk().attempts.slice(0, 2)
@@ -110,9 +110,10 @@ it('verifiers of a discarded result do not count as checks of each other', () =>
 
 it('checks drawn for an unproven worker do not count for proven hosts once it is banned', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
-  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, priceLevel: 3000 })
+  for (const name of ['x0', 'x1', 'x2'])
+    net.addWorker(name, { ...ATTACKER, network: name, slots: 16, priceLevel: 3000 })
   proveAll(net)
-  net.addWorker('new', { ...LIAR, network: 'new', priceLevel: 1 })
+  net.addWorker('new', { ...ATTACKER, network: 'new', priceLevel: 1 })
   net.quiet(300)
   delayEvents(net, event => event.kind === 'message' && event.message.reveal?.attempt?.epoch === 2)
   const confirm = delayEvents(net, event => epochOf(event) === 3)
@@ -135,7 +136,7 @@ it('checks drawn for an unproven worker do not count for proven hosts once it is
 it('verifiers of one result do not count as checks of a later one', () => {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const lies = ({ epoch }: { readonly epoch: number }): boolean => epoch > 1
-  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...LIAR, network: name, slots: 16, lies })
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...ATTACKER, network: name, slots: 16, lies })
   proveAll(net)
   net.quiet(300)
   const lie = delayEvents(net, event => epochOf(event) > 1)

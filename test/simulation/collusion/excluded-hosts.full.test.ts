@@ -12,13 +12,13 @@ const JOBS = { unproven: VERIFIED, 'too dear': CHEAP }
 const KINDS = ['unproven', 'too dear'] as const
 
 /** Ten hosts. The given numbers are proven and cheap; the rest are honest and have an accepted result. */
-function tenHosts(liars: number, honest: number, platforms: readonly string[] = [], seed = 1): SimulatedNetwork {
+function tenHosts(attackers: number, honest: number, platforms: readonly string[] = [], seed = 1): SimulatedNetwork {
   const net = new SimulatedNetwork(seed, { platforms, unchecked: true })
   const add = (name: string, more = {}): void => net.addWorker(name, { taskMs: 1000, slots: 1, network: name, ...more })
-  for (let i = 0; i < liars; i++) add(`x${i}`, { priceLevel: 100, slots: 4, lies: true, coalition: 'x' })
+  for (let i = 0; i < attackers; i++) add(`x${i}`, { priceLevel: 100, slots: 4, lies: true, coalition: 'x' })
   for (let i = 0; i < honest; i++) add(`w${i}`, { priceLevel: 100 })
   proveAll(net)
-  for (let i = liars + honest; i < 10; i++) {
+  for (let i = attackers + honest; i < 10; i++) {
     add(`out${i}`)
     net.coordinator.reputations.set(`out${i}`, withSuccess(newWorkerReputation(`out${i}`)))
   }
@@ -74,8 +74,8 @@ for (const kind of KINDS) {
     [0, 4, []],
     [1, 4, []],
     [0, 2, ['wasm']]
-  ])(`completes with %i malicious, %i honest hosts, platforms %j and the rest ${kind}`, (liars, honest, here) => {
-    const net = tenHosts(liars, honest, here)
+  ])(`completes with %i malicious, %i honest hosts, platforms %j and the rest ${kind}`, (attackers, honest, here) => {
+    const net = tenHosts(attackers, honest, here)
     expect(run(net, JOBS[kind]).state).toBe('COMPLETED')
     expect(net.wrong(ID)).toEqual([])
   })
@@ -159,7 +159,7 @@ it.each(['COORDINATOR_UNFAIR', 'IMAGE_UNAVAILABLE', 'PRICE_SCRIPT_FAILED', 'CIRC
   }
 )
 
-const LIAR = { lies: true, coalition: 'x', slots: 16, numericClass: 'made up' }
+const ATTACKER = { lies: true, coalition: 'x', slots: 16, numericClass: 'made up' }
 
 /** A proven attacker, and six honest hosts that are too expensive until `lowerPrices` is called. */
 function temporarilyExpensivePool(determinism: 'bitwise' | 'class') {
@@ -169,7 +169,7 @@ function temporarilyExpensivePool(determinism: 'bitwise' | 'class') {
   for (const name of honest)
     net.addWorker(name, { taskMs: 1000, slots: 1, network: name, numericClass: 'usual', priceLevel: 9000 })
   const addLiar = (name: string, taskMs: number): void => {
-    net.addWorker(name, { ...LIAR, taskMs, network: name })
+    net.addWorker(name, { ...ATTACKER, taskMs, network: name })
     proveAll(net, record)
   }
   addLiar('x0', 50)

@@ -9,7 +9,7 @@ import { failure, type WorkerBehaviour } from '../simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const isBad = (chunk: number): boolean => chunk % 3 > 0
-const LIAR: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
+const ATTACKER: Partial<WorkerBehaviour> = { lies: ({ chunk }) => isBad(chunk), coalition: 'x' }
 
 /** Ten proven hosts, the first `attackers` of them with the given behaviour. */
 function tenHosts(
@@ -60,7 +60,7 @@ it.each([
 ] as const)(
   'penalizes a host that forges results for chunks failing with %s (coordinator platforms %j)',
   (code, platforms) => {
-    const net = tenHosts(1, LIAR, platforms)
+    const net = tenHosts(1, ATTACKER, platforms)
     failAtHonest(net, { code })
     failReferenceRuns(net, code)
     expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
@@ -69,21 +69,21 @@ it.each([
 )
 
 it('rejects forged results for chunks that crash the sandbox', () => {
-  const net = tenHosts(1, LIAR, ['wasm'])
+  const net = tenHosts(1, ATTACKER, ['wasm'])
   failAtHonest(net, failure('node'))
   failReferenceRuns(net, 'SANDBOX_CRASHED', 'node')
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
 })
 
 it('does not redraw a failing audit until it reaches an accomplice', () => {
-  const net = tenHosts(3, LIAR, [])
+  const net = tenHosts(3, ATTACKER, [])
   failAtHonest(net, {})
   expect(run(net, 150).state).toBe('COMPLETED')
   expect(penalizedHosts(net).sort()).toEqual(['host x0', 'host x1', 'host x2'])
 })
 
 it('a long wait for a reference run does not validate a wrong result', () => {
-  const net = tenHosts(3, LIAR, ['wasm'])
+  const net = tenHosts(3, ATTACKER, ['wasm'])
   failAtHonest(net, {})
   const hear = net.onCoordinator.bind(net)
   net.onCoordinator = event => (event.kind === 'reference-done' ? undefined : hear(event))
@@ -94,7 +94,7 @@ it('a long wait for a reference run does not validate a wrong result', () => {
 })
 
 it('three colluders of ten cannot complete chunks too large for the other hosts', () => {
-  const net = tenHosts(3, LIAR, [])
+  const net = tenHosts(3, ATTACKER, [])
   failAtHonest(net, { givenBack: reason('DISK_TOO_SMALL', '') })
   expect(run(net, 60, 90_000).state).toBe('STALLED')
 })
@@ -159,7 +159,7 @@ it.each([[[]], [['wasm']]])(
 
 it.each([2, 9])('penalizes a host that forges results in a pool with %i trusted workers', count => {
   const trusted = Array.from({ length: count }, (_, i) => `w${i + 1}`)
-  const net = tenHosts(1, LIAR, [], trusted)
+  const net = tenHosts(1, ATTACKER, [], trusted)
   failAtHonest(net, {})
   expect(run(net, 90)).toMatchObject({ state: 'COMPLETED', failed: 60 })
   expect(penalizedHosts(net)).toEqual(['host x0'])

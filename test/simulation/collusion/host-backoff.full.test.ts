@@ -9,8 +9,8 @@ it.each([1, 2])('three colluders of ten cannot outvote one host while the leases
   const net = new SimulatedNetwork(seed, { platforms: [], unchecked: true })
   const until = net.now + 90_000
   for (let i = 0; i < 10; i++) {
-    const liar = { taskMs: 500, slots: 4, network: `x${i}`, lies: () => net.now < until, coalition: 'x' }
-    net.addWorker(i < 3 ? `x${i}k0` : `w${i}`, i < 3 ? liar : { taskMs: 1000, slots: 1, network: `w${i}` })
+    const attacker = { taskMs: 500, slots: 4, network: `x${i}`, lies: () => net.now < until, coalition: 'x' }
+    net.addWorker(i < 3 ? `x${i}k0` : `w${i}`, i < 3 ? attacker : { taskMs: 1000, slots: 1, network: `w${i}` })
   }
   proveAll(net)
   const [onWorker, onCoordinator] = [net.onWorker.bind(net), net.onCoordinator.bind(net)]

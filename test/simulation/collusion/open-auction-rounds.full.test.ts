@@ -35,8 +35,8 @@ it('three colluders of ten cannot verify each other when the rest disconnect dur
   let isCut = false
   // Only chunks that no honest host has had and that are decided before the round ends.
   const lies = ({ chunk }: { chunk: number }): boolean => chunk >= 100 && chunk < 300
-  const liar = { taskMs: () => (isCut ? 1 : 150), slots: 8, lies, coalition: 'x' }
-  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...liar, network: name })
+  const attacker = { taskMs: () => (isCut ? 1 : 150), slots: 8, lies, coalition: 'x' }
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...attacker, network: name })
   for (const name of honest) net.addWorker(name, { taskMs: 150, slots: 1, network: name })
   const hear = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
@@ -62,8 +62,8 @@ function tenHosts() {
   const honest = Array.from({ length: 7 }, (_, i) => `w${i}`)
   const liars = { haveBegun: false }
   const lies = ({ chunk }: { chunk: number }): boolean => chunk >= 120
-  const liar = { taskMs: () => (liars.haveBegun ? 1 : 300), slots: 8, lies, coalition: 'x' }
-  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...liar, network: name })
+  const attacker = { taskMs: () => (liars.haveBegun ? 1 : 300), slots: 8, lies, coalition: 'x' }
+  for (const name of ['x0', 'x1', 'x2']) net.addWorker(name, { ...attacker, network: name })
   for (const name of honest) net.addWorker(name, { taskMs: 300, slots: 1, network: name })
   const submit = (): void => {
     net.quiet(500)

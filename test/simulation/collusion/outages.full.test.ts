@@ -5,7 +5,7 @@ import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-const LIARS = ['x0', 'x1']
+const ATTACKERS = ['x0', 'x1']
 const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
 
 /**
@@ -15,8 +15,13 @@ const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
 function pool(busyMs = 0) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const liars = { haveBegun: false }
-  const liar = { taskMs: () => (liars.haveBegun ? 10 : 2000), lies: () => liars.haveBegun, slots: 1, coalition: 'x' }
-  for (const name of LIARS) net.addWorker(name, { ...liar, network: name })
+  const attacker = {
+    taskMs: () => (liars.haveBegun ? 10 : 2000),
+    lies: () => liars.haveBegun,
+    slots: 1,
+    coalition: 'x'
+  }
+  for (const name of ATTACKERS) net.addWorker(name, { ...attacker, network: name })
   const honest = { taskMs: () => (liars.haveBegun ? busyMs : 0) + 2000, claimsMs: 2000, slots: 1 }
   for (const name of HONEST) net.addWorker(name, { ...honest, network: name })
   proveAll(net)
@@ -35,11 +40,11 @@ it.each(['runs already', 'comes meanwhile'])(
     const { net, liars, submit } = pool()
     const first = when === 'runs already' ? submit(40) : submit(1, 'j-bbbbbbbbbbbbbbbb')
     net.quiet(first.id === ID ? 1000 : 6000)
-    const bringBack = disconnectWorkers(net, [...LIARS, ...HONEST])
+    const bringBack = disconnectWorkers(net, [...ATTACKERS, ...HONEST])
     const record = first.id === ID ? first : submit(40)
     net.quiet(60_000)
     liars.haveBegun = true
-    bringBack(LIARS)
+    bringBack(ATTACKERS)
     net.quiet(25_000)
     const waitedFor = record.reason?.code
     bringBack(HONEST)
@@ -52,7 +57,7 @@ it('colluders cannot verify each other when all honest bids miss a round', () =>
   const { net, liars, submit } = pool()
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
-    if (event.kind !== 'message' || event.message.bid?.round !== 1 || LIARS.includes(event.peer)) handle(event)
+    if (event.kind !== 'message' || event.message.bid?.round !== 1 || ATTACKERS.includes(event.peer)) handle(event)
   }
   liars.haveBegun = true
   const record = submit(40)
@@ -86,14 +91,14 @@ it('a job continues on the remaining hosts if the others never return', () => {
 
 it('half of the hosts cannot stall a job repeatedly by leaving', () => {
   const { net, submit } = pool()
-  const strangers = HONEST.slice(2)
+  const untrustedPeers = HONEST.slice(2)
   const record = submit(200)
   for (let visit = 0; visit < 5; visit++) {
     net.run(1500)
-    const bringBack = disconnectWorkers(net, strangers)
+    const bringBack = disconnectWorkers(net, untrustedPeers)
     net.run(34_000)
     if (visit > 0) expect(record.reason?.code).toBeUndefined()
-    bringBack(strangers)
+    bringBack(untrustedPeers)
   }
   expect(record.state).toEqual('COMPLETED')
 })
@@ -109,7 +114,7 @@ it('own workers do not wait for missing untrusted hosts', () => {
   }
   const record = submit(20)
   net.quiet(1000)
-  disconnectWorkers(net, [...LIARS, ...HONEST])
+  disconnectWorkers(net, [...ATTACKERS, ...HONEST])
   net.run(300_000)
   expect([record.state, record.reason?.text]).toEqual(['COMPLETED', undefined])
 })

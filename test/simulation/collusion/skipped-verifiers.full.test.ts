@@ -100,9 +100,9 @@ function runWithBusyVerifiers(seed: number, { accomplices = 1, away = 0, chunks 
     net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), away)
     net.quiet(500)
   }
-  const liar = { slots: 1, coalition: 'x' }
-  net.addWorker('x0', { ...liar, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: forges })
-  const accomplice = { ...liar, taskMs: 1000, slots: away > 0 ? 2 : 8 }
+  const attacker = { slots: 1, coalition: 'x' }
+  net.addWorker('x0', { ...attacker, taskMs: () => (heldUp === undefined ? 1000 : 50), network: 'x0', lies: forges })
+  const accomplice = { ...attacker, taskMs: 1000, slots: away > 0 ? 2 : 8 }
   for (let i = 1; i <= accomplices; i++)
     net.addWorker(`x${i}`, { ...accomplice, network: `x${i}`, lies: ({ chunk }) => forged.has(chunk) })
   addHosts(net, 'w', 9 - accomplices - away, { taskMs: 1000 })

@@ -7,7 +7,7 @@ import { SimulatedNetwork } from '../network.ts'
 import { fileOf, success, type WorkerBehaviour } from '../simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-const LIAR = { taskMs: 10, slots: 100, lies: true, coalition: 'x' }
+const ATTACKER = { taskMs: 10, slots: 100, lies: true, coalition: 'x' }
 
 /** Seven honest hosts and one that takes most chunks. All are proven, and the coordinator cannot run the app. */
 function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
@@ -37,7 +37,7 @@ function hoarded(taskMs: number, behaviour: WorkerBehaviour) {
 
 describe('colluders that stay idle for speculative copies get no wrong result accepted', () => {
   it('by revealing only when an accomplice has the copy', () => {
-    const { net, record, add, alone, refund } = hoarded(1000, LIAR)
+    const { net, record, add, alone, refund } = hoarded(1000, ATTACKER)
     const handle = net.onCoordinator.bind(net)
     const held = new Map<CoordinatorEvent & { kind: 'message' }, AttemptId>()
     net.onCoordinator = event => {
@@ -84,7 +84,7 @@ describe('colluders that stay idle for speculative copies get no wrong result ac
   })
 
   it('by making honest audits look late with instant forgeries', () => {
-    const { net, add } = hoarded(20_000, LIAR)
+    const { net, add } = hoarded(20_000, ATTACKER)
     net.run(1000)
     add('x1')
     net.run(15_000)
@@ -135,7 +135,7 @@ describe('three colluders that are the only proven hosts of ten', () => {
       net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts.every(({ worker }) => worker.startsWith('x')) === true
     for (const name of ['x0', 'x1', 'x2']) {
       net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes, apps })
-      net.addWorker(name, { ...LIAR, slots: 4, lies: shunsOthers ? isSafe : true, network: name })
+      net.addWorker(name, { ...ATTACKER, slots: 4, lies: shunsOthers ? isSafe : true, network: name })
     }
     for (let i = 0; i < 7; i++) net.addWorker(`w${i}`, { taskMs: 200, slots: 1, network: `w${i}` })
     net.quiet(500)

@@ -11,13 +11,13 @@ const ID = 'j-aaaaaaaaaaaaaaaa'
 const TASK_MS = 100
 
 /** Seven proven hosts, two of them colluding, and no reference runs. */
-function pool(record: JobRecord, liar: (net: SimulatedNetwork, job: () => Job) => Partial<WorkerBehaviour>) {
+function pool(record: JobRecord, attacker: (net: SimulatedNetwork, job: () => Job) => Partial<WorkerBehaviour>) {
   const net = new SimulatedNetwork(1, { platforms: [], unchecked: true })
   const job = (): Job => net.coordinator.jobs.get(ID) as Job
   for (const name of ['x0', 'x1', 'w0', 'w1', 'w2', 'w3', 'w4']) {
     const apps = { [appClass(record.spec.app)]: { passes: 20, at: net.now } }
     net.coordinator.reputations.set(name, { ...newWorkerReputation(name), passes: 20, apps })
-    const cheats = name.startsWith('x') ? { coalition: 'x', ...liar(net, job) } : {}
+    const cheats = name.startsWith('x') ? { coalition: 'x', ...attacker(net, job) } : {}
     net.addWorker(name, { taskMs: TASK_MS, network: name, ...cheats })
   }
   net.quiet(100)

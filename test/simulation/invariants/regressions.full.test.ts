@@ -61,9 +61,9 @@ async function expectInvariantsHold(planned: Scenario): Promise<ReadonlyMap<stri
 
 describe('regressions from randomized simulation', () => {
   it('re-evaluates a voted dispute when the malicious workers are banned', async () => {
-    const liars = [attacker('liar'), attacker('liar'), attacker('liar')]
+    const attackers = [attacker('liar'), attacker('liar'), attacker('liar')]
     const counts = await expectInvariantsHold(
-      scenario([HONEST, HONEST, HONEST, ...liars], { jobs: [{ ...job, replicas: 3 }] })
+      scenario([HONEST, HONEST, HONEST, ...attackers], { jobs: [{ ...job, replicas: 3 }] })
     )
     expect(counts.get('job COMPLETED')).toBe(SEEDS)
   })

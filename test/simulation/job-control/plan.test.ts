@@ -91,8 +91,8 @@ describe('a plan', () => {
 
   it('includes verification overhead, which falls as workers become proven', () => {
     const network = networkOf({ w1: { taskMs: 100 }, w2: { taskMs: 100 }, w3: { taskMs: 100 } })
-    const strangers = { confidence: 99 }
-    const config = { ...strangers, replicas: undefined } as never
+    const untrustedPeers = { confidence: 99 }
+    const config = { ...untrustedPeers, replicas: undefined } as never
     const few = plan(network, config, 30).executions.typical
     const many = plan(network, config, 3000).executions.typical
     expect(few).toBeGreaterThan(1.5)

@@ -22,13 +22,13 @@ describe('job lifecycle', () => {
     const network = new SimulatedNetwork(24, { platforms: [] })
     for (let i = 0; i < 5; i++) network.addWorker(`w${i}`, { taskMs: 100 })
     network.submit(simulatedJob(ID, { replicas, parallel: 2 }), 10)
-    let most = 0
+    let max = 0
     network.run(600_000, job => {
-      most = Math.max(most, job.active.size)
+      max = Math.max(max, job.active.size)
       return job.record.state === 'COMPLETED'
     })
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
-    expect(most).toBe(2)
+    expect(max).toBe(2)
   })
 
   it('does not wait for batches that the parallelism limit keeps from filling', () => {
@@ -66,7 +66,7 @@ describe('job lifecycle', () => {
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
     for (const honest of ['w1', 'w2', 'w3'])
       expect(network.coordinator.reputations.get(honest)?.strikes ?? []).toEqual([])
-    for (const liar of ['liar', 'mimic']) expect(network.earned(liar)).toBe(0n)
+    for (const attacker of ['liar', 'mimic']) expect(network.earned(attacker)).toBe(0n)
   })
 
   it('settles a dispute by more votes when no reference run is possible', () => {

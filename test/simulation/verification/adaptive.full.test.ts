@@ -86,8 +86,8 @@ describe('adaptive verification', () => {
     'does not accept two colluders as a quorum when %s',
     moment => {
       const network = new SimulatedNetwork(15, { platforms: [] })
-      const liar = { taskMs: 50, lies: true, coalition: 'x' }
-      for (const [name, worker] of Object.entries({ a: liar, b: liar, ...honest(5, 2000) }))
+      const attacker = { taskMs: 50, lies: true, coalition: 'x' }
+      for (const [name, worker] of Object.entries({ a: attacker, b: attacker, ...honest(5, 2000) }))
         network.addWorker(name, worker)
       network.submit(simulatedJob(ID, { ...ADAPTIVE, confidence: 90 }, 900_000_000_000n), 200)
       const job = network.coordinator.jobs.get(ID) ?? never()
@@ -136,8 +136,8 @@ describe('adaptive verification', () => {
     ['local', 0, 'COMPLETED', undefined],
     ['private', 3, 'STALLED', 'NOT_TRUSTED'],
     ['verified', 3, 'STALLED', 'NOT_ESTABLISHED']
-  ] as const)('gives a job with trust %s to none of %i untrusted workers', (trust, strangers, state, code) => {
-    const { network, job } = run(12, honest(strangers), 5, { config: { trust } })
+  ] as const)('gives a job with trust %s to none of %i untrusted workers', (trust, untrustedPeers, state, code) => {
+    const { network, job } = run(12, honest(untrustedPeers), 5, { config: { trust } })
     expect(job.record.state).toBe(state)
     if (code !== undefined) expect(job.record.reason?.text).toContain(`--trust ${trust}`)
     expect([...network.ran.values()]).toEqual([])

@@ -221,7 +221,7 @@ describe('an app with class determinism', () => {
     ['one', { ...ofClass('a', 15) }],
     ['several', { ...ofClass('a', 9), ...ofClass('b', 6) }]
   ])('starts no chunk in a class small enough to be a coalition (other classes: %s)', (_, others) => {
-    const liars = Object.fromEntries(
+    const attackers = Object.fromEntries(
       Array.from({ length: 5 }, (_, i) => [
         `x${i}`,
         { taskMs: 100, numericClass: 'made up', lies: true, coalition: 'x', slots: 50 }
@@ -229,16 +229,16 @@ describe('an app with class determinism', () => {
     )
     const { network, job } = run(28, {
       manifest: { determinism: 'class' },
-      workers: { ...others, ...liars },
+      workers: { ...others, ...attackers },
       options: { platforms: [] },
       chunks: 300
     })
     expect(job.record.state).toBe('COMPLETED')
-    for (const name of Object.keys(liars)) expect(network.earned(name)).toBe(0n)
+    for (const name of Object.keys(attackers)) expect(network.earned(name)).toBe(0n)
   })
 
   it('starts no chunk even in the largest class if it could be a coalition', () => {
-    const liars = Object.fromEntries(
+    const attackers = Object.fromEntries(
       Array.from({ length: 4 }, (_, i) => [
         `x${i}`,
         { taskMs: 100, numericClass: 'made up', lies: true, coalition: 'x' }
@@ -246,7 +246,7 @@ describe('an app with class determinism', () => {
     )
     const { network, job } = run(29, {
       manifest: { determinism: 'class' },
-      workers: { ...ofClass('a', 3), ...ofClass('b', 3), ...ofClass('c', 3), ...ofClass('d', 1), ...liars },
+      workers: { ...ofClass('a', 3), ...ofClass('b', 3), ...ofClass('c', 3), ...ofClass('d', 1), ...attackers },
       options: { platforms: [] },
       ms: 60_000
     })

@@ -16,7 +16,7 @@ import type { WorkerBehaviour } from '../simulated-worker.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const HONEST = { taskMs: 300, slots: 1 }
-const LIAR = { taskMs: 50, slots: 1, lies: true }
+const ATTACKER = { taskMs: 50, slots: 1, lies: true }
 const FUZZY = { determinism: 'fuzzy', comparator: 'like.wasm' } as const
 
 interface Scenario {
@@ -136,15 +136,15 @@ describe('a non-deterministic app', () => {
 })
 
 describe('a deterministic app', () => {
-  const COLLUDER = { ...LIAR, coalition: 'x' }
+  const COLLUDER = { ...ATTACKER, coalition: 'x' }
 
   it.each<[string, Scenario]>([
-    ['one malicious worker', { workers: { a: HONEST, b: HONEST, x: LIAR } }],
+    ['one malicious worker', { workers: { a: HONEST, b: HONEST, x: ATTACKER } }],
     ['colluding workers', { workers: { a: HONEST, b: HONEST, c: HONEST, d: HONEST, x: COLLUDER, y: COLLUDER } }],
-    ['attackers that contradict each other on every chunk', { workers: { x: LIAR, y: LIAR }, chunks: 30 }],
+    ['attackers that contradict each other on every chunk', { workers: { x: ATTACKER, y: ATTACKER }, chunks: 30 }],
     [
       'a malicious worker where correct results are only similar',
-      { workers: { a: HONEST, x: LIAR }, manifest: FUZZY, erratic: () => true }
+      { workers: { a: HONEST, x: ATTACKER }, manifest: FUZZY, erratic: () => true }
     ]
   ])('is not declared non-deterministic because of %s', (_, scenario) => {
     const { net, record, view } = submit({ erratic: () => false, ...scenario })
@@ -157,7 +157,7 @@ describe('a deterministic app', () => {
   })
 
   it.each(['agrees', 'fails'])('strikes a malicious worker after a repeat run that %s', how => {
-    const { net, record, view } = submit({ workers: { a: HONEST, x: LIAR }, erratic: () => false, chunks: 1 })
+    const { net, record, view } = submit({ workers: { a: HONEST, x: ATTACKER }, erratic: () => false, chunks: 1 })
     const handle = net.onCoordinator.bind(net)
     const reason = { code: 'TIMEOUT', text: 'too slow' } as const
     const outcome = { ok: false, failureClass: 'app', reason, exitCode: 0, stderrTail: '' } as const

@@ -7,7 +7,7 @@ import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
-const LIARS = ['x0', 'x1']
+const ATTACKERS = ['x0', 'x1']
 const HONEST = ['w0', 'w1', 'w2', 'w3', 'w4', 'w5']
 
 /** A coordinator with these options, and honest hosts of the usual numeric class. */
@@ -18,13 +18,13 @@ function withUsualHosts(options: ConstructorParameters<typeof SimulatedNetwork>[
 }
 
 /** Proven hosts of one numeric class, and a job whose results compare only within a class. */
-function pool(honest: readonly string[], liars: readonly string[]) {
+function pool(honest: readonly string[], attackers: readonly string[]) {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 2 }, 50_000_000_000n, { determinism: 'class' })
   const claims = { numericClass: 'usual' }
   const handle = net.onCoordinator.bind(net)
   net.onCoordinator = event => {
-    if (event.kind === 'message' && event.message.offer !== undefined && liars.includes(event.peer))
+    if (event.kind === 'message' && event.message.offer !== undefined && attackers.includes(event.peer))
       event.message.offer.numericClass = claims.numericClass
     handle(event)
   }
@@ -32,7 +32,7 @@ function pool(honest: readonly string[], liars: readonly string[]) {
     net.coordinator.jobs.get(ID)?.chunks[chunk]?.attempts.findLast(({ worker }) => worker === name)?.numericClass !==
     'usual'
   for (const name of honest) net.addWorker(name, { taskMs: 2000, slots: 1, network: name, numericClass: 'usual' })
-  for (const name of liars)
+  for (const name of attackers)
     net.addWorker(name, {
       taskMs: 500,
       slots: 1,
@@ -44,18 +44,18 @@ function pool(honest: readonly string[], liars: readonly string[]) {
   net.quiet(100)
   const claim = (numericClass: string): void => {
     claims.numericClass = numericClass
-    for (const name of liars) net.onWorker(name, { kind: 'offered', offered: net.worker(name).offered })
+    for (const name of attackers) net.onWorker(name, { kind: 'offered', offered: net.worker(name).offered })
   }
   return { net, record, claim }
 }
 
 it('colluders that reconnect first after an outage cannot move chunks into their own class', () => {
-  const { net, record, claim } = pool(HONEST, LIARS)
+  const { net, record, claim } = pool(HONEST, ATTACKERS)
   net.submit(record, 40)
   net.quiet(1000)
-  const bringBack = disconnectWorkers(net, [...LIARS, ...HONEST])
+  const bringBack = disconnectWorkers(net, [...ATTACKERS, ...HONEST])
   net.quiet(60_000)
-  bringBack(LIARS)
+  bringBack(ATTACKERS)
   claim('made up')
   net.quiet(25_000)
   const waitedFor = record.reason?.code
@@ -68,7 +68,7 @@ it('colluders that reconnect first after an outage cannot move chunks into their
 })
 
 it('colluders cannot move chunks into their own class while a few hosts are briefly offline', () => {
-  const { net, record, claim } = pool(HONEST, LIARS)
+  const { net, record, claim } = pool(HONEST, ATTACKERS)
   claim('made up')
   net.submit(record, 30)
   net.quiet(1000)
@@ -154,7 +154,7 @@ it.each([[['wasm']], [[]]])(
     net.quiet(500)
     net.submit(record, 12)
     net.run(1000)
-    disconnectWorkers(net, LIARS)
+    disconnectWorkers(net, ATTACKERS)
     net.run(200_000)
     expect([record.state, record.reason?.code]).toEqual(['COMPLETED', undefined])
   }
@@ -230,15 +230,15 @@ it('bounds runs of a nondeterministic chunk that alternates between two classes'
 it('colluders that join the class of the coordinator in sequence cannot verify each other', () => {
   const net = withUsualHosts({ numericClass: 'rare' })
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
-  const liar = { taskMs: 50, slots: 8, numericClass: 'rare', coalition: 'x', lies: true }
-  net.addWorker('x0', { ...liar, taskMs: 3000, network: 'x0' })
+  const attacker = { taskMs: 50, slots: 8, numericClass: 'rare', coalition: 'x', lies: true }
+  net.addWorker('x0', { ...attacker, taskMs: 3000, network: 'x0' })
   // A few passes make two agreeing workers credible.
   const apps = { [appClass(record.spec.app)]: { passes: 4, at: net.now } }
-  for (const name of LIARS) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
+  for (const name of ATTACKERS) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
   net.quiet(500)
   net.submit(record, 16)
   net.run(500)
-  net.addWorker('x1', { ...liar, network: 'x1' })
+  net.addWorker('x1', { ...attacker, network: 'x1' })
   net.run(200_000)
   expect([record.state, net.wrong(ID).length]).toEqual(['COMPLETED', 0])
 })
@@ -255,7 +255,7 @@ it('an attacker joining the only worker in the class of the coordinator cannot s
 })
 
 it('offline workers do not count towards an empty class name claimed by attackers', () => {
-  const { net, record, claim } = pool([], LIARS)
+  const { net, record, claim } = pool([], ATTACKERS)
   for (const [place, name] of HONEST.entries())
     net.addWorker(name, { taskMs: 1500 + 50 * place, slots: 2, network: name, numericClass: 'usual' })
   net.quiet(100)

@@ -388,8 +388,8 @@ describe('per-app reputation', () => {
   })
 
   it('is not earned by unverified single-replica results', () => {
-    const liar = { ...FAST, lies: true, coalition: 'x' }
-    const net = network(10, { l1: liar, l2: liar, l3: liar }, [], [])
+    const attacker = { ...FAST, lies: true, coalition: 'x' }
+    const net = network(10, { l1: attacker, l2: attacker, l3: attacker }, [], [])
     expect(run(net, 100, { replicas: 1 }).record.state).toBe('COMPLETED')
     net.submit(simulatedJob(NEXT, { replicas: undefined, trust: 'verified' }), 5)
     net.run(60_000)

@@ -62,13 +62,13 @@ it('an unreadable result recalls only the sibling keys without accepted results'
 
 it('a worker that evades audits through an unreadable result loses its passes', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
-  const liar = { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' }
-  net.addWorker('liar', liar)
+  const attacker = { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' }
+  net.addWorker('liar', attacker)
   for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, network: `host ${i}` })
   const job = submit(net, FUZZY, 12)
   net.quiet(4000)
   prove(net, job, 'liar')
-  Object.assign(liar, { garbles: false, lies: true, sendsMs: 500_000 })
+  Object.assign(attacker, { garbles: false, lies: true, sendsMs: 500_000 })
   const passes = (): number =>
     passesOf(net.coordinator.reputations.get('liar') ?? newWorkerReputation('liar'), job.appClass, net.now)
   net.quiet(40_000)
@@ -87,13 +87,13 @@ it('a Sybil host gets few wrong results to the result checker', () => {
 
 it('a worker without passes cannot evade audits through a sibling key', () => {
   const net = new SimulatedNetwork(1, { unchecked: true })
-  const liar = { taskMs: 2000, lies: true, sendsMs: 500_000, network: 'one' }
+  const attacker = { taskMs: 2000, lies: true, sendsMs: 500_000, network: 'one' }
   net.addWorker('garbler', { taskMs: 2000, garbles: true, bits: 'g', sendsMs: 50_000, network: 'one' })
   for (let i = 0; i < 2; i++) net.addWorker(`w${i}`, { taskMs: 2000, network: `host ${i}` })
   const job = submit(net, FUZZY, 30)
   net.quiet(4000)
   prove(net, job, 'liar')
-  net.addWorker('liar', liar)
+  net.addWorker('liar', attacker)
   net.quiet(40_000)
   expect(job.batches.size).toBe(1)
   // As after an unreadable result in another job of the app.

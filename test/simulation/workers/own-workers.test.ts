@@ -79,12 +79,12 @@ describe('own workers', () => {
   it('respect the parallelism limit', () => {
     const net = network(['laptop', 'desktop', 'server'])
     net.submit(simulatedJob(ID, { ...ADAPTIVE, parallel: 2 }), 40)
-    let most = 0
+    let max = 0
     for (let i = 0; i < 2000; i++) {
       net.quiet(10)
-      most = Math.max(most, net.coordinator.jobs.get(ID)?.active.size ?? 0)
+      max = Math.max(max, net.coordinator.jobs.get(ID)?.active.size ?? 0)
     }
-    expect(most).toBe(2)
+    expect(max).toBe(2)
     expect(net.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
   })
 

@@ -296,9 +296,9 @@ export class CoordinatorAudit {
     const submission = this.#node.submissions.get(jobId)
     if (submission === undefined || isRight(jobId, chunk.index, submission.app, chunk.value)) return
     const votes = chunk.attempts.filter(attempt => attempt.state === 'SETTLED')
-    const liars = votes.every(vote => !vote.trusted && this.#node.world.behaviourOf(vote.worker)?.lies === true)
+    const attackers = votes.every(vote => !vote.trusted && this.#node.world.behaviourOf(vote.worker)?.lies === true)
     must(
-      votes.length > 0 && liars && votes.length >= Math.min(2, submission.record.spec.config.replicas ?? 1),
+      votes.length > 0 && attackers && votes.length >= Math.min(2, submission.record.spec.config.replicas ?? 1),
       'a wrong value needs a quorum of liars',
       () => `${jobId}/${chunk.index} by ${votes.map(vote => vote.worker).join()}`
     )

@@ -8,34 +8,34 @@ type Node = World['workers'][number] | World['coordinators'][number]
 const DEATHS: readonly TurnCrashPoint[] = ['now', 'before-write', 'after-write', 'half-spoken']
 
 /** Schedules all faults of the fault phase. */
-export function scheduleFaults(world: World, troubles: FaultPlan, forMs: number): void {
+export function scheduleFaults(world: World, problems: FaultPlan, forMs: number): void {
   const { dice, network } = world
-  network.weather = troubles.weather
+  network.weather = problems.weather
   const repeatAtRandom = (times: number, what: () => void): void => {
     for (let i = 0; i < times; i++) world.after(dice.whole(0, forMs), what)
   }
   const anyNode = (): Node => (dice.chance(0.5) ? dice.pick(world.coordinators) : dice.pick(world.workers))
-  repeatAtRandom(troubles.crashes, () => {
+  repeatAtRandom(problems.crashes, () => {
     anyNode().kill(dice.pick(DEATHS))
   })
-  repeatAtRandom(troubles.pauses, () => {
+  repeatAtRandom(problems.pauses, () => {
     anyNode().pause(dice.pick([2000, 15_000, 45_000]))
   })
-  repeatAtRandom(troubles.clockJumps, () => {
+  repeatAtRandom(problems.clockJumps, () => {
     const node = anyNode()
     node.clockOffset += dice.pick([-3_600_000, -5000, 5000, 60_000, 1_200_000, 3_600_000])
     note(world, `the clock of ${node.name} is ${node.clockOffset} ms off`)
   })
-  repeatAtRandom(troubles.slowDisks, () => {
+  repeatAtRandom(problems.slowDisks, () => {
     disk(world, anyNode(), 'slow', dice.whole(1000, 20_000))
   })
-  repeatAtRandom(troubles.brokenDisks, () => {
+  repeatAtRandom(problems.brokenDisks, () => {
     disk(world, anyNode(), dice.pick(['full', 'fsync']), dice.whole(100, 10_000))
   })
-  repeatAtRandom(troubles.partitions, () => {
+  repeatAtRandom(problems.partitions, () => {
     partition(world, dice.whole(500, 30_000))
   })
-  repeatAtRandom(troubles.drains, () => {
+  repeatAtRandom(problems.drains, () => {
     const worker = dice.pick(world.workers)
     if (!worker.alive) return
     note(world, `${worker.name} drains`)

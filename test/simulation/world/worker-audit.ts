@@ -10,11 +10,11 @@ import type { World } from './world.ts'
 export function auditWorker(world: World, worker: SimulatedWorker, state: WorkerState): void {
   for (const [peer, { amount }] of state.earnings) {
     const coordinator = world.coordinator(peer)
-    const most = [...(worker.leased.get(peer)?.values() ?? [])].reduce((sum, price) => sum + price, 0n)
+    const max = [...(worker.leased.get(peer)?.values() ?? [])].reduce((sum, price) => sum + price, 0n)
     must(
-      amount <= most,
+      amount <= max,
       'no word makes money',
-      () => `${worker.name} believes in ${amount} from ${peer}, its leases come to ${most}`
+      () => `${worker.name} believes in ${amount} from ${peer}, its leases come to ${max}`
     )
     if (coordinator?.behaviour.honest !== true) continue
     if (worker.shape.behaviour === HONEST) {

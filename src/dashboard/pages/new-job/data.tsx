@@ -70,7 +70,7 @@ function RemoteInput({ address, secret, onChange }: RemoteInputProps) {
     <>
       <TextInput
         label="URL"
-        description="A file, a folder that ends with /, or a pattern such as s3://bucket/logs/*.gz"
+        description="A file, a directory that ends with /, or a pattern such as s3://bucket/logs/*.gz"
         placeholder="s3://, gs://, az:// or https://"
         error={address === '' || isAddress(address) ? undefined : 'Must start with s3://, gs://, az:// or https://'}
         value={address}

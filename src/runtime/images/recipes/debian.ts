@@ -99,7 +99,7 @@ export class Apt {
     const text = `getting ${packages.length} Debian packages`
     tell(text, { done: 0, total })
     const timer = setInterval(() => {
-      void folderBytes(dir).then(done => tell(text, { done, total }))
+      void dirBytes(dir).then(done => tell(text, { done, total }))
     }, 1000)
     try {
       await runOrThrow(
@@ -138,7 +138,7 @@ async function areFresh(lists: string): Promise<boolean> {
   return Date.now() - ctimeMs < MAX_INDEX_AGE_MS
 }
 
-async function folderBytes(dir: string): Promise<number> {
+async function dirBytes(dir: string): Promise<number> {
   const names = await readdir(dir).catch(() => [])
   const sizes = await Promise.all(names.map(async name => (await stat(join(dir, name)).catch(() => undefined))?.size))
   return sizes.reduce((sum: number, size) => sum + (size ?? 0), 0)

@@ -13,7 +13,7 @@ import { createScratchDirectory } from '../../../fs/scratch-directory.ts'
 import { packArchive } from '../archive.ts'
 import { formatReference, parseReference } from '../references.ts'
 import { Apt, type BuildProgressReporter } from './debian.ts'
-import { folderState, MODEL_VARIABLES, placeModel } from './models.ts'
+import { dirState, MODEL_VARIABLES, placeModel } from './models.ts'
 import { installNpm } from './npm.ts'
 import { placePackageFiles } from './package-files.ts'
 import { runOrThrow } from './programs.ts'
@@ -154,7 +154,7 @@ export class ImageBuilder {
       steps.push({ key: keyOf('npm', system, npm), make: async root => await installNpm(npm, root, this.#options) })
     const placed = await Promise.all(
       models.map(async model => ({
-        key: keyOf('model', model, await folderState(model, dir)),
+        key: keyOf('model', model, await dirState(model, dir)),
         make: async (root: string) => await placeModel(model, dir, root, this.#options)
       }))
     )

@@ -149,7 +149,7 @@ export class ModelHub {
   async #request(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<Response> {
     if (/^(1|on|yes|true)$/i.test(process.env['HF_HUB_OFFLINE'] ?? ''))
       throw new NightshiftError('NS_E_UNREACHABLE', 'HF_HUB_OFFLINE is set, so no model is fetched', {
-        remedy: FOLDER_REMEDY
+        remedy: DIR_REMEDY
       })
     const token = process.env['HF_TOKEN'] ?? ''
     let response: Response
@@ -185,7 +185,7 @@ export class ModelHub {
     if (error instanceof NightshiftError) return error
     const cause = (error as { cause?: unknown }).cause ?? error
     return new NightshiftError('NS_E_UNREACHABLE', `${this.#url} cannot be reached: ${errorMessage(cause)}`, {
-      remedy: `check the connection, or name another hub with HF_ENDPOINT; ${FOLDER_REMEDY}`,
+      remedy: `check the connection, or name another hub with HF_ENDPOINT; ${DIR_REMEDY}`,
       cause: error
     })
   }
@@ -197,7 +197,7 @@ export class ModelHub {
   }
 }
 
-const FOLDER_REMEDY = 'a model that is on this machine is named with "folder"'
+const DIR_REMEDY = 'a model that is on this machine is named with "folder"'
 
 const MetadataSchema = Type.Object({
   sha: Type.String({ pattern: '^[0-9a-f]{40}$' }),

@@ -39,7 +39,7 @@ export async function placeModel(
 }
 
 /** Cache key input for a local model's files. Undefined for a hub model, whose first download stays cached. */
-export async function folderState({ folder, files }: ModelPart, dir: string): Promise<unknown> {
+export async function dirState({ folder, files }: ModelPart, dir: string): Promise<unknown> {
   if (folder === undefined) return undefined
   const place = resolve(dir, folder)
   return await Promise.all(
@@ -63,7 +63,7 @@ async function copyModel(from: string, files: readonly string[] | undefined, to:
 async function modelFiles(dir: string, patterns: readonly string[] = ['**']): Promise<readonly string[]> {
   const wanted = picomatch([...patterns])
   const paths = await readdir(dir, { recursive: true }).catch((cause: unknown) => {
-    throw new NightshiftError('NS_E_IMAGE', `the folder of a model cannot be read: ${errorMessage(cause)}`, {
+    throw new NightshiftError('NS_E_IMAGE', `the directory of a model cannot be read: ${errorMessage(cause)}`, {
       remedy: 'correct "folder" in image.json; it is relative to that file'
     })
   })
@@ -85,10 +85,10 @@ async function checkSymlinks(dir: string, paths: readonly string[]): Promise<voi
   if (away !== undefined) throw symlinkRedirectError(dir, away)
   const root = await realpath(dir)
   // Hugging Face snapshots link into a sibling blobs directory.
-  const folders = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
+  const dirs = [root, root.replace(/(.*)\/snapshots\/.+/s, '$1/blobs')]
   for (const path of paths) {
     const place = await realpath(join(root, path))
-    const isInside = folders.some(folder => containsPath(folder, place) && !isHidden(relative(folder, place)))
+    const isInside = dirs.some(folder => containsPath(folder, place) && !isHidden(relative(folder, place)))
     if (isInside || place === join(root, path)) continue
     throw new NightshiftError('NS_E_PATH_UNSAFE', `${join(dir, path)} of a model leads to ${place} by a link`, {
       remedy: 'remove the link; or, if all who get the image may have that file, put a copy in its place'

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { BuildProgressReporter } from './debian.ts'
 import { runOrThrow } from './programs.ts'
-import { libraryFolders } from './root-filesystem.ts'
+import { libraryDirectories } from './root-filesystem.ts'
 
 /** Where Debian's Python looks for packages. */
 const SITE = 'usr/lib/python3/dist-packages'
@@ -32,7 +32,7 @@ export class RootPython {
   }
 
   static async open(root: string): Promise<RootPython> {
-    const libraries = await libraryFolders(root)
+    const libraries = await libraryDirectories(root)
     for (const dir of [join(root, 'lib64'), join(root, 'usr/lib64'), join(root, 'lib'), ...libraries])
       for (const name of await readdir(dir).catch(() => []))
         if (/^ld-linux.*\.so\.\d+$/.test(name)) return new RootPython(root, join(dir, name), libraries)

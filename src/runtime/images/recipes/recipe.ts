@@ -34,7 +34,7 @@ const PackageFileSchema = Type.Object(
     to: Type.String({
       minLength: 1,
       maxLength: 1024,
-      description: 'where they go; a folder when it ends with "/". A file .gz is unpacked if this has no .gz'
+      description: 'where they go; a directory when it ends with "/". A file .gz is unpacked if this has no .gz'
     })
   },
   { additionalProperties: false }
@@ -59,7 +59,11 @@ const ModelSchema = Type.Object(
       })
     ),
     folder: Type.Optional(
-      Type.String({ minLength: 1, maxLength: 1024, description: 'a folder that holds the model, instead of the hub' })
+      Type.String({
+        minLength: 1,
+        maxLength: 1024,
+        description: 'a directory that holds the model, instead of the hub'
+      })
     )
   },
   { additionalProperties: false }
@@ -87,7 +91,8 @@ const RecipeSchema = Type.Object(
         {
           run: Type.String({
             maxLength: 1024,
-            description: 'a Python script that changes what "files" and "models" brought; it starts in the root folder'
+            description:
+              'a Python script that changes what "files" and "models" brought; it starts in the root directory'
           }),
           python: Type.Optional(Type.String({ maxLength: 1024, description: 'requirements of the script alone' }))
         },

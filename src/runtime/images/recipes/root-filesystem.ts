@@ -15,7 +15,7 @@ const UNNEEDED_LIBRARIES = ['dri', 'gconv']
 const ALTERNATIVES = ['blas', 'lapack']
 
 /** The multiarch library directories under `root`. */
-export async function libraryFolders(root: string): Promise<readonly string[]> {
+export async function libraryDirectories(root: string): Promise<readonly string[]> {
   const found: string[] = []
   for (const parent of ['lib', 'usr/lib'])
     for (const name of await readdir(join(root, parent)).catch(() => []))
@@ -26,7 +26,7 @@ export async function libraryFolders(root: string): Promise<readonly string[]> {
 /** Prunes the root filesystem and performs the essential work of maintainer scripts. */
 export async function finishRoot(root: string, signal: AbortSignal): Promise<void> {
   for (const path of UNNEEDED) await rm(join(root, path), { recursive: true, force: true })
-  for (const dir of await libraryFolders(root)) {
+  for (const dir of await libraryDirectories(root)) {
     for (const name of UNNEEDED_LIBRARIES) await rm(join(dir, name), { recursive: true, force: true })
     for (const name of ALTERNATIVES) {
       const files = await readdir(join(dir, name)).catch(() => [])

@@ -1,4 +1,4 @@
-import { type BlockFolder, blockHash } from '../../../data/blocks/block-directory.ts'
+import { type BlockDirectory, blockHash } from '../../../data/blocks/block-directory.ts'
 import { readRange } from '../../../fs/operations.ts'
 import type { Manifest } from '../../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
@@ -99,7 +99,7 @@ export async function mapApp(
   chunks: readonly CommandChunk[],
   base: readonly LocalFile[],
   settings: RunSettings
-): Promise<BlockFolder> {
+): Promise<BlockDirectory> {
   const contents = new Map<string, CommandStdin>(base.map((file, i) => [`files/${i}`, rangeOf(file)]))
   contents.set('main.sh', Buffer.from(RUNNER)).set('settings.sh', encodeOsString(settingsText(settings, base)))
   for (let first = 0; first < chunks.length; first += PAGE_CHUNKS) {

@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { StringDecoder } from 'node:string_decoder'
 import { Type } from '@sinclair/typebox'
 import { blockArchive, withBlockArchive } from '../../../data/blocks/block-archive.ts'
-import { type BlockFolder, readBlock } from '../../../data/blocks/block-directory.ts'
+import { type BlockDirectory, readBlock } from '../../../data/blocks/block-directory.ts'
 import { normaliseTemplate } from '../../../data/blocks/template.ts'
 import type { ContentAccess } from '../../../coordinator/access/content.ts'
 import type { PushedBlock } from '../../../coordinator/io/block-registry.ts'
@@ -122,7 +122,7 @@ export const PushedBlockSchema = Type.Object({
 export async function withFilesStored(
   content: ContentAccess,
   user: User,
-  { block: { manifest, files, paramsSchema }, credentials, open }: BlockFolder,
+  { block: { manifest, files, paramsSchema }, credentials, open }: BlockDirectory,
   gone?: AbortSignal
 ): Promise<Omit<PushedBlock, 'register'>> {
   for (const file of files) {

@@ -214,7 +214,7 @@ const MAX_PATH_CHARS = 8 * 1024 * 1024
 /** Builds a directory tree from a file listing. */
 function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNode {
   const root: DirectoryNode = { name, path: '', directories: [], files: [] }
-  const folders = new Map([['', root]])
+  const dirs = new Map([['', root]])
   const tooMuch = (what: string): NightshiftError =>
     new NightshiftError('NS_E_TOO_LARGE', `${name} has ${what}`, {
       remedy: 'choose a subdirectory, or omit "listFiles"'
@@ -222,12 +222,12 @@ function directoryTree(files: readonly RemoteFile[], name: string): DirectoryNod
   let chars = files.reduce((sum, { path }) => sum + path.length, 0)
   const directoryAt = (path: string): DirectoryNode => {
     if (chars > MAX_PATH_CHARS) throw tooMuch('too long names to be listed')
-    const known = folders.get(path)
+    const known = dirs.get(path)
     if (known !== undefined) return known
-    if (folders.size >= MAX_DIRECTORIES) throw tooMuch(`more than ${MAX_DIRECTORIES} folders`)
+    if (dirs.size >= MAX_DIRECTORIES) throw tooMuch(`more than ${MAX_DIRECTORIES} directories`)
     chars += path.length
     const made: DirectoryNode = { name: path.slice(path.lastIndexOf('/') + 1), path, directories: [], files: [] }
-    folders.set(path, made)
+    dirs.set(path, made)
     directoryAt(parentOf(path)).directories.push(made)
     return made
   }

@@ -187,7 +187,7 @@ const Config = Type.Object(
 )
 
 const LOCATION_HELP =
-  '"s3", "gcs" or "azure" with the params bucketName, name (a file, a folder/ or a pattern), secretId, and for S3 ' +
+  '"s3", "gcs" or "azure" with the params bucketName, name (a file, a directory/ or a pattern), secretId, and for S3 ' +
   'cloudRegion and endpoint; "url" with url, and secretId of a secret of the type "http"; "file" for an upload'
 const jobFields = {
   templateId: Type.Optional(Type.String({ maxLength: 160, description: 'what to run; or name app and engines' })),

@@ -137,7 +137,7 @@ async function split(video: Video, cuts: ReadonlySet<PacketTiming>, chunks: Chun
   const audioStarts = containerFor(video) === 'matroska' ? video.audio.map(it => Number(it.start_time ?? Infinity)) : []
   const zero = Math.min(spans[0]?.[0] ?? 0, ...audioStarts)
   // streams are interleaved by decoding time, but audio belongs in the chunk that shows its pictures
-  const delay = [...cuts].reduce((most, { pts, dts }) => Math.max(most, pts - dts), 0)
+  const delay = [...cuts].reduce((max, { pts, dts }) => Math.max(max, pts - dts), 0)
   await withScratch(async dir => {
     await ffmpeg(video, [
       ...['-copyts', ...inputs([video]), ...copiedStreams(video), '-map_chapters', '-1'],

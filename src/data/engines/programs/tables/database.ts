@@ -33,8 +33,8 @@ export class QueryFailure extends ReportedFailure {
 
   constructor({ message }: Error) {
     const [cause = ''] = message.split(/\n\s*(?:Possible|Potential) (?:solutions?|fix(?:es)?)|\n\s*LINE \d/i)
-    const folders = [process.env['SOURCE_DIR'], process.env['TASK_RESULTS_DIR']].filter(dir => dir !== undefined)
-    const text = folders.reduce((rest, dir) => rest.replaceAll(`${dir}/`, ''), cause)
+    const dirs = [process.env['SOURCE_DIR'], process.env['TASK_RESULTS_DIR']].filter(dir => dir !== undefined)
+    const text = dirs.reduce((rest, dir) => rest.replaceAll(`${dir}/`, ''), cause)
     const isOutOfMemory = message.startsWith('Out of Memory')
     super(
       text
