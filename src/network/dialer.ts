@@ -274,7 +274,7 @@ export class Dialer {
    */
   async #failBack(target: Target): Promise<void> {
     const { node, outranks, log } = this.#init
-    const { peer, usedOtherRoute: strayed } = target
+    const { peer, usedOtherRoute } = target
     target.usedOtherRoute = false
     const direct = target.told.filter(address => !isRelayed(address))
     if (peer === undefined || direct.length === 0) return
@@ -284,7 +284,10 @@ export class Dialer {
       c.direction === 'outbound' && direct.some(a => a.equals(c.remoteAddr))
     if (open().length > 0 && open().every(isConfiguredRoute)) return void (target.isAway = false)
     // Also try between short-lived connections, since each one postpones the regular dial.
-    if ((open().length === 0 && !strayed) || open().some(connection => this.#configuredConnections.has(connection)))
+    if (
+      (open().length === 0 && !usedOtherRoute) ||
+      open().some(connection => this.#configuredConnections.has(connection))
+    )
       return
     // Two nodes configured with each other would otherwise replace each other's connection forever.
     const isDialled = open().some(({ direction, remoteAddr }) => direction === 'inbound' && !isRelayed(remoteAddr))

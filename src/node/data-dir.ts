@@ -19,7 +19,8 @@ export function storeDirs(dataDir: string): { readonly dir: string; readonly mir
 
 /**
  * Call before starting a node.
- * @throws as `ensurePrivateDirectory`, and NS_E_PATH_UNSAFE if a subdirectory is a symlink to one that other users can modify
+ * @throws as `ensurePrivateDirectory`, and NS_E_PATH_UNSAFE if a subdirectory is a symlink to one that other users can
+ * modify
  */
 export async function claimDataDir(dataDir: string): Promise<void> {
   await requireKnownFormat(dataDir)

@@ -31,7 +31,10 @@ export async function serveUntilStopped(node: RunningNode): Promise<void> {
   const hurry = new AbortController()
   surviveUncaughtErrors(node)
   // a failure recurs in the runtime's self-test, which reports it
-  setTimeout(() => void pinRuntimes(console.warn).catch(() => undefined), PIN_RUNTIMES_AFTER_MS).unref()
+  setTimeout(
+    () => void pinRuntimes(text => process.stderr.write(`${text}\n`)).catch(() => undefined),
+    PIN_RUNTIMES_AFTER_MS
+  ).unref()
   // sandboxes do not get the signal, and would run on without their limits
   process.on('SIGTSTP', () =>
     node.say('cannot suspend a node that supervises apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')

@@ -107,7 +107,7 @@ export async function recipeOf(dir: string, container: string | undefined): Prom
   const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
   if (recipe !== undefined) return recipe
   throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but has no recipe for it`, {
-    remedy: `add a requirements.txt or an image.json there, or name an image that does not begin with ${LOCAL_IMAGE_PREFIX}`
+    remedy: `add a requirements.txt or image.json, or name an image that does not begin with ${LOCAL_IMAGE_PREFIX}`
   })
 }
 

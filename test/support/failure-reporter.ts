@@ -9,7 +9,7 @@ export const failureReporter: Reporter = {
     ]
     for (const { stack, message, diff } of errors) {
       const frames = (stack ?? message).split('\n').filter(line => !line.includes('node_modules'))
-      console.error([`ERROR in ${file.relativeModuleId}`, ...frames, diff ?? ''].join('\n'))
+      console.error([`ERROR in ${file.relativeModuleId}`, ...frames, typeof diff === 'string' ? diff : ''].join('\n'))
     }
   }
 }

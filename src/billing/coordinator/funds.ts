@@ -138,7 +138,8 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
     )
   return reason(
     'PURSE_EMPTY',
-    `${emptyAccountText(state, job.record)}; the next chunk costs ${formatByc(price)} BYC: ${topUpRemedy(state, job.record)}`
+    `${emptyAccountText(state, job.record)}; the next chunk costs ${formatByc(price)} BYC: ` +
+      topUpRemedy(state, job.record)
   )
 }
 

@@ -47,7 +47,8 @@ export async function verifyDirectory(dir: string, format: Format): Promise<numb
     },
     `database: ${DATABASE_TEXT[database.state]}${database.state === 'damaged' ? `: ${database.why}` : ''}`,
     'mirror: ' +
-      `  ${integrityText(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`)}`,
+      '  ' +
+      integrityText(mirror.damages, `${counted(mirror.snapshots, 'snapshot')}, up to batch ${mirror.position.n}`),
     ...('receipts' in money ? [receiptsLine(money)] : ledgerLines(money))
   )
   if (format !== 'json') {

@@ -27,7 +27,7 @@ import {
 } from './node-checks.ts'
 import { failedSelfTest, runSelfTests } from './self-tests.ts'
 
-/** Findings about the machine, or about the node of one data folder. */
+/** Findings about the machine, or about the node of one data directory. */
 export interface DoctorReport {
   readonly dataDir?: string
   readonly findings: readonly Finding[]

@@ -56,7 +56,7 @@ export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
   ]
 }
 
-/** The folder itself, or the nearest parent that exists. */
+/** The directory itself, or the nearest parent that exists. */
 function nearestExisting(dir: string): string {
   const path = resolve(dir)
   return existsSync(path) || dirname(path) === path ? dir : nearestExisting(dirname(path))

@@ -114,7 +114,7 @@ export async function managerOf(role: ServiceRole, dataDir: string): Promise<Ser
     : undefined
 }
 
-/** The role of the installed service that would run the node of this data folder, if it is not running. */
+/** The role of the installed service that would run the node of this data directory, if it is not running. */
 export async function stoppedServiceOf(dataDir: string): Promise<ServiceRole | undefined> {
   for (const role of ROLES) {
     const state = await (await managerOf(role, dataDir))?.state(role).catch(() => undefined)

@@ -115,9 +115,9 @@ export class ChunkWatch {
 
   /** Flat pairs of chunk index and new step; undefined if most chunks changed. */
   async poll(): Promise<readonly number[] | undefined> {
-    const { record, chunks, active, needsAttempt: wanting, freshFrom } = this.#job
+    const { record, chunks, active, needsAttempt, freshFrom } = this.#job
     const { state } = record
-    const open = [...active, ...wanting]
+    const open = [...active, ...needsAttempt]
     const changes: number[] = []
     const note = (index: number, step: number): void => {
       if (this.steps[index] === step) return

@@ -74,8 +74,8 @@ function* waitingForUnproven(
 }
 
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
-  const { freshFrom, chunks, needsAttempt: wanting, active } = job
-  if (freshFrom >= chunks.length || wanting.size >= MAX_WAITING || exceedsWastedAttempts(turn.state, job, worker))
+  const { freshFrom, chunks, needsAttempt, active } = job
+  if (freshFrom >= chunks.length || needsAttempt.size >= MAX_WAITING || exceedsWastedAttempts(turn.state, job, worker))
     return false
   if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
   if (!needsCreditForChecks(turn.state, job)) return true

@@ -14,19 +14,19 @@ const WASTED_STATES = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] 
 const UNKNOWN_HOST = ''
 
 /** Recounts unsuccessful attempts. Called on every tick. */
-export function countWastedAttempts({ openJobs, wastedAttempts: leftovers }: CoordinatorState): void {
-  leftovers.clear()
+export function countWastedAttempts({ openJobs, wastedAttempts }: CoordinatorState): void {
+  wastedAttempts.clear()
   for (const job of openJobs)
     for (const chunk of chunksAt(job, triedChunks(job)))
       for (const { network = UNKNOWN_HOST, trusted } of attemptsIn(chunk, ...WASTED_STATES))
         for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
-          leftovers.set(key, (leftovers.get(key) ?? 0) + 1)
+          wastedAttempts.set(key, (wastedAttempts.get(key) ?? 0) + 1)
 }
 
 /** After a retry a million chunks can wait, of which few have an attempt. */
-function triedChunks({ chunks, needsAttempt: wanting, active }: Job): ReadonlySet<number> {
+function triedChunks({ chunks, needsAttempt, active }: Job): ReadonlySet<number> {
   const tried = new Set(active)
-  for (const index of wanting) if (chunks[index]?.attempts.length !== 0) tried.add(index)
+  for (const index of needsAttempt) if (chunks[index]?.attempts.length !== 0) tried.add(index)
   return tried
 }
 
@@ -36,10 +36,10 @@ export function exceedsWastedAttempts(
   job: Job,
   { peer, network = UNKNOWN_HOST }: WorkerView
 ): boolean {
-  const { wastedAttempts: leftovers } = state
-  if (leftovers.size === 0 || isOwnOrAllowlisted(state, peer) || job.needsAttempt.size + job.active.size === 0)
+  const { wastedAttempts } = state
+  if (wastedAttempts.size === 0 || isOwnOrAllowlisted(state, peer) || job.needsAttempt.size + job.active.size === 0)
     return false
   const count = (where: string): number =>
-    [...new Set([network, UNKNOWN_HOST])].reduce((sum, host) => sum + (leftovers.get(`${host} ${where}`) ?? 0), 0)
+    [...new Set([network, UNKNOWN_HOST])].reduce((sum, host) => sum + (wastedAttempts.get(`${host} ${where}`) ?? 0), 0)
   return count(`job ${job.record.id}`) >= MAX_WASTED.inJob || count(`user ${job.record.user}`) >= MAX_WASTED.forUser
 }

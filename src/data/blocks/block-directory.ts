@@ -31,7 +31,8 @@ export interface BlockDirectory {
 }
 
 /**
- * Reads and checks a block folder: manifest.json, the optional schema.json and template.json, and the files below app/.
+ * Reads and checks a block directory: manifest.json, the optional schema.json and template.json, and the files below
+ * app/.
  *
  * @param kind the kind that the block must have; default: any
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID, NS_E_BLOCK_INVALID, NS_E_TEMPLATE_INVALID, NS_E_TOO_LARGE,
@@ -126,7 +127,7 @@ async function isDirectory(path: string): Promise<boolean> {
   }
 }
 
-/** Limits of a block's app folder. */
+/** Limits of a block's app directory. */
 export const BUNDLE_LIMITS = { files: LIMITS.appFiles, bytes: LIMITS.appBytes } as const
 
 const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'])
@@ -193,8 +194,8 @@ export interface ExampleChunk {
 }
 
 /**
- * Reads the example of a block folder: `example/data.bin`, and `example/params.json` if it needs parameters. Undefined
- * without one.
+ * Reads the example of a block directory: `example/data.bin`, and `example/params.json` if it needs parameters.
+ * Undefined without one.
  * @throws NS_E_BLOCK_INVALID when it is not a file, or too large
  */
 export async function readExampleChunk(dir: string): Promise<ExampleChunk | undefined> {

@@ -12,14 +12,14 @@ import {
   toNumber
 } from './json-file.ts'
 
-/** The app folder supplies values that a manifest leaves out. */
+/** The app directory supplies values that a manifest leaves out. */
 interface AppDirectory {
   /** files below `app/`, by their relative paths */
   readonly files: readonly string[]
 }
 
 /**
- * Reads manifest.json of a block folder in any published spelling: keys in any case, `id` for `name`, `image` for
+ * Reads manifest.json of a block directory in any published spelling: keys in any case, `id` for `name`, `image` for
  * `container`, requirements at the top level, numbers as text.
  *
  * @throws NS_E_MANIFEST_MISSING, NS_E_MANIFEST_INVALID
@@ -151,7 +151,7 @@ function entrypointOf(value: unknown, { files }: AppDirectory): unknown {
   )
 }
 
-/** The path of a script relative to the app folder. */
+/** The path of a script relative to the app directory. */
 function relative(path: string): string {
   return path
     .trim()

@@ -20,7 +20,7 @@ interface ScaffoldOptions {
  * Writes a new block into `dir` that runs without changes. An app also gets an example chunk and a template.
  *
  * @returns the paths of the files, relative to `dir`
- * @throws NS_E_USAGE when the folder is not empty, the name is invalid, or the platform cannot run Python
+ * @throws NS_E_USAGE when the directory is not empty, the name is invalid, or the platform cannot run Python
  */
 export async function scaffoldBlock(
   kind: BlockKind,

@@ -93,9 +93,9 @@ export function listGuard(): (path: string) => void {
 }
 
 /**
- * Places the results of all chunks in one folder, in chunk order. A file keeps its path unless another chunk has the
- * same path, or a folder there. Then it becomes `<stem>_<chunk, zero-padded><ext>`, or `<stem>_<chunk>~<n><ext>` when
- * that is taken, too.
+ * Places the results of all chunks in one directory, in chunk order. A file keeps its path unless another chunk has the
+ * same path, or a directory there. Then it becomes `<stem>_<chunk, zero-padded><ext>`, or `<stem>_<chunk>~<n><ext>`
+ * when that is taken, too.
  *
  * The result may be iterated any number of times. Only the distinct paths stay in memory.
  *
@@ -198,7 +198,7 @@ export interface EnvironmentInput {
 
 const PARAMS_VARIABLE = { app: 'APP_PARAMS', partitioner: 'PARTITIONER_PARAMS', assembler: 'ASSEMBLER_PARAMS' } as const
 
-/** The environment of a block. The executor adds the variables for its folders. */
+/** The environment of a block. The executor adds the variables for its directories. */
 export function blockEnvironment(input: EnvironmentInput): Record<string, string> {
   const env: Record<string, string> = {
     [PARAMS_VARIABLE[input.kind]]: JSON.stringify(input.params ?? {}),

@@ -15,7 +15,7 @@ export type ResolvedLocation =
   | {
       readonly kind: 's3'
       readonly bucket: string
-      /** a key, a folder that ends with `/`, or a pattern such as `logs/2026-*.gz` */
+      /** a key, a directory that ends with `/`, or a pattern such as `logs/2026-*.gz` */
       readonly path: string
       readonly region: string
       readonly endpoint?: string

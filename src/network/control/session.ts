@@ -192,8 +192,8 @@ export class ControlSession {
    * @returns the release function, or undefined if the peer has disconnected
    */
   async #acquireDecodePermit(length: number, closed: AbortSignal): Promise<(() => void) | undefined> {
-    const { untrustedWeight: strangeness, decodePermitsOf } = this.#context
-    if (length <= SHORT_FRAME_BYTES || strangeness(this.peer) === 0) return () => undefined
+    const { untrustedWeight, decodePermitsOf } = this.#context
+    if (length <= SHORT_FRAME_BYTES || untrustedWeight(this.peer) === 0) return () => undefined
     const waitSignal = closed.aborted ? deadline(CLOSE_GRACE_MS, this.#stop.signal) : closed
     return await decodePermitsOf(this.peer).acquire({ scope: connectionSubnet(this.connection), signal: waitSignal })
   }
@@ -239,9 +239,9 @@ export class ControlSession {
   #throttle(): Throttle {
     const rate = new TokenBucket(RATE.perSecond, RATE.atOnce, performance.now())
     return new Throttle((weight, now) => {
-      const strangeness = this.#context.untrustedWeight(this.peer)
+      const untrustedWeight = this.#context.untrustedWeight(this.peer)
       // Allowlisted peers do not wait for the debt of untrusted peers on the same host.
-      const waitMs = strangeness === 0 ? 0 : this.#untrustedShare.take(weight * strangeness, now)
+      const waitMs = untrustedWeight === 0 ? 0 : this.#untrustedShare.take(weight * untrustedWeight, now)
       return Math.max(rate.take(weight, now), waitMs)
     })
   }

@@ -124,8 +124,8 @@ export class DialBackServer {
 }
 
 /**
- * Plans dials to at most `maxPorts` claimed ports on the caller's observed IP address. The claimed IP is ignored, since a
- * peer behind NAT does not know its public one. Other addresses are refused.
+ * Plans dials to at most `maxPorts` claimed ports on the caller's observed IP address. The claimed IP is ignored,
+ * since a peer behind NAT does not know its public one. Other addresses are refused.
  */
 export function planDials(
   claims: readonly string[],

@@ -345,7 +345,8 @@ export class TaskImages {
       if (!(await this.#store.remove(key))) continue
       this.#log(
         `Removed the image ${key}: ` +
-          `${count} images take ${mib(total)} MiB, ${MAX_CACHED_IMAGES} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
+          `${count} images take ${mib(total)} MiB, ` +
+          `${MAX_CACHED_IMAGES} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
       )
       total -= bytes
       count--

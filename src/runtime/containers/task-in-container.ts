@@ -119,7 +119,7 @@ class ContainerRun {
 
   /** Creates the container in advance and starts it when a slot is free. */
   async #runToEnd(): Promise<ProgramEnd | Failure> {
-    const { host, task, io, image, container, folders, devices } = this.#input
+    const { host, task, io, image, container, folders } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
     let releaseSlot: ReleaseReservation | undefined

@@ -58,7 +58,7 @@ export class ImageTree {
     this.#keep = keep
   }
 
-  /** @param dir the folder that the layer was unpacked into */
+  /** @param dir the directory that the layer was unpacked into */
   async apply({ entries }: UnpackedLayer, dir: string, signal?: AbortSignal): Promise<void> {
     const breaks = new TimeSlicer()
     this.#names += entries.length

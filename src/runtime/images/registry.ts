@@ -85,7 +85,8 @@ export class RegistryClient {
     if (tagOrDigest.startsWith('sha256:') && tagOrDigest !== digest)
       throw new NightshiftError(
         'NS_E_IMAGE',
-        `the registry ${this.#host} answered ${tagOrDigest} with a manifest of digest ${digest}, so it is broken or hostile`
+        `the registry ${this.#host} answered ${tagOrDigest} with a manifest of digest ${digest}, ` +
+          `so it is broken or hostile`
       )
     return bytes
   }

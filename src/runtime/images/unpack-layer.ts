@@ -50,7 +50,7 @@ const INDEX = 'entries.jsonl'
 /** Small, because a line is loaded before it is charged, and one entry can take 100 KB. */
 const ENTRIES_IN_LINE = 50
 
-/** Whether a layer was unpacked into this folder. */
+/** Whether a layer was unpacked into this directory. */
 export function hasLayer(dir: string): boolean {
   return existsSync(join(dir, INDEX))
 }

@@ -32,7 +32,8 @@ export async function approveBuild(frontend: Frontend, dir: string, of: 'image' 
 }
 
 /**
- * Approves a file that downloads may replace, such as a receipt. Nothing is stored; `TRUSTED_PATHS_ENV` must list it exactly.
+ * Approves a file that downloads may replace, such as a receipt. Nothing is stored; `TRUSTED_PATHS_ENV` must list it
+ * exactly.
  */
 export async function approveOnce(frontend: Frontend, file: string, needed: readonly Capability[]): Promise<void> {
   if (needed.length > 0 && !allowlistedPaths().includes(await realpath(file).catch(() => file)))

@@ -1,6 +1,6 @@
 import { constants, existsSync } from 'node:fs'
 import { lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
-import { dirname, join, posix } from 'node:path'
+import { join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../client/nightshift.ts'
 import { backupName } from '../../fs/operations.ts'

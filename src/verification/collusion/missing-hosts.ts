@@ -87,5 +87,6 @@ export function hostsAreMissing({ missingSince }: Job): boolean {
 
 export const HOSTS_MISSING: Reason = reason(
   'TOO_FEW_WORKERS',
-  `half of its workers are missing, and the others may collude: they check no results for ${RECONNECT_GRACE_MS / 1000} s`
+  `half of its workers are missing, and the others may collude: ` +
+    `they check no results for ${RECONNECT_GRACE_MS / 1000} s`
 )

@@ -138,11 +138,11 @@ export function maxVerifierTimeout({ record }: Job): number {
 }
 
 function computeVerifierTimeout({ state }: Turn, job: Job): number {
-  const { needsAttempt: wanting } = job
+  const { needsAttempt } = job
   const all = presentWorkers(state, job)
   const hosts = Math.max(1, independentAmong(all))
   const usualMs = usualCheckMs(state, job, all)
   if (usualMs === undefined) return maxVerifierTimeout(job)
   // other chunks queue for the same worker
-  return Math.max(MIN_WAIT_MS, CHUNK_TIMES * usualMs * (1 + wanting.size / hosts))
+  return Math.max(MIN_WAIT_MS, CHUNK_TIMES * usualMs * (1 + needsAttempt.size / hosts))
 }

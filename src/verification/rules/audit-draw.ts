@@ -12,8 +12,8 @@ export const AUDITED_BY_TRUSTED = 0.2
 export const TRUSTED_AUDIT_RATE = 0.01
 
 /**
- * The coordinator's 32-byte audit secret for one attempt (`secret` on the wire). The lease commits to its hash, and it is
- * disclosed once the batch is decided. It reveals nothing about later attempts.
+ * The coordinator's 32-byte audit secret for one attempt (`secret` on the wire). The lease commits to its hash, and it
+ * is disclosed once the batch is decided. It reveals nothing about later attempts.
  */
 export function auditSecretOf(jobSeed: string, { jobId, chunk, epoch }: AttemptId): Uint8Array<ArrayBuffer> {
   return sha256('lot', `${jobSeed}\0${jobId}\0${chunk}\0${epoch}`)

@@ -63,7 +63,9 @@ function chunksOf(...[name, files, params, options, dir]: PartitionCall): AsyncI
     }
   }))
   const engine = builtinEngines.partitioner(name, source) as Partitioner
-  const admit = async (bytes: number): Promise<void> => void (await channel.call('admit', bytes))
+  const admit = async (bytes: number): Promise<void> => {
+    await channel.call('admit', bytes)
+  }
   const scratch = dir === undefined ? undefined : { dir, admit }
   return engine.partition(source, params, { ...options, scratch, signal, warn })
 }

@@ -126,9 +126,9 @@ export async function openEgress(
     const serialized = pLimit(1)
     const resolver = join(scratchDir, 'resolv.conf')
     const prepare = async (): Promise<void> => await serialized(prepareEgress, engine, resolver)
-    const raise = async (): Promise<void> => await serialized(applyHostFirewall, engine, routers)
+    const refreshFirewall = async (): Promise<void> => await serialized(applyHostFirewall, engine, routers)
     await prepare()
-    await raise()
+    await refreshFirewall()
     const renew = async (): Promise<void> =>
       await serialized(async () => (hasBridge() ? await applyHostFirewall(engine, routers) : undefined))
     const watch = new EgressWatch({ bridge: BRIDGE, raise: renew, onTraffic, log })
@@ -136,7 +136,7 @@ export async function openEgress(
       network: NETWORK,
       resolver,
       prepare,
-      refreshFirewall: raise,
+      refreshFirewall,
       installFirewall: async (pid, containerId) => await applyTaskFirewall(pid, containerId, routers),
       close: async () => {
         watch.close()

@@ -140,7 +140,7 @@ export async function withFilesStored(
 /**
  * Rejects a block for which `app push` would ask for approval. The dashboard cannot check this itself, because
  * manifest keys have many spellings.
- * @param folder the directory name, which the user has seen
+ * @param directory the directory name, which the user has seen
  * @throws NS_E_ISOLATION
  */
 async function rejectIfApprovalNeeded(

@@ -17,7 +17,7 @@ export async function openParquet(
   files: readonly ProgramFile[],
   { isMerge }: OpenOptions = {}
 ): Promise<Table> {
-  // folders such as year=2026 are columns; zip=01234 must stay text
+  // directories such as year=2026 are columns; zip=01234 must stay text
   const hive =
     isMerge === true
       ? ', hive_partitioning = false'

@@ -194,7 +194,7 @@ export async function rows(): Promise<void> {
     const bytes = size === undefined ? (count === undefined ? DEFAULT_PARQUET_BYTES : Infinity) : parseSize(size)
     const fitting = Math.max(1, Math.floor((total * bytes) / statSync(file.path).size))
     const each = Math.min(count ?? Infinity, fitting)
-    // a copy would lose the columns that folders such as year=2026 stand for
+    // a copy would lose the columns that directories such as year=2026 stand for
     if (total === 0 || (each >= total && !/=.*\//.test(file.name))) copyFileSync(file.path, chunks.next())
     else await cut(db, table, { part: `(row_number() over () - 1) // ${each}`, count: Math.ceil(total / each) }, chunks)
   }
