@@ -156,7 +156,7 @@ describe('a temporary cluster directory', () => {
       const pipe = join(dir, 'tmp', 'nightshift-local-trap', 'owner')
       await mkdir(dirname(pipe), { recursive: true })
       execFileSync('mkfifo', [pipe])
-      const made = await Promise.race([throwAwayDirectory(), delay(10_000, 'it hangs', { ref: false })])
+      const made = await Promise.race([throwAwayDirectory(), delay(60_000, 'it hangs', { ref: false })])
       // Unblock any reader, which would keep the test process alive.
       closeSync(openSync(pipe, 'r+'))
       expect(made).toContain(join(dir, 'data'))

@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import fc from 'fast-check'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Prng } from '../../src/cluster/chaos/prng.ts'
 import { ChaosProxy, PIPE_BYTES, NO_IMPAIRMENT } from '../../src/cluster/chaos/proxy.ts'
 
@@ -116,9 +116,11 @@ describe('fault-injecting proxy', () => {
 
   it('resets connections at random and keeps accepting new ones', async () => {
     both({}, 6000)
-    const first = await pair()
-    const second = await pair()
-    await waitForClose(first.near, first.far, second.near, second.far)
+    // Not pair(): a reset may arrive before the connect event.
+    for (let i = 0; i < 2; i++)
+      dialled.push(connect({ port: link.port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined))
+    await expect.poll(() => accepted.length).toBe(2)
+    await waitForClose(...dialled, ...accepted)
     expect(link.stats).toMatchObject({ connections: 2, resets: 2 })
     link.heal()
     const { near, far } = await pair()
@@ -163,9 +165,13 @@ describe('fault-injecting proxy', () => {
     const idle = await pair()
     const { near, far } = await pair()
     both({ latencyMs: 100 })
+    // The data stays in flight while the clock is frozen.
+    const now = performance.now()
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(now)
     near.write('on the way')
     await expect.poll(() => link.stats.peak).toBeGreaterThan(0)
     link.partition('forth', 'back')
+    clock.mockRestore()
     await expect.poll(() => link.stats.swallowed).toBe(10)
     link.heal()
     await waitForClose(far)
@@ -190,7 +196,7 @@ describe('fault-injecting proxy', () => {
             before = link.stats.passed.forth
             return still && before > 0
           },
-          { interval: 200, timeout: 20_000 }
+          { interval: 200 }
         )
         .toBe(true)
     }

@@ -60,7 +60,7 @@ async function pausesAfter(
   let came = 0
   bench.fetch = async (peer, _, into) => {
     await into.put(list)
-    if (peer === own) await vi.waitFor(() => expect(came).toBe(keys.length - 1), { timeout: 30_000 })
+    if (peer === own) await vi.waitFor(() => expect(came).toBe(keys.length - 1))
     came++
   }
   const fileList = refToWire({ sha256: createHash('sha256').update(list).digest('hex'), size })

@@ -38,7 +38,7 @@ it('loads one long result list per user at a time without blocking short ones', 
   let reading = 0
   vi.spyOn(bench.io.blobs, 'open').mockImplementation(async function* () {
     reading++
-    await vi.waitUntil(() => stop.signal.aborted, { timeout: 20_000, interval: 5 })
+    await vi.waitUntil(() => stop.signal.aborted, { interval: 5 })
     yield new Uint8Array()
   })
   const stop = new AbortController()

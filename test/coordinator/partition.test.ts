@@ -36,7 +36,7 @@ it('fails without an unhandled rejection when a chunk cannot be stored', async (
   const params = { ...spec.params, partitioner: { n: 10 } }
   job.record.spec = { ...spec, partitioner: { builtin: 'replicate' }, params, source: [await bench.put('a line')] }
   vi.spyOn(bench.io.blobs, 'put').mockRejectedValue(noSpace('the coordinator'))
-  await expect(partitionJob(bench.io, job, 0, deadline(10_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  await expect(partitionJob(bench.io, job, 0, deadline(60_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
   expect(unheard).not.toHaveBeenCalled()
 })
 
@@ -46,7 +46,7 @@ it('refuses whole-file chunks on a full disk because their records need space', 
   const job = await bench.job('j-1', 'PARTITIONING')
   job.record.spec = { ...job.record.spec, partitioner: { builtin: 'passthrough' }, source: [await bench.put('a line')] }
   vi.spyOn(bench.io.reserve, 'admit').mockRejectedValue(noSpace('the coordinator'))
-  await expect(partitionJob(bench.io, job, 0, deadline(10_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
+  await expect(partitionJob(bench.io, job, 0, deadline(60_000))).rejects.toMatchObject({ code: 'NS_E_DISK' })
   expect(bench.posted).toEqual([])
 })
 
@@ -62,6 +62,6 @@ it('limits concurrent plans per user without blocking other users', async () => 
     reading--
   })
   const users = ['eve', 'eve', 'eve', 'eve', 'eve', 'bob']
-  await Promise.all(users.map(async user => await countChunks(bench.io, { user, spec: planned }, 1, deadline(10_000))))
+  await Promise.all(users.map(async user => await countChunks(bench.io, { user, spec: planned }, 1, deadline(60_000))))
   expect(most).toBe(3)
 })

@@ -22,5 +22,5 @@ it('evicts an unused app when the next task would not fit on disk', async () => 
   expect(existsSync(kept)).toBe(true)
   // One byte under the quota, so the worker still accepts work.
   await replaceFile(simulate, JSON.stringify({ diskBytes: 10 * 1024 ** 3 - 1 }))
-  await expect.poll(() => existsSync(kept), { timeout: 20_000 }).toBe(false)
+  await expect.poll(() => existsSync(kept)).toBe(false)
 })

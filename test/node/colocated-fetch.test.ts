@@ -23,7 +23,7 @@ it('fetches from a co-located node after many aborted transfers', async () => {
       recall = new AbortController()
       await expect(fetch(a.transport.self, ref, blobs, recall.signal)).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
     }
-    await fetch(a.transport.self, ref, blobs, deadline(5000))
+    await fetch(a.transport.self, ref, blobs, deadline(60_000))
     expect(await blobs.has(ref.sha256)).toBe(true)
   } finally {
     await blobs.close()

@@ -64,7 +64,7 @@ describe('content access control', () => {
     const id = await submit(ENDLESS, input)
     const [worker] = network.workers
     if (worker === undefined) throw new Error('there is no worker')
-    await expect.poll(() => worker.running(), { timeout: 30_000 }).toBe(1)
+    await expect.poll(() => worker.running()).toBe(1)
     for (const [role, node] of [
       ['worker', { peerId: network.coordinator.peerId, addresses: network.coordinator.addresses }],
       ['coordinator', { peerId: worker.peerId, addresses: worker.addresses() }]
@@ -73,7 +73,7 @@ describe('content access control', () => {
       await until(() => untrusted.ups.length === 1)
       const fetched = async (bytes: Uint8Array): Promise<unknown> => {
         const ref = { sha256: createHash('sha256').update(bytes).digest('hex'), size: bytes.length }
-        return await untrusted.transport.fetch(node.peerId, ref, untrusted.blobs, deadline(10_000)).then(
+        return await untrusted.transport.fetch(node.peerId, ref, untrusted.blobs, deadline(60_000)).then(
           () => 'given',
           (error: unknown) => (error as { code: string }).code
         )

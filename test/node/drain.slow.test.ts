@@ -1,7 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { faultyWorker } from '../../src/cluster/chaos/faults.ts'
-import { systemRandom } from '../../src/node/system-services.ts'
 import { DRAIN_SECONDS } from '../../src/node/worker-options.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { ended } from '../support/nodes.ts'
@@ -20,12 +18,28 @@ describe('a draining worker', () => {
 
   it('delivers the result of its running task', async () => {
     const { api } = network
-    const worker = await network.addWorker({ hook: slots => faultyWorker({ slowMs: 1000 }, systemRandom, slots) })
+    const ran = Promise.withResolvers<void>()
+    const draining = Promise.withResolvers<void>()
+    const worker = await network.addWorker({
+      hook: () => ({
+        afterRun: async (usage, signal) => {
+          ran.resolve()
+          await draining.promise
+          return await delay(1000, usage, { signal })
+        }
+      })
+    })
     const app = await pushWasm(api, 'noop', await compileWat(NOOP))
     const { id } = (await api.submit({ name: 'last', app, config: { replicas: 1 } })) as { id: string }
-    await expect.poll(() => worker.running(), { timeout: 30_000 }).toBe(1)
+    await ran.promise
+    await expect.poll(() => worker.running()).toBe(1)
+    draining.resolve()
     await worker.close({ drain: true })
-    expect(await api.waitFor(id, ended, 1000)).toMatchObject({ state: 'COMPLETED', executions: 1, chunks: { done: 1 } })
+    expect(await api.waitFor(id, ended, 60_000)).toMatchObject({
+      state: 'COMPLETED',
+      executions: 1,
+      chunks: { done: 1 }
+    })
   })
 
   it('releases a paused task instead of waiting for it', async () => {
@@ -33,9 +47,9 @@ describe('a draining worker', () => {
     const worker = await network.addWorker({ ownerSettings: { profile: 'always' } })
     const app = await pushWasm(api, 'endless', await compileWat(ENDLESS))
     const { id } = (await api.submit({ name: 'held', app, config: { replicas: 1 } })) as { id: string }
-    await expect.poll(() => worker.running(), { timeout: 30_000 }).toBe(1)
+    await expect.poll(() => worker.running()).toBe(1)
     await worker.setOwnerCommand({ kind: 'pause', release: false })
-    await expect.poll(() => worker.status().reason?.code, { timeout: 10_000 }).toBe('OWNER_PAUSED')
+    await expect.poll(() => worker.status().reason?.code).toBe('OWNER_PAUSED')
     const closed = worker.close({ drain: true }).then(() => 'closed')
     expect(await Promise.race([closed, delay((DRAIN_SECONDS * 1000) / 2, 'still waits')])).toBe('closed')
     const { tasks } = (await api.call('GET', `/v1/computing/jobs/${id}/tasks`)) as { tasks: unknown[] }

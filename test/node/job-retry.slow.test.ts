@@ -92,13 +92,8 @@ describe('a job that fails on one chunk', () => {
     expect(listed.data[0].run.bytes).toBeGreaterThan(4 * 200)
     await removeJobs([id], { data, output: 'json' })
     expect((await network.api.request('GET', `/v1/computing/jobs/${id}`)).body.error.code).toBe('NS_E_JOB_UNKNOWN')
-    await vi.waitFor(
-      async () => {
-        expect((await network.api.request('GET', `/v1/computing/content/${files[0]?.sha256 as string}`)).status).toBe(
-          404
-        )
-      },
-      { timeout: 20_000 }
-    )
+    await vi.waitFor(async () => {
+      expect((await network.api.request('GET', `/v1/computing/content/${files[0]?.sha256 as string}`)).status).toBe(404)
+    })
   })
 })

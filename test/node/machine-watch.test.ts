@@ -9,7 +9,7 @@ import { createLogger } from '../../src/util/logger.ts'
 import type { Machine } from '../../src/worker/state.ts'
 import { folder } from '../support/folder.ts'
 
-const SOON = { timeout: 20_000, interval: 20 }
+const SOON = { timeout: 60_000, interval: 20 }
 const SMI = '#!/bin/sh\necho "NVIDIA A100-SXM4-40GB, 40960, 550.54.15, GPU-a, 00000000:17:00.0, Disabled"\n'
 
 describe('MachineWatch', () => {

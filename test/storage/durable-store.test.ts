@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Collection } from '../../src/kernel/collection.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
+import { Mirror } from '../../src/storage/mirror.ts'
 import { checkMirror } from '../../src/storage/mirror-files.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { DiskReserve } from '../../src/fs/disk-reserve.ts'
@@ -141,6 +142,7 @@ describe('a store with a mirror', () => {
 
   it("bounds the mirror's size", async () => {
     const store = await openIt(10_000)
+    const snapshot = vi.spyOn(Mirror.prototype, 'snapshot')
     let most = 0
     for (let i = 0; i < 600; i++) {
       await store.batch([{ key: `k${i % 50}`, value: 'x'.repeat(200) }])
@@ -155,6 +157,8 @@ describe('a store with a mirror', () => {
             )
           ).reduce((sum, size) => sum + size, 0)
         )
+      // Batches pile up for as long as a snapshot takes, which depends on the disk.
+      await snapshot.mock.results.at(-1)?.value
     }
     await store.close()
     // Two snapshots of 50 values, plus the batches since the older one.
@@ -242,15 +246,12 @@ describe('a store with a mirror', () => {
       await probe.close()
       try {
         let refused: unknown
-        await vi.waitUntil(
-          async () => {
-            await store.batch([{ key: 'meanwhile', value: '2' }]).catch((error: unknown) => {
-              refused = error
-            })
-            return refused !== undefined
-          },
-          { timeout: 10_000 }
-        )
+        await vi.waitUntil(async () => {
+          await store.batch([{ key: 'meanwhile', value: '2' }]).catch((error: unknown) => {
+            refused = error
+          })
+          return refused !== undefined
+        })
         expect(refused).toMatchObject({
           code: 'NS_E_DISK',
           message: expect.stringMatching(/EIO/) as string,

@@ -1,4 +1,5 @@
 // Runs before each test file. Files share a process, because loading the program again would take as long as the tests.
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import fc from 'fast-check'
 import { afterAll, beforeEach, vi } from 'vitest'
@@ -29,14 +30,20 @@ beforeEach(() => {
   return () => void process.umask(umask)
 })
 
-const initial = { cwd: process.cwd(), env: { ...process.env } }
+// An in-process command leaves its JSON transform behind. Imported late, because loading reads FORCE_COLOR.
+const { transformJson } = await import('../../src/cli/output.ts')
+transformJson(value => value)
+
+const initial = { cwd: process.cwd(), exitCode: process.exitCode, env: { ...process.env } }
 afterAll(async () => {
   vi.useRealTimers()
   vi.restoreAllMocks()
+  syncBuiltinESMExports()
   vi.unstubAllGlobals()
   vi.unstubAllEnvs()
   for (const name of Object.keys(process.env)) if (!(name in initial.env)) delete process.env[name]
   Object.assign(process.env, initial.env)
   process.chdir(initial.cwd)
+  process.exitCode = initial.exitCode
   await removeFolders()
 })

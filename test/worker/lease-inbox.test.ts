@@ -11,6 +11,9 @@ import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { Bench, JOB } from './bench.ts'
 
 it('rate-limits log lines for leases with corrupt inline content', async () => {
+  // The rate limit refills with time.
+  const now = Date.now()
+  vi.spyOn(Date, 'now').mockReturnValue(now)
   const bench = new Bench()
   bench.meet()
   let [lines, posted] = [0, 0]

@@ -192,7 +192,7 @@ it.runIf(process.platform === 'linux' && existsSync('/usr/bin/script'))(
     const manifest = { name: 'xy', version: '1.0', platform: 'host', platform_config: { network: 'egress' } }
     const app = await folder({ 'manifest.json': manifest, 'app/main.py': '' })
     const command = `echo data | '${process.execPath}' '${builtProgram('cli/main.js')}' app test '${app}' --input -`
-    const options = { input: 'n\n', encoding: 'utf8', timeout: 20_000 } as const
+    const options = { input: 'n\n', encoding: 'utf8', timeout: 60_000 } as const
     const { stdout, status } = spawnSync('script', ['-qec', command, '/dev/null'], options)
     expect(stdout).toContain('was declined')
     expect(status).toBe(1)

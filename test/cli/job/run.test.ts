@@ -36,9 +36,8 @@ describe('job run after the coordinator disconnects', () => {
           .end(JSON.stringify({ job: { id: JOB.id, run: JOB } }))
       response.writeHead(200, { 'content-type': 'text/event-stream' })
       return response.write(`event: job\ndata: ${JSON.stringify(LATER)}\n\n`, () => {
-        setTimeout(() => {
-          response.destroy()
-        }, 50)
+        // The client shares this event loop: let it poll its socket before the timer can fire.
+        setImmediate(() => setImmediate(() => setTimeout(() => response.destroy(), 50)))
       })
     }).listen(0, '127.0.0.1')
     await once(server, 'listening')

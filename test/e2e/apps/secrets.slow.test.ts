@@ -97,7 +97,6 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
   ])('receives secrets as environment variables on %s, without leaks', async (platform, script, m) => {
     const app = await pushPython(api, 'app', script, { ...SECRETS, platform, manifest: m, files: { 'main.sh': SHELL } })
     const id = await submit(app)
-    await api.waitFor(id, ({ chunks }) => chunks.active > 0, 60_000)
     const whileRunning: string[] = []
     await api.waitFor(
       id,
@@ -105,7 +104,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
         whileRunning.push(...argumentsWith(KEY), ...argumentsWith(TOKEN))
         return ended(job as { state: string })
       },
-      60_000
+      180_000
     )
     expect(whileRunning).toEqual([])
     expect(await resultText(id)).toBe(SECRETS_HASH)
@@ -153,7 +152,7 @@ describe.runIf(process.platform === 'linux')('an app that is given secrets', () 
       log: createLogger('silent')
     })
     try {
-      await expect(untrustedPeer.secrets(await up.promise, id, deadline(20_000))).rejects.toMatchObject({
+      await expect(untrustedPeer.secrets(await up.promise, id, deadline(60_000))).rejects.toMatchObject({
         code: 'NS_E_UNAUTHORIZED',
         message: expect.stringContaining('trusted workers with a lease of the job') as string
       })

@@ -71,7 +71,7 @@ describe('nightshift doctor', () => {
           ).coordinators
         ).toMatchObject([{ admitted: true }])
       },
-      { timeout: 20_000, interval: 50 }
+      { interval: 50 }
     )
     const { checks } = await doctor(worker.dataDir, 'node')
     expect(severities(checks)).toMatchObject({
@@ -106,7 +106,7 @@ describe('nightshift doctor', () => {
           { speed: expect.any(Number), arch: process.arch }
         ])
       },
-      { timeout: 20_000, interval: 100 }
+      { interval: 100 }
     )
     expect(await list('--show', 'capacity,offers,reputation')).toMatch(/memory.*disk.*speed.*price.*strikes/)
     expect(await list()).not.toMatch(/speed/)

@@ -26,16 +26,13 @@ describe('job plan and job explain', () => {
     const peers = coordinator.addresses.flatMap(address => ['--peer', address])
     for (const name of ['w1', 'w2'])
       nodes.push(await startNode('worker', join(dir, name), ['--log-level', 'warn', '--slots', '1', ...peers]))
-    await vi.waitFor(
-      async () => {
-        expect(
-          ((await api.call('GET', '/v1/computing/machines')) as { machines: { slots: number }[] }).machines.filter(
-            ({ slots }) => slots === 1
-          )
-        ).toHaveLength(2)
-      },
-      { timeout: 20_000 }
-    )
+    await vi.waitFor(async () => {
+      expect(
+        ((await api.call('GET', '/v1/computing/machines')) as { machines: { slots: number }[] }).machines.filter(
+          ({ slots }) => slots === 1
+        )
+      ).toHaveLength(2)
+    })
     app = await pushWasm(api, 'hasher', await compileWat(HASHER))
     await writeFile(join(dir, 'input.bin'), Buffer.alloc(400))
   })

@@ -45,10 +45,7 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
     const refused = { dataSourceDescriptor: 'url', params: { url: 'http://127.0.0.1/' } }
     const wanted = { app, assembler, dataSource: refused, config: { trust: 'private' }, run: true }
     id = ((await api.call('POST', '/v1/computing/jobs', wanted)) as { job: { id: string } }).job.id
-    await vi.waitUntil(
-      async () => JSON.stringify(await api.call('GET', '/v1/computing/jobs')).includes('FAILED'),
-      20_000
-    )
+    await vi.waitUntil(async () => JSON.stringify(await api.call('GET', '/v1/computing/jobs')).includes('FAILED'))
     const owners = await ownersPage(dir, close)
     page = owners.page
     return owners.close

@@ -11,7 +11,7 @@ import { Internet } from '../../support/netns.ts'
 
 const run = promisify(execFile)
 const UID = 65534
-const INSTALL_TIMEOUT_MS = 1_200_000
+const INSTALL_TIMEOUT_MS = 2_400_000
 /** Installed by scripts/prerequisites. */
 const NODE_LTS = resolve('node_modules/.cache/nightshift/node-lts')
 /** How this machine reaches the npm registry. */

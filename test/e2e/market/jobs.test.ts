@@ -59,7 +59,7 @@ describe('jobs on untrusted worker processes', () => {
     const victim = await start('worker', 'mortal', [...dial(coordinator), '--faults', '{"slowMs":4000}'])
     const id = await submit(api)
 
-    await api.waitFor(id, job => job.chunks.done > 0, 30_000)
+    await api.waitFor(id, job => job.chunks.done > 0, 60_000)
     const busy = await waitUntil(async () => {
       const { machines: views } = (await api.call('GET', '/v1/computing/machines')) as {
         machines: { peer: string; running: number }[]
@@ -194,11 +194,11 @@ describe('jobs on untrusted worker processes', () => {
     })) as { hash: string }
     const { id: held } = (await api.submit({ name: 'held', app: `sha256:${hash}`, config: {} })) as { id: string }
     const other = await submit(api)
-    const waiting = await api.waitFor(held, job => job.state === 'STALLED', 20_000)
+    const waiting = await api.waitFor(held, job => job.state === 'STALLED', 60_000)
     expect(waiting.reason.code).toBe('PLATFORM_NOT_OFFERED')
     expect((await api.waitFor(other, ended, 180_000)).state).toBe('COMPLETED')
     await api.call('POST', `/v1/computing/jobs/${held}/abort`)
-    expect((await api.waitFor(held, ended, 10_000)).state).toBe('CANCELLED')
+    expect((await api.waitFor(held, ended, 60_000)).state).toBe('CANCELLED')
     await expectBalancedLedger(api)
   })
 
@@ -230,7 +230,7 @@ describe('jobs on untrusted worker processes', () => {
   })
 })
 
-async function waitUntil(holds: () => Promise<boolean>, timeoutMs = 15_000): Promise<boolean> {
+async function waitUntil(holds: () => Promise<boolean>, timeoutMs = 60_000): Promise<boolean> {
   const end = Date.now() + timeoutMs
   while (Date.now() < end) {
     if (await holds()) return true

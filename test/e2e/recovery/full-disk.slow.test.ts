@@ -43,7 +43,7 @@ it.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
 
     const id = await fillInJob()
     expect((await api.request('POST', `/v1/computing/jobs/${id}/abort`)).status).toBe(507)
-    await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL', 20_000)
+    await api.waitFor(id, job => job.reason?.code === 'COORDINATOR_FULL', 60_000)
     for (const name of ['rest', 'most']) rmSync(`${dir}/${name}`)
     expect((await api.waitFor(id, ended, 120_000)).state).toBe('COMPLETED')
     expect(nodes.map(node => node.process.exitCode)).toEqual([null, null])

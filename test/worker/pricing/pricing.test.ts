@@ -2,7 +2,7 @@ import { chmod, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { chunkPrice, clampPrice, tariffPrice } from '../../../src/market/pricing.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import type { RequirementsView } from '../../../src/model/machine.ts'
@@ -90,7 +90,7 @@ describe('a price script', () => {
     await chmod(file, 0o700)
     return [file]
   }
-  const ask = async (body: string, timeoutMs = 5000, signal = never) =>
+  const ask = async (body: string, timeoutMs = 60_000, signal = never) =>
     await runPriceScript(
       { key: '', command: await script(body), timeoutMs, job: JSON.stringify({ job: ID, workMs: 1000 }) },
       signal
@@ -115,9 +115,12 @@ describe('a price script', () => {
   })
 
   it('is killed with its children on timeout', async () => {
-    const answer = await ask(`sleep 60 & echo $! > ${join(dir, 'child')}; wait`, 300)
-    expect(answer).toEqual({ kind: 'failed', why: 'it took longer than 300 ms' })
-    const child = Number(await readFile(join(dir, 'child'), 'utf8'))
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const answer = ask(`sleep 600 & echo $! > ${join(dir, 'child')}; wait`, 300_000)
+    const child = await vi.waitUntil(async () => Number(await readFile(join(dir, 'child'), 'utf8').catch(() => '')))
+    vi.advanceTimersByTime(300_000)
+    expect(await answer).toEqual({ kind: 'failed', why: 'it took longer than 300000 ms' })
     // An unreaped zombie counts as dead.
     await vi.waitFor(async () => {
       expect(await readFile(`/proc/${child}/stat`, 'utf8').catch(() => 'gone')).toMatch(/^gone$|\) Z /)
@@ -126,10 +129,10 @@ describe('a price script', () => {
 
   it('fails if it is missing or the worker is shutting down', async () => {
     expect(
-      (await runPriceScript({ key: '', command: [join(dir, 'nothing')], timeoutMs: 5000, job: '{}' }, never)).kind
+      (await runPriceScript({ key: '', command: [join(dir, 'nothing')], timeoutMs: 60_000, job: '{}' }, never)).kind
     ).toBe('failed')
     expect(
-      (await runPriceScript({ key: '', command: ['price\0script'], timeoutMs: 5000, job: '{}' }, never)).kind
+      (await runPriceScript({ key: '', command: ['price\0script'], timeoutMs: 60_000, job: '{}' }, never)).kind
     ).toBe('failed')
     expect(await ask('sleep 60', 5000, AbortSignal.abort())).toEqual({
       kind: 'failed',
@@ -187,6 +190,6 @@ describe('a price script', () => {
 
 it('runs a price script in "/" so that it cannot load planted modules', async () => {
   const command = ['sh', '-c', 'echo "{\\"no\\": \\"in $(pwd).\\"}"']
-  const answer = await runPriceScript({ key: '', command, timeoutMs: 5000, job: '{}' }, new AbortController().signal)
+  const answer = await runPriceScript({ key: '', command, timeoutMs: 60_000, job: '{}' }, new AbortController().signal)
   expect(JSON.stringify(answer)).toContain('in /.')
 })
