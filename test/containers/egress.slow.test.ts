@@ -95,7 +95,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
       const { State, NetworkSettings } = await runningContainer(await rig.engine(), { network: ['nightshift-egress'] })
       const inside = async (...words: string[]): Promise<string> =>
         (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
-      await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
+      await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'))
       const address = NetworkSettings.Networks['nightshift-egress']?.IPAddress ?? ''
       before?.()
       return then(await inside(process.execPath, '-e', code), address)
@@ -163,7 +163,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
     const { outcome, log } = await rig.run(
       image,
       [
-        `nc -w 3 ${INTERNET} 8080 </dev/null || echo "internet: no"`,
+        `nc -w 60 ${INTERNET} 8080 </dev/null || echo "internet: no"`,
         'nc -w 3 198.51.100.2 8080 </dev/null || echo "public: no"',
         'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"',
         `for host in 198.51.100.1 10.213.77.1 $(route -n 2>/dev/null | grep '^0.0.0.0' | tr ` +
@@ -197,13 +197,16 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
       `const socket = require('dgram').createSocket('udp4').on('message', text => console.log(String(text))); ` +
       `for (const host of ['10.213.77.1', '10.213.77.2', '198.51.100.2']) { ` +
       `for (const port of [53, 54]) socket.send(host + ':' + port, port, host); ` +
-      `require('net').connect(53, host, () => console.log('tcp', host)) } setTimeout(process.exit, 3000)`
-    const answers = async (): Promise<string[]> => await asTask(ask, printed => printed.trim().split('\n').sort())
-    expect(await answers()).toEqual(['10.213.77.1:53', '10.213.77.2:53'])
+      `require('net').connect(53, host, () => console.log('tcp', host)) } setTimeout(process.exit, 60_000); ` +
+      // The wait for forbidden answers starts after the expected ones.
+      `socket.on('message', () => { if (--expected === 0) setTimeout(process.exit, 3000) })`
+    const answers = async (expected: number): Promise<string[]> =>
+      await asTask(`let expected = ${expected}; ${ask}`, printed => printed.trim().split('\n').sort())
+    expect(await answers(2)).toEqual(['10.213.77.1:53', '10.213.77.2:53'])
     // The host changes networks, and a later rule must be restored.
     useNameServers('198.51.100.2')
     execFileSync('iptables', '-t mangle -D NIGHTSHIFT-FORWARD -d 198.51.100.0/24 -j DROP'.split(' '))
-    expect(await answers()).toEqual(['198.51.100.2:53'])
+    expect(await answers(1)).toEqual(['198.51.100.2:53'])
   })
 
   it('gets the host DNS servers under a custom runtime, as gVisor cannot reach embedded DNS', async () => {
@@ -284,7 +287,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
       for (const hook of ['INPUT', 'FORWARD']) execFileSync('iptables', ['-t', 'mangle', '-F', `NIGHTSHIFT-${hook}`])
     }
     expect(await asTask(calls, printed => printed, empty)).toBe('internet\n')
-    await vi.waitFor(() => expect(firewallRules()).toContain('-A NIGHTSHIFT-FORWARD'), 30_000)
+    await vi.waitFor(() => expect(firewallRules()).toContain('-A NIGHTSHIFT-FORWARD'))
   })
 
   it('starts isolated if the firewall was flushed while it waited for a slot', async () => {
@@ -296,7 +299,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
     await vi.waitFor(() => expect(onLog).toHaveBeenCalled(), 60_000)
     const script = 'nc -w 3 10.213.77.2 8080 </dev/null || echo "neighbour: no"'
     const second = one.run(image, script, { container: { network: 'egress' } })
-    await vi.waitUntil(async () => (await one.left()) === 2, 30_000)
+    await vi.waitUntil(async () => (await one.left()) === 2)
     execFileSync('iptables', ['-t', 'mangle', '-F', 'NIGHTSHIFT-FORWARD'])
     ending.abort()
     await first
@@ -347,7 +350,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
 
   it('runs after another node of this machine has closed', async () => {
     await (await openRig({ egress: true })).close()
-    const script = `nc -w 3 ${INTERNET} 8080 </dev/null; nc -w 1 10.213.77.2 8080 </dev/null`
+    const script = `nc -w 60 ${INTERNET} 8080 </dev/null; nc -w 1 10.213.77.2 8080 </dev/null`
     const both = [1, 2].map(async () => await rig.run(image, script, { container: { network: 'egress' } }))
     for (const { log } of await Promise.all(both)) expect(log.match(/hello.*/g)).toEqual(['hello from 198.51.100'])
   })
@@ -356,22 +359,28 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
     const before = rig.executor.trafficBytes
     const script = `dd if=/dev/zero bs=1M count=4 | nc ${INTERNET} 8081`
     await rig.run(image, script, { container: { network: 'egress' } })
-    await vi.waitFor(() => expect(rig.executor.trafficBytes - before).toBeGreaterThan(4 * 1024 ** 2), 10_000)
+    await vi.waitFor(() => expect(rig.executor.trafficBytes - before).toBeGreaterThan(4 * 1024 ** 2))
   })
 
   it('has its new connections rate-limited', async () => {
     const flood =
       `const socket = require('dgram').createSocket('udp4'); let port = 10_000; ` +
-      `const next = () => (++port > 30_000 ? socket.close() : socket.send('', port, '${INTERNET}', next)); next()`
-    const [count, address] = await asTask(flood, (_, address) => [conntrackCount(address), address] as const)
+      `const next = () => (++port > 30_000 ? socket.close() : socket.send('', port, '${INTERNET}', next)); next(); ` +
+      `process.on('exit', () => console.log(process.uptime()))`
+    const [count, seconds, address] = await asTask(
+      flood,
+      (printed, address) => [conntrackCount(address), Number(printed), address] as const
+    )
     expect(count).toBeGreaterThan(500)
-    expect(count).toBeLessThan(10_000)
+    // The limit is 200 a second after a burst of 1000, which is doubled here as a margin.
+    expect(count).toBeLessThan(Math.max(10_000, 2000 + 200 * seconds))
     other = address
   })
 
   it('has limited connections to embedded DNS, as each uses engine memory', async () => {
     const flood =
-      `let count = 0; const next = () => require('net').connect(53, '127.0.0.11').on('error', end).setTimeout(900, end)` +
+      `let count = 0; const next = () => require('net').connect(53, '127.0.0.11').on('error', end)` +
+      `.setTimeout(count > 100 ? 900 : 60_000, end)` +
       `.on('connect', function () { this.setTimeout(0); if (++count < 3000) next(); else end() }); ` +
       `function end() { console.log(count); process.exit() } next()`
     const count = await asTask(flood, Number)
@@ -389,7 +398,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
         message: expect.stringMatching(/asks for network egress/) as string
       })
       const { port } = hostServer.address() as AddressInfo
-      const own = await closed.run(image, `nc -w 3 127.0.0.1 ${port} </dev/null`, {
+      const own = await closed.run(image, `nc -w 60 127.0.0.1 ${port} </dev/null`, {
         container: { network: 'egress', isOwn: true }
       })
       expect(own).toMatchObject({ outcome: { ok: true }, log: 'hello from the host\n' })

@@ -57,7 +57,7 @@ async function start(skip: (why: string) => never) {
   onTestFinished(() => {
     if (isThere()) process.kill(State.Pid, 'SIGKILL')
   })
-  await vi.waitUntil(() => !processes.isAlive(mark), 30_000)
+  await vi.waitUntil(() => !processes.isAlive(mark))
   expect(isThere()).toBe(true)
   const end = async (): Promise<void> => {
     ending.abort()
@@ -84,7 +84,7 @@ describe.runIf(canRun)('a container whose PID 1 has a zombie main thread', () =>
     const script = `const { guardContainers } = await import('./src/runtime/containers/engine.ts')
       guardContainers(...${JSON.stringify([SOCKET, processes.processMark()])})`
     execFileSync(process.execPath, ['--import', 'tsx', '--input-type=module', '-e', script])
-    await vi.waitUntil(() => !isThere(), 30_000)
+    await vi.waitUntil(() => !isThere())
   })
 
   it.runIf(SLOW && SOCKET?.includes('podman') === false)('is killed by a remote Docker engine', async ({ skip }) => {

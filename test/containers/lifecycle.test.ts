@@ -73,7 +73,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
         files: [],
         config: { replicas: 1 }
       })) as { id: string }
-      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0, { timeout: 20_000 })
+      await vi.waitUntil(async () => (await running(engine, doomed.peerId)) > 0)
       await doomed.stop('SIGKILL')
       await vi.waitUntil(async () => (await running(engine, doomed.peerId)) === 0, { timeout: 20_000 })
       // Simulate a container left by a host crash.
@@ -112,9 +112,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
   it('closing an executor cancels its tasks and removes their containers', async () => {
     const short = await openRig()
     const task = short.run(image, 'sleep 60')
-    await vi.waitUntil(async () => (await containersOf(await short.engine(), 'nightshift.task')) > 0, {
-      timeout: 10_000
-    })
+    await vi.waitUntil(async () => (await containersOf(await short.engine(), 'nightshift.task')) > 0)
     await short.executor.close()
     expect((await task).outcome).toMatchObject({ ok: false, code: 'CANCELLED' })
     expect(await containersOf(await short.engine(), 'nightshift.task')).toBe(0)
@@ -224,7 +222,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? PrivateEngine.whyNot()) !== undefined)
     const platforms = async (): Promise<readonly string[]> =>
       ((await api.call('GET', '/v1/computing/machines')) as { machines: { platforms: string[] }[] }).machines[0]
         ?.platforms ?? []
-    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 20_000 })
+    await vi.waitUntil(async () => (await platforms()).includes('docker'))
 
     const rig = await openRig({ socket: engine.socket })
     const image = makeImage([await busyboxLayer()])
@@ -239,10 +237,10 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? PrivateEngine.whyNot()) !== undefined)
     })
     expect((await task).outcome).toMatchObject({ ok: false, failureClass: 'node', code: 'ENGINE_GONE' })
     expect(results(), 'the container lives on, so its folder stays').toHaveLength(1)
-    await vi.waitUntil(async () => !(await platforms()).includes('docker'), { timeout: 30_000 })
+    await vi.waitUntil(async () => !(await platforms()).includes('docker'))
 
     await engine.restart()
-    await vi.waitUntil(async () => (await platforms()).includes('docker'), { timeout: 60_000 })
+    await vi.waitUntil(async () => (await platforms()).includes('docker'))
     await rig.executor.selfTest(deadline(60_000))
     expect(results()).toEqual([])
     expect((await rig.run(image, 'true')).outcome.ok).toBe(true)

@@ -13,7 +13,8 @@ question = bytes([0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, len(name)]) + name + bytes
 UDP_SEGMENT = 103
 server = socket.socket(type=socket.SOCK_DGRAM)
 server.setsockopt(socket.SOL_UDP, UDP_SEGMENT, len(question))
-server.settimeout(5)
+# Only a flood is expected to end in silence.
+server.settimeout(5 if together > 1 else 60)
 count = 0
 try:
     while count < most:
@@ -35,7 +36,7 @@ it.skipIf(CONTAINER_SKIP_REASON !== undefined || spawnSync('python3', ['-V']).st
     const { State, Id } = await runningContainer(await rig.engine(), { network: ['nightshift-egress'] })
     const inside = async (...words: string[]): Promise<string> =>
       (await promisify(execFile)('nsenter', [`--net=/proc/${State.Pid}/ns/net`, ...words])).stdout
-    await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'), 30_000)
+    await vi.waitFor(async () => expect(await inside('iptables', '-S', 'INPUT')).toContain('hashlimit'))
     // Query the container ID, as the engine forwards queries for generated names to the host's DNS servers.
     const answers = async (together: number, max: number): Promise<number> =>
       Number(await inside('python3', '-c', DNS_FLOOD_SOURCE, Id.slice(0, 12), String(together), String(max)))

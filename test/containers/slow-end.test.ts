@@ -38,7 +38,7 @@ async function lingering() {
     await rig.close()
   })
   const ran = rig.run(image, 'echo result > /results/file')
-  await vi.waitFor(() => expect(wait).toHaveBeenCalledTimes(2), 30_000)
+  await vi.waitFor(() => expect(wait).toHaveBeenCalledTimes(2))
   return { rig, image, ran, end }
 }
 

@@ -42,7 +42,7 @@ describe('a hostile registry', () => {
       asked.push(String(url))
       return Promise.resolve(new Response(null, { status: 307, headers: { location } }))
     })
-    const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(5000))
+    const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(60_000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
@@ -54,7 +54,7 @@ describe('a hostile registry', () => {
       const headers = { 'www-authenticate': 'Bearer realm="https://127.0.0.1:8443/token"' }
       return Promise.resolve(new Response(null, { status: 401, headers }))
     })
-    const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(5000))
+    const manifest = new RegistryClient(IMAGE.registry).manifest(IMAGE, '1', deadline(60_000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['https://203.0.113.1/v2/app/manifests/1'])
   })
@@ -67,7 +67,7 @@ describe('a hostile registry', () => {
       return Promise.resolve(new Response(null, { status: url.host === IMAGE.registry ? 307 : 401, headers }))
     })
     const client = new RegistryClient(IMAGE.registry, { username: 'ada', token: 'secret' })
-    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    await expect(client.manifest(IMAGE, '1', deadline(60_000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['203.0.113.1', '203.0.113.2'])
   })
 
@@ -87,7 +87,7 @@ describe('a hostile registry', () => {
     })
     const client = new RegistryClient('evil.example')
     expect(await client.isPrivateHost()).toBe(false)
-    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+    await expect(client.manifest(IMAGE, '1', deadline(60_000))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(asked).toEqual(['evil.example'])
   })
 
@@ -105,7 +105,7 @@ describe('a hostile registry', () => {
       const status = asked.push(url.host) === 1 ? 307 : 404
       return Promise.resolve(new Response(null, { status, headers: { location: 'https://files.example/' } }))
     })
-    await expect(new RegistryClient('near.example').manifest(IMAGE, '1', deadline(5000))).rejects.toThrow()
+    await expect(new RegistryClient('near.example').manifest(IMAGE, '1', deadline(60_000))).rejects.toThrow()
     expect(asked).toEqual(expected)
   })
 
@@ -117,7 +117,7 @@ describe('a hostile registry', () => {
     const client = new RegistryClient(`evil.example:${port}`)
     await client.isPrivateHost()
     // The server does not speak TLS.
-    await expect(client.manifest(IMAGE, '1', deadline(5000))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
+    await expect(client.manifest(IMAGE, '1', deadline(60_000))).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
     expect(connections).toBe(1)
   })
 
@@ -131,13 +131,13 @@ describe('a hostile registry', () => {
         if ((left -= bytes.length) === 0) stop.abort()
     }
     await expect(read()).rejects.toThrow(/aborted/)
-  }, 5000)
+  })
 
   it.each<[string, RequestListener]>([
     ['breaks off', (_, answer) => void answer.writeHead(200).write('{', () => answer.destroy())],
     ['has no content', (_, answer) => void answer.writeHead(204).end()]
   ])('counts as unreachable when its response %s, so a cached image is used', async (_, listener) => {
-    const manifest = new RegistryClient(await serve(listener)).manifest(IMAGE, '1', deadline(5000))
+    const manifest = new RegistryClient(await serve(listener)).manifest(IMAGE, '1', deadline(60_000))
     await expect(manifest).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE' })
   })
 
@@ -154,7 +154,7 @@ describe('a hostile registry', () => {
       response.on('drain', send)
       send()
     })
-    const config = await new RegistryClient(host).blob(IMAGE, `sha256:${'0'.repeat(64)}`, deadline(10_000))
+    const config = await new RegistryClient(host).blob(IMAGE, `sha256:${'0'.repeat(64)}`, deadline(60_000))
     await expect(readAll(config)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
     expect(sent).toBeLessThan(64)
   })

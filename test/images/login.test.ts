@@ -25,7 +25,7 @@ describe('registry token authentication', () => {
       const asked = new RegistryClient(host).manifest(
         { registry: host, repository: 'app', tag: '1' },
         '1',
-        deadline(5000)
+        deadline(60_000)
       )
       await expect(asked).rejects.toMatchObject({
         code: 'NS_E_UNREACHABLE',

@@ -41,17 +41,20 @@ describe('a task that is paused', () => {
   it('is suspended, does not time out, and resumes', async () => {
     const gate = new Gate()
     let said = ''
-    // The app counts only its running time, so it cannot finish before the pause on a busy machine.
+    // The app waits for a gap in its clock and then counts only its running time, so it outlasts the pause.
     const app = `
 import time
-print("on", flush=True)
 ran, last = 0, time.monotonic()
+print("on", flush=True)
+while (now := time.monotonic()) - last < 3: last = now
 while ran < 0.3:
   now = time.monotonic()
   ran += min(now - last, 0.01)
   last = now
 print("end")`
-    const ended = executor.run(pythonTask(app, { limits: { wallMs: 4000 } }), {
+    const restart = vi.spyOn(RunClock.prototype, 'restart')
+    const startedAt = performance.now()
+    const ended = executor.run(pythonTask(app), {
       signal: new AbortController().signal,
       gate,
       onLog: (_, text) => {
@@ -59,32 +62,22 @@ print("end")`
       },
       collect: async () => undefined
     })
-    await vi.waitFor(
-      () => {
-        expect(said).not.toBe('')
-      },
-      { timeout: 20_000, interval: 5 }
-    )
+    await vi.waitFor(() => expect(said).toBe('on\n'), { interval: 5 })
     gate.turn(false)
-    await vi.waitFor(
-      () => {
-        expect(stopped()).toBeGreaterThan(0)
-      },
-      { timeout: 5000, interval: 5 }
-    )
+    await vi.waitFor(() => expect(stopped()).toBeGreaterThan(0))
     const pausedAt = performance.now()
-    await vi.waitFor(
-      () => {
-        expect(performance.now() - pausedAt).toBeGreaterThan(4100)
-      },
-      { timeout: 8000 }
-    )
+    // The deadline is short only during the pause.
+    const clock = restart.mock.contexts.at(-1) as RunClock
+    clock.restart(1)
+    await vi.waitUntil(() => performance.now() - pausedAt > 4100)
+    clock.restart(60_000)
     expect(said).toBe('on\n')
+    const pausedMs = performance.now() - pausedAt
     gate.turn(true)
     const outcome = await ended
     expect(outcome).toMatchObject({ ok: true })
     expect(said).toContain('end')
-    expect(outcome.usage.wallMs).toBeLessThan(4000)
+    expect(outcome.usage.wallMs).toBeLessThan(performance.now() - startedAt - pausedMs)
   })
 
   it('reports all runner CPU time, as background threads can exceed the quota', async () => {
@@ -129,7 +122,7 @@ print("end")`
       () => {
         expect(said).toBe('on\n')
       },
-      { timeout: 20_000, interval: 5 }
+      { interval: 5 }
     )
     gate.turn(false)
     abort.abort()
@@ -143,7 +136,7 @@ describe.runIf(process.platform === 'linux')('a paused program without a cgroup'
     script: string,
     gate: Gate,
     logs = new LogCapture(1000, () => gate.turn(false)),
-    wallMs = 10_000
+    wallMs = 60_000
   ): Promise<ProgramEnd> =>
     await runProgram(
       async () => ({
@@ -255,7 +248,7 @@ describe.runIf(process.platform === 'linux')('idle WebAssembly runners', () => {
     try {
       for (let task = 0; task < 2; task++) {
         await executor.selfTest(new AbortController().signal)
-        await vi.waitFor(() => expect(stopped()).toBe(1), { timeout: 2000 })
+        await vi.waitFor(() => expect(stopped()).toBe(1))
       }
     } finally {
       await executor.close()
@@ -369,7 +362,7 @@ describe('an idle executor', () => {
         () => {
           expect(interpreters()).toEqual([])
         },
-        { timeout: 20_000, interval: 20 }
+        { interval: 20 }
       )
       await executor.setResting?.(false)
       await executor.selfTest(new AbortController().signal)
@@ -385,7 +378,7 @@ describe('an idle executor', () => {
           // Autogroup niceness, if supported, takes precedence.
           for (const pid of interpreters()) expect(read(String(pid), 'autogroup') || 'nice 7').toContain('nice 7')
         },
-        { timeout: 20_000, interval: 20 }
+        { interval: 20 }
       )
     } finally {
       await executor.close()

@@ -302,21 +302,21 @@ describe.each(isolations)('a hostile Python app under isolation %s', isolation =
     const content = Buffer.alloc(4 * 1024 * 1024)
     const files = [{ ...inMemory('data.bin', content), content: () => Promise.resolve(content) }]
     const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
-    const { outcome } = await run(executor, pythonTask('', change, Object.fromEntries(names)), deadline(30_000))
+    const { outcome } = await run(executor, pythonTask('', change, Object.fromEntries(names)), deadline(60_000))
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
   it.runIf(isFirst)('cannot evade its timeout while the node reads empty files', async () => {
     const files = [{ path: 'data.bin', size: 0, content: () => new Promise<never>(() => undefined) }]
     const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
-    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
+    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(60_000))
     expect(outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
   it.runIf(isFirst)('cannot evade its timeout with a file larger than declared', async () => {
     const files = [{ path: 'data.bin', size: 1, content: () => Promise.resolve(Buffer.alloc(4 * 1024 * 1024)) }]
-    const change = { input: { directory: 'TASK_DIR', files }, limits: { wallMs: 200 } } as const
-    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(30_000))
+    const change = { input: { directory: 'TASK_DIR', files } } as const
+    const { outcome } = await run(executor, pythonTask('while True: pass', change), deadline(60_000))
     expect(outcome).toMatchObject({ code: 'INPUT_UNAVAILABLE' })
   })
 

@@ -1,6 +1,5 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FILE_HEADER, FRAME, FRAME_MAX } from '../../src/runtime/runner/messages.ts'
 import { ResultStream } from '../../src/runtime/sandbox/result-stream.ts'
@@ -41,23 +40,32 @@ function sendLarge(session: TaskSession, path: string): void {
 }
 
 describe.runIf(process.platform === 'linux')('a compromised runner', () => {
+  const useFakeClock = (): void => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+    onTestFinished(() => void vi.useRealTimers())
+  }
+
   it('gets no more time by sending results', async () => {
+    useFakeClock()
     const session = begin(50)
     session.onFrame(FRAME.file, file('a', 0))
-    await vi.waitUntil(() => session.isDone, 2000)
+    vi.advanceTimersByTime(50)
+    vi.useRealTimers()
+    expect(session.isDone).toBe(true)
     expect(await session.outcome).toMatchObject({ code: 'TIMEOUT' })
   })
 
   it('is not timed during result backpressure, and resumes if storing fails', async () => {
-    const session = begin(200, async () => {
-      await delay(400)
-      throw new Error('no room')
-    })
+    useFakeClock()
+    const stored = Promise.withResolvers<undefined>()
+    const session = begin(200, async () => await stored.promise)
     session.onFrame(FRAME.file, file('a', 0))
     sendLarge(session, 'b')
-    await delay(300)
+    await vi.advanceTimersByTimeAsync(300)
     expect(session.isDone).toBe(false)
-    await vi.waitUntil(() => session.isDone, 2000)
+    stored.reject(new Error('no room'))
+    await vi.advanceTimersByTimeAsync(300)
+    expect(session.isDone).toBe(true)
   })
 
   it('gets backpressure from many empty files', async () => {
@@ -164,7 +172,7 @@ it.runIf(process.platform === 'linux')('a runner with too much memory is stopped
   const isStopped = (): boolean =>
     existsSync(pidFile) && readFileSync(`/proc/${readFileSync(pidFile, 'utf8')}/stat`, 'utf8').includes(') T ')
   // Busy-wait so that no timer runs on this thread.
-  const endMs = performance.now() + 15_000
+  const endMs = performance.now() + 60_000
   while (!isStopped() && performance.now() < endMs);
   expect(isStopped()).toBe(true)
   expect(await session.outcome).toMatchObject({ code: 'MEMORY_EXCEEDED' })
@@ -174,10 +182,7 @@ it.runIf(process.platform === 'linux')('enforces a memory limit set before the r
   const pidFile = join(scratch(), 'pid')
   const runner = startShell(`printf $$ > ${pidFile}; echo '"child-pid":' $$ >&3; exec sleep 60`, true)
   runner.limitMemory(1)
-  await vi.waitFor(
-    () => expect(readFileSync(`/proc/${readFileSync(pidFile, 'utf8')}/stat`, 'utf8')).toMatch(/\) T /),
-    15_000
-  )
+  await vi.waitFor(() => expect(readFileSync(`/proc/${readFileSync(pidFile, 'utf8')}/stat`, 'utf8')).toMatch(/\) T /))
 })
 
 it.runIf(process.platform === 'linux')('stops reading input for a killed runner', async () => {

@@ -138,8 +138,9 @@ describe('a warm process', () => {
     const untilGap =
       'last = time.time(); print(flush=True)\nwhile (now := time.time()) - last < 1: last = now; time.sleep(.01)'
     const paused = chunk(untilGap, { gate, onLog: () => setOpen(false) })
-    await vi.waitUntil(() => !gate.isOpen, 30_000)
-    await delay(3000)
+    await vi.waitUntil(() => !gate.isOpen)
+    // Short steps, so that a stall of this process cannot use up the pause before the app is frozen.
+    for (let step = 0; step < 30; step++) await delay(100)
     setOpen(true)
     expect([(await paused).files, (await chunk()).files]).toEqual([{ count: '2' }, { count: '3' }])
   })
@@ -180,7 +181,7 @@ describe('the warm pool', () => {
   it.each([{ idleMs: 1 }, { memoryMiB: () => 0 }])('stops an idle process with %o', async options => {
     const { chunk, leftovers } = await openPool(options)
     expect((await chunk()).ok).toBe(true)
-    await vi.waitFor(() => expect(leftovers()).toEqual([]), 30_000)
+    await vi.waitFor(() => expect(leftovers()).toEqual([]))
   })
 
   it('leaves nothing after it closes', async () => {

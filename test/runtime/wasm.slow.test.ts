@@ -1,6 +1,7 @@
-import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import wabt from 'wabt'
+import { LogCapture } from '../../src/runtime/log-capture.ts'
+import { RunClock } from '../../src/runtime/run-watch.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import { RunnerProcess } from '../../src/runtime/sandbox/runner-process.ts'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
@@ -190,10 +191,14 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
   })
 
   it('truncates output at the log limit', async () => {
-    const { outcome, live } = await run(
-      executor,
-      wasmTask(command(flood('(i32.const 1)')), { limits: { logBytes: 5000, wallMs: 700 } })
-    )
+    const add = vi.spyOn(LogCapture.prototype, 'add')
+    const restart = vi.spyOn(RunClock.prototype, 'restart')
+    const ran = run(executor, wasmTask(command(flood('(i32.const 1)')), { limits: { logBytes: 5000 } }))
+    await vi.waitUntil(() => add.mock.calls.reduce((sum, [, bytes]) => sum + bytes.length, 0) > 5000)
+    // The short deadline starts only once the limit is exceeded.
+    const clock = restart.mock.contexts.at(-1) as RunClock
+    clock.restart(700)
+    const { outcome, live } = await ran
     expect(outcome).toMatchObject({ ok: false, code: 'TIMEOUT', logs: { truncated: true } })
     expect(live.length).toBe(5000)
   })
@@ -215,7 +220,9 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     await run(executor, task)
     const resident = vi.spyOn(RunnerProcess.prototype, 'residentBytes').mockReturnValue(8192 * MIB)
     onTestFinished(() => resident.mockRestore())
-    const files = [{ path: 'data.bin', size: 1, content: async () => await delay(2000, new Uint8Array(1)) }]
+    const loaded = Promise.withResolvers<Uint8Array>()
+    onTestFinished(() => loaded.resolve(new Uint8Array(1)))
+    const files = [{ path: 'data.bin', size: 1, content: async () => await loaded.promise }]
     const { outcome } = await run(executor, { ...task, input: { directory: 'TASK_DIR', files } })
     expect(outcome).toMatchObject({ code: 'MEMORY_EXCEEDED', usage: { wallMs: 0 } })
   })
@@ -361,13 +368,13 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
     let starts = 0
     const long = { ...quick, entrypoint: 'long.wasm', limits: { ...quick.limits, wallMs: 3_600_000 } }
     void run(two, long, undefined, () => (starts += 1))
-    await expect.poll(() => starts, { timeout: 20_000 }).toBe(1)
+    await expect.poll(() => starts).toBe(1)
     const behind = new AbortController()
     const [beside] = [run(two, quick), run(two, quick, behind.signal)]
     await beside
     vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 1)
     behind.abort()
-    await expect.poll(() => starts, { timeout: 20_000 }).toBe(2)
+    await expect.poll(() => starts).toBe(2)
     const later = await Promise.all([run(two, quick), run(two, quick)])
     expect(later.map(({ outcome }) => outcome.ok)).toEqual([true, true])
   })

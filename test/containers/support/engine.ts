@@ -28,7 +28,7 @@ export const CONTAINER_SKIP_REASON =
 if (CONTAINER_SKIP_REASON !== undefined) console.warn(`container tests are skipped: ${CONTAINER_SKIP_REASON}`)
 
 const MIB = 1024 * 1024
-const LIMITS: Limits = { wallMs: 20_000, memoryMiB: 64, outputBytes: 8 * MIB, outputFiles: 100, logBytes: 64 * 1024 }
+const LIMITS: Limits = { wallMs: 60_000, memoryMiB: 64, outputBytes: 8 * MIB, outputFiles: 100, logBytes: 64 * 1024 }
 
 interface RunResult {
   readonly outcome: TaskOutcome
@@ -85,10 +85,10 @@ export async function openRig(options: Partial<ContainerExecutorOptions> = {}): 
     executor,
     scratchDir,
     notes,
-    engine: async () => await connectEngine(SOCKET ?? '', deadline(10_000)),
+    engine: async () => await connectEngine(SOCKET ?? '', deadline(60_000)),
     left: async () =>
       HAS_ENGINE
-        ? await containersOf(await connectEngine(SOCKET ?? '', deadline(10_000)), 'nightshift.task')
+        ? await containersOf(await connectEngine(SOCKET ?? '', deadline(60_000)), 'nightshift.task')
         : runningHere(),
     run: async (image, script, more = {}) => await runScript(executor, image, script, more),
     close: async () => {

@@ -59,7 +59,7 @@ export class PrivateEngine {
   }
 
   async containers(): Promise<number> {
-    const { api } = await connectEngine(this.socket, deadline(5000))
+    const { api } = await connectEngine(this.socket, deadline(60_000))
     return (await api.listContainers({ all: true })).length
   }
 
@@ -68,7 +68,7 @@ export class PrivateEngine {
     const containerd = this.#containerd()
     await this.#end('SIGKILL')
     // A new daemon would attach to the dying containerd and exit with it.
-    if (containerd !== undefined) await vi.waitUntil(() => !killed(containerd), { timeout: 30_000, interval: 20 })
+    if (containerd !== undefined) await vi.waitUntil(() => !killed(containerd), { timeout: 60_000, interval: 20 })
   }
 
   async stop(): Promise<void> {

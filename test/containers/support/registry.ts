@@ -68,7 +68,7 @@ export class Registry {
           answer => answer.status === 200 || answer.status === 401,
           () => false
         ),
-      { timeout: 20_000 }
+      { timeout: 60_000 }
     )
   }
 

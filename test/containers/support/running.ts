@@ -7,6 +7,6 @@ export async function runningContainer(
   { api }: ContainerEngine,
   filters: Record<string, string[]>
 ): Promise<Docker.ContainerInspectInfo> {
-  const listed = await vi.waitUntil(async () => (await api.listContainers({ filters }))[0], 30_000)
+  const listed = await vi.waitUntil(async () => (await api.listContainers({ filters }))[0])
   return await api.getContainer(listed.Id).inspect()
 }

@@ -16,6 +16,8 @@ class SlowContainer {
   readonly asked: string[] = []
   isPaused = false
   isStarted = false
+  /** Resolves when a pause or unpause takes effect. */
+  latency = async (): Promise<void> => await delay(30)
   #exit: (code: number) => void = () => undefined
   readonly #exited = new Promise<number>(resolve => {
     this.#exit = resolve
@@ -54,7 +56,7 @@ class SlowContainer {
 
   async #turn(what: string, to: boolean): Promise<void> {
     this.asked.push(what)
-    await delay(30)
+    await this.latency()
     if (this.isPaused === to) throw Object.assign(new Error(`cannot ${what}: it is so already`), { statusCode: 409 })
     this.isPaused = to
   }
@@ -73,7 +75,7 @@ function run(container: SlowContainer, cores = () => 1, engine: Partial<EngineIn
   }
   const ending = new AbortController()
   const ended = runContainer(container as unknown as Docker.Container, {
-    limits: { wallMs: 10_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
+    limits: { wallMs: 60_000, memoryMiB: 64, outputBytes: 2 ** 40, outputFiles: 1, logBytes: 10 },
     area: { path: tmpdir(), fullness: async () => await scan },
     usage: {
       read: () => Promise.resolve(undefined),
@@ -118,14 +120,15 @@ describe('a supervised container', () => {
   })
 
   it.each([
-    ['just being frozen', (container: SlowContainer) => container.asked.length === 1, ['pause', 'kill']],
-    ['frozen', (container: SlowContainer) => container.isPaused, ['pause', 'kill', 'unpause', 'kill']]
-  ])('is killed even when %s', async (_, isReached, asked) => {
+    ['just being frozen', false, ['pause', 'kill']],
+    ['frozen', true, ['pause', 'kill', 'unpause', 'kill']]
+  ])('is killed even when %s', async (_, isFrozen, asked) => {
     const container = new SlowContainer()
+    if (!isFrozen) container.latency = async () => await new Promise<void>(() => undefined)
     const { ended, turn, ending } = run(container)
     await until(() => container.isStarted)
     turn(false)
-    await until(() => isReached(container))
+    await until(() => container.asked.length === 1 && container.isPaused === isFrozen)
     ending.abort()
     expect((await ended).stopped).toMatchObject({ code: 'CANCELLED' })
     expect(container.asked).toEqual(asked)

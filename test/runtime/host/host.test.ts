@@ -35,7 +35,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
     })
 
     test('pass their self-test, and get input, parameters and a folder for results', async () => {
-      await executor.selfTest(deadline(20_000))
+      await executor.selfTest(deadline(60_000))
       const script =
         'cat "$TASK_DIR/data.bin"; echo " $APP_PARAMS"; cat part.txt; mkdir "$TASK_RESULTS_DIR/a"; pwd >&2\n'
       const { outcome, files, live } = await run(
@@ -57,7 +57,7 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
       const { outcome } = await run(
         executor,
         hostTask('printf %s "$TOKEN$NOTHING"; exec sleep 0.1\n', { env: { TOKEN: value, NOTHING: '' } }),
-        deadline(20_000),
+        deadline(60_000),
         () => shown.push(...argumentsWith('tiger-8Wq3'))
       )
       expect(outcome.logs.stdout).toBe(value)
@@ -158,30 +158,30 @@ describe.runIf(process.platform === 'linux').each(['namespaces', 'process'] as c
         for (const listener of listeners) listener()
       }
       let printed = ''
-      const running = executor.run(
-        hostTask('i=0; while [ $i -lt 20 ]; do i=$((i+1)); echo $i; sleep 0.05; done', { limits: { wallMs: 20_000 } }),
-        {
-          signal: new AbortController().signal,
-          gate,
-          onLog: (_, text) => {
-            printed += text
-          },
-          collect: async () => undefined
-        }
-      )
-      await vi.waitFor(() => {
-        expect(printed).toContain('2\n')
-      }, 10_000)
+      // The app prints until the test ends this process.
+      const hold = `sleep 300.${process.pid}`
+      const running = executor.run(hostTask(`while :; do echo tick; sleep 0.05; done & ${hold}; kill $!; echo end`), {
+        signal: new AbortController().signal,
+        gate,
+        onLog: (_, text) => {
+          printed += text
+        },
+        collect: async () => undefined
+      })
+      await vi.waitFor(() => expect(printed).toContain('tick\n'))
+      const holdPid = await vi.waitFor(() => Number(execFileSync('pgrep', ['-xf', hold], { encoding: 'utf8' })))
       setOpen(false)
       await vi.waitFor(async () => {
         const before = printed
         await new Promise(resolve => setTimeout(resolve, 300))
         expect(printed).toBe(before)
-      }, 10_000)
-      expect(printed).not.toContain('20\n')
+      })
+      const whilePaused = printed
       setOpen(true)
+      await vi.waitUntil(() => printed !== whilePaused)
+      process.kill(holdPid, 'SIGKILL')
       expect(await running).toMatchObject({ ok: true })
-      expect(printed).toContain('20\n')
+      expect(printed).toContain('end\n')
     })
 
     test('fail with PROGRAM_MISSING, a node failure, if a tool is absent', async () => {

@@ -49,6 +49,6 @@ it.each([
     images.close()
   })
   const image = { ...sent.image, reference: `${registry}/app:stable@${sent.digest}` }
-  const ready = images.acquire(image, sent.imagePart, deadline(20_000))
+  const ready = images.acquire(image, sent.imagePart, deadline(60_000))
   await (isTaken ? ready : expect(ready).rejects.toThrow(/has another image under the name|is not on/))
 })

@@ -48,7 +48,7 @@ async function openEngine() {
   const send = async (from: string, signal?: AbortSignal) => {
     const count = engine.loads.length
     const ready = acquire(from, signal)
-    return { ready, ...(await vi.waitUntil(() => engine.loads[count], { timeout: 30_000, interval: 5 })) }
+    return { ready, ...(await vi.waitUntil(() => engine.loads[count], { interval: 5 })) }
   }
   return { engine, images, store, key, send, acquire }
 }

@@ -140,7 +140,7 @@ it('a queued image load aborts immediately', async () => {
   const first = load(store, await imageOf(['a']))
   await vi.waitFor(() => expect(ends).toHaveLength(1), 60_000)
   const recalled = load(store, await imageOf(['b']), 1, 'c', deadline(200))
-  const outcome = await Promise.race([recalled.catch(() => 'gone'), delay(1500, 'waits')])
+  const outcome = await Promise.race([recalled.catch(() => 'gone'), delay(60_000, 'waits', { ref: false })])
   ends[0]?.(0)
   await Promise.allSettled([first, recalled])
   build.mockRestore()
@@ -328,7 +328,7 @@ async function measuredDisk(dataDir: string, imageBytes: number): Promise<number
     post: ({ seen }) => (diskBytes = seen?.diskBytes ?? 0)
   })
   onTestFinished(async () => await watch.close())
-  return await vi.waitUntil(() => diskBytes, 10_000)
+  return await vi.waitUntil(() => diskBytes)
 }
 
 it.each([

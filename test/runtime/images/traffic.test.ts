@@ -32,10 +32,10 @@ it.runIf((await detectIsolation()) === 'namespaces')(
       server.close().closeAllConnections()
       await executor.close()
     })
-    await executor.selfTest(deadline(20_000))
+    await executor.selfTest(deadline(60_000))
     const named = { ...image, reference: `${registry}/large:1`, registry: true }
     for (let n = 0; n < 3; n++) {
-      const fetched = await executor.fetchImage(named, 'stranger', { signal: deadline(20_000) })
+      const fetched = await executor.fetchImage(named, 'stranger', { signal: deadline(60_000) })
       expect(fetched).toMatchObject({ message: expect.stringContaining('does not match its config') })
     }
     expect(executor.trafficBytes).toBe(3 * imageBytes(image))

@@ -44,9 +44,9 @@ it('measures, pauses and resumes a grandchild', async () => {
   expect(processes).toBe(3)
   expect(peakBytes).toBeGreaterThan(100_000)
   await tree.stop()
-  await expect.poll(state, { timeout: 30_000 }).toBe('T')
+  await expect.poll(state).toBe('T')
   tree.resume()
-  await expect.poll(state, { timeout: 30_000 }).toBe('S')
+  await expect.poll(state).toBe('S')
 })
 
 it('reads both formats of CPU time', () => {

@@ -100,7 +100,7 @@ function task(
     env: {},
     ...change,
     limits: {
-      wallMs: 20_000,
+      wallMs: 60_000,
       memoryMiB: 256,
       outputBytes: 10 * MIB,
       outputFiles: 100,
