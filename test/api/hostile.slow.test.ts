@@ -154,7 +154,7 @@ describe('a malicious API client', () => {
     token: string,
     body: string,
     method: string
-  ): Promise<() => Promise<number>> {
+  ): Promise<{ (): Promise<number>; readonly isClosed: () => boolean }> {
     const headers = { authorization: token, 'content-type': 'application/json', expect: '100-continue' }
     const sent = request(`${network.coordinator.apiUrl}/v1${path}`, { method, headers })
     const status = once(sent, 'response').then(
@@ -162,10 +162,11 @@ describe('a malicious API client', () => {
       () => 0
     )
     await once(sent, 'continue')
-    return async () => {
+    const finish = async (): Promise<number> => {
       sent.end(body)
       return await status
     }
+    return Object.assign(finish, { isClosed: () => sent.destroyed })
   }
 
   async function newAdmin(id: string): Promise<{ readonly id: string; readonly apiKey: string }> {
@@ -182,8 +183,8 @@ describe('a malicious API client', () => {
     expect(await promotion()).toBe(403)
     await ask(`/auth/api_keys/${id}/revoke`, owner)
     expect(await newKey()).toBe(401)
-    // A streamed body is consumed as it arrives, so its connection is closed instead.
-    await delay(2200)
+    // A streamed body is consumed as it arrives, so its connection is closed instead, before the 60 s idle timeout.
+    await vi.waitUntil(image.isClosed, 30_000)
     expect(await image()).toBe(0)
   })
 
@@ -213,7 +214,7 @@ describe('a malicious API client', () => {
     await once(server, 'listening')
     const name = `127.0.0.1:${(server.address() as AddressInfo).port}/slow`
     const pulls = [1, 2, 3].map(async () => await ask('/dev/images/pull', owner, JSON.stringify({ name })))
-    await vi.waitFor(() => expect(asked.length).toBeGreaterThan(1), 10_000)
+    await vi.waitFor(() => expect(asked.length).toBeGreaterThan(1))
     await delay(200)
     const atOnce = asked.length
     server.on('request', (_, response: ServerResponse) => response.end())

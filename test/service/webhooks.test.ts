@@ -61,7 +61,7 @@ it('schedules the next attempt after Retry-After', async () => {
     await store.close()
   })
   const nextAt = async () => (await DELIVERIES.get(store, ['a', 0]))?.nextAt
-  await expect.poll(nextAt, { timeout: 20_000 }).toBeGreaterThanOrEqual(madeAt + 7_200_000)
+  await expect.poll(nextAt).toBeGreaterThanOrEqual(madeAt + 7_200_000)
 })
 
 it('bounds the bytes queued per webhook', async () => {

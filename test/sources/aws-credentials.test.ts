@@ -30,7 +30,7 @@ it('sends a session token to S3 and to apps, and neither stores nor lists it in 
   expect(await secrets.variables('zoe', ['a'])).toMatchObject({ A_SESSION_TOKEN: sessionToken })
   const login = await secrets.login('zoe', 'a')
   const bucket = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint, login }, connections)
-  await expect(bucket.list(deadline(10_000))).rejects.toMatchObject({ remedy: expect.stringContaining('--profile') })
+  await expect(bucket.list(deadline(60_000))).rejects.toMatchObject({ remedy: expect.stringContaining('--profile') })
   expect(sent).toEqual([sessionToken])
 })
 

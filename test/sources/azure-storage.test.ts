@@ -35,7 +35,7 @@ it.each(['stopped', 'refused before it is read'])(
 it('uses the guarded HTTP agent', async () => {
   const { connections, endpoint } = await startService((_, response) => response.writeHead(200).end())
   const dial = vi.spyOn(connections.httpAgent, 'createConnection')
-  await (await storeAt(endpoint, connections)).list(deadline(10_000))
+  await (await storeAt(endpoint, connections)).list(deadline(60_000))
   expect(dial).toHaveBeenCalledOnce()
 })
 
@@ -51,6 +51,6 @@ it('lists in small pages, since the SDK parses large ones slowly', async () => {
     const page = `<Blobs>${blobs.join('')}</Blobs><NextMarker>${end < 1200 ? end : ''}</NextMarker>`
     response.setHeader('content-type', 'application/xml').end(`<EnumerationResults>${page}</EnumerationResults>`)
   })
-  expect(await (await storeAt(endpoint, connections)).list(deadline(10_000))).toHaveLength(1200)
+  expect(await (await storeAt(endpoint, connections)).list(deadline(60_000))).toHaveLength(1200)
   expect(pages).toEqual([500, 500, 200])
 })

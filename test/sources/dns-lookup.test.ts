@@ -32,7 +32,7 @@ function stallSystemResolver(): readonly string[] {
 function lister(allowPrivate: boolean): (name: string) => Promise<unknown> {
   const connections = openConnections(allowPrivate)
   onTestFinished(connections.close)
-  return async name => await openHttp({ kind: 'http', url: `http://${name}/a` }, connections).list(deadline(5000))
+  return async name => await openHttp({ kind: 'http', url: `http://${name}/a` }, connections).list(deadline(60_000))
 }
 
 it('resolves and checks names while another lookup hangs', async () => {

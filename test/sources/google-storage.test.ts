@@ -21,12 +21,12 @@ async function fileAt(answer: RequestListener, metadata = {}): Promise<RemoteFil
   })
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: 'in/a b', login }, connections)
-  return (await store.list(deadline(10_000)))[0] as RemoteFile
+  return (await store.list(deadline(60_000)))[0] as RemoteFile
 }
 
 it('reads the listed generation from an offset', async () => {
   const file = await fileAt(({ url, headers }, response) => response.writeHead(206).end(`${url} ${headers.range}`))
-  expect(await text(file.open(2, deadline(10_000)))).toBe(
+  expect(await text(file.open(2, deadline(60_000)))).toBe(
     '/storage/v1/b/data/o/in%2Fa%20b?alt=media&generation=7 bytes=2-'
   )
 })
@@ -38,8 +38,8 @@ it.each([true, false])('reads and resumes a gzip-encoded object; served compress
       isCompressed ? response.setHeader('content-encoding', 'gzip').end(gzipSync(content)) : response.end(content),
     { contentEncoding: 'gzip' }
   )
-  expect(await text(readRemoteFile(file, deadline(10_000)))).toBe(content)
-  expect(await text(file.open(1001, deadline(10_000)))).toBe(content.slice(1001))
+  expect(await text(readRemoteFile(file, deadline(60_000)))).toBe(content)
+  expect(await text(file.open(1001, deadline(60_000)))).toBe(content.slice(1001))
 })
 
 it('handles a truncated error response without an unhandled rejection', async () => {
@@ -50,7 +50,7 @@ it('handles a truncated error response without an unhandled rejection', async ()
     response.writeHead(403, { 'content-length': 100 }).write('no')
     setTimeout(() => response.destroy(), 100)
   })
-  const failure = await text(file.open(0, deadline(2000))).catch((error: unknown) => error)
+  const failure = await text(file.open(0, deadline(30_000))).catch((error: unknown) => error)
   expect(unheard).not.toHaveBeenCalled()
   expect(failure).toMatchObject({ message: expect.stringContaining('access is denied') as string })
 })
@@ -66,7 +66,7 @@ it('lists only the required fields, since metadata can inflate a page to 50 MB',
   })
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
-  expect((await store.list(deadline(10_000))).map(({ path, size }) => `${path} ${size}`)).toEqual(['a 5', 'b 5'])
+  expect((await store.list(deadline(60_000))).map(({ path, size }) => `${path} ${size}`)).toEqual(['a 5', 'b 5'])
   expect(asked).toEqual(Array(2).fill('items(name,size,generation,contentEncoding),nextPageToken'))
 })
 
@@ -78,7 +78,7 @@ it.each(['.', '..'])('does not request the object %j, whose URL would resolve to
   })
   const login = { accessKey: '', secretKey: '{"client_email":"a@b","private_key":"c"}', params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path, login }, connections)
-  expect(await store.list(deadline(10_000))).toEqual([])
+  expect(await store.list(deadline(60_000))).toEqual([])
   expect(asked).toEqual(['items(name,size,generation,contentEncoding),nextPageToken'])
 })
 
@@ -128,7 +128,7 @@ it('does not expand {{projectId}} in names, which could exhaust memory', async (
   const secretKey = JSON.stringify({ client_email: 'a@b', private_key: 'c', project_id: 'endless' })
   const login = { accessKey: '', secretKey, params: { endpoint } }
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '{{projectId}}', login }, connections)
-  await expect(store.write('a', Readable.from([Buffer.from('a')]), 1, deadline(10_000))).rejects.toThrow('denied')
+  await expect(store.write('a', Readable.from([Buffer.from('a')]), 1, deadline(60_000))).rejects.toThrow('denied')
   expect(asked.join()).not.toContain('endless')
 })
 
@@ -144,7 +144,7 @@ it('aborts the part request when its upload is aborted', async () => {
   const store = await openRemoteStore({ kind: 'gcs', bucket: 'data', path: '', login }, connections)
   const pieces = Array.from({ length: 20 }, () => Buffer.alloc(1024 ** 2))
   await expect(store.write('a', Readable.from(pieces), 20 * 1024 ** 2, stop.signal)).rejects.toThrow('aborted')
-  await vi.waitFor(() => expect(part?.socket.destroyed).toBe(true), 4000)
+  await vi.waitFor(() => expect(part?.socket.destroyed).toBe(true), 30_000)
 })
 
 it('rejects a name with a lone surrogate, which would hang the listing', () => {

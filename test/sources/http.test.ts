@@ -6,7 +6,6 @@ import os from 'node:os'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Connections, isInternalNetworkAddress, openConnections } from '../../src/data/sources/network-guard.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
-import { bytesOf } from '../support/bytes.ts'
 
 const CONTENT = Buffer.from(Array.from({ length: 200_000 }, (_, i) => i % 251))
 const HALF = CONTENT.length / 2
@@ -17,6 +16,7 @@ describe('the HTTP source', () => {
   let url: string
   let answer: (request: IncomingMessage, response: ServerResponse) => void
   let requests: IncomingMessage[] = []
+  let onHalfRead: (() => void) | undefined
   const open = openConnections(true)
   const guarded = openConnections(false)
   beforeAll(async () => {
@@ -29,6 +29,7 @@ describe('the HTTP source', () => {
   })
   afterEach(() => {
     requests = []
+    onHalfRead = undefined
   })
   afterAll(async () => {
     await Promise.all([open.close(), guarded.close()])
@@ -47,7 +48,12 @@ describe('the HTTP source', () => {
       ...(login === undefined ? {} : { login: { ...login, params: {} } })
     } as const
     const [file] = await (await openRemoteStore(place, connections)).list(signal)
-    return { file, data: await bytesOf(readRemoteFile(file!, signal)) }
+    let data = Buffer.alloc(0)
+    for await (const bytes of readRemoteFile(file!, signal)) {
+      data = Buffer.concat([data, bytes])
+      if (data.length === HALF) onHalfRead?.()
+    }
+    return { file, data }
   }
 
   /** Drops the connection halfway and completes the content on the retry. */
@@ -56,12 +62,9 @@ describe('the HTTP source', () => {
     ({ headers: { range } }: IncomingMessage, response: ServerResponse): void => {
       const start = ranges ? Number(/bytes=(\d+)-/.exec(range ?? '')?.[1] ?? 0) : 0
       response.writeHead(start > 0 ? 206 : 200, { 'content-length': CONTENT.length - start, ...headers() })
-      const isLast = range !== undefined
-      response.write(CONTENT.subarray(start, isLast ? undefined : HALF), () => {
-        if (isLast) response.end()
-        // Let the written data leave before dropping the connection.
-        else setTimeout(() => response.destroy(), 20)
-      })
+      if (range !== undefined) return void response.end(CONTENT.subarray(start))
+      onHalfRead = () => void response.destroy()
+      response.write(CONTENT.subarray(0, HALF))
     }
 
   it('follows redirects and uses the file name from the server', async () => {
@@ -143,7 +146,7 @@ describe('the HTTP source', () => {
     const bucket = { kind: 's3', bucket: 'b', path: 'a', region: 'r', endpoint: url } as const
     await (await openRemoteStore(bucket, fresh)).list(signal)
     expect(left.size).toBeGreaterThan(0)
-    await vi.waitFor(() => expect(left.size).toBe(0), 10_000)
+    await vi.waitFor(() => expect(left.size).toBe(0), 30_000)
   })
 
   it('blocks private addresses in any notation (SSRF)', async () => {

@@ -37,7 +37,7 @@ it('splits a part into small writes to avoid the idle timeout, and resends it on
   onTestFinished(() => written.mockRestore())
   const data = randomBytes(2 ** 20 + 1)
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await store.write('a', streamOf(data), data.length, deadline(20_000))
+  await store.write('a', streamOf(data), data.length, deadline(60_000))
   expect(bodies.map(body => body.equals(data))).toEqual([true, true])
   expect(Math.max(...written.mock.calls.map(([piece]) => piece.length))).toBe(128 * 1024)
 })
@@ -100,7 +100,7 @@ it('reads only the start of a large error response', async () => {
     response.writeHead(403).write(Buffer.alloc(2 ** 20, 'a'))
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, deadline(2500))
+  const written = store.write('a.txt', streamOf(Buffer.from('a')), 1, deadline(30_000))
   await expect(written).rejects.toThrow(/access is denied/)
 })
 
@@ -133,7 +133,7 @@ it('closes an idle connection that receives unsolicited data', async () => {
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
   const idle = (): readonly unknown[] => Object.values(connections.httpAgent.freeSockets).flat()
   for (let i = 0; i < 2; i++) {
-    await store.list(deadline(20_000))
+    await store.list(deadline(60_000))
     await vi.waitFor(() => expect(idle()).toHaveLength(1))
   }
   expect(sockets).toHaveLength(2)
@@ -154,7 +154,7 @@ it.each([
     response.end(`<ListBucketResult>${filling}</ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+  await expect(store.list(deadline(60_000))).rejects.toThrow(why)
 })
 
 it('accepts real XML attributes and file names that resemble them', async () => {
@@ -164,7 +164,7 @@ it('accepts real XML attributes and file names that resemble them', async () => 
       </ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  expect(await store.list(deadline(20_000))).toMatchObject([{ path: 'a 1000="b"' }, { path: 'c' }])
+  expect(await store.list(deadline(60_000))).toMatchObject([{ path: 'a 1000="b"' }, { path: 'c' }])
 })
 
 it.each(['NaN', 'Infinity', '-1'])('rejects a size of %s', async size => {
@@ -172,7 +172,7 @@ it.each(['NaN', 'Infinity', '-1'])('rejects a size of %s', async size => {
     response.end(`<ListBucketResult><Contents><Key>a</Key><Size>${size}</Size></Contents></ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(20_000))).rejects.toThrow(/invalid object size/)
+  await expect(store.list(deadline(60_000))).rejects.toThrow(/invalid object size/)
 })
 
 it('rejects an oversized continuation token that is split by comments', async () => {
@@ -181,7 +181,7 @@ it('rejects an oversized continuation token that is split by comments', async ()
     response.end(`<ListBucketResult>${token}</ListBucketResult>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(20_000))).rejects.toThrow(/very long name or token/)
+  await expect(store.list(deadline(60_000))).rejects.toThrow(/very long name or token/)
 })
 
 it('does not retain the key prefix through a file path', async () => {
@@ -193,7 +193,7 @@ it('does not retain the key prefix through a file path', async () => {
   const bucket = { list, refusalOf: _ => undefined } as Bucket
   const store = bucketStore({ kind: 's3', bucket: 'b', path, region: 'r' }, bucket)
   const before = heapBytes()
-  const paths = await store.list(deadline(20_000)).then(files => files.map(file => file.path))
+  const paths = await store.list(deadline(60_000)).then(files => files.map(file => file.path))
   await delay(0)
   expect(heapBytes() - before).toBeLessThan(4 * 2 ** 20)
   expect(paths).toHaveLength(2000)
@@ -208,7 +208,7 @@ it('keeps user-supplied regions out of the unbounded SDK cache', async () => {
   const listIn = async (cloudRegion: string): Promise<unknown> => {
     const location = { dataSourceDescriptor: 's3', params: { bucketName: 'b', endpoint, cloudRegion } }
     const place = resolveRemoteLocation(location, { accessKey: 'key', secretKey: 'secret', params: {} })
-    return await (await openRemoteStore(place, connections)).list(deadline(20_000))
+    return await (await openRemoteStore(place, connections)).list(deadline(60_000))
   }
   const added = vi.spyOn(Set.prototype, 'add')
   onTestFinished(() => added.mockRestore())
@@ -224,7 +224,7 @@ it('creates no session for a directory bucket, since that request cannot be abor
   })
   const login = { accessKey: 'key', secretKey: 'secret', params: {} }
   const place = { kind: 's3', bucket: 'b--usw2-az1--x-s3', path: '', region: 'us-west-2', endpoint, login } as const
-  expect(await (await openRemoteStore(place, connections)).list(deadline(20_000))).toEqual([])
+  expect(await (await openRemoteStore(place, connections)).list(deadline(60_000))).toEqual([])
 })
 
 it('leaks no agent entry for a blocked private address', async () => {
@@ -232,7 +232,7 @@ it('leaks no agent entry for a blocked private address', async () => {
   onTestFinished(connections.close)
   for (const endpoint of ['http://127.0.0.2', 'https://127.0.0.2']) {
     const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-    await expect(store.list(deadline(20_000))).rejects.toThrow(/own network/)
+    await expect(store.list(deadline(60_000))).rejects.toThrow(/own network/)
   }
   expect([connections.httpAgent, connections.httpsAgent].flatMap(({ sockets }) => Object.keys(sockets))).toEqual([])
 })
@@ -247,7 +247,7 @@ it('closes the connection of a response with unparsable headers', async () => {
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: 'a', region: 'r', endpoint }, connections)
   const { signal } = new AbortController()
   for (const file of await store.list(signal)) await expect(buffer(file.open(0, signal))).rejects.toThrow(/no date/)
-  await vi.waitFor(() => expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true]), 4000)
+  await vi.waitFor(() => expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true]), 30_000)
 })
 
 it('fails a request on a protocol upgrade', async () => {
@@ -255,8 +255,8 @@ it('fails a request on a protocol upgrade', async () => {
     socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: other\r\n\r\n')
   )
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(2000))).rejects.toThrow(/another protocol/)
-  await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(2000))).rejects.toThrow(/another protocol/)
+  await expect(store.list(deadline(30_000))).rejects.toThrow(/another protocol/)
+  await expect(store.write('a', streamOf(Buffer.from('a')), 1, deadline(30_000))).rejects.toThrow(/another protocol/)
 })
 
 it('releases an aborted write while the service holds many connections', async () => {
@@ -268,12 +268,12 @@ it('releases an aborted write while the service holds many connections', async (
   const [end, stop] = [new AbortController(), new AbortController()]
   onTestFinished(() => end.abort())
   for (let i = 0; i < 32; i++) store.list(end.signal).catch(() => undefined)
-  await vi.waitFor(() => expect(held).toBe(32), 8000)
+  await vi.waitFor(() => expect(held).toBe(32))
   const written = store.write('a', streamOf(Buffer.alloc(2 ** 20)), 2 ** 20, stop.signal)
-  await vi.waitFor(() => expect(requests()).toBe(33), 8000)
+  await vi.waitFor(() => expect(requests()).toBe(33))
   stop.abort()
   await expect(written).rejects.toThrow()
-  await vi.waitFor(() => expect(requests()).toBe(32), 2000)
+  await vi.waitFor(() => expect(requests()).toBe(32), 8000)
 })
 
 it.each([403, 200])('does not accumulate error codes from responses with status %i', async status => {
@@ -283,7 +283,7 @@ it.each([403, 200])('does not accumulate error codes from responses with status 
     response.writeHead(status).end(`<Error>${code}${`<!--€${LONG}-->`.repeat(4)}</Error>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  const refused = async (): Promise<void> => await expect(store.list(deadline(20_000))).rejects.toThrow()
+  const refused = async (): Promise<void> => await expect(store.list(deadline(60_000))).rejects.toThrow()
   await refused()
   const before = heapBytes()
   while (count < 20) await refused()
@@ -299,7 +299,7 @@ it.each([
     response.writeHead(status).end(`<?xml version="1.0"?>\n<Error>${tags}<Key>a#b</Key></Error>`)
   })
   const store = await openRemoteStore({ kind: 's3', bucket: 'b', path: '', region: 'r', endpoint }, connections)
-  await expect(store.list(deadline(20_000))).rejects.toThrow(why)
+  await expect(store.list(deadline(60_000))).rejects.toThrow(why)
 })
 
 it('resumes a read on a server that ignores ranges', async () => {

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import * as undici from 'undici'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deadline, Watchdog } from '../../src/util/deadline.ts'
 
 describe('a deadline', () => {
@@ -34,21 +34,23 @@ describe('a deadline', () => {
 })
 
 describe('a watchdog', () => {
-  it('fires only without progress, and not once it is closed', async () => {
+  it('fires only without progress, and not once it is closed', () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
     const watchdog = new Watchdog(100, () => new Error('silence'))
     for (let i = 0; i < 8; i++) {
-      await delay(20)
+      vi.advanceTimersByTime(20)
       watchdog.progress()
     }
     expect(watchdog.signal.aborted).toBe(false)
-    await delay(200)
+    vi.advanceTimersByTime(200)
     expect(watchdog.signal.reason).toMatchObject({ message: 'silence' })
 
     const stop = new AbortController()
     const closed = new Watchdog(10, () => new Error('silence'), stop.signal)
     closed.close()
     stop.abort()
-    await delay(30)
+    vi.advanceTimersByTime(30)
     expect(closed.signal.aborted).toBe(false)
   })
 })

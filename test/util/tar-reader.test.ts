@@ -55,7 +55,7 @@ it('rejects a non-numeric entry size without hanging', async () => {
   header.write(sum.toString(8).padStart(6, '0'), 148)
   const unpacked = withBlockArchive(Buffer.concat([header, Buffer.alloc(1024)]), () => Promise.resolve())
   await expect(unpacked).rejects.toThrow(/is no number/)
-}, 3000)
+})
 
 it('leaks no descriptors or directories on a truncated archive', async () => {
   const tar = pack()

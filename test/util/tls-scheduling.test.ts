@@ -7,15 +7,32 @@ import { buffer } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { connect, createServer as createTlsServer, TLSSocket } from 'node:tls'
 import { fetch } from 'undici'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { RegistryClient } from '../../src/runtime/images/registry.ts'
 import { parseReference } from '../../src/runtime/images/references.ts'
 import { type Connections, openConnections } from '../../src/data/sources/network-guard.ts'
+import { RateLimiter } from '../../src/limits/rate.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { connectThrottledTls } from '../../src/util/http/tls-throttle.ts'
 import { selfSignedCertificate } from '../support/certificate.ts'
 
 const pem = selfSignedCertificate()
+
+// The throttle keeps the debt of each address in module state, which later tests share.
+beforeEach(() => {
+  const charges = vi.spyOn(RateLimiter.prototype, 'of')
+  return () => {
+    for (const limiter of charges.mock.contexts as RateLimiter[]) limiter.clear()
+  }
+})
+
+/** Freezes the throttle's clock, past any throttling that earlier reads caused. Returns a function to advance it. */
+function freezeClock(): (ms: number) => void {
+  let now = performance.now() + 60_000
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
+  onTestFinished(() => clock.mockRestore())
+  return ms => void (now += ms)
+}
 
 async function listen(server: Server, host = '127.0.0.1'): Promise<number> {
   const sockets: Socket[] = []
@@ -97,6 +114,7 @@ const trusting = (port: number): TLSSocket =>
   connectThrottledTls({ host: '127.0.0.1', port }, socket => connect({ socket, host: '127.0.0.1', ca: pem }))
 
 it('batches cheap handshakes into few turns', async () => {
+  freezeClock()
   const port = await listen(answeringTogether())
   const turn = countTurns()
   const turns = Array.from({ length: CONNECTION_COUNT }, async () => await once(trusting(port), 'error').then(turn))
@@ -138,13 +156,14 @@ it('temporarily blocks only the server whose handshake stalled the process', asy
 })
 
 it('does not throttle application data after an expensive handshake', async () => {
+  const advance = freezeClock()
   const [honest, junk] = [createTlsServer({ key: pem, cert: pem }), createServer()]
   const [served, greeted] = [once(honest, 'secureConnection'), once(junk, 'connection')]
   const [reader, refused] = [trusting(await listen(honest)).resume(), trusting(await listen(junk))]
   const [[content], [greeting]] = (await Promise.all([served, greeted])) as [[Socket], [Socket]]
   const port = await listen(createTlsServer({ key: pem, cert: pem }), '127.0.0.5')
   const checkServerIdentity = (): undefined => {
-    for (let i = 0; i < 8; i++) burnCpu()
+    advance(200)
     greeting.write('no certificates')
     content.write('content')
   }
@@ -205,7 +224,7 @@ it('drops an idle pooled connection that the server closes', async () => {
   const agent = Object.assign(new Agent({ keepAlive: true }), { createConnection: () => socket })
   await Promise.all([once(agent, 'free'), responseVia(agent, port).then(buffer)])
   server.closeIdleConnections()
-  await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]), 3000)
+  await vi.waitFor(() => expect(Object.keys(agent.freeSockets)).toEqual([]))
 })
 
 it('closes a connection on a corrupt record even without an error listener', async () => {
@@ -216,7 +235,7 @@ it('closes a connection on a corrupt record even without an error listener', asy
   )
   const socket = trusting(await listen(server))
   socket.resume().write('hello')
-  await vi.waitFor(() => expect(socket.destroyed).toBe(true), 3000)
+  await vi.waitFor(() => expect(socket.destroyed).toBe(true))
 })
 
 it('confines an exception to its own connection', async () => {

@@ -5,7 +5,7 @@ import { localNetwork } from '../../support/network.ts'
 const ROUTER = '203.0.113.7'
 
 it('blocks sources and webhooks at the public address of the router (SSRF)', async () => {
-  const look = vi.spyOn(RouterAddresses.prototype, 'look')
+  const look = vi.spyOn(RouterAddresses.prototype, 'look').mockResolvedValue()
   const found = vi.spyOn(RouterAddresses.prototype, 'found', 'get').mockReturnValue([ROUTER])
   onTestFinished(() => [look, found].forEach(spy => spy.mockRestore()))
   const { api, close } = await localNetwork(0)

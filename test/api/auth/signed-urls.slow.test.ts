@@ -72,7 +72,7 @@ it.each([
   const held = httpRequest(link, { method: 'PUT', agent: false }).on('error', () => undefined)
   held.write('a')
   const size = async () => (await fetch(link, { method: 'HEAD' })).headers.get('upload-offset')
-  await vi.waitUntil(async () => (await size()) === '1', { timeout: 20_000, interval: 250 })
+  await vi.waitUntil(async () => (await size()) === '1', { interval: 250 })
 
   await network.api.call(method, `/v1/auth${path.replace('ID', key.id)}`, change)
   await vi.waitUntil(() => held.destroyed)

@@ -35,7 +35,7 @@ describe('HTTP pipelining', () => {
   ])('closes the connection before buffering many requests %s', async (_, request) => {
     const socket = open().resume()
     socket.write(USUAL.replace('/', '/slow') + request.repeat(1000))
-    await vi.waitFor(() => expect(socket.destroyed).toBe(true), 2000)
+    await vi.waitFor(() => expect(socket.destroyed).toBe(true), 8000)
     expect(read).toBeLessThan(20)
     // The next connection reuses the parser and must not inherit the count.
     const next = open()

@@ -44,7 +44,7 @@ describe('a request body', () => {
     for (let n = 0; n < 10; n++) send(CHUNKED + text)
     await vi.waitFor(() => {
       expect(read.filter(({ bytesRead }) => bytesRead > text.length)).toHaveLength(10)
-    }, 30_000)
+    })
     collect()
     // Retaining the chunks individually would take 80 MB.
     expect((process.memoryUsage().heapUsed - before) / 2 ** 20).toBeLessThan(20)

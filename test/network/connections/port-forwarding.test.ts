@@ -1,8 +1,10 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { syncBuiltinESMExports } from 'node:module'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
+import timers from 'node:timers/promises'
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { PortForwarding } from '../../../src/network/reach/port-forwarding.ts'
@@ -14,6 +16,26 @@ const DESCRIPTION = `<?xml version="1.0"?><root><device><serviceList>
 <service><serviceType>urn:schemas-upnp-org:service:Layer3Forwarding:1</serviceType><controlURL>/l3</controlURL></service>
 <service><serviceType>${SERVICE}</serviceType><controlURL>/control?a&amp;b</controlURL></service>
 </serviceList></device></root>`
+
+const SEARCH_MS = 500
+
+/** Keeps the search for routers open until the response to it has been read. */
+function prolongSearch(asked: Promise<unknown>): void {
+  const delay = timers.setTimeout
+  const spy = vi.spyOn(timers, 'setTimeout').mockImplementation(async (ms, value, options) => {
+    if (ms === SEARCH_MS) {
+      await asked
+      // One turn to send the response, and one to read it.
+      for (let turn = 0; turn < 2; turn++) await timers.setImmediate()
+    }
+    return await delay(ms, value, options)
+  })
+  syncBuiltinESMExports()
+  onTestFinished(() => {
+    spy.mockRestore()
+    syncBuiltinESMExports()
+  })
+}
 
 /** Starts forwarding port 4600 against a fake UPnP router. */
 async function begin(
@@ -34,8 +56,9 @@ async function begin(
   const forwarding = new PortForwarding({
     own: { listening: () => ['/ip4/127.0.0.1/tcp/4600', '/ip4/10.0.0.7/tcp/4600'].map(it => multiaddr(it)) },
     log: { info: say, warn: say } as unknown as Logger,
-    routers: { address: '127.0.0.1', port: udp.address().port, waitMs: 500 }
+    routers: { address: '127.0.0.1', port: udp.address().port, waitMs: SEARCH_MS }
   })
+  prolongSearch(once(udp, 'message'))
   forwarding.start()
   onTestFinished(async () => {
     await forwarding.stop()
@@ -58,7 +81,7 @@ describe('UPnP port forwarding', () => {
       if (!body.includes('Duration>3600')) return response.end('<s:Envelope/>')
       return response.writeHead(500).end('<s:Fault><errorCode>725</errorCode></s:Fault>')
     })
-    await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
+    await vi.waitFor(() => expect(said).toHaveLength(1))
     expect(said[0]).toEqual({ about: { port: 4600, router: '127.0.0.1' }, text: 'the router forwards a port' })
     await forwarding.stop()
     const place = 'RemoteHost= ExternalPort=4600 Protocol=TCP'
@@ -95,7 +118,7 @@ describe('UPnP port forwarding', () => {
     ]
   ])('gives up on a router %s', async (_, why, answer) => {
     const { said } = await begin((_request, response) => answer(response))
-    await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
+    await vi.waitFor(() => expect(said).toHaveLength(1))
     expect(said[0]?.about).toMatchObject({ why: expect.stringContaining(why) as string })
   })
 
@@ -110,7 +133,7 @@ describe('UPnP port forwarding', () => {
     })
     const collect = setInterval(collectGarbage, 1000)
     onTestFinished(() => clearInterval(collect))
-    await vi.waitFor(() => expect(said).toHaveLength(1), 15_000)
+    await vi.waitFor(() => expect(said).toHaveLength(1))
   })
 
   it('closes the connection on an endless error response', async () => {
@@ -119,7 +142,7 @@ describe('UPnP port forwarding', () => {
       open.add(response.on('close', () => open.delete(response)))
       response.writeHead(421).write('and more')
     })
-    await vi.waitFor(() => expect(said).toHaveLength(1), 10_000)
+    await vi.waitFor(() => expect(said).toHaveLength(1))
     await vi.waitFor(() => expect(open.size).toBe(0), 10_000)
   })
 })

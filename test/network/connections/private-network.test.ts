@@ -10,7 +10,7 @@ import { createNetworkKey } from '../../../src/network/network-key.ts'
 import { protectorOf } from '../../../src/network/libp2p/protector.ts'
 import { startNode, tempDir, until } from '../support/nodes.ts'
 
-const SOON = { timeout: 20_000, interval: 50 }
+const SOON = { interval: 50 }
 
 const NONCE_BYTES = 24
 const OPENING_BYTES = 28

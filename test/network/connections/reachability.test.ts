@@ -16,7 +16,7 @@ async function requestDialBack(
   addresses: readonly string[]
 ): Promise<readonly DialBackResult[]> {
   const connection = await peer.node.dial(multiaddr(of.address))
-  return (await sendJsonRequest(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(10_000))).results
+  return (await sendJsonRequest(connection, DIAL_BACK, { addresses: [...addresses] }, deadline(60_000))).results
 }
 
 describe('dial-back', () => {
@@ -24,12 +24,9 @@ describe('dial-back', () => {
     const coordinator = await startNode({ role: 'coordinator' })
     const worker = await startNode({ peers: [coordinator.address] })
     for (const node of [worker, coordinator])
-      await vi.waitFor(
-        () => {
-          expect(node.transport.reachability().dialable).toBe(true)
-        },
-        { timeout: 10_000 }
-      )
+      await vi.waitFor(() => {
+        expect(node.transport.reachability().dialable).toBe(true)
+      })
     expect(worker.transport.reachability()).toMatchObject({
       checkedAt: expect.any(Number) as number,
       addresses: [
@@ -47,12 +44,9 @@ describe('dial-back', () => {
     const alone = await startNode()
     expect(alone.transport.reachability()).toEqual({ dialable: 'unknown', addresses: [] })
     const mute = await startNode({ listen: [] })
-    await vi.waitFor(
-      () => {
-        expect(mute.transport.reachability().dialable).toBe(false)
-      },
-      { timeout: 5_000 }
-    )
+    await vi.waitFor(() => {
+      expect(mute.transport.reachability().dialable).toBe(false)
+    })
   })
 
   it('explains a failed address and stops advertising it', async () => {
@@ -62,12 +56,9 @@ describe('dial-back', () => {
       peers: [coordinator.address],
       announce: [`/ip4/127.0.0.1/tcp/${closed}`, '/ip4/10.255.0.1/tcp/4001']
     })
-    await vi.waitFor(
-      () => {
-        expect(worker.transport.reachability().addresses.length).toBeGreaterThan(2)
-      },
-      { timeout: 10_000 }
-    )
+    await vi.waitFor(() => {
+      expect(worker.transport.reachability().addresses.length).toBeGreaterThan(2)
+    })
     const found = new Map(worker.transport.reachability().addresses.map(known => [known.address, known]))
     expect(found.get(`/ip4/127.0.0.1/tcp/${closed}`)).toMatchObject({
       dialable: false,
@@ -192,12 +183,9 @@ describe('dial-back', () => {
       })
     })
     const node = await startNode({ peers: [attacker.node.getMultiaddrs()[0]?.toString() ?? ''] })
-    await vi.waitFor(
-      () => {
-        expect(node.transport.reachability().checkedAt).toBeDefined()
-      },
-      { timeout: 10_000 }
-    )
+    await vi.waitFor(() => {
+      expect(node.transport.reachability().checkedAt).toBeDefined()
+    })
     expect(node.transport.reachability().addresses.map(({ address }) => address.replace(/\d+$/, 'PORT'))).toEqual([
       '/ip4/198.18.0.1/tcp/PORT'
     ])

@@ -8,7 +8,7 @@ import { createLogger } from '../../../src/util/logger.ts'
 import { bareNode } from '../support/bare-node.ts'
 import { startNode } from '../support/nodes.ts'
 
-const FOUND = { timeout: 25_000, interval: 50 }
+const FOUND = { interval: 50 }
 const coordinator = { role: 'coordinator', dht: true } as const
 
 describe('the DHT', () => {

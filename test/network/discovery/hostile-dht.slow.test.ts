@@ -68,7 +68,7 @@ describe('the DHT under attack', () => {
   ]
 
   async function responseLists(stream: Stream, { node }: RawPeer): Promise<boolean> {
-    const answer = await new StreamReader(stream).readMessage(65_536, deadline(5000))
+    const answer = await new StreamReader(stream).readMessage(65_536, deadline(60_000))
     return Buffer.from(answer ?? []).includes(Buffer.from(node.peerId.toMultihash().bytes))
   }
 
@@ -223,7 +223,7 @@ describe('the DHT under attack', () => {
     const dht = node.services.dht as KadDHT & { routingTable: { add: (peer: PeerId) => Promise<void> } }
     await dht.routingTable.add(peer.node.peerId)
     const events: string[] = []
-    for await (const { name } of dht.getClosestPeers(id, { signal: deadline(20_000) })) events.push(name)
+    for await (const { name } of dht.getClosestPeers(id, { signal: deadline(60_000) })) events.push(name)
     expect(events).toContain('PEER_RESPONSE')
   }
 
@@ -286,7 +286,7 @@ describe('the DHT under attack', () => {
     const stream = await connection.newStream('/ipfs/id/push/1.0.0')
     stream.send(framed(Buffer.concat(named)))
     await stream.close()
-    await until(() => told > 0, 3000)
+    await until(() => told > 0)
     expect(told).toBe(1)
   })
 

@@ -42,7 +42,7 @@ async function listening(): Promise<{
   // The service receives its own query and its own response.
   const heard: unknown[] = []
   ;(service as unknown as { mdns: NodeJS.EventEmitter }).mdns.on('response', packet => heard.push(packet))
-  await until(() => heard.length > 0, 2000)
+  await until(() => heard.length > 0)
   return { found, send: (packet, to = '127.0.0.1') => sender.send(packet, port, to), heard, port }
 }
 
@@ -63,7 +63,7 @@ describe('mDNS discovery', () => {
     const { found, send } = await listening()
     send(announcement(at(2), record))
     send(announcement(at(3)))
-    await until(() => found.includes(3), 2000)
+    await until(() => found.includes(3))
     expect(found).toEqual([3])
   })
 
@@ -71,7 +71,7 @@ describe('mDNS discovery', () => {
     const { send, heard, found } = await listening()
     send(announcement(at(2), dnsRecord(ROOT, PTR, Buffer.concat([ROOT, dnsRecord(ROOT, TXT, Buffer.of(), 1)]))))
     send(announcement(at(3)))
-    await until(() => found.includes(3), 2000)
+    await until(() => found.includes(3))
     expect(heard).toHaveLength(2)
   })
 
@@ -81,7 +81,7 @@ describe('mDNS discovery', () => {
     await until(() => {
       send(announcement(at(3)))
       return found.includes(3)
-    }, 2000)
+    })
     expect(found.length).toBeLessThan(70)
   })
 
@@ -124,7 +124,7 @@ describe('mDNS discovery', () => {
       const { found, send } = await listening()
       send(announcement(at(2)), '127.0.0.2')
       send(announcement(at(3)))
-      await until(() => found.includes(3), 2000)
+      await until(() => found.includes(3))
       expect(found).toEqual([3])
     }
   )

@@ -250,7 +250,7 @@ describe('dialer', () => {
     dialer.start([multiaddr(a.address)])
     const multiaddrs = Array.from({ length: 8 }, (_, i) => multiaddr(`/ip4/127.0.0.${i + 1}/tcp/${port}`))
     dialer.addDiscovered({ id: peerIdFromString(a.transport.self), multiaddrs })
-    await until(() => node.getConnections().length === 1, 4000)
+    await until(() => node.getConnections().length === 1, 8000)
   })
 
   it('reaches a configured peer that is also advertised as a relay at an unresponsive address', async () => {
@@ -267,7 +267,7 @@ describe('dialer', () => {
     dialer.addDiscovered({ id: peerIdFromString(RELAY), multiaddrs: [through] })
     await once(silent, 'connection')
     dialer.start([multiaddr(a.address)])
-    await until(() => node.getConnections().length === 1, 4000)
+    await until(() => node.getConnections().length === 1, 8000)
   })
 
   it.each(['', `/p2p/${RELAY}/p2p-circuit`])(

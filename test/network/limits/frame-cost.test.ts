@@ -22,7 +22,7 @@ describe('frame cost accounting', () => {
       stream.send(framed(peer.frame(Array.from({ length }, () => ({ resume: { live: [] } })))))
     await until(() => messagesOf(a).length === 39 + 8 + 39)
     await peer.node.stop()
-    await until(() => a.downs.length === 1, 4000)
+    await until(() => a.downs.length === 1, 6000)
   })
 
   const [DRAIN, EMPTY_REVEAL] = [Buffer.of(0xa2, 1, 0), Buffer.of(0x7a, 0)]

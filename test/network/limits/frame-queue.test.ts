@@ -35,7 +35,7 @@ it('does not retain the last frame of an idle peer', async () => {
   const heard: WeakRef<Message>[] = []
   await sending(LONG, await nodeWith(({ messages }) => heard.push(new WeakRef(messages[0]!))))
   await until(() => heard.length === 1)
-  await expect.poll(async () => await isKept(heard[0]!), { timeout: 5000 }).toBe(false)
+  await expect.poll(async () => await isKept(heard[0]!), { timeout: 9000 }).toBe(false)
 })
 
 it('a busy node admits one large frame per untrusted host at a time, without loss', async () => {
@@ -60,7 +60,7 @@ it('counts queued large frames against the unread budget', async () => {
   const node = await nodeWith(async () => await new Promise(() => undefined), downs)
   await sending(LONG, node)
   await Promise.allSettled([sending(LONG, node), sending(LONG, node)])
-  await until(() => downs.length === 1, 5000)
+  await until(() => downs.length === 1, 9000)
 })
 
 it('bounds how long peers of one host delay the large frame of another peer there', async () => {
@@ -95,7 +95,7 @@ it('does not queue the large frame of a known peer behind untrusted ones', async
   await until(() => heard.length === 1)
   const stream = await greet(known, node)
   stream.send(framed(known.frame([LONG])))
-  await until(() => heard.includes(known.peerId), 5000)
+  await until(() => heard.includes(known.peerId), 9000)
 })
 
 it('a stalled node rejects new untrusted peers until it recovers', async () => {

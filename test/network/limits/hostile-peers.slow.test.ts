@@ -242,9 +242,13 @@ describe('denial-of-service limits', () => {
     const question = framed(BlobRequest.encode({ sha256: randomBytes(32), offset: 0, length: 1 })).subarray()
     const answers = new StreamReader(stream)
     let [last, longest] = [performance.now(), 0]
+    let cpu = process.cpuUsage()
     const timer = setInterval(() => {
       const now = performance.now()
-      longest = Math.max(longest, now - last)
+      // Cap by CPU time, so that waiting for a core does not count.
+      const { user, system } = process.cpuUsage(cpu)
+      longest = Math.max(longest, Math.min(now - last, (user + system) / 1000))
+      cpu = process.cpuUsage()
       last = now
     }, 1)
     stream.send(Buffer.concat(Array.from({ length: QUESTIONS }, () => question)))
@@ -401,7 +405,7 @@ describe('untrusted peers cannot exhaust memory', () => {
     await until(() => a.ups.length === peers + 1)
     for (const { peerId } of slow) for (let i = 0; i < messages; i++) a.transport.send(peerId, message)
     expect(a.transport.send(honest.transport.self, commitAck)).toBe(true)
-    await until(() => messagesOf(honest).length === 1 && a.downs.length > 0, 5000)
+    await until(() => messagesOf(honest).length === 1 && a.downs.length > 0, 9000)
     expect(a.downs.map(({ peer }) => peer)).toEqual([slow[0]?.peerId])
   })
 

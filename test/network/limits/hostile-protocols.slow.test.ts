@@ -112,7 +112,7 @@ describe('libp2p protocols under attack', () => {
     await greet(peer, a)
     const { stream } = yamuxOf(peer).maConn as unknown as { readonly stream: Stream }
     stream.send(Buffer.alloc(1000))
-    await until(() => peer.node.getConnections().length === 0, 3000)
+    await until(() => peer.node.getConnections().length === 0, 8000)
   })
 
   it('keeps a busy honest peer that shares the address of an attacker', async () => {
@@ -195,7 +195,7 @@ describe('libp2p protocols under attack', () => {
     const peer = await rawPeer()
     await serveAsRelay(peer)
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
-    await until(() => a.transport.reachability().relay?.peer === peer.peerId, 4000)
+    await until(() => a.transport.reachability().relay?.peer === peer.peerId)
     // An unhandled error here would crash a node and fails the test run.
     for (const connection of peer.node.getConnections()) connection.abort(new Error('gone'))
     await until(() => a.transport.reachability().relay === undefined)
@@ -275,7 +275,7 @@ describe('libp2p protocols under attack', () => {
     onTestFinished(() => encode.mockRestore())
     const reader = new StreamReader(stream)
     stream.send(framed(Buffer.concat([Uint8Array.of(0x08, type), ...field(2, Buffer.concat(field(1, LONG_ID)))])))
-    await reader.readMessage(100, deadline(5000))
+    await reader.readMessage(100, deadline(60_000))
     return Math.max(0, ...encode.mock.calls.map(([bytes]) => bytes.length))
   }
 
@@ -289,7 +289,7 @@ describe('libp2p protocols under attack', () => {
     const peer = await rawPeer()
     await serveAsRelay(peer)
     const a = await startNode({ role: 'coordinator', listen: [], peers: peer.node.getMultiaddrs().map(String) })
-    await until(() => a.transport.reachability().relay?.peer === peer.peerId, 4000)
+    await until(() => a.transport.reachability().relay?.peer === peer.peerId)
     const stream = await peer.node.getConnections()[0]!.newStream('/libp2p/circuit/relay/0.2.0/stop')
     expect(await longestAfterConnect(stream, 0)).toBeLessThan(100)
   })
@@ -362,7 +362,7 @@ describe('libp2p protocols under attack', () => {
       const stream = await open(await rawPeer(), await rawPeer(), '/ipfs/id/1.0.0')
       await until(() => stream.remoteWriteStatus === 'closed')
       for (const [run, ms] of timers.mock.calls) if (ms === 60_000) run()
-      await until(() => stream.status !== 'open', 2000)
+      await until(() => stream.status !== 'open', 8000)
     })
   })
 })

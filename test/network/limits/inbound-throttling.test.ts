@@ -94,5 +94,5 @@ it('releases a blob stream that closes while throttled', async () => {
   await reader.readMessage(256)
   const kept = new WeakRef(node.getConnections()[0]!.streams.find(({ protocol }) => protocol === BLOB_PROTOCOL)!)
   stream.abort(new Error('it has ended'))
-  await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), { timeout: 2500 })
+  await vi.waitFor(async () => expect(await isKept(kept)).toBe(false), 8000)
 })

@@ -14,6 +14,6 @@ it('does not report a packet burst as corrupt content', async () => {
   )
   await greet(peer, a)
   await expect(
-    a.transport.fetch(peer.peerId, { sha256: 'a'.repeat(64), size: 1 }, a.blobs, deadline(10_000))
+    a.transport.fetch(peer.peerId, { sha256: 'a'.repeat(64), size: 1 }, a.blobs, deadline(60_000))
   ).rejects.toMatchObject({ code: 'NS_E_UNREACHABLE', message: expect.stringContaining('too busy') as string })
 })

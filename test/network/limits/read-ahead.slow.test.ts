@@ -19,7 +19,7 @@ async function settledTraffic({ transport }: TestNode, minBytes: number): Promis
       received = transport.traffic()
       expect(received > minBytes && received === before).toBe(true)
     },
-    { timeout: 10_000, interval: 200 }
+    { interval: 200 }
   )
   return received
 }

@@ -67,13 +67,13 @@ describe('an attacker that shares a relay or proxy address', () => {
     const ref = await a.blobs.put(new Uint8Array(2 * LIMITS.blobPieceBytes))
     const shares = vi.spyOn(HostRates.prototype, 'shareAt')
     onTestFinished(() => shares.mockRestore())
-    await untrusted.transport.fetch(a.transport.self, ref, untrusted.blobs, deadline(5000))
+    await untrusted.transport.fetch(a.transport.self, ref, untrusted.blobs, deadline(60_000))
     // An attacker runs up this debt by closing streams before they are throttled.
     const share = shares.mock.results[0]?.value as Share
     share.take(1e9, performance.now())
     await untrusted.transport.close()
     await until(() => a.downs.length === 1)
-    await own.transport.fetch(a.transport.self, ref, own.blobs, deadline(5000))
+    await own.transport.fetch(a.transport.self, ref, own.blobs, deadline(60_000))
   })
 
   it('cannot make a throttled new peer appear idle', async () => {

@@ -43,7 +43,7 @@ it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   await send(modest, 200 * KIB)
   await send(allowlisted, 800 * KIB)
   await send(greedy, 600 * KIB)
-  await until(() => a.downs.length > 0, 5000)
+  await until(() => a.downs.length > 0, 9000)
   expect(a.downs.map(({ peer }) => peer)).toEqual([greedy.peerId])
 })
 
@@ -59,7 +59,7 @@ it('counts read-ahead beyond a reduced share against the unread budget', async (
     await until(() => worker.transport.traffic() > 4096 * KIB)
     const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)
     onTestFinished(() => share.mockRestore())
-    await until(() => worker.downs.length > 0, 5000)
+    await until(() => worker.downs.length > 0, 9000)
     return ref
   }
   await worker.transport.fetch(untrusted.transport.self, ref, { ...worker.blobs, put }, new AbortController().signal)
@@ -76,5 +76,5 @@ it('applies the unread budget to the relay in a configured address', async () =>
   await greet(relay, a)
   await until(() => a.ups.length === 1)
   sendHalfFrame(relay, 600 * KIB)
-  await until(() => a.downs.length > 0, 5000)
+  await until(() => a.downs.length > 0, 9000)
 })

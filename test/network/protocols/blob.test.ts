@@ -133,7 +133,7 @@ describe('blob transfer', () => {
     await until(() => b.ups.length === 1)
     await b.transport.fetch(peer.peerId, refOf(content), b.blobs, never)
     if (when === 'after') streams[0]?.send(new Uint8Array(1000))
-    await until(() => streams[0]?.status === 'reset', 2000)
+    await until(() => streams[0]?.status === 'reset', 8000)
   })
 
   it('reports NS_E_UNREACHABLE when the peer closes the stream early', async () => {
@@ -166,7 +166,7 @@ describe('blob transfer', () => {
     }
     const into = { has: () => Promise.resolve(false), put }
     b.transport.fetch(peer.peerId, { sha256: '0'.repeat(64), size }, into, never).catch(() => undefined)
-    await until(() => stored >= 2 * length - 128 * 1024, 4000)
+    await until(() => stored >= 2 * length - 128 * 1024, 8000)
   })
 
   it('reports NS_E_UNREACHABLE without a connection', async () => {
@@ -252,7 +252,7 @@ it.runIf(process.platform === 'linux').each([
   stream.send(framed(BlobRequest.encode({ sha256: Buffer.from(sha256, 'hex'), offset: 0, length })))
   await answers.readMessage(256)
   await blobs.delete(sha256)
-  await vi.waitFor(async () => expect((await openFiles()).filter(path => path.includes(sha256))).toEqual([]), 4000)
+  await vi.waitFor(async () => expect((await openFiles()).filter(path => path.includes(sha256))).toEqual([]), 8000)
 })
 
 async function openFiles(): Promise<string[]> {

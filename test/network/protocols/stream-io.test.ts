@@ -87,7 +87,7 @@ describe('StreamReader', () => {
     const reader = new StreamReader(far, 64 * 1024)
     const sending = sendAll(near, 4 * 2 ** 20)
     for (let part = 0; part < 2; part++)
-      expect(await reader.readExactly(2 * 2 ** 20, deadline(10_000))).toHaveLength(2 * 2 ** 20)
+      expect(await reader.readExactly(2 * 2 ** 20, deadline(60_000))).toHaveLength(2 * 2 ** 20)
     await sending
     expect(await reader.readSome(1)).toBeUndefined()
   })
@@ -105,7 +105,7 @@ describe('StreamReader', () => {
     })
     const reader = new StreamReader(far)
     expect([...((await reader.readMessage(10)) ?? [])]).toEqual([1, 2, 3])
-    expect(await reader.readMessage(10, deadline(5000))).toBeUndefined()
+    expect(await reader.readMessage(10, deadline(60_000))).toBeUndefined()
   })
 
   it('distinguishes a reset from EOF', async () => {

@@ -111,7 +111,7 @@ describe('a malicious relay', () => {
     void listenAt(peer, honest)
     stream.send(framed(RESERVED))
     await late
-    await until(() => peer.node.services.relays.reservationExpiry(honest.peerId) !== undefined, 4000)
+    await until(() => peer.node.services.relays.reservationExpiry(honest.peerId) !== undefined)
   })
 })
 
@@ -127,8 +127,16 @@ describe('a relay reservation', () => {
       if (hadReservation.length === 1 || hadReservation.length === 3) stream.send(framed(RESERVED))
       else stream.abort(new Error('busy'))
     })
+    // Freeze the clock, so that the reservation outlasts three renewals on any machine.
+    const now = Date.now()
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(now)
+    const intervals = vi.spyOn(globalThis, 'setInterval')
     await listenAt(peer, relay)
-    await until(() => peer.node.services.own.relayed().length === 0, 4000)
+    expect(intervals).toHaveBeenCalledWith(expect.any(Function), 250)
+    await until(() => hadReservation.length >= 4)
+    expect(peer.node.services.relays.reservationExpiry(relay.peerId)).toBe(now + 1500)
+    clock.mockRestore()
+    await until(() => peer.node.services.own.relayed().length === 0)
     expect(hadReservation.slice(0, 4)).toEqual([false, true, true, true])
     expect(told).toHaveBeenCalledWith(relay.peerId, expect.any(Error))
   })

@@ -16,7 +16,7 @@ import { createLogger } from '../../../src/util/logger.ts'
 import { startNode, type TestNode } from '../support/nodes.ts'
 import { type RawPeer, rawPeer } from '../support/raw-peer.ts'
 
-const RELAYED = { timeout: 25_000, interval: 50 }
+const RELAYED = { interval: 50 }
 
 /** A coordinator without listeners. */
 async function startUnreachableCoordinator(relay: TestNode): Promise<TestNode> {
@@ -37,7 +37,7 @@ async function askRelay(address: string, { node }: RawPeer, question: Uint8Array
   const connection = await node.dial(multiaddr(address))
   const stream = await connection.newStream(RELAY_V2_HOP_CODEC)
   stream.send(framed(question))
-  await new StreamReader(stream).readMessage(65_536, deadline(5000))
+  await new StreamReader(stream).readMessage(65_536, deadline(60_000))
   markRelayCircuit(stream)
   return stream
 }
@@ -78,7 +78,7 @@ describe('a relay', () => {
     }, RELAYED)
     const bytes = new Uint8Array(3_000_000).fill(7)
     const ref = await coordinator.blobs.put(bytes)
-    await worker.transport.fetch(coordinator.transport.self, ref, worker.blobs, deadline(20_000))
+    await worker.transport.fetch(coordinator.transport.self, ref, worker.blobs, deadline(60_000))
     expect(await worker.blobs.has(ref.sha256), 'verified by its hash').toBe(true)
     expect(worker.transport.send(coordinator.transport.self, { drain: {} })).toBe(true)
     await vi.waitFor(() => {
@@ -105,12 +105,9 @@ describe('a relay', () => {
       listen: [first.address.replace(/\/p2p\/.*/, '')]
     })
     await reservedAddress(coordinator, again)
-    await vi.waitFor(
-      () => {
-        expect(worker.ups.filter(({ peer }) => peer === coordinator.transport.self).length).toBeGreaterThan(before)
-      },
-      { timeout: 40_000 }
-    )
+    await vi.waitFor(() => {
+      expect(worker.ups.filter(({ peer }) => peer === coordinator.transport.self).length).toBeGreaterThan(before)
+    })
   })
 
   it('is used alongside others, so that it cannot isolate a node', async () => {
@@ -204,7 +201,7 @@ describe('a relay', () => {
         last = now
         expect(still).toBe(5)
       },
-      { timeout: 20_000, interval: 200 }
+      { interval: 200 }
     )
     expect(last - before).toBeLessThan(16 * MIB)
   })

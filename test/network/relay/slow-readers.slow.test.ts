@@ -63,6 +63,7 @@ describe('buffers stay bounded for a slow reader', () => {
     grant(stream, 1024 * MIB)
     const request = BlobRequest.encode({ sha256: new Uint8Array(Buffer.from(sha256, 'hex')), offset: 0, length: MIB })
     for (let i = 0; i < 100; i++) stream.send(framed(request))
+    await until(() => pieces > 0)
     for (let i = 0; i < 150; i++) {
       grant(carrying, SMALL_GRANT_BYTES)
       await delay(1)
@@ -139,7 +140,7 @@ describe('buffers stay bounded for a slow reader', () => {
       from!.send(Buffer.of(0))
       await setImmediate()
     }
-    await until(() => atRelay!.readStatus === 'paused', 3000)
+    await until(() => atRelay!.readStatus === 'paused')
   })
 })
 

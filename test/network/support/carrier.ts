@@ -68,7 +68,7 @@ export async function stopReading(peer: RawPeer, node: TestNode): Promise<() => 
       sent = now
       expect(isFull).toBe(true)
     },
-    { timeout: 10_000, interval: 100 }
+    { interval: 100 }
   )
   return () => {
     socket.resume()
