@@ -294,7 +294,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'Run an unmodified worker.'
   ],
   NO_AGREEMENT: [
-    'No result became credible within seven workers or 64 checks. The chunk fails.',
+    'No result became credible within the allowed number of runs. The chunk fails.',
     'Lower `--confidence`, or use `coordinator --trust PEER-ID`.'
   ],
   NOT_DETERMINISTIC: [
@@ -337,7 +337,7 @@ export const SECTIONS: Readonly<Partial<Record<ReasonCode, readonly [title: stri
   ],
   SANDBOX_CRASHED: [
     'Infrastructure failures',
-    'The chunk is retried elsewhere. It fails after failures at three operators, or after `--retries`.'
+    'The chunk is retried elsewhere. It fails after failures at three independent workers, or after `--retries`.'
   ],
   RESULT_CHECKER_FAILED: ['Verification', 'Shown by `node describe`, `job tasks` and in job errors.']
 }

@@ -1,7 +1,5 @@
 import { delimiter, isAbsolute } from 'node:path'
 
-let foundRelativeEntries = false
-
 /**
  * Removes relative PATH entries, such as the one a trailing colon implies. We probe for programs that most machines
  * lack (nvidia-smi), so an untrusted working directory could otherwise supply them.
@@ -9,13 +7,7 @@ let foundRelativeEntries = false
 export function removeRelativePathEntries(): void {
   const named = (process.env['PATH'] ?? '').split(delimiter)
   const dirs = named.filter(isAbsolute)
-  foundRelativeEntries = dirs.length < named.length
   // An empty PATH also means the working directory.
   if (dirs.length === 0) delete process.env['PATH']
   else process.env['PATH'] = dirs.join(delimiter)
-}
-
-/** Whether the inherited PATH had relative entries. */
-export function hadRelativePathEntries(): boolean {
-  return foundRelativeEntries
 }

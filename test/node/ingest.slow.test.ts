@@ -101,7 +101,11 @@ async function runHalf(trust?: 'local'): Promise<string> {
     yield* read.call(this, key, range)
   })
   const id = await submit(TABLE, trust)
-  const job = await api.waitFor(id, job => ended(job) || job.chunks.done === 2, WAIT_MS)
+  const job = await api.waitFor(
+    id,
+    (job: { state: string; chunks: { done: number } }) => ended(job) || job.chunks.done === 2,
+    WAIT_MS
+  )
   expect(job).toMatchObject({ state: 'RUNNING', chunks: { total: 4, done: 2, active: 0 } })
   return id
 }

@@ -1,4 +1,6 @@
 import { channelOf, postedTo, promised } from '../../src/billing/coordinator/receipts.ts'
+import { balance, checkBalances, escrowAccount } from '../../src/billing/ledger/accounts.ts'
+import { jobEnded } from '../../src/model/states.ts'
 import { recordOf } from '../../src/billing/worker/accounts.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import type { WorkerState } from '../../src/worker/state.ts'
@@ -30,4 +32,17 @@ export function checkChannels(coordinator: CoordinatorState, workers: readonly W
     if (acked.receipt.seq === theirs.seq && acked.receipt.cumulative !== theirs.cumulative)
       throw new Error(`${worker.self}: the amounts of receipt ${theirs.seq} differ`)
   }
+}
+
+/** Checks the ledger, every payment channel, and that finished jobs hold no funds. */
+export function checkBooks(coordinator: CoordinatorState, workers: Iterable<{ readonly state: WorkerState }>): void {
+  const { ledger, jobs } = coordinator
+  checkBalances(ledger.accounts(), ledger.holds())
+  checkChannels(
+    coordinator,
+    Array.from(workers, ({ state }) => state)
+  )
+  for (const { record } of jobs.values())
+    if (jobEnded(record.state) && balance(ledger.account(escrowAccount(record.id))) !== 0n)
+      throw new Error(`escrow of ended job ${record.id} is not empty`)
 }

@@ -7,14 +7,7 @@ import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import type { CoordinatorConfig, CoordinatorState } from '../../src/coordinator/state.ts'
 import { RESULTS } from '../../src/coordinator/tables.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import {
-  balance,
-  checkBalances,
-  escrowAccount,
-  MINT,
-  peerAccount,
-  userAccount
-} from '../../src/billing/ledger/accounts.ts'
+import { balance, escrowAccount, MINT, peerAccount, userAccount } from '../../src/billing/ledger/accounts.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/billing/ledger/ledger.ts'
 import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
 import { resultHash } from '../../src/model/files.ts'
@@ -33,7 +26,7 @@ import {
 import { finishWorkerTurn, handleWorkerEvent } from '../../src/worker/worker.ts'
 import { namedSigner } from '../support/signer.ts'
 import { SimulatedEventQueue } from './agenda.ts'
-import { checkChannels } from './channels.ts'
+import { checkBooks } from './channels.ts'
 import { inputsOf, paidRead, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
 import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
@@ -450,13 +443,6 @@ export class SimulatedNetwork {
 
   #check(): void {
     if (this.#unchecked) return
-    const { ledger } = this.coordinator
-    checkBalances(ledger.accounts(), ledger.holds())
-    const workers = [...this.workers.values()].map(({ state }) => state)
-    checkChannels(this.coordinator, workers)
-    for (const job of this.coordinator.jobs.values()) {
-      if (jobEnded(job.record.state) && this.escrow(job.record.id) !== 0n)
-        throw new Error(`escrow of ended job ${job.record.id} is not empty`)
-    }
+    checkBooks(this.coordinator, this.workers.values())
   }
 }

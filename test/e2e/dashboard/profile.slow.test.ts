@@ -40,7 +40,10 @@ beforeAll(async () => {
   for (const slots of [2, 1]) {
     const own = [network.coordinator.peerId]
     const { peerId } = await network.addWorker({ name: 'desk', slots, own, ownerSettings: { profile: 'always' } })
-    await vi.waitFor(async () => void (await network.api.call('PUT', `/v1/computing/machines/${peerId}/own`)), WAIT)
+    await vi.waitFor(
+      async (): Promise<unknown> => await network.api.call('PUT', `/v1/computing/machines/${peerId}/own`),
+      WAIT
+    )
   }
   jobId = await submit(`echo "<b>line $CHUNK_NUMBER"; [ $CHUNK_NUMBER != 51 ] || ${HEAVY}`, 53)
   expect(await network.api.waitFor(jobId, ended, 240_000)).toMatchObject({ state: 'COMPLETED' })

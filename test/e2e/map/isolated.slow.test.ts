@@ -26,7 +26,7 @@ afterAll(async () => {
 })
 
 it('resumes a verified job that ended while the client was dead', async () => {
-  const line = 'sleep 6; echo $1 | tee über-$1; [ $1 != 2 ]'
+  const line = 'sleep 15; echo $1 | tee über-$1; [ $1 != 2 ]'
   const args = ['--trust', 'open', '--chunk', '1', '--', 'sh', '-c', line, 'sh', '{}', ':::', '1', '2', '3']
   const isAnyOpen = async (): Promise<boolean> =>
     /"(RUNNING|STALLED|ASSEMBLING)"/.test((await folder.run(['job', 'list', '--output', 'json'])).stdout)

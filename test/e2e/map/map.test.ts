@@ -154,13 +154,15 @@ describe.runIf(SLOW)('in the slow tier', () => {
   it.each(['client', 'worker', 'coordinator'])('applies each edit once when the %s is killed', async victim => {
     const cwd = `kill-${victim}`
     await machines.output('for i in $(seq 20); do seq 3 >$i.txt; done', { cwd })
-    const line = `--overwrite -j2 --joblog ../${victim}.log '*.txt' -- 'sed -i 1d {}; sleep 0.2'`
+    // the last command waits for the gate, so the job cannot finish before the kill
+    const gate = `[ {} != 9.txt ] || until ls .. | grep -q ${victim}.gate; do sleep 0.2; done`
+    const line = `--overwrite -j2 --joblog ../${victim}.log '*.txt' -- 'sed -i 1d {}; sleep 0.2; ${gate}'`
     const client = machines.start(`exec nightshift map ${line} 2>/dev/null`, { cwd })
     const exited = new Promise(resolve => client.once('exit', resolve))
     await machines.output(`${PRELUDE}\nawait '[ "$(cat ${victim}.log | wc -l)" -gt 2 ]'`)
     if (victim === 'client') client.kill('SIGKILL')
     else await machines.kill(victim)
-    expect(await machines.output('cat *.txt', { cwd })).toContain('1')
+    expect(await machines.output(`cat *.txt; touch ../${victim}.gate`, { cwd })).toContain('1')
     if (victim !== 'client') await machines.up()
     await exited
     expect(await machines.output(`nightshift map --resume ${line}; cat *`, { cwd })).toBe('2\n3\n'.repeat(20))

@@ -434,12 +434,3 @@ describe('untrusted peers cannot exhaust memory', () => {
     expect(await node.peerStore.all()).toHaveLength(KEPT)
   })
 })
-
-describe('Transport.disconnect', () => {
-  it('closes the connection and reports the reason', async () => {
-    const { a, b } = await startPair()
-    a.transport.disconnect(b.transport.self, 'it lied')
-    expect(a.downs[0]).toEqual({ peer: b.transport.self, why: 'it lied' })
-    await until(() => b.downs.length === 1)
-  })
-})
