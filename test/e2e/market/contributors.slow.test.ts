@@ -1,5 +1,5 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { JobCosts } from '../../../src/coordinator/reports/costs.ts'
 import type { JobView } from '../../../src/model/job.ts'
 import { archiveOf, busyboxLayer, makeImage } from '../../containers/support/image.ts'
@@ -73,14 +73,18 @@ it('runs a container app on two contributors and pays both', async () => {
   expect(results).toEqual(['1\n', '251\n', '501\n', '751\n'])
   expect(job).toMatchObject({ warnings: [], disputes: 0 })
   expect(job.verification.achieved).toBeGreaterThanOrEqual(99)
-  let total = 0
-  for (const name of CONTRIBUTORS) {
-    const { days } = await json<{ days: { earned: string }[] }>('wallet earnings', name)
-    const earned = days.reduce((sum, day) => sum + Number(day.earned), 0)
-    expect(earned).toBeGreaterThan(0)
-    total += earned
-  }
-  expect(total).toBeCloseTo(Number(job.cost), 9)
+  // the last payment receipts may still be in transit
+  await vi.waitFor(async () => {
+    let total = 0
+    for (const name of CONTRIBUTORS) {
+      const { days } = await json<{ days: { earned: string }[] }>('wallet earnings', name)
+      const earned = days.reduce((sum, day) => sum + Number(day.earned), 0)
+      expect(earned).toBeGreaterThan(0)
+      total += earned
+    }
+    // each amount is rounded to nine decimals
+    expect(total).toBeCloseTo(Number(job.cost), 8)
+  })
 })
 
 it('reports an app with a random seed, and blames no contributor', async () => {
