@@ -364,7 +364,7 @@ describe('a malicious API client', () => {
 
   it.each([
     ['an answer without end', endless, 400, 'oversized response'],
-    ['names of very many folders', deepNames, 413, 'folders'],
+    ['names of very many directories', deepNames, 413, 'directories'],
     ['long names of many folders', longDeepNames, 413, 'too long names'],
     ['very many documents', documents, 400, 'several documents'],
     ['very many parts', parts, 400, 'too many XML tokens'],

@@ -79,7 +79,7 @@ function DropBlock() {
       <input
         type="file"
         className="hidden-input"
-        aria-label="Folder of an app or engine"
+        aria-label="Directory of an app or engine"
         ref={input => input?.setAttribute('webkitdirectory', '')}
         onChange={event => {
           const { files } = event.currentTarget
