@@ -3,7 +3,7 @@ import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:pat
 import { NightshiftError } from '../model/errors.ts'
 import { containsPath, tryLstat, tryRealpath, tryStat } from './entries.ts'
 import { decodeOsString, osPath } from '../util/os-string.ts'
-import { checkOwner, makeDirectory } from './ownership.ts'
+import { checkOwner, isRedirected, makeDirectory, redirectedError } from './ownership.ts'
 
 export interface TreeEntry {
   /** relative to the root */
@@ -62,6 +62,8 @@ export class RootedDir {
     const located = this.confine(path)
     checkOwner(dirname(join(this.#named, path)))
     await makeDirectory(dirname(located))
+    // A squatter may have removed the symlink through which the constructor resolved the root.
+    if (isRedirected(this.#named, this.path)) throw redirectedError(this.#named, this.path)
     return located
   }
 
