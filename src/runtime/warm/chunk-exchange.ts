@@ -15,8 +15,9 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { promisify } from 'node:util'
 import type { InputFile, Limits, SandboxDirs, TaskIo } from '../../model/task.ts'
+import { isDiskLow } from '../../fs/disk-reserve.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
-import { outputFilesFailure, outputInvalidFailure, TaskFailure } from '../failures.ts'
+import { outputFilesFailure, outputInvalidFailure, resultQuotaFailure, TaskFailure } from '../failures.ts'
 import { collectResults, EXTRA_ENTRIES } from '../result-area.ts'
 import { REQUEST_FIFO, WARM_DIR_VARIABLE } from './protocol.ts'
 import { MAX_SYNC_BYTES, takeSmallResults } from './small-results.ts'
@@ -85,6 +86,8 @@ export class ChunkExchange {
    * @throws TaskFailure for invalid results
    */
   async collect(limits: Limits, io: TaskIo): Promise<number> {
+    // the app may have ignored ENOSPC since the last poll, leaving a truncated result
+    if (await isDiskLow(this.#dirs.output)) throw new TaskFailure(resultQuotaFailure('disk', limits))
     const files = takeSmallResults(this.#dirs.output, limits)
     if (files === undefined) return await this.#collectStaged(limits, io)
     for (const { path, content } of files)
