@@ -35,11 +35,12 @@ export function whyIneligible(state: WorkerState, peer: string, announce: Announ
 
 /**
  * Identifies a job's user across coordinators. Undefined where nothing may persist: for an untrusted coordinator, and
- * for a member's app in a job of the owner, which could read or poison the owner's cache.
+ * for a member's app in a job of the owner, which could read or poison the owner's cache. Members run each other's
+ * apps, so their caches are also separated by app.
  */
 export function cacheUserOf(state: WorkerState, peer: string, announce: Announce): string | undefined {
   if (!coordinatorPolicy(state, peer).hasOwnerAccess || announce.isMembersContainer === true) return undefined
-  return announce.member === undefined ? peer : `${peer}/${announce.member}`
+  return announce.member === undefined ? peer : `${peer}/${announce.member}/${announce.appHash}`
 }
 
 export function needsOf({ requirements }: Announce): RequirementsView {

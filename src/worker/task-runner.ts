@@ -166,9 +166,9 @@ export class TaskRunner {
     }
   }
 
-  /** An app from someone else's coordinator must not outlive its task. */
-  #isWarm({ warm, coordinator }: LeasedTask): boolean {
-    return warm === true && this.#services.isOwn(coordinator)
+  /** Only the owner's app, in the owner's job, may outlive its task. */
+  #isWarm({ warm, coordinator, cacheUser }: LeasedTask): boolean {
+    return warm === true && cacheUser === coordinator && this.#services.isOwn(coordinator)
   }
 
   async #secretsOf({ coordinator, id }: LeasedTask, { spec }: JobBundle, signal: AbortSignal): Promise<Variables> {

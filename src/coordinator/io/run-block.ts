@@ -66,7 +66,9 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   // a run that checks an untrusted worker starts with an empty cache, as that worker did
   const isCheck = manifest.type === 'app' && record?.spec.config.trust !== 'local'
   const hasCache = user !== undefined && !isCheck && block.isMembersContainer !== true
-  const withCache = hasCache ? { ...task, ...io.caches?.forTask(user, task) } : task
+  // members run each other's blocks, which must not share a cache
+  const scope = user === io.state.config.user ? '' : `/${block.hash}`
+  const withCache = hasCache ? { ...task, ...io.caches?.forTask(user + scope, task) } : task
   return await runQueuedForUser(executor, user ?? '', withCache, {
     signal: run.signal,
     collect: run.collect,

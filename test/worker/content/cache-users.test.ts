@@ -26,3 +26,9 @@ it("keeps none for an untrusted coordinator, or for a member's app in the owner'
   expect(cacheUser('untrusted')).toBeUndefined()
   expect(cacheUser('home', { isMembersContainer: true })).toBeUndefined()
 })
+
+it("separates a member's caches by app, but not the owner's", () => {
+  const appHash = 'f'.repeat(64)
+  expect(cacheUser('home', { member: 'a', appHash })).not.toBe(cacheUser('home', { member: 'a' }))
+  expect(cacheUser('home', { appHash })).toBe(cacheUser('home'))
+})
