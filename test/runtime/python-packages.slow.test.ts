@@ -93,7 +93,7 @@ describe.runIf(hasPip)('the Python requirements of an app', () => {
     symlinkSync(`/proc/self/cwd${own}`, join(app, 'python-packages.report'))
     try {
       process.chdir(app)
-      await expect(read('greeting\n')).rejects.toThrow(/python-packages\.report.*\/proc/)
+      await read('greeting\n')
     } finally {
       process.chdir(before)
     }

@@ -79,9 +79,7 @@ it.runIf((await detectIsolation()) === 'namespaces')(
       await approveForCluster(TERMINAL, [app], { dataDir: join(dir, 'coordinator') })
     const path = process.env['PATH']
     vi.stubEnv('PATH', '')
-    vi.resetModules()
-    const without = await import('../../../src/cluster/cluster.ts')
-    expect(await without.localNetwork(dir)).toContain('--allow-process-isolation')
+    expect(await localNetwork(dir)).toContain('--allow-process-isolation')
     vi.stubEnv('PATH', path)
     captureStream('stderr', () => undefined)
     await expect(send()).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
@@ -92,7 +90,9 @@ it.runIf((await detectIsolation()) === 'namespaces')(
     // Approval is now skipped, so nodes must fail closed if bubblewrap breaks.
     expect(await localNetwork(dir)).not.toContain('--allow-process-isolation')
     await clusterStop(cluster)
-    await expect(without.clusterUp(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    vi.stubEnv('PATH', '')
+    await expect(clusterUp(options)).rejects.toMatchObject({ code: 'NS_E_ISOLATION' })
+    vi.stubEnv('PATH', path)
   }
 )
 
