@@ -98,6 +98,11 @@ export function isRedirected(named: string, real: string): boolean {
 }
 
 export function redirectedError(named: string, real: string): NightshiftError {
+  // Node decodes invalid bytes as U+FFFD, so `real` names something other than what the kernel resolved.
+  if (real.includes('\uFFFD'))
+    return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${real}, a name that is not valid UTF-8`, {
+      remedy: 'rename that file or directory'
+    })
   return new NightshiftError('NS_E_PATH_UNSAFE', `${named} leads to ${real} through a symlink of another user`, {
     remedy: 'name the target itself, if you mean it'
   })

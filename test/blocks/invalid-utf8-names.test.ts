@@ -1,4 +1,4 @@
-import { mkdir, symlink } from 'node:fs/promises'
+import { copyFile, mkdir, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readBlock } from '../../src/data/blocks/block-directory.ts'
@@ -23,17 +23,20 @@ describe.runIf(process.platform === 'linux')('invalid UTF-8 names in an untruste
 
   it('cannot leak user files into an app', async () => {
     const dir = await dirRedirectingTo(await folder({ 'main.py': '', key: '1234' }))
-    await expect(readBlock(dir)).rejects.toThrow('no UTF-8')
+    await expect(readBlock(dir)).rejects.toThrow('not valid UTF-8')
   })
 
   it('cannot leak user files into job input', async () => {
     const dir = await dirRedirectingTo(await folder({ key: '1234' }))
-    await expect(openSource(join(dir, 'app'))).rejects.toThrow('no UTF-8')
+    await expect(openSource(join(dir, 'app'))).rejects.toThrow('not valid UTF-8')
   })
 
   it('cannot pass off a script as part of a trusted recipe', async () => {
     const mine = await folder({ 'image.json': { script: { run: '../manifest.json' } } })
-    await expect(readRecipe(join(await dirRedirectingTo(mine), 'app'))).rejects.toThrow('no UTF-8')
+    const app = join(await dirRedirectingTo(mine), 'app')
+    expect(await readRecipe(app)).toBeUndefined()
+    await copyFile(join(mine, 'image.json'), join(app, 'image.json'))
+    await expect(readRecipe(app)).rejects.toThrow('not valid UTF-8')
   })
 
   it('cannot add outside files to the disk usage of a worker', async () => {
