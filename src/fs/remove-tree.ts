@@ -55,8 +55,8 @@ async function removeInProcess(root: string, mayChange: boolean): Promise<boolea
 
 /** Removes a directory that a malicious app may have filled and may still be modifying. */
 export async function removeTree(path: string): Promise<void> {
-  // Unlike rm(1), Node's `rm` has a TOCTOU race with symlinks and fails on non-UTF-8 names. Windows has no rm(1), but
-  // no host-visible container directories either.
+  // Unlike the system command, Node's `rm` has a TOCTOU race with symlinks and fails on non-UTF-8 names.
+  // Windows lacks that command, but has no host-visible container directories either.
   if (process.platform === 'win32') await rm(path, { recursive: true, force: true })
   else if (existsSync(dirname(path))) {
     // Relative PATH entries would resolve against the untrusted working directory.

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { isAlive, processMark } from '../processes.ts'
@@ -33,7 +33,7 @@ export class GpuLocks {
   }
 
   release(name: string): void {
-    bestEffort(() => rmSync(this.#pathOf(name)))
+    bestEffort(() => unlinkSync(this.#pathOf(name)))
   }
 
   claimedByOthers(): ReadonlySet<string> {
@@ -42,7 +42,7 @@ export class GpuLocks {
       if (file.startsWith(this.#owner)) continue
       const [mark = '', , name = ''] = file.split('.')
       if (isAlive(mark)) names.add(name)
-      else bestEffort(() => rmSync(join(this.#directory, file)))
+      else bestEffort(() => unlinkSync(join(this.#directory, file)))
     }
     return names
   }
