@@ -28,7 +28,7 @@ it('limits concurrent output listings per user', async () => {
     request.user = { id: 'eve', name: '', email: '', role: 'member', createdAt: 0 }
   })
   const jobList = {
-    get: (_: unknown, id: string) => ({ order: { id }, job: coordinator.jobs.get(id) }),
+    get: (_: unknown, id: string) => ({ order: { id, createdAt: 0 }, job: coordinator.jobs.get(id) }),
     refuseCommandJob: (_: string) => {}
   }
   dataRoutes(taggedRoutes('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)

@@ -16,6 +16,7 @@ const JOB = {
   chunks: { total: 0, done: 0, failed: 0 },
   rate: 0,
   cost: '0',
+  verification: { suspect: false },
   warnings: []
 }
 const LATER = { ...JOB, id: 'x; rm -r ~', state: 'RUNNING', chunks: { total: 20, done: 3, failed: 0 }, cost: '0.5' }
