@@ -107,7 +107,7 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
       device_requirements: { min_cpu: 1, min_memory: 0.5 },
       ...(kind === 'app' ? { determinism: 'bitwise' } : {})
     }),
-    // Open and without defaults, so that a rewritten script gets exactly the parameters of its job.
+    // Open, so that a rewritten script accepts its own parameters.
     'schema.json': json({
       $schema: 'http://json-schema.org/draft-07/schema#',
       type: 'object',
@@ -148,7 +148,9 @@ const EXAMPLE = 'the night shift begins when the day shift ends\nthe machines st
 
 const APP: Skeleton = {
   description: 'Counts lines and words of a piece of text',
-  parameter: { min_length: { type: 'integer', minimum: 1, description: 'Ignore words with fewer letters; default 1' } },
+  parameter: {
+    min_length: { type: 'integer', minimum: 1, default: 1, description: 'Ignore words with fewer letters' }
+  },
   script: `"""Counts the lines and words of one chunk of text."""
 import collections
 import json
@@ -197,7 +199,7 @@ Counts lines and words of a text, one chunk per task.
 
 const PARTITIONER: Skeleton = {
   description: 'Cuts text files into chunks of a number of lines',
-  parameter: { lines: { type: 'integer', minimum: 1, description: 'Lines per chunk; default 100' } },
+  parameter: { lines: { type: 'integer', minimum: 1, default: 100, description: 'Lines per chunk' } },
   script: `"""Cuts every input file into chunks of a number of lines."""
 import itertools
 import json
@@ -235,7 +237,7 @@ A partitioner: cuts text files into chunks of \`lines\` lines.
 const ASSEMBLER: Skeleton = {
   description: 'Adds up the numbers and counts of all JSON results',
   parameter: {
-    top: { type: 'integer', minimum: 1, description: 'How many of the most frequent entries to keep; default 20' }
+    top: { type: 'integer', minimum: 1, default: 20, description: 'How many of the most frequent entries to keep' }
   },
   script: `"""Adds up the JSON results of all chunks: numbers by name, and the entries of "counts"."""
 import collections
