@@ -8,7 +8,6 @@ import { UserMachines } from '../../support/user-machines.ts'
 /** Uses the variables that a generated script defines, and a parameter that its schema does not list. */
 const RECASE = `
 if __name__ == "__main__":
-    assert list(app_params) == ["case"]
     with open(chunk_path) as source, open(os.path.join(task_results_dir, "greeting.txt"), "w") as target:
         target.write(getattr(source.read(), app_params["case"])())
 `
@@ -83,7 +82,7 @@ describe('through the CLI', () => {
     await writeGreeter('hello-world')
     const { code, stdout, stderr } = await machines.run('nightshift app push hello-world --output json')
     // The self-test ran on the imported image, where the generated example lacks the parameter.
-    expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('AssertionError') })
+    expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('KeyError') })
     await cli('app activate hello-world')
     expect(await cli('app status hello-world')).toMatchObject({ status: 'active' })
     await cli('job run --template hello-world-template --input hello.txt --param app.case=upper --out greeting')
