@@ -51,7 +51,9 @@ export default defineConfig({
       project('buckets', ['buckets']),
       project('containers', ['containers'], {
         setupFiles: [...SETUP, 'test/containers/support/setup.ts'],
-        fileParallelism: false
+        fileParallelism: false,
+        // vitest refuses to run a serial project in one group with parallel ones
+        sequence: { groupOrder: 1 }
       })
     ]
   }
