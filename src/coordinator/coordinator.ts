@@ -125,7 +125,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       removeJob(turn, findJob(state, event.jobId))
       break
     case 'retry':
-      retryJob(turn, findJob(state, event.jobId), event.mended, event.assembly)
+      retryJob(turn, findJob(state, event.jobId), event.replacement, event.assembly)
       break
 
     // results

@@ -61,7 +61,12 @@ export type CoordinatorEvent =
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
   | { readonly kind: 'abort'; readonly jobId: string }
   | { readonly kind: 'remove'; readonly jobId: string }
-  | { readonly kind: 'retry'; readonly jobId: string; readonly mended?: ReplacementApp; readonly assembly?: Assembly }
+  | {
+      readonly kind: 'retry'
+      readonly jobId: string
+      readonly replacement?: ReplacementApp
+      readonly assembly?: Assembly
+    }
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator stops or resumes scheduling on a worker; `atOnce` recalls its leases */

@@ -337,7 +337,7 @@ it('keeps the state and memory accounting of a job that starts during an update'
     if (event.kind === 'submit') state.jobs.set(event.record.id, newJob({ ...event.record, state: 'FAILED' }))
     const { record } = state.jobs.get(event.kind === 'retry' ? event.jobId : '') ?? {}
     if (event.kind === 'retry' && record !== undefined)
-      record.spec = { ...record.spec, app: event.mended?.app ?? record.spec.app }
+      record.spec = { ...record.spec, app: event.replacement?.app ?? record.spec.app }
   }
   Object.assign(opened.bench.io, { request })
   const zoe = await people.addUser({ id: 'zoe', role: 'member' })

@@ -160,13 +160,13 @@ export class JobAccess {
     change: AssemblyChange = {}
   ): Promise<JobView> {
     const job = this.#find(id)
-    const mended = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app)
+    const replacement = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app)
     const assembly = await resolveAssembly(this.#io, job.record, change)
     requireRight?.()
     // a retry rewrites all remaining chunks, and the spec if it changes
-    const written = (mended ?? assembly) === undefined ? {} : { ...job.record.spec, ...mended, assembly }
+    const written = (replacement ?? assembly) === undefined ? {} : { ...job.record.spec, ...replacement, assembly }
     const bytes = job.record.chunkCount * CHUNK_BYTES + JSON.stringify(written).length
-    const retry = { kind: 'retry', jobId: job.record.id, mended, assembly } as const
+    const retry = { kind: 'retry', jobId: job.record.id, replacement, assembly } as const
     await this.#io.reserve.record(bytes, async () => await this.#io.request(retry))
     return this.#view(job)
   }

@@ -68,12 +68,12 @@ describe('a job with failed chunks', () => {
     network.submit(record, 10)
     network.run(60_000)
     const { app } = record.spec
-    const mended = { ...app, hash: 'c'.repeat(64), manifest: { ...app.manifest, version: '1.1' } }
-    const task = taskRef({ ...record, spec: { ...record.spec, app: mended } }, 10)
-    network.onCoordinator({ kind: 'retry', jobId: ID, mended: { app: mended, params: {}, task } })
+    const replacement = { ...app, hash: 'c'.repeat(64), manifest: { ...app.manifest, version: '1.1' } }
+    const task = taskRef({ ...record, spec: { ...record.spec, app: replacement } }, 10)
+    network.onCoordinator({ kind: 'retry', jobId: ID, replacement: { app: replacement, params: {}, task } })
     // After an immediate crash it resumes with the fixed app.
     const again = (await reloaded(network)).jobs.get(ID)
-    expect(again).toMatchObject({ record: { state: 'RUNNING', spec: { app: mended } }, task: { ref: task } })
+    expect(again).toMatchObject({ record: { state: 'RUNNING', spec: { app: replacement } }, task: { ref: task } })
     expect(again?.chunks.filter(({ state }) => state === 'DECIDED')).toHaveLength(9)
     network.run(60_000)
     expect(network.coordinator.jobs.get(ID)?.record.state).toBe('COMPLETED')
@@ -92,8 +92,8 @@ describe('a job with failed chunks', () => {
     network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'late' } })
     const { app } = record.spec
     // Workers would run the old task and attest to parameters other than the job's.
-    const mended = { app: { ...app, hash: 'c'.repeat(64) }, params: { other: 1 } }
-    expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, mended })).toThrow(/has changed/)
+    const replacement = { app: { ...app, hash: 'c'.repeat(64) }, params: { other: 1 } }
+    expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, replacement })).toThrow(/has changed/)
     network.onCoordinator({ kind: 'retry', jobId: ID })
     network.addWorker('w1', { taskMs: 100 })
     network.run(60_000)
@@ -107,8 +107,8 @@ describe('a job with failed chunks', () => {
     const image = { reference: 'a', architecture: 'amd64', config: { sha256: 'a'.repeat(64), size: 1 }, layers: [] }
     for (const hash of ['c', 'd', 'e', 'e'].map(letter => letter.repeat(64))) {
       network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_JOB_TIMEOUT', message: 'late' } })
-      const mended = { app: { ...record.spec.app, hash }, params: {}, images: { [hash]: image } }
-      network.onCoordinator({ kind: 'retry', jobId: ID, mended: { ...mended, task: taskRef(record, 3) } })
+      const replacement = { app: { ...record.spec.app, hash }, params: {}, images: { [hash]: image } }
+      network.onCoordinator({ kind: 'retry', jobId: ID, replacement: { ...replacement, task: taskRef(record, 3) } })
       expect(network.coordinator.jobs.get(ID)?.record.spec.images).toEqual({ [hash]: image })
     }
   })
@@ -120,8 +120,8 @@ describe('a job with failed chunks', () => {
     network.submit(record, 3)
     network.run(60_000, job => job.record.state === 'ASSEMBLING')
     network.onCoordinator({ kind: 'step-failed', jobId: ID, error: { code: 'NS_E_ENGINE_FAILED', message: 'no' } })
-    const mended = { app: record.spec.app, params: {}, task: taskRef(record, 3) }
-    expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, mended })).toThrow(/all 3 chunks .* are done/)
+    const replacement = { app: record.spec.app, params: {}, task: taskRef(record, 3) }
+    expect(() => network.onCoordinator({ kind: 'retry', jobId: ID, replacement })).toThrow(/all 3 chunks .* are done/)
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'FAILED', spec: record.spec })
   })
 })

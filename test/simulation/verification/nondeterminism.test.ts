@@ -122,7 +122,7 @@ describe('a non-deterministic app', () => {
     isFixed = true
     const app = { ...record.spec.app, hash: 'c'.repeat(64) }
     const task = taskRef({ ...record, spec: { ...record.spec, app } }, 12)
-    net.onCoordinator({ kind: 'retry', jobId: ID, mended: { app, params: {}, task } })
+    net.onCoordinator({ kind: 'retry', jobId: ID, replacement: { app, params: {}, task } })
     net.run(600_000)
     expect(view()).toMatchObject({ state: 'COMPLETED', verification: { achieved: 0 } })
     expect(net.earned('a')).toBeGreaterThan(0n)
