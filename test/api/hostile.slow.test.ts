@@ -68,7 +68,7 @@ describe('a malicious API client', () => {
     ['templates', '/dev/templates', { id: 'long', app: 'a', params: { app: { text: text(17) } } }],
     ['secrets', '/auth/secrets', { secret: { id: 'a', secretType: 'other', params: { a: text(1) } }, secretKey: 'a' }],
     ['blocks', '/dev/blocks', { manifest: { ...MANIFEST, notes: text(5) }, files: [] }],
-    ['blocks of many small things', '/dev/blocks', { manifest: { ...MANIFEST, notes: smallThings }, files: [] }]
+    ['blocks of many small values', '/dev/blocks', { manifest: { ...MANIFEST, notes: smallThings }, files: [] }]
   ])('cannot exhaust memory with %s', async (_, path, long) => {
     const { sha256 } = JSON.parse((await ask('/computing/content', member, 'pass', 'PUT')).text) as { sha256: string }
     const body = 'files' in long ? { ...long, files: [{ path: 'main.py', size: 4, sha256 }] } : long
@@ -297,7 +297,7 @@ describe('a malicious API client', () => {
   it.each([
     ['unknown fields, without a token', '/auth/access_token', '', `"apiKey":"x",${manyFields(100_000)}`, 413],
     ['unknown fields', '/computing/jobs', 'member', `"app":"a",${manyFields(19_000)}`, 200],
-    ['wrong items', '/computing/jobs', 'member', `"app":"a","files":[${Array(100_000).fill('{}').join()}]`, 400]
+    ['invalid items', '/computing/jobs', 'member', `"app":"a","files":[${Array(100_000).fill('{}').join()}]`, 400]
   ])('cannot exhaust the CPU with many %s', async (_, path, token, fields, status) => {
     expect((await ask(path, token === '' ? '' : member, `{${fields}}`)).status).toBe(status)
   })
@@ -363,9 +363,9 @@ describe('a malicious API client', () => {
   })
 
   it.each([
-    ['an answer without end', endless, 400, 'oversized response'],
+    ['an endless response', endless, 400, 'oversized response'],
     ['names of very many directories', deepNames, 413, 'directories'],
-    ['long names of many folders', longDeepNames, 413, 'too long names'],
+    ['long names of many directories', longDeepNames, 413, 'too long names'],
     ['very many documents', documents, 400, 'several documents'],
     ['very many parts', parts, 400, 'too many XML tokens'],
     ['characters that stand for others', entities, 400, 'too many XML tokens'],

@@ -165,9 +165,9 @@ describe('the API listener', () => {
   }
 
   it.each([
-    ['no HTTP', 'hello\r\n\r\n', '400'],
+    ['invalid HTTP', 'hello\r\n\r\n', '400'],
     ['a request without a host', 'GET /v1/computing/status HTTP/1.1\r\nConnection: close\r\n\r\n', '400'],
-    ['a header without end', `GET / HTTP/1.1\r\nX: ${'x'.repeat(100_000)}`, '431']
+    ['an endless header', `GET / HTTP/1.1\r\nX: ${'x'.repeat(100_000)}`, '431']
   ])('responds to %s in the standard error format', async (_, text, status) => {
     expect(await sent(text)).toEqual({
       status,

@@ -71,11 +71,11 @@ describe('chunkFiles', () => {
   })
 
   it.each<[string, string[], string, string]>([
-    ['a hole', ['data_0.bin', 'data_2.bin'], 'NS_E_CHUNK_HOLE', 'data_1.bin'],
+    ['a gap', ['data_0.bin', 'data_2.bin'], 'NS_E_CHUNK_HOLE', 'data_1.bin'],
     ['a late start', ['data_1.bin'], 'NS_E_CHUNK_HOLE', 'data_0.bin'],
     ['a duplicate', ['data_1.bin', 'data_0.bin', 'data_01.bin'], 'NS_E_CHUNK_HOLE', 'data_01.bin'],
     ['another name', ['data_0.bin', 'log.txt'], 'NS_E_CHUNK_NAME', 'log.txt'],
-    ['a folder', ['x/data_0.bin'], 'NS_E_CHUNK_NAME', 'x/data_0.bin'],
+    ['a directory', ['x/data_0.bin'], 'NS_E_CHUNK_NAME', 'x/data_0.bin'],
     ['nothing', [], 'NS_E_NO_CHUNKS', 'CHUNKS_DIR']
   ])('refuses %s', (_, paths, code, words) => {
     expect(() => chunkFiles(files(...paths))).toThrow(

@@ -94,9 +94,9 @@ describe('validateParams', () => {
 
   it.each<[string, Record<string, unknown>]>([
     ['an unknown type', { type: 'thing' }],
-    ['a reference to elsewhere', { $ref: 'https://example.com/schema.json' }],
-    ['a broken pattern', { properties: { a: { pattern: '(' } } }],
-    ['too much of it', { description: 'x'.repeat(300_000) }]
+    ['an external reference', { $ref: 'https://example.com/schema.json' }],
+    ['an invalid pattern', { properties: { a: { pattern: '(' } } }],
+    ['excessive size', { description: 'x'.repeat(300_000) }]
   ])('refuses a schema with %s', async (_, schema) => {
     await expect(validateParams(owner(schema), {})).rejects.toThrow(
       expect.objectContaining({ code: 'NS_E_BLOCK_INVALID' })

@@ -101,7 +101,7 @@ describe('spellings of manifest.json', () => {
         '"docker", "platform_config": {"container": "a/b:1", "private_image": ' +
         'true}, "device_requirements": {"min_cpu": 2, "min_memory": 8, "gpu": ["NVIDIA A100"]}}'
     ],
-    ['nulls for what is left out', { ...canonical, determinism: null, type: null }],
+    ['nulls for omitted fields', { ...canonical, determinism: null, type: null }],
     ['no entrypoint', { ...canonical, entrypoint: undefined }],
     ['a byte order mark', '\uFEFF' + JSON.stringify(canonical)]
   ])('%s', async (_, manifest) => {
@@ -159,18 +159,18 @@ describe('spellings of manifest.json', () => {
 
 describe('invalid manifests', () => {
   it.each<[string, object | string, string[]]>([
-    ['no JSON', '{"name": ', ['manifest.json', 'not a JSON object']],
-    ['no object', '[1]', ['not an object']],
+    ['invalid JSON', '{"name": ', ['manifest.json', 'not a JSON object']],
+    ['a non-object', '[1]', ['not an object']],
     ['no name', { ...PLAIN, name: undefined }, ['name']],
     [
-      'a determinism nobody knows',
+      'an unknown determinism',
       { ...PLAIN, determinism: 'mostly' },
       ['determinism', '"bitwise", "class", "fuzzy", "self-checked" or "none"', 'got "mostly"']
     ],
     ['fuzzy without a comparator', { ...PLAIN, determinism: 'fuzzy' }, ['fuzzy', 'comparator']],
     ['self-checked without a checker', { ...PLAIN, determinism: 'self-checked' }, ['self-checked', 'checker']],
     [
-      'a comparator that is not there',
+      'a missing comparator',
       { ...PLAIN, determinism: 'fuzzy', comparator: 'like.py' },
       ['like.py', 'not among its files']
     ],
@@ -179,11 +179,11 @@ describe('invalid manifests', () => {
     ['a bad type', { ...PLAIN, type: 'widget' }, ['type', '"app"', '"partitioner"', '"assembler"', 'widget']],
     ['a bad platform', { ...PLAIN, platform: 'vm' }, ['platform', '"docker"', '"python-wasm"', 'vm']],
     ['no platform to guess', { name: 'demo', version: '1.0' }, ['platform', 'missing']],
-    ['an entrypoint that is not there', { ...PLAIN, entrypoint: 'run.py' }, ['entrypoint', 'run.py', 'main.py']],
-    ['an entrypoint that climbs out', { ...PLAIN, entrypoint: '../x.py' }, ['entrypoint', '../x.py']],
+    ['a missing entrypoint', { ...PLAIN, entrypoint: 'run.py' }, ['entrypoint', 'run.py', 'main.py']],
+    ['path traversal in the entrypoint', { ...PLAIN, entrypoint: '../x.py' }, ['entrypoint', '../x.py']],
     ['negative cores', { ...PLAIN, device_requirements: { min_cpu: -1 } }, ['device_requirements.min_cpu', '-1']],
     ['cores as a word', { ...PLAIN, device_requirements: { min_cpu: 'two' } }, ['device_requirements.min_cpu', 'two']],
-    ['requirements that are no object', { ...PLAIN, device_requirements: 4 }, ['device_requirements', '4']],
+    ['non-object requirements', { ...PLAIN, device_requirements: 4 }, ['device_requirements', '4']],
     ['one key in two spellings', { ...PLAIN, Name: 'other' }, ['"name"', '"Name"', 'twice']],
     ['several errors at once', { ...PLAIN, name: '', version: 'x' }, ['name', 'version']]
   ])('%s', async (_, manifest, words) => {
@@ -293,9 +293,9 @@ describe('the files of a block', () => {
   })
 
   it.each([
-    ['a link to nothing', 'absent'],
-    ['a link to all of the machine', '/'],
-    ['a link that leads back', '.']
+    ['a dangling symlink', 'absent'],
+    ['a symlink to the root directory', '/'],
+    ['a symlink loop', '.']
   ])('are not %s', async (_, target) => {
     const dir = await folder({ 'manifest.json': PLAIN, 'app/main.py': 'x' })
     await symlink(target, join(dir, 'app/link'))

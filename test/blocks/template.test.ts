@@ -92,12 +92,12 @@ describe('readTemplate', () => {
   it.each<[string, object | string, string]>([
     ['no id', { app: 'a' }, 'id'],
     ['no app', { id: 't' }, 'app'],
-    ['params that are no object', { id: 't', app: 'a', params: 3 }, 'params'],
-    ['params of a block that are no object', { id: 't', app: 'a', params: { app: [1] } }, 'params.app'],
-    ['a timeout that is no number', { id: 't', app: 'a', config: { taskTimeout: 'soon' } }, 'config.taskTimeout'],
+    ['non-object params', { id: 't', app: 'a', params: 3 }, 'params'],
+    ['non-object block params', { id: 't', app: 'a', params: { app: [1] } }, 'params.app'],
+    ['a non-numeric timeout', { id: 't', app: 'a', config: { taskTimeout: 'soon' } }, 'config.taskTimeout'],
     ['params of an unknown block', { id: 't', app: 'a', params: { apps: {} } }, 'apps'],
     ['default_params of an unknown block', { id: 't', app: 'a', default_params: { apps: {} } }, 'apps'],
-    ['no JSON', '{,}', 't.json']
+    ['invalid JSON', '{,}', 't.json']
   ])('refuses %s', async (_, template, words) => {
     await expect(read(template)).rejects.toMatchObject({
       code: 'NS_E_TEMPLATE_INVALID',

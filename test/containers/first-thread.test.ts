@@ -107,7 +107,7 @@ describe.runIf(canRun && spawnSync('unshare', [...PID_NAMESPACE_FLAGS, 'true']).
     const refusal = SOCKET?.includes('podman') === true ? 'could outlive its task' : 'taken'
 
     it.each([
-      ['run where the node can end them', ['env'], 'taken'],
+      ['run where the node can kill them', ['env'], 'taken'],
       ['run in no Podman whose processes it cannot see', ['unshare', ...PID_NAMESPACE_FLAGS], refusal],
       ['run in none whose processes it may not kill', ['setpriv', '--bounding-set=-kill', '--inh-caps=-kill'], refusal]
     ])('%s', (_, [file = '', ...args], expected) => {

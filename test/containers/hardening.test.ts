@@ -307,11 +307,11 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container, seen from ins
   // A non-root node could not remove what the engine creates there, and would stop running containers.
   it.each([
     ['a volume', [], '/results/a/b'],
-    ['a link to a volume', ['v'], '/v/c'],
-    ['links where Podman mounts', ['run', 'var', 'etc/hosts', 'etc/hostname', 'extra/INDEX'], '/data'],
-    ['links in those folders', ['run/.containerenv', 'run/podman-init', 'var/tmp'], '/data'],
+    ['a symlink to a volume', ['v'], '/v/c'],
+    ['symlinks at Podman mount points', ['run', 'var', 'etc/hosts', 'etc/hostname', 'extra/INDEX'], '/data'],
+    ['symlinks in those directories', ['run/.containerenv', 'run/podman-init', 'var/tmp'], '/data'],
     ['a volume that is the root', [], '//'],
-    ['a volume that hides a folder', ['run'], '/.wh.run']
+    ['a volume that hides a directory', ['run'], '/.wh.run']
   ])('gets no engine-created files in its results through %s', async (_, links, volume) => {
     const layer = await tar(links.map((name, i) => ({ name, type: 'symlink', linkname: `/results/${i}/a/b` })))
     const crafted = makeImage([await busyboxLayer(), layer], { config: { Volumes: { [volume]: {} } } })

@@ -125,12 +125,12 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
 
   it.each([
     ['a symbolic link', 'ln -s /etc/passwd /results/link', /"link" is a symbolic link/],
-    ['a link to a folder', 'ln -s / /results/all', /"all" is a symbolic link/],
+    ['a symlink to a directory', 'ln -s / /results/all', /"all" is a symbolic link/],
     ['a pipe', 'mkfifo /results/pipe', /"pipe" is a pipe/],
     ['a name with a newline', 'echo x > "/results/a\nb"', /not allowed in a file name/],
     ['a name with a backslash', 'echo x > "/results/..\\\\evil"', /not allowed in a file name/],
     [
-      'folders without end',
+      'endless directories',
       'd=/results; for i in $(seq 600); do d=$d/d; mkdir $d; done; echo x > $d/f',
       /characters, 1024 are allowed/
     ]

@@ -92,7 +92,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('container lifecycle', () =
   )
 
   it.runIf(SLOW).each([
-    ['no containers to a stranger', false],
+    ['no containers to an untrusted coordinator', false],
     ["containers to its owner's coordinator", true]
   ])('without --containers-of-others a worker offers %s, and names the option', async (_, isOwn) => {
     const coordinator = await startNode('coordinator', join(dir, `asking-${isOwn}`), ['--no-containers'])

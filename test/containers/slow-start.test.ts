@@ -23,10 +23,10 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined || !HAS_ENGINE)('an engine t
   }
 
   it.each([
-    ['its folder', [link('sbin', 'chosen')], {}],
+    ['its directory', [link('sbin', 'chosen')], {}],
     ['its name', [link('sbin/docker-init', '/chosen/docker-init')], {}],
-    ['the next folder', [link('sbin', 'usr/sbin'), link('usr/sbin', '/chosen')], {}],
-    ['the folder above', [link('sbin', 'usr/sbin'), link('usr', 'chosen')], {}],
+    ['the next directory', [link('sbin', 'usr/sbin'), link('usr/sbin', '/chosen')], {}],
+    ['the parent directory', [link('sbin', 'usr/sbin'), link('usr', 'chosen')], {}],
     ['a volume beside it', [link('sbin', 'usr/sbin'), link('usr/sbin/v', '/chosen/v')], { Volumes: { '/sbin/v': {} } }]
   ])('follows no image symlink when mounting init: %s', async (_, links, config) => {
     expect(await run([folder('chosen'), ...links], 'find /chosen', config)).toBe('/chosen\n')

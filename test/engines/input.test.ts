@@ -23,7 +23,7 @@ describe('rows', () => {
     ],
     ['zstd of two frames', { 'a.csv.zst': ZSTD }, 0],
     ['UTF-16 without a mark', { 'a.csv': Buffer.from(TABLE, 'utf16le') }, 0],
-    ['a folder with markers', { _SUCCESS: '{}', '.a.csv.crc': 'x', 'a.csv': TABLE }, 0],
+    ['a directory with markers', { _SUCCESS: '{}', '.a.csv.crc': 'x', 'a.csv': TABLE }, 0],
     ['a padded title', { 'a.csv': `Sales,\n,\n${TABLE}` }, 1],
     ['comments', { 'a.csv': `# made by x, y, z\n# today\n${TABLE}` }, 1]
   ])('reads %s', async (_, files, warned) => {

@@ -70,7 +70,7 @@ describe('an engine subprocess', () => {
 
   it.each([
     ['takes too much memory', { memoryMiB: 100 }, 'needed more than 100 MiB of memory'],
-    ['computes for too long without a break', { silentMs: 0 }, 'made no progress for 0 s']
+    ['computes for too long without yielding', { silentMs: 0 }, 'made no progress for 0 s']
   ])('is killed when it %s', async (_, limit, text) => {
     const heavy = `[${'{},'.repeat(900_000)}{}],`
     const source = sourceOf({ 'a.json': `[${heavy.repeat(10)}1]` }, 65_536)

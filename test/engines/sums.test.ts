@@ -29,8 +29,8 @@ describe('sum', () => {
       `{"a": [[${'{"24":0},'.repeat(1_100_000)}0]]}`,
       'a.json of chunk 0 has more than 500000 names and values'
     ],
-    ['a very long name', `{"${'a'.repeat(20_000)}" :1}`, 'a.json of chunk 0 has a name of more than 16000 bytes'],
-    ['lists within lists', '['.repeat(101), 'a.json of chunk 0 has more than 100 objects or lists within each other']
+    ['a very long key', `{"${'a'.repeat(20_000)}" :1}`, 'a.json of chunk 0 has a name of more than 16000 bytes'],
+    ['nested arrays', '['.repeat(101), 'a.json of chunk 0 has more than 100 objects or lists within each other']
   ])('refuses a result that would fill the memory, before it is parsed: %s', async (_, text, message) => {
     await expect(assemble('sum', [{ 'a.json': text }])).rejects.toMatchObject({ code: 'NS_E_ENGINE_FAILED', message })
   })

@@ -156,12 +156,12 @@ describe('archives of images', () => {
     ],
     ['a list of images with nothing in their place', () => saved({ manifest: [null] }), /exactly one image/],
     [
-      'a layer that is not in it',
+      'a missing layer',
       () => saved({ layers: ['layer0/layer.tar', 'missing.tar'] }),
       /names "missing.tar" but does not hold it/
     ],
     [
-      'a layer that leads outside',
+      'path traversal in a layer name',
       () => saved({ layers: ['layer0/layer.tar', '../../etc/passwd'] }),
       /does not hold it/
     ],
@@ -170,14 +170,14 @@ describe('archives of images', () => {
       () => saved({ layers: ['layer1/layer.tar', 'layer0/layer.tar'] }),
       /does not match its config/
     ],
-    ['a layer too few', () => saved({ layers: ['layer0/layer.tar'] }), /1 layers, its config names 2/],
+    ['too few layers', () => saved({ layers: ['layer0/layer.tar'] }), /1 layers, its config names 2/],
     [
-      'a manifest that is no JSON',
+      'a manifest with invalid JSON',
       () => [...saved().slice(0, -1), { name: 'manifest.json', content: '{' }],
       /not JSON/
     ],
     [
-      'a config that is none',
+      'an invalid config',
       () => [{ name: 'config.json', content: '{"os":"linux"}' }, ...saved().slice(1)],
       /config of the archive is malformed/
     ]

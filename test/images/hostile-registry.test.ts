@@ -134,7 +134,7 @@ describe('a hostile registry', () => {
   })
 
   it.each<[string, RequestListener]>([
-    ['breaks off', (_, answer) => void answer.writeHead(200).write('{', () => answer.destroy())],
+    ['is truncated', (_, answer) => void answer.writeHead(200).write('{', () => answer.destroy())],
     ['has no content', (_, answer) => void answer.writeHead(204).end()]
   ])('counts as unreachable when its response %s, so a cached image is used', async (_, listener) => {
     const manifest = new RegistryClient(await serve(listener)).manifest(IMAGE, '1', deadline(60_000))

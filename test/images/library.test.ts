@@ -172,7 +172,7 @@ it.each([
 
 it.each([
   ['its config', { config: 2 ** 50, layer: LAYER.length }],
-  ['a layer that is here already', { config: configOf('registry').length, layer: 0 }]
+  ['a cached layer', { config: configOf('registry').length, layer: 0 }]
 ])('verifies the declared size of %s, which drives eviction', async (_, sizes) => {
   const bench = await Bench.open()
   const bytes = configOf('registry')

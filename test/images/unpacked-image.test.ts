@@ -173,9 +173,9 @@ describe('an image that is unpacked into a folder', () => {
   })
 
   test.each([
-    ['a name that leads out', [['a/../../evil', 'x']], /escapes its root/],
+    ['path traversal', [['a/../../evil', 'x']], /escapes its root/],
     [
-      'links in circles',
+      'a symlink loop',
       [
         ['a', { to: 'b' }],
         ['b', { to: 'a' }],
@@ -183,8 +183,8 @@ describe('an image that is unpacked into a folder', () => {
       ],
       /symlink loop/
     ],
-    ['an empty link', [['a', { to: '' }]], /invalid symlink target/],
-    ['folders without end', [[`${'d/'.repeat(400)}x`, 'x']], /directory depth/],
+    ['an empty symlink', [['a', { to: '' }]], /invalid symlink target/],
+    ['endless directories', [[`${'d/'.repeat(400)}x`, 'x']], /directory depth/],
     ['a name that is too long', [['n'.repeat(300), 'x']], /invalid file name/]
   ] as const)('is refused for %s', async (_, entries, message) => {
     await expect(build(entries as readonly Entry[])).rejects.toThrow(message)

@@ -15,8 +15,8 @@ const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 
 describe.runIf(process.platform === 'linux')('a results directory', () => {
   test.each([
-    ['with names that are not text', 1, 'bytes'],
-    ['deeper than any path can tell', 25, 'hidden']
+    ['with non-UTF-8 names', 1, 'bytes'],
+    ['nested beyond PATH_MAX', 25, 'hidden']
   ])('hides no files %s', async (_, folders, full) => {
     const areas = new ResultAreas(scratch(), OWNER)
     const area = await areas.acquire(SIZE)

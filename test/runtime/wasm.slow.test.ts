@@ -99,7 +99,7 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       {},
       { code: 'EXIT_NONZERO', exitCode: 3, message: 'exited with code 3' }
     ],
-    ['an exit code below zero', () => command('(call $exit (i32.const -1))'), {}, { code: 'EXIT_NONZERO' }],
+    ['a negative exit code', () => command('(call $exit (i32.const -1))'), {}, { code: 'EXIT_NONZERO' }],
     [
       'a trap',
       () => command('unreachable'),
@@ -141,13 +141,13 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       { code: 'OUTPUT_EXCEEDED', message: 'wrote more than 1 MiB of results' }
     ],
     [
-      'a path out of its folder',
+      'path traversal',
       () => command(`(call $exit ${create('../x')})`, '1', name('../x')),
       {},
       { code: 'EXIT_NONZERO', exitCode: 76 }
     ],
     [
-      'writing to the app folder',
+      'writing to the app directory',
       () => command(`(call $exit ${create('x', 3)})`, '1', name('x')),
       {},
       { code: 'EXIT_NONZERO', exitCode: 69 }
@@ -159,13 +159,13 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       { code: 'EXIT_NONZERO', exitCode: 69 }
     ],
     [
-      'an import of the host',
+      'a host import',
       () => compile('(module (import "env" "system" (func)) (memory (export "memory") 1) (func (export "_start")))'),
       {},
       { failureClass: 'app', code: 'ENTRYPOINT_INVALID', message: expect.stringContaining('imports env.system') }
     ],
     [
-      'an import whose name fits no frame',
+      'an import name larger than a frame',
       () => compile(`(module (import "env" "${'a'.repeat(MIB)}" (func)))`),
       {},
       { failureClass: 'app', code: 'ENTRYPOINT_INVALID' }
@@ -177,12 +177,12 @@ describe.each(isolations)('a WebAssembly task under isolation %s', isolation => 
       { code: 'ENTRYPOINT_INVALID' }
     ],
     [
-      'a file that is no module',
+      'an invalid module',
       () => Buffer.from('not wasm at all'),
       {},
       { code: 'ENTRYPOINT_INVALID', message: 'the entrypoint main.wasm is not a WebAssembly module' }
     ],
-    ['a module cut short', () => copy.subarray(0, 60), {}, { code: 'ENTRYPOINT_INVALID' }]
+    ['a truncated module', () => copy.subarray(0, 60), {}, { code: 'ENTRYPOINT_INVALID' }]
   ])('stops %s with a clear reason and stays healthy', async (_name, module, change, expected) => {
     const { outcome, files } = await run(executor, wasmTask(module(), change))
     expect(outcome).toMatchObject({ ok: false, ...expected })

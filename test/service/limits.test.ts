@@ -49,7 +49,7 @@ it('rejects an expired secret but allows deleting it', async () => {
 })
 
 it.each([
-  ['a field that is not known', { params: {}, notes: Array.from({ length: 10_000 }, () => ({})) }],
+  ['an unknown field', { params: {}, notes: Array.from({ length: 10_000 }, () => ({})) }],
   ['many params', { params: Object.fromEntries(Array.from({ length: 10_000 }, (_, i) => [`p${i}`, ''])) }]
 ])('rejects a secret that is oversized through %s', async (_, long) => {
   const secrets = new Secrets(await openStore(), new ServiceKey(randomBytes(32)), clock)

@@ -46,7 +46,7 @@ const LONG = 'a'.repeat(60_000)
 
 it.each([
   ['versions', '', LONG],
-  ['names of folders', `${LONG}/`, '']
+  ['directory names', `${LONG}/`, '']
 ])('rejects a listing with oversized %s', async (_, path, version) => {
   const list: Bucket['list'] = async function* () {
     yield Array.from({ length: 1000 }, (_, i) => ({ key: `${path}${i}`, size: 1, version }))

@@ -80,7 +80,7 @@ describe.each([0, 1, SMALL_BLOB_BYTES, SMALL_BLOB_BYTES + 1, 300_000])('a blob o
   const ref = { sha256: sha(bytes), size }
 
   it.each([
-    ['at once', () => bytes],
+    ['as a buffer', () => bytes],
     ['as a stream', () => streamOf(bytes.subarray(0, 10), bytes.subarray(10, 20_000), bytes.subarray(20_000))]
   ])('put %s reads back, also after a reopening', async (_, data) => {
     expect(await blobs.put(data(), { expect: ref.sha256, maxBytes: size })).toEqual(ref)
@@ -128,15 +128,15 @@ describe.each([100, 100_000])('refused content of %i bytes', size => {
   const bytes = randomBytes(size)
 
   it.each([
-    ['too large, at once', () => bytes, { maxBytes: size - 1 }, 'NS_E_TOO_LARGE'],
+    ['too large, as a buffer', () => bytes, { maxBytes: size - 1 }, 'NS_E_TOO_LARGE'],
     [
       'too large, as a stream',
       () => streamOf(bytes.subarray(0, 50), bytes.subarray(50)),
       { maxBytes: size - 1 },
       'NS_E_TOO_LARGE'
     ],
-    ['of another hash, at once', () => bytes, { expect: ABSENT }, 'NS_E_BLOB_CORRUPT'],
-    ['of another hash, as a stream', () => streamOf(bytes), { expect: ABSENT }, 'NS_E_BLOB_CORRUPT']
+    ['with a wrong hash, as a buffer', () => bytes, { expect: ABSENT }, 'NS_E_BLOB_CORRUPT'],
+    ['with a wrong hash, as a stream', () => streamOf(bytes), { expect: ABSENT }, 'NS_E_BLOB_CORRUPT']
   ])('%s leaves nothing behind', async (_, data, options, code) => {
     await expect(blobs.put(data(), options)).rejects.toMatchObject({ code })
     expect(await blobs.has(sha(bytes))).toBe(false)

@@ -7,8 +7,8 @@ import { dirSize } from '../../src/runtime/hardware/usage.ts'
 import { openBlobStore, SMALL_BLOB_BYTES } from '../../src/storage/blob-store.ts'
 
 it.each([
-  { when: 'at once', count: 1040, restarts: false },
-  { when: 'at the next start, where the process ended before', count: 900, restarts: true }
+  { when: 'immediately', count: 1040, restarts: false },
+  { when: 'at the next start, if the process exited first', count: 900, restarts: true }
 ])('reclaims the space of deleted small blobs $when', async ({ count, restarts }) => {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-deleted-'))
   onTestFinished(async () => await rm(dir, { recursive: true }))

@@ -91,7 +91,7 @@ describe.each([
   })
 
   it.each([
-    ['blocks without content', Buffer.concat([GZIP_HEAD, Buffer.alloc(1_000_000, '000000ffff', 'hex')])],
+    ['empty blocks', Buffer.concat([GZIP_HEAD, Buffer.alloc(1_000_000, '000000ffff', 'hex')])],
     ['empty files', Buffer.alloc(1_000_000, gzipSync(''))]
   ])('is aborted if its gzip stream is padded with %s', async (_how, body) => {
     expect(await errorAt(await serveGzip(body))).toMatch(/padded/)

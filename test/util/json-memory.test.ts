@@ -8,10 +8,10 @@ const many = (count: number, textOf: (i: number) => string): string =>
 const newName = (): string => `"k${(names++).toString(36)}"`
 
 it.each([
-  ['names that are all different', () => many(500, () => `{${many(100, () => `${newName()}:0`)}}`)],
-  ['objects with many names', () => many(1000, () => `{${many(171, i => `"a${i}":0`)}}`)],
-  ['numbers as names', () => many(10_000, () => '{"1":0,"2":0,"3":0,"4":0,"5":0,"6":0,"140":0}')],
-  ['short texts', () => many(200_000, newName)]
+  ['unique keys', () => many(500, () => `{${many(100, () => `${newName()}:0`)}}`)],
+  ['objects with many keys', () => many(1000, () => `{${many(171, i => `"a${i}":0`)}}`)],
+  ['numeric keys', () => many(10_000, () => '{"1":0,"2":0,"3":0,"4":0,"5":0,"6":0,"140":0}')],
+  ['short strings', () => many(200_000, newName)]
 ])('estimates the memory used by %s', (_, items) => {
   const text = Buffer.from(`[${items()}]`)
   const before = heapBytes()

@@ -60,7 +60,7 @@ describe('evidence against a worker', () => {
       { ...evidence, accused: { ...evidence.accused, resultHash: 'c'.repeat(64) } }
     ],
     [
-      "it puts words into an honest worker's mouth",
+      'it forges the result of an honest worker',
       /accused, honest, has not signed/,
       { ...evidence, accused: { ...evidence.accused, worker: 'honest' } }
     ],
@@ -80,7 +80,7 @@ describe('evidence against a worker', () => {
       evidenceOf(...ran('liar', 1, 'a'.repeat(64)), ...ran('liar', 2, 'b'.repeat(64)))
     ],
     [
-      'the two did not run the same',
+      'the two ran different tasks',
       /witness, c, has not signed/,
       evidenceOf(...ran('liar', 1, 'a'.repeat(64)), ...ran('c', 2, 'b'.repeat(64), { inputHash: '9'.repeat(64) }))
     ],

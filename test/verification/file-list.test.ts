@@ -15,12 +15,16 @@ describe('a list of result files', () => {
   it.each([
     ['too many files', [file('a'), file('b'), file('c'), file('d')], '4 files, 3 are allowed'],
     ['too many bytes', [file('a', 60), file('b', 60)], '120 bytes, 100 are allowed'],
-    ['too many folders', [file('a/b/c'), file('a-b/c'), file('a/bc/d')], '4 directories, 3 are allowed'],
-    ['too many folders by their spelling', [file('\u00e9/a/b'), file('e\u0301/a/c')], '4 directories'],
-    ['a path twice', [file('a'), file('a')], 'twice'],
-    ['a path twice in two spellings', [file('\u00e9'), file('e\u0301')], 'twice'],
-    ['a file that is a folder too', [file('a/b'), file('a')], 'both as a file and as a directory'],
-    ['one with others between it and what is in it', [file('a'), file('a-b'), file('a/b')], 'both as a file'],
+    ['too many directories', [file('a/b/c'), file('a-b/c'), file('a/bc/d')], '4 directories, 3 are allowed'],
+    ['too many directories by spelling', [file('\u00e9/a/b'), file('e\u0301/a/c')], '4 directories'],
+    ['a duplicate path', [file('a'), file('a')], 'twice'],
+    ['a duplicate path in two spellings', [file('\u00e9'), file('e\u0301')], 'twice'],
+    ['a file that is also a directory', [file('a/b'), file('a')], 'both as a file and as a directory'],
+    [
+      'a file and directory conflict between non-adjacent entries',
+      [file('a'), file('a-b'), file('a/b')],
+      'both as a file'
+    ],
     ['a name that is too long only as it is spelt', [file('e\u0301'.repeat(100))], 'longer than 255 bytes'],
     ['an empty path', [file('')], 'is empty']
   ])('may not have %s', (_, files, text) => {

@@ -123,7 +123,7 @@ describe('a job receipt', () => {
       /^chunk 9: the attestation of worker w\d does not hold/
     ],
     [
-      'what was paid',
+      'the payment',
       it =>
         it.replace(
           /("chunk":11,.*?"paid":")(\d+)/,
@@ -132,7 +132,7 @@ describe('a job receipt', () => {
       /^chunk 11: its line was changed, in what makes up paid/
     ],
     [
-      'how sure it is',
+      'the confidence',
       it => it.replace(/("chunk":3,.*?"risk":)\d+/, '$1999999'),
       /^chunk 3: its line was changed, in what makes up risk/
     ],
@@ -142,7 +142,7 @@ describe('a job receipt', () => {
       /^batch 0: its (draw is not what the seed comes to|line was changed)/
     ],
     [
-      'what was drawn',
+      'the audit draw',
       it =>
         it.replace(
           /("batch":0,.*?"drawn":\[)(\d+)/,

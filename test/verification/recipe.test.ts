@@ -14,12 +14,12 @@ it('reads the apps of a recipe', () => {
 it.each<[string, object]>([
   ['an app that only a second run would find', { earlier: { 5: { app, params: { other: true } } } }],
   ['any number of apps in a few bytes', { earlier: { length: 1000 } }],
-  ['a hash that is another address of the API', { app: { ...app, files: [{ ...app.files[0], sha256: '../jobs' }] } }],
-  ['a list in the place of a text', withManifest({ platform_config: { container: ['a'] } })],
-  ['memory that is no number', withManifest({ device_requirements: { min_memory: 'all' } })],
-  ['an engine in the place of its app', withManifest({ type: 'assembler' })],
+  ['a hash that is an API path', { app: { ...app, files: [{ ...app.files[0], sha256: '../jobs' }] } }],
+  ['an array instead of a string', withManifest({ platform_config: { container: ['a'] } })],
+  ['non-numeric memory', withManifest({ device_requirements: { min_memory: 'all' } })],
+  ['an engine instead of its app', withManifest({ type: 'assembler' })],
   ['the same as an earlier app', { earlier: [{ ...withManifest({ type: 'assembler' }), params: {} }] }],
-  ['a time that is no number', { config: { taskTimeout: 'long' } }]
+  ['a non-numeric time', { config: { taskTimeout: 'long' } }]
 ])('rejects a recipe with %s', (_, change) => {
   expect(() => read(change)).toThrow()
 })

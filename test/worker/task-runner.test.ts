@@ -35,7 +35,7 @@ describe('TaskRunner', () => {
   })
 
   it.each<[string, Partial<TaskSpec>]>([
-    ['programs of the machine', { platform: 'host', host: { network: 'none', programs: [], pythonModules: [] } }],
+    ['host programs', { platform: 'host', host: { network: 'none', programs: [], pythonModules: [] } }],
     ['a container', { platform: 'docker' }],
     ['the network', { host: { network: 'egress', programs: [], pythonModules: [] } }]
   ])('rejects a task that needs %s unless announced', async (_, change) => {

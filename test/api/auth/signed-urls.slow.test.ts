@@ -63,8 +63,8 @@ it('invalidates a signed URL when its key is revoked', async () => {
 })
 
 it.each([
-  ['her key has ended', 'POST', '/api_keys/ID/revoke', {}],
-  ['she is shut out', 'PATCH', '/users/eve', { disabled: true }]
+  ['the key has expired', 'POST', '/api_keys/ID/revoke', {}],
+  ['the user is disabled', 'PATCH', '/users/eve', { disabled: true }]
 ])('aborts an upload to the signed URL of a member when %s', async (_, method, path, change) => {
   const { network, post, keys } = await coordinator()
   const key = JSON.parse(await post('/auth/api_key', keys.member, { name: 'b' })) as { apiKey: string; id: string }

@@ -27,9 +27,9 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
 
 describe('a client of a malicious or broken coordinator', () => {
   it.each([
-    ['no JSON', '<html>'],
+    ['invalid JSON', '<html>'],
     ['nothing', ''],
-    ['no object', 'null'],
+    ['a non-object', 'null'],
     ['a list', '[]']
   ])('rejects a response body that is %s', async (_, body) => {
     const client = await clientOf((_request, response) => {

@@ -30,10 +30,10 @@ const OBJECTS = '{},'.repeat(35_000)
 const NUMBERS = '0,'.repeat(50_000)
 
 it.each<[string, string, (client: Nightshift) => Promise<unknown>]>([
-  ['an answer', '', async client => await client.post('/v1/computing/jobs')],
+  ['a response', '', async client => await client.post('/v1/computing/jobs')],
   ['a line', '', async client => await count(client.lines('/v1/computing/jobs/j-a/logs'))],
   ['an event', 'data: ', async client => await count(client.events('j-a'))],
-  ['an event behind an open quote', ': "\rdata: ', async client => await count(client.events('j-a'))]
+  ['an event after an unclosed quote', ': "\rdata: ', async client => await count(client.events('j-a'))]
 ])('rejects %s that would exhaust memory, before parsing it', async (_, start, ask) => {
   await expect(
     ask(await clientReceiving(`${start}{"\\"":"\\\\","a":[`, OBJECTS, 200, '{}]}\n\n'))

@@ -18,7 +18,7 @@ vi.mock(import('node:fs/promises'), async original => {
 })
 
 it.each([
-  ['be shut out', 0.99, 'PATCH', '/users/eve', { disabled: true }, 401],
+  ['be disabled', 0.99, 'PATCH', '/users/eve', { disabled: true }, 401],
   ['lose her role', 0.99, 'PATCH', '/users/eve', { role: 'member' }, 403],
   ['lose her key', 0.49, 'POST', '/api_keys/ID/revoke', {}, 401]
 ])('a user who fills the disk can still %s', async (_, shareLeft, method, path, change, refusal) => {

@@ -28,10 +28,10 @@ describe('HTTP pipelining', () => {
   const USUAL = 'GET / HTTP/1.1\r\nHost: localhost\r\n\r\n'
 
   it.each([
-    ['without a host', 'GET / HTTP/1.1\r\n\r\n'],
-    ['that expect something', 'GET / HTTP/1.1\r\nHost: localhost\r\nExpect: x\r\n\r\n'],
-    ['with a path that cannot be read', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
-    ['of the usual kind', USUAL]
+    ['without a Host header', 'GET / HTTP/1.1\r\n\r\n'],
+    ['with an Expect header', 'GET / HTTP/1.1\r\nHost: localhost\r\nExpect: x\r\n\r\n'],
+    ['with a malformed path', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
+    ['that are well-formed', USUAL]
   ])('closes the connection before buffering many requests %s', async (_, request) => {
     const socket = open().resume()
     socket.write(USUAL.replace('/', '/slow') + request.repeat(1000))

@@ -39,8 +39,8 @@ async function connections(isTls: boolean): Promise<{ clients: readonly Socket[]
 }
 
 it.each([
-  ['the rest of refused requests', false],
-  ['TLS of strangers', true]
+  ['the bodies of rejected requests', false],
+  ['TLS from unauthenticated clients', true]
 ])('yields to the event loop between connections when reading %s', async (_, isTls) => {
   const { clients, served } = await connections(isTls)
   if (!isTls)

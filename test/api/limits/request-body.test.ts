@@ -70,16 +70,16 @@ describe('a request body', () => {
   })
 
   it.each([
-    ['lists without end', '['.repeat(600_000), 413],
+    ['endless arrays', '['.repeat(600_000), 413],
     ['very many objects', `[${'{},'.repeat(300_000)}0]`, 413],
-    ['a very long name', `{"${'a'.repeat(20_000)}" :1}`, 413],
-    ['a short name after a long text', JSON.stringify({ a: 'a'.repeat(20_000), b: 1 }), 200],
-    ['a text with brackets and quotes', JSON.stringify({ text: '[{",\\'.repeat(100_000) }), 200],
-    ['a text that ends with a backslash', '{"a\\\\":["\\"",1]}', 200],
-    ['a name twice, which takes room for each time', `[{"a":{${'"9000":0,'.repeat(1000)}"9000":0}}]`, 400],
-    ['a name twice in two spellings', '{"1":0,"\\u0031":0}', 400],
-    ['a name in several objects', '{"a":[{"a":"a:"},{"a":{"a":null}}],"0":[0]}', 200],
-    ['half a text', '{"a\\', 400],
+    ['a very long key', `{"${'a'.repeat(20_000)}" :1}`, 413],
+    ['a short key after a long string', JSON.stringify({ a: 'a'.repeat(20_000), b: 1 }), 200],
+    ['a string with brackets and quotes', JSON.stringify({ text: '[{",\\'.repeat(100_000) }), 200],
+    ['a string that ends with a backslash', '{"a\\\\":["\\"",1]}', 200],
+    ['a duplicate key, counted each time', `[{"a":{${'"9000":0,'.repeat(1000)}"9000":0}}]`, 400],
+    ['a duplicate key in two spellings', '{"1":0,"\\u0031":0}', 400],
+    ['a key in several objects', '{"a":[{"a":"a:"},{"a":{"a":null}}],"0":[0]}', 200],
+    ['an unterminated string', '{"a\\', 400],
     ['nothing', '', 400]
   ])('is checked against the JSON limits: %s', async (_, text, status) => {
     const answer = await server.inject({

@@ -13,7 +13,7 @@ describe('parseResultList', () => {
 
   it.each([
     ['empty objects', () => `[${'{},'.repeat(1000)}{}]`],
-    ['lists within each other', () => '['.repeat(1000)],
+    ['nested arrays', () => '['.repeat(1000)],
     ['a long name behind a file', () => JSON.stringify([file('a'), { ['n'.repeat(20_000)]: 0 }])],
     ['too many files', () => JSON.stringify(Array(LIMITS.resultFiles + 1).fill(file('a')))]
   ])('rejects %s before parsing', (_, text) => {

@@ -12,8 +12,8 @@ function throwing(): never {
 }
 
 it.each<[string, (hasFiles: boolean, run: number) => TaskOutcome, string | undefined]>([
-  ['gets no answer when its files end the sandbox', hasFiles => (hasFiles ? BROKEN : YES), 'failed'],
-  ['gets no answer when its files cannot be placed', hasFiles => (hasFiles ? throwing() : YES), 'failed'],
+  ['gets no verdict when its files crash the sandbox', hasFiles => (hasFiles ? BROKEN : YES), 'failed'],
+  ['gets no verdict when its files cannot be staged', hasFiles => (hasFiles ? throwing() : YES), 'failed'],
   ['counts when the sandbox failed once', (_, run) => (run === 0 ? BROKEN : YES), 'yes'],
   ['waits while the sandbox runs nothing', () => BROKEN, undefined]
 ])('a result sent to the result checker %s', async (_, outcomeOf, verdict) => {

@@ -94,9 +94,9 @@ describe('UPnP port forwarding', () => {
   })
 
   it.each([
-    ['that talks without end', 'too long', (response: ServerResponse) => void endless(response)],
+    ['that sends an endless response', 'too long', (response: ServerResponse) => void endless(response)],
     [
-      'that sends the node elsewhere',
+      'that redirects the node',
       'forwards no ports',
       (response: ServerResponse) => response.writeHead(302, { location: 'http://127.0.0.1:1/' }).end()
     ],

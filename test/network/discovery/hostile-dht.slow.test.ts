@@ -81,7 +81,7 @@ describe('the DHT under attack', () => {
       }
     ],
     [
-      'a key as long as a page',
+      'an oversized key',
       (peer: RawPeer) => {
         const [CID_OF_TEXT, LENGTH] = [Uint8Array.of(1, 0x55, 0), 4096]
         const key = Buffer.concat([CID_OF_TEXT, varint.encode(LENGTH), Buffer.alloc(LENGTH)])
@@ -96,9 +96,9 @@ describe('the DHT under attack', () => {
         return [framed(Buffer.concat([...about, ...Array.from({ length: 300 }, () => said).flat()])).subarray()]
       }
     ],
-    ['a question about a value', ({ node }: RawPeer) => [question(GET_VALUE, node.peerId.toCID().bytes)]],
+    ['a value query', ({ node }: RawPeer) => [question(GET_VALUE, node.peerId.toCID().bytes)]],
     [
-      'many questions at a time',
+      'many concurrent queries',
       ({ node }: RawPeer) => Array.from({ length: 9 }, () => question(GET_PROVIDERS, node.peerId.toCID().bytes))
     ]
   ])('resets a stream that sends %s', async (_, ask) => {

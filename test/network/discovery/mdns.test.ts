@@ -55,9 +55,9 @@ async function sendFrom(host: number, packet: Buffer, port: number): Promise<voi
 
 describe('mDNS discovery', () => {
   it.each([
-    ['a text that is cut off, after which the library would begin again', dnsRecord(ROOT, TXT, Buffer.of(), 1)],
-    ['a name that points to another', dnsRecord(Buffer.of(0xc0, 12), TXT, Buffer.of())],
-    ['a record of another kind', dnsRecord(ROOT, 10, Buffer.of())],
+    ['a truncated TXT record that would make the library loop', dnsRecord(ROOT, TXT, Buffer.of(), 1)],
+    ['a compression pointer', dnsRecord(Buffer.of(0xc0, 12), TXT, Buffer.of())],
+    ['a record of another type', dnsRecord(ROOT, 10, Buffer.of())],
     ['tens of kilobytes', dnsRecord(ROOT, TXT, Buffer.alloc(30_000))]
   ])('drops a packet with %s', async (_, record) => {
     const { found, send } = await listening()

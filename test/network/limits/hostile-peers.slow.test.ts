@@ -189,7 +189,7 @@ describe('denial-of-service limits', () => {
   const countOf = ({ frames }: TestNode): number => frames.reduce((sum, { messages }) => sum + messages.length, 0)
 
   it.each([
-    ['the strangers of one host', 'coordinator', false, 33],
+    ['the untrusted peers of one host', 'coordinator', false, 33],
     ['workers of one host that have a lease', 'coordinator', true, 132],
     ['coordinators that have paid a worker', 'worker', true, 33]
   ] as const)('throttle messages from %s', async (_, role, areKnown, frames) => {

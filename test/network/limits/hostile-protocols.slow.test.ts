@@ -19,7 +19,7 @@ describe('libp2p protocols under attack', () => {
   const ENDLESS_LENGTH = Buffer.alloc(5, 0x80)
 
   it.each([
-    ['a name without end', ENDLESS_LENGTH],
+    ['an endless name', ENDLESS_LENGTH],
     ['the name of another encryption', line('/none')]
   ])('closes a connection that sends %s before the handshake', async (_, name) => {
     const a = await startNode()
@@ -30,9 +30,9 @@ describe('libp2p protocols under attack', () => {
   })
 
   it.each([
-    ['a name without end', ENDLESS_LENGTH],
+    ['an endless name', ENDLESS_LENGTH],
     ['many names', Buffer.concat(Array.from({ length: 9 }, () => line('/none')))],
-    ['a message without end', Buffer.concat([line('/ipfs/id/push/1.0.0'), ENDLESS_LENGTH])]
+    ['an endless message', Buffer.concat([line('/ipfs/id/push/1.0.0'), ENDLESS_LENGTH])]
   ])('resets a stream that sends %s', async (_, lines) => {
     const [STREAM, SYN, RESET] = [1001, 1, 8]
     const a = await startNode({ role: 'coordinator', dht: true })
@@ -53,7 +53,7 @@ describe('libp2p protocols under attack', () => {
 
   it.each([
     ['streams that it opens and resets', (i: number) => [FRAME.window, 1001 + 2 * i] as const],
-    ['pings of the connection', () => [FRAME.ping, 0] as const]
+    ['connection pings', () => [FRAME.ping, 0] as const]
   ])('disconnects a peer after thousands of %s', async (_, frame) => {
     const [SYN, RESET] = [1, 8]
     const a = await startNode({ role: 'coordinator' })
@@ -83,9 +83,9 @@ describe('libp2p protocols under attack', () => {
   }
 
   it.each([
-    ['packets of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(0), 100_000)],
-    ['frames of nothing', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(48_000, yamuxHeader(1, 0)), 60)],
-    ['names of protocols', (peer: RawPeer) => yamuxOf(peer).maConn.send(Buffer.concat(namesOfProtocols(60)))]
+    ['empty packets', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(0), 100_000)],
+    ['empty frames', (peer: RawPeer) => sendEncrypted(peer, Buffer.alloc(48_000, yamuxHeader(1, 0)), 60)],
+    ['protocol names', (peer: RawPeer) => yamuxOf(peer).maConn.send(Buffer.concat(namesOfProtocols(60)))]
   ])('throttles a flood of %s without affecting peers at the same address', async (_, flood) => {
     const a = await startNode({ role: 'coordinator', profile: 'open' })
     const [peer, other] = [await rawPeer(), await rawPeer()]
@@ -202,7 +202,7 @@ describe('libp2p protocols under attack', () => {
   })
 
   it.each([
-    ['a peer that is none', multiaddr('/ip4/127.0.0.1/tcp/1/p2p/1abc').bytes],
+    ['an invalid peer', multiaddr('/ip4/127.0.0.1/tcp/1/p2p/1abc').bytes],
     ['a name that grows too long as a text', Buffer.concat([Uint8Array.of(53, 100), Buffer.alloc(100, 0xff)])]
   ])('survives a reservation renewal whose address contains %s', async (_, address) => {
     const [IS_STATUS, OK, EXPIRES] = [Uint8Array.of(0x08, 2), Uint8Array.of(0x28, 100), Uint8Array.of(0x08)]
@@ -331,12 +331,9 @@ describe('libp2p protocols under attack', () => {
     }
 
     it.each([
+      ['an identify request', async (relay: RawPeer, peer: RawPeer) => await open(peer, relay, '/ipfs/id/1.0.0')],
       [
-        'a question of who the node is',
-        async (relay: RawPeer, peer: RawPeer) => await open(peer, relay, '/ipfs/id/1.0.0')
-      ],
-      [
-        'a question that a relay refuses',
+        'a request that a relay rejects',
         async (relay: RawPeer, peer: RawPeer) => {
           const stream = await open(peer, relay, HOP)
           stream.send(connect(peer))

@@ -58,8 +58,8 @@ it('shrinks read-ahead when a subnet has many transfers, and completes them all'
 })
 
 it.each([
-  ['is thrown away where it is much', 4 * MIB, false],
-  ['is stored where it is little', 200 * 1024, true]
+  ['is discarded when large', 4 * MIB, false],
+  ['is stored when small', 200 * 1024, true]
 ])('read-ahead data of a disconnected sender %s', async (_, bytes, isStored) => {
   const worker = await startNode()
   const sender = await startNode({ role: 'coordinator', peers: [worker.address] })

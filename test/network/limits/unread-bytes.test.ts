@@ -27,7 +27,7 @@ async function sendRequests(peer: RawPeer, bytes: number): Promise<void> {
 
 it.each<[string, (peer: RawPeer, bytes: number) => Promise<void> | void]>([
   ['a frame that never ends', sendHalfFrame],
-  ['questions that wait', sendRequests]
+  ['pending requests', sendRequests]
 ])('disconnects the heaviest untrusted peer when the unread budget is exceeded: %s', async (_, send) => {
   const limit = vi.spyOn(LIMITS as { unreadBytes: number }, 'unreadBytes', 'get').mockReturnValue(700 * KIB)
   onTestFinished(() => limit.mockRestore())

@@ -241,8 +241,8 @@ it.each([
 
 // An open deleted file uses disk space outside any quota for as long as the peer keeps the stream.
 it.runIf(process.platform === 'linux').each([
-  ['asks for no more', 0],
-  ['reads no more', 2 ** 20]
+  ['stops requesting', 0],
+  ['stops reading', 2 ** 20]
 ])('closes a deleted blob for a peer that %s', async (_, length) => {
   const blobs = await startStored()
   const { sha256 } = await blobs.put(randomBytes(2 ** 22))

@@ -195,7 +195,7 @@ describe('relay memory', () => {
 
   it.each([
     ['that it was given', false],
-    ['whose answer it broke off', true]
+    ['whose response it aborted', true]
   ])('is released when a peer disconnects after a reservation %s', async (_, breaksOff) => {
     const [relay, peer] = [await rawPeer({ serveRelay: true }), await rawPeer()]
     const connection = await peer.node.dial(relay.node.getMultiaddrs())

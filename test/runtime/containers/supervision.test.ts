@@ -135,8 +135,8 @@ describe('a supervised container', () => {
   })
 
   it.each([
-    ['keeps its result where it has just ended', true, undefined],
-    ['is ended where it runs on', false, 'CANCELLED']
+    ['keeps its result if it has just exited', true, undefined],
+    ['is killed if it keeps running', false, 'CANCELLED']
   ])('that cannot be paused %s', async (_, hasEnded, code) => {
     const container = new SlowContainer()
     vi.spyOn(container, 'pause').mockImplementation(() => {
@@ -205,7 +205,7 @@ describe.runIf(process.platform === 'linux')('a container whose engine may drop 
   // A container's mounts contain its ID. The ID "/proc" therefore matches any process.
   it.each([
     ['has it before it starts', '/proc', () => ['1', '1']],
-    ['leaves a process of this machine alone that only has the same number', 'c0ffee'.repeat(10), limitsOf]
+    ['ignores a host process with the same PID', 'c0ffee'.repeat(10), limitsOf]
   ])('%s', async (_, id, expected) => {
     const first = spawn('cat')
     onTestFinished(() => void first.kill('SIGKILL'))

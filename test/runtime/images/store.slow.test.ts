@@ -332,8 +332,8 @@ async function measuredDisk(dataDir: string, imageBytes: number): Promise<number
 }
 
 it.each([
-  { what: 'names that take six times as much where they are kept', count: 2, names: 200, variable: 0 },
-  { what: 'layers that have nothing', count: 20, names: 0, variable: 0 },
+  { what: 'names that grow sixfold when stored', count: 2, names: 200, variable: 0 },
+  { what: 'empty layers', count: 20, names: 0, variable: 0 },
   { what: 'its variables', count: 1, names: 0, variable: 500_000 }
 ])('image size includes $what', async ({ count, names, variable }) => {
   const dir = scratch()

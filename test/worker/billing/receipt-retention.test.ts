@@ -100,7 +100,7 @@ describe('receipt retention', () => {
   })
 
   it.each([
-    ['covers results that there are not', false],
+    ['covers nonexistent results', false],
     ['contradicts another', true]
   ])('keeps a debt through a Sybil flood after a receipt that %s', (_, isAgain) => {
     const bench = new Bench()

@@ -31,11 +31,11 @@ describe('unpaid work whose result can leak through logs', () => {
   it.each<[string, (chunk: number) => void]>([
     ['fail', chunk => fail(chunk, HOUR_MS)],
     [
-      'print their answer and then write too much',
+      'print their result and then write too much',
       chunk => fail(chunk, HOUR_MS, { code: 'OUTPUT_EXCEEDED', givenBack: reason('DISK_TOO_SMALL', '') })
     ],
     [
-      'print their answer and then lose their place to an older one',
+      'print their result and are then preempted by an older one',
       chunk => fail(chunk, HOUR_MS, { code: 'CANCELLED', givenBack: reason('BUSY', '') })
     ],
     ['are recalled while they run', chunk => [recall(chunk), fail(chunk, HOUR_MS)]],

@@ -21,7 +21,7 @@ describe("a worker's disk quota", () => {
 
   it.each([
     ['is not filled by the inputs of results that an untrusted peer never decides on', 1, 4],
-    ['counts an input once that many results are made of', 0, 20]
+    ['counts an input shared by many results once', 0, 20]
   ])('%s', (_, step, taken) => {
     const bench = new Bench()
     bench.meet(0, '', '8.8.8.8')
@@ -66,10 +66,10 @@ describe("a worker's disk quota", () => {
 
 describe.each(['wasm', 'docker'])('stalled downloads for %s', platform => {
   it.each([
-    ['goes at once when the disk space is used up', 10, 0, ['own']],
+    ['is evicted immediately when the disk quota is exhausted', 10, 0, ['own']],
     ['stays for the host that expects least when it is nearly used up', 9, 590_000, ['own', 'small']],
-    ['goes after ten minutes then', 9, 600_000, ['own']],
-    ['stays while there is room', 8, 600_000, ['own', 'large', 'small']]
+    ['is then evicted after ten minutes', 9, 600_000, ['own']],
+    ['is kept while there is space', 8, 600_000, ['own', 'large', 'small']]
   ])('untrusted content %s', (_, gib, afterMs, left) => {
     const bench = new Bench()
     bench.state.offered = { ...bench.state.offered, platforms: [platform] }
