@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Every secret in the invented letters is known, so what is left of them can be counted. */
+/** Counts the personal data left in the synthetic letters, where all of it is known. */
 export async function check({ dir, out }) {
   const before = (await readFile(join(dir, 'input/letters.csv'), 'utf8')).trim().split(/\r?\n/).slice(1)
   const after = (await readFile(join(out, 'rows.csv'), 'utf8')).trim().split(/\r?\n/).slice(1)

@@ -1,4 +1,4 @@
-"""Makes model/model.onnx, in 8 bits, of a BERT that finds names, without PyTorch. Runs once, while the image is made."""
+"""Converts a BERT NER model to 8-bit model/model.onnx without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -72,7 +72,7 @@ graph = helper.make_graph(
 )
 model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
 os.makedirs("model")
-# 7 of the 8 bits: then all processors count the same
+# A 7-bit range gives the same results on all CPUs.
 quantize_dynamic(model, "model/model.onnx", reduce_range=True)
 for name in ("config.json", "vocab.txt"):
     shutil.copy(f"{source}/{name}", "model")

@@ -1,7 +1,7 @@
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Opens every picture with another library, and compares it with its original. */
+/** Decodes each image with an independent library and compares it with the original. */
 export async function check({ dir, out, library: sharp }) {
   const pictures = (await readdir(join(dir, 'input'))).filter(name => !name.startsWith('broken'))
   const reports = await Promise.all((await readdir(out)).filter(name => name.endsWith('.csv')).map(name => readFile(join(out, name), 'utf8')))
@@ -25,7 +25,7 @@ export async function check({ dir, out, library: sharp }) {
   }
 }
 
-/** The mean difference of two pictures, in steps of brightness. */
+/** Mean absolute pixel difference of two images. */
 async function difference(sharp, one, two) {
   const [a, b] = await Promise.all([one, two].map(path => sharp(path).removeAlpha().toColourspace('srgb').raw().toBuffer()))
   return a.reduce((sum, value, i) => sum + Math.abs(value - b[i]), 0) / a.length

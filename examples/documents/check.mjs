@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Compares with the plain text that the book's makers give out beside the other forms. */
+/** Compares the output with the publisher's plain-text edition. */
 export async function check({ dir, out }) {
   const indexes = (await readdir(out)).filter(name => /^index.*\.csv$/.test(name)).sort()
   const rows = (await Promise.all(indexes.map(name => readFile(join(out, name), 'utf8'))))

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 
-/** Adds the flights up once more, without a database. */
+/** Recomputes the totals without a database. */
 export async function check({ dir, out }) {
   const states = JSON.parse(await readFile(join(out, 'states.json'), 'utf8'))
   const airports = new Map(

@@ -1,7 +1,7 @@
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Two weeks of the table, as the CSV file that such data usually comes in. */
+/** Exports two weeks of the table as CSV. */
 export async function prepare(dir, { DuckDBInstance }) {
   const all = join(dir, 'flights.parquet')
   await mkdir(join(dir, 'input'), { recursive: true })

@@ -1,7 +1,7 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Said twice in other words: among the reviews, each of the first must find the second. */
+/** Paraphrase pairs: among the reviews, the second must be the nearest neighbour of the first. */
 export const PAIRS = [
   ['The children laughed, and so did we.', 'A very funny movie for the whole family.'],
   ['I was frightened and hid behind the sofa.', 'This horror film is really scary.'],

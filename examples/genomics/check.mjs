@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Looks into the raw reads for each variant that was called. */
+/** Looks up each called variant in the raw reads. */
 export async function check({ dir, out }) {
   const [, length, reads] = (await readFile(join(out, 'coverage.tsv'), 'utf8')).split('\n')[1].split('\t').slice(1)
   const variants = (await readFile(join(out, 'variants.vcf'), 'utf8'))
@@ -12,7 +12,7 @@ export async function check({ dir, out }) {
   const sequences = (await readFile(join(dir, 'input/reads.fq'), 'utf8')).split('\n').filter((_, i) => i % 4 === 1)
   const text = sequences.join(' ')
   const backwards = sequences.map(reversed).join(' ')
-  // the letters around a variant, as the reads must have them
+  // The bases around a variant, as they must appear in the reads.
   const seen = variants.filter(([, position, , was, is]) => {
     const at = Number(position) - 1
     const around = genome.slice(at - 8, at) + is.split(',')[0] + genome.slice(at + was.length, at + was.length + 8)

@@ -1,4 +1,4 @@
-"""Makes model/model.onnx and model/labels.txt of a ResNet from Hugging Face, without PyTorch. Runs once, while the image is made."""
+"""Converts a Hugging Face ResNet to model/model.onnx and model/labels.txt without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -22,14 +22,14 @@ def add(kind, inputs, **settings):
 
 
 def constant(value):
-    """Kept with 16 bits, which halves the file and changes no answer."""
+    """Stores weights as float16, which halves the file and changes no prediction."""
     name = f"weights{len(params)}"
     params.append(numpy_helper.from_array(value.astype(np.float16), name))
     return add("Cast", [name], to=TensorProto.FLOAT)
 
 
 def convolution(x, name, stride=1, relu=True):
-    """A convolution with the normalisation that follows it, in one."""
+    """A convolution fused with its batch normalization."""
     norm, kernel = f"{name}.normalization", weights[f"{name}.convolution.weight"]
     scale = weights[f"{norm}.weight"] / np.sqrt(weights[f"{norm}.running_var"] + 1e-5)
     bias = weights[f"{norm}.bias"] - weights[f"{norm}.running_mean"] * scale

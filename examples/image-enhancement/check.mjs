@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 
-/** Compares with the original that the small picture was made from, and with plain enlarging. */
+/** Compares the output with the full-size original and with plain interpolation. */
 export async function check({ dir, out, library: sharp }) {
   const rows = await Promise.all(
     ['cat', 'coffee'].map(async name => {
@@ -33,7 +33,7 @@ async function grey(picture) {
   return await picture.removeAlpha().greyscale().raw().toBuffer()
 }
 
-/** How far the pixels of two pictures are apart, as the root of the mean square. */
+/** Root-mean-square pixel difference of two images. */
 function difference(a, b) {
   return Math.sqrt(a.reduce((sum, value, i) => sum + (value - b[i]) ** 2, 0) / a.length)
 }

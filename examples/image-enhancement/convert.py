@@ -1,4 +1,4 @@
-"""Makes model/model.onnx of a model that was made for TensorFlow.js. Runs once, while the image is made."""
+"""Converts a TensorFlow.js model to model/model.onnx. Runs at image build time."""
 import json
 import os
 import shutil

@@ -1,7 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Parts of two pictures, and the same four times smaller: those are the input. */
+/** Crops two images and downscales the crops 4x as the input. */
 export async function prepare(dir, sharp) {
   const part = { left: 100, top: 60, width: 256, height: 192 }
   await mkdir(join(dir, 'input'), { recursive: true })

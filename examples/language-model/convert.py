@@ -1,4 +1,4 @@
-"""Turns a language model of Hugging Face into the GGUF file that llama.cpp runs, in 8 bits. Runs once, while the image is made."""
+"""Converts a Hugging Face language model to 8-bit GGUF for llama.cpp. Runs at image build time."""
 import glob
 import json
 import os
@@ -40,13 +40,13 @@ gguf.SpecialVocab(source, load_merges=True).add_to_gguf(writer)
 
 
 def numbers(tensor):
-    """As 32-bit numbers; the published ones have 16 bits, which are the upper half of those."""
+    """Widens the published bfloat16 weights to float32."""
     assert tensor.dtype == "BF16", tensor.dtype
     return (tensor.mmap_bytes().view(np.uint16).astype(np.uint32) << 16).view(np.float32).reshape(tensor.shape)
 
 
 def interleaved(weights, count):
-    """llama.cpp turns pairs of neighbours, where the original turns the first half of a head with the second."""
+    """Permutes for RoPE: llama.cpp rotates adjacent pairs, the original the two halves of a head."""
     return weights.reshape(count, 2, -1, weights.shape[1]).swapaxes(1, 2).reshape(weights.shape)
 
 

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Counts again, in another language and another way: by splitting lines at their quotes. */
+/** Recounts independently, by splitting lines at their quotes. */
 export async function check({ dir, out }) {
   const report = JSON.parse(await readFile(join(out, 'report.json'), 'utf8'))
   const lines = (await readFile(join(dir, 'input/access.log'), 'latin1')).trimEnd().split('\n')

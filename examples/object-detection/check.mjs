@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** The pictures of the input, with what is in them. */
+/** The objects expected in each input image. */
 const EXPECTED = { astronaut: 'person', cat: 'cat', coffee: 'cup', motorcycle: 'motorcycle' }
 
 export async function check({ out }) {

@@ -1,4 +1,4 @@
-"""Makes model/model.onnx and model/labels.txt of DETR from Hugging Face, without PyTorch. Runs once, while the image is made."""
+"""Converts Hugging Face's DETR to model/model.onnx and model/labels.txt without PyTorch. Runs at image build time."""
 import glob
 import json
 import os
@@ -23,7 +23,7 @@ def add(kind, inputs, **settings):
 
 
 def constant(value):
-    """Numbers are kept with 16 bits, which halves the file and changes no answer."""
+    """Stores weights as float16, which halves the file and changes no prediction."""
     name, value = f"weights{len(params)}", np.asarray(value)
     if value.dtype == np.int64:
         params.append(numpy_helper.from_array(value, name))
@@ -33,7 +33,7 @@ def constant(value):
 
 
 def convolution(x, name, norm, stride=1, relu=True):
-    """A convolution with the normalisation that follows it, in one."""
+    """A convolution fused with its batch normalization."""
     kernel = weights[f"{name}.weight"]
     scale = weights[f"{norm}.weight"] / np.sqrt(weights[f"{norm}.running_var"] + 1e-5)
     bias = weights[f"{norm}.bias"] - weights[f"{norm}.running_mean"] * scale
@@ -47,7 +47,7 @@ def linear(x, name):
 
 
 def attention(query, key, value, name):
-    """What each query takes from the values, by how well it fits their keys."""
+    """Multi-head attention."""
     def heads(x, part, order):
         x = add("Reshape", [linear(x, f"{name}.{part}_proj"), constant(np.array([-1, HEADS, WIDTH // HEADS]))])
         return add("Transpose", [x], perm=order)
@@ -70,7 +70,7 @@ def thought(x, layer):
     return plus(x, linear(add("Relu", [linear(x, f"{layer}.fc1")]), f"{layer}.fc2"), f"{layer}.final_layer_norm")
 
 
-# what a ResNet sees in the picture, 32 times smaller
+# ResNet backbone, stride 32.
 backbone = "model.backbone.conv_encoder.model"
 x = convolution("picture", f"{backbone}.conv1", f"{backbone}.bn1", 2)
 x = add("MaxPool", [x], kernel_shape=[3, 3], strides=[2, 2], pads=[1] * 4)
@@ -93,7 +93,7 @@ for index in range(config["encoder_layers"]):
     seen = plus(seen, attention(placed, placed, seen, f"{layer}.self_attn"), f"{layer}.self_attn_layer_norm")
     seen = thought(seen, layer)
 
-# a hundred questions "what is there?"
+# Decoder with 100 object queries.
 questions = constant(weights["model.query_position_embeddings.weight"])
 answers, placed = constant(np.zeros((config["num_queries"], WIDTH))), add("Add", [seen, "places"])
 for index in range(config["decoder_layers"]):

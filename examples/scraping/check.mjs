@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Follows the links from the first page: a site is whole when that leads to every page. */
+/** Checks that every page is reachable from the first through the extracted links. */
 export async function check({ dir, out }) {
   const pages = (await readFile(join(out, 'pages.jsonl'), 'utf8')).trim().split('\n').map(line => JSON.parse(line))
   const byName = new Map(pages.map(page => [page.page, page]))

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Compares the played years with what queueing theory says (Erlang's C formula). */
+/** Compares the simulation with queueing theory (the Erlang C formula). */
 export async function check({ out }) {
   const [names, ...rows] = (await readFile(join(out, 'years.csv'), 'utf8')).trim().split(/\r?\n/).map(line => line.split(','))
   const years = rows.map(row => Object.fromEntries(row.map((value, i) => [names[i], Number(value)])))

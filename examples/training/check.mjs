@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** The model has seen neither these texts nor their ratings, which stay on this machine. */
+/** Evaluates on held-out texts, whose ratings stay on this machine. */
 export async function check({ dir, out }) {
   const people = JSON.parse(await readFile(join(dir, 'expected/ratings.json'), 'utf8'))
   const texts = (await readFile(join(dir, 'average/app/test.txt'), 'utf8')).trim().split('\n')

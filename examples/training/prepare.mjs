@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Rated reviews in an order of chance that is always the same: 1500 to test with, the rest to learn from. */
+/** Shuffles rated reviews deterministically: 1500 for testing, the rest for training. */
 export async function prepare(dir) {
   const rows = (await readFile(join(dir, 'expected/reviews.txt'), 'latin1')).trim().split(/\r?\n/).map(line => line.split('\t'))
   const mixed = rows

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Compares each transcript with what the reader was given to read. */
+/** Compares each transcript with the reference text. */
 export async function check({ dir, out }) {
   const spoken = (await readFile(join(dir, 'expected/spoken.txt'), 'utf8')).trim().split('\n')
   const table = []
@@ -27,7 +27,7 @@ function wordsOf(text) {
   return text.toLowerCase().replace(/\bmr\b\.?/g, 'mister').split(/[^a-z']+/).filter(Boolean)
 }
 
-/** How many words both have, in the same order. */
+/** Length of the longest common subsequence of words. */
 function commonWords(a, b) {
   const row = new Array(b.length + 1).fill(0)
   for (const word of a) {

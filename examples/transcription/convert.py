@@ -1,4 +1,4 @@
-"""Turns OpenAI's Whisper, as Hugging Face has it, into the form that faster-whisper runs. Runs once, while the image is made."""
+"""Converts Hugging Face's Whisper to the faster-whisper format. Runs at image build time."""
 import glob
 import json
 import os
@@ -20,7 +20,7 @@ def read(name):
 
 
 def fill(target, *names):
-    """Weights of one layer, or of several that work as one."""
+    """Weights of one layer, or of several fused layers."""
     parts = [weights[f"model.{name}.weight"] for name in names]
     target.weight = np.concatenate(parts)
     biases = [weights.get(f"model.{name}.bias", np.zeros(len(part), part.dtype)) for name, part in zip(names, parts)]

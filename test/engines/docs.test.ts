@@ -7,7 +7,7 @@ import { builtinEngines } from '../../src/data/engines/engines.ts'
 
 const page = readFileSync('docs/engines.md', 'utf8')
 /** Sections of the README that the rows link to. */
-const sections = readFileSync('examples/cutting/README.md', 'utf8').split(/^## /m)
+const sections = readFileSync('examples/partitioning/README.md', 'utf8').split(/^## /m)
 
 /** Rows of both tables: engines, parameters, example options and runnable examples. */
 const rows = [...page.matchAll(/^\|[^|]*\|[^|]*\|([^|]*)\|([^|]*)\| (`--.*?`|_the default_) *\|(.*)\|$/gm)].map(
@@ -15,7 +15,7 @@ const rows = [...page.matchAll(/^\|[^|]*\|[^|]*\|([^|]*)\|([^|]*)\| (`--.*?`|_th
     engines: namesIn(engines),
     params: namesIn(params),
     example,
-    runs: [...runs.matchAll(/\[`(cutting\/[\w-]+)`\]\[(\w+)\]/g)]
+    runs: [...runs.matchAll(/\[`(partitioning\/[\w-]+)`\]\[(\w+)\]/g)]
   })
 )
 
@@ -35,7 +35,7 @@ describe('docs/engines.md', () => {
     for (const [, name = '', section = ''] of row.runs) {
       const { chosen } = await findExample(name)
       if (chosen === undefined) throw new Error(`${name} is no case`)
-      expect(page).toContain(`\n[${section}]: ../examples/cutting/README.md#${section}\n`)
+      expect(page).toContain(`\n[${section}]: ../examples/partitioning/README.md#${section}\n`)
       expect(sections.find(text => text.toLowerCase().startsWith(`${section}\n`))).toMatch(
         new RegExp(`run ${name} +# ${chosen.shows}\n`)
       )

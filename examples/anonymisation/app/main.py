@@ -1,4 +1,4 @@
-"""Takes persons, addresses and numbers out of one column of a table. The same value gets the same token."""
+"""Redacts names, addresses and numbers in one column of a table. Equal values get the same token."""
 import csv
 import hashlib
 import json

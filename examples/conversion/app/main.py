@@ -1,4 +1,4 @@
-"""Converts a batch of pictures (a zip) to the formats asked for. Colours and orientation stay."""
+"""Converts a zip of images to the requested formats, preserving colours and orientation."""
 import csv
 import io
 import json
@@ -33,8 +33,8 @@ with zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch,
                 target.parent.mkdir(parents=True, exist_ok=True)
                 image.save(target, format=kind, quality=quality, icc_profile=profile)
                 table.writerow([name, kind, *image.size, len(source), target.stat().st_size, ""])
-            except Exception as error:  # one broken picture does not cost the batch
-                # without the place in memory, which differs from run to run
+            except Exception as error:  # report a corrupt image and continue
+                # Strip the memory address, which differs between runs.
                 problem = str(error).split(" <")[0]
                 table.writerow([name, kind, "", "", len(source), "", problem])
                 print(name, problem)

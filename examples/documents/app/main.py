@@ -25,14 +25,14 @@ def read(path):
     return headings[0] if headings else text.strip().split("\n")[0][:80], headings, text
 
 
-with tempfile.TemporaryDirectory() as folder, \
+with tempfile.TemporaryDirectory() as directory, \
         zipfile.ZipFile(os.path.join(os.environ["TASK_DIR"], "data.bin")) as batch, \
         open(results / "index.csv", "w", newline="", encoding="utf-8") as index:
     table = csv.writer(index)
     table.writerow(["document", "title", "headings", "words", "problem"])
     for name in sorted(batch.namelist()):
         try:
-            title, headings, text = read(pathlib.Path(batch.extract(name, folder)))
+            title, headings, text = read(pathlib.Path(batch.extract(name, directory)))
             target = results / f"{name}.md"
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_text(text, encoding="utf-8")

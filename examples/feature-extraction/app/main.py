@@ -1,4 +1,4 @@
-"""Turns each line of a chunk into a vector of 384 numbers. Writes a line of JSON for each: the text and its vector."""
+"""Embeds each line of a chunk in 384 dimensions. Writes JSON Lines with the text and its vector."""
 import json
 import os
 
@@ -20,7 +20,7 @@ model = onnxruntime.InferenceSession(f"{MODEL}/onnx/model_quantized.onnx", optio
 
 
 def vectors_of(texts):
-    """The mean over the words of each text, of length 1."""
+    """Mean-pools the tokens of each text and normalizes to unit length."""
     tokens = tokenizer.encode_batch(texts)
     mask = np.array([text.attention_mask for text in tokens])
     ids = np.array([text.ids for text in tokens])

@@ -1,4 +1,4 @@
-"""Names what is in each picture of a batch (a zip). Writes a line of CSV for each picture."""
+"""Classifies each image in a zip. Writes one CSV row per image."""
 import csv
 import io
 import json
@@ -12,7 +12,7 @@ from PIL import Image, ImageOps
 from nightshift_warm import serve
 
 SIDE = 224
-# the colours that the model was trained with
+# The colour normalization used in training.
 MEAN, SPREAD = np.array([0.485, 0.456, 0.406], np.float32), np.array([0.229, 0.224, 0.225], np.float32)
 top = json.loads(os.environ["APP_PARAMS"]).get("top", 1)
 options = onnxruntime.SessionOptions()
@@ -23,7 +23,7 @@ with open("/model/labels.txt", encoding="utf-8") as file:
 
 
 def middle(image):
-    """The middle of a picture, in the size that the model was trained with."""
+    """Centre-crops an image to the model's input size."""
     image = image.convert("RGB")
     side = int(min(image.size) * 0.875)
     x, y = ((length - side) // 2 for length in image.size)
@@ -38,8 +38,8 @@ def handle_chunk() -> None:
         for name in sorted(batch.namelist()):
             try:
                 image = middle(ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))))
-            except OSError as error:  # one broken picture does not cost the others
-                # without the place in memory, which differs from run to run
+            except OSError as error:  # report a corrupt image and continue
+                # Strip the memory address, which differs between runs.
                 table.writerow([name, "", "", str(error).split(" <")[0]])
                 continue
             pixels = (image / 255 - MEAN) / SPREAD

@@ -1,4 +1,4 @@
-"""Enlarges each picture of a batch (a zip) four times, with a model that knows what real pictures look like from near."""
+"""Upscales each image in a zip 4x with a super-resolution model."""
 import io
 import os
 import pathlib
@@ -11,7 +11,7 @@ from PIL import Image, ImageOps
 from nightshift_warm import serve
 
 SCALE = 4
-# piece by piece, so that a large picture takes little memory; each piece sees what is around it
+# Tiling bounds memory use; the overlap gives each tile its context.
 PIECE, AROUND = 192, 8
 options = onnxruntime.SessionOptions()
 options.intra_op_num_threads = 1
@@ -19,7 +19,7 @@ session = onnxruntime.InferenceSession("/model/model.onnx", options, providers=[
 
 
 def enlarged(image):
-    """The picture, four times as wide and high."""
+    """Upscales an image 4x."""
     source = np.pad(np.asarray(image), ((AROUND, AROUND), (AROUND, AROUND), (0, 0)), "edge")
     large = np.empty((image.height * SCALE, image.width * SCALE, 3), np.uint8)
     for top in range(0, image.height, PIECE):
@@ -38,10 +38,10 @@ def handle_chunk() -> None:
             target = pathlib.Path(os.environ["TASK_RESULTS_DIR"], name)
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
-                # upright, as a camera notes how it was held
+                # Apply the EXIF orientation.
                 image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
-            except OSError as error:  # one broken picture does not cost the others
-                # without the place in memory, which differs from run to run
+            except OSError as error:  # report a corrupt image and continue
+                # Strip the memory address, which differs between runs.
                 problem = str(error).split(" <")[0]
                 pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
                 continue

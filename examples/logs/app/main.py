@@ -1,4 +1,4 @@
-"""Counts what one piece of a web server's log says (Apache and nginx, common or combined format)."""
+"""Aggregates one chunk of an access log (Apache and nginx, common or combined format)."""
 import collections
 import datetime
 import json

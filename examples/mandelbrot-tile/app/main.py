@@ -1,4 +1,4 @@
-"""Renders the tile {"x": …, "y": …} of a picture of the Mandelbrot set as raw RGB."""
+"""Renders the tile {"x": …, "y": …} of the Mandelbrot set as raw RGB."""
 import json
 import os
 

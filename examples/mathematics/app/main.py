@@ -1,4 +1,4 @@
-"""Tries some elliptic curves on a number. Each curve has a chance to show a factor, so chunks never repeat each other."""
+"""Tries to factor a number with a range of elliptic curves. Each chunk uses different curves."""
 import csv
 import json
 import math

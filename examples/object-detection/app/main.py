@@ -1,4 +1,4 @@
-"""Finds objects in each picture of a batch (a zip). Writes NAME.json, and NAME.jpg with a box around each object."""
+"""Detects objects in each image of a zip. Writes NAME.json, and NAME.jpg with a box around each object."""
 import io
 import json
 import os
@@ -11,7 +11,7 @@ from PIL import Image, ImageDraw, ImageFont, ImageOps
 
 from nightshift_warm import serve
 
-# what the model was trained with: the shorter and the longer side, colours, numbers that say a place
+# Training settings: shorter and longer side, colour normalization, positional encoding size.
 SHORT, LONG = 800, 1333
 MEAN, SPREAD = np.array([0.485, 0.456, 0.406], np.float32), np.array([0.229, 0.224, 0.225], np.float32)
 STEPS, CELL = 10_000 ** (np.arange(64) / 64), 32
@@ -20,7 +20,7 @@ confidence = json.loads(os.environ["APP_PARAMS"]).get("confidence", 0.7)
 
 
 def places(height, width):
-    """Tells the model where in the picture each cell lies."""
+    """Computes the positional encoding of each cell."""
     def waves(count):
         angles = np.arange(1, count + 1)[:, None] / count * 2 * np.pi / STEPS
         return np.stack([np.sin(angles), np.cos(angles)], 2).reshape(count, -1)
@@ -30,7 +30,7 @@ def places(height, width):
 
 
 def objects_in(image):
-    """What is in a picture, the surest first, with the corners of its box."""
+    """Returns detections with their bounding boxes, by descending confidence."""
     scale = min(SHORT / min(image.size), LONG / max(image.size))
     size = [max(1, round(length * scale)) for length in image.size]
     pixels = (np.asarray(image.resize(size, Image.BILINEAR), np.float32) / 255 - MEAN) / SPREAD
@@ -59,10 +59,10 @@ def handle_chunk() -> None:
             target = results / name
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
-                # upright, as a camera notes how it was held
+                # Apply the EXIF orientation.
                 image = ImageOps.exif_transpose(Image.open(io.BytesIO(batch.read(name)))).convert("RGB")
-            except OSError as error:  # one broken picture does not cost the others
-                # without the place in memory, which differs from run to run
+            except OSError as error:  # report a corrupt image and continue
+                # Strip the memory address, which differs between runs.
                 problem = str(error).split(" <")[0]
                 pathlib.Path(f"{target}.problem.txt").write_text(f"{name}: {problem}\n", encoding="utf-8")
                 continue

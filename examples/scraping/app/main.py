@@ -1,4 +1,4 @@
-"""Takes title, headings, links and words out of each web page of a batch (a zip). Writes a line of JSON for each."""
+"""Extracts the title, headings, links and words of each web page in a zip. Writes JSON Lines."""
 import json
 import os
 import posixpath

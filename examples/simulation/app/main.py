@@ -1,4 +1,4 @@
-"""Plays a year of an emergency room. A chunk says how many doctors there are, and which year of chance to play."""
+"""Simulates a year of an emergency room. A chunk gives the number of doctors and the random seed."""
 import csv
 import heapq
 import json

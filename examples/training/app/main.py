@@ -1,4 +1,4 @@
-"""Trains on one share of rated texts (rating, tab, text), beginning with the model of the last round if there is one."""
+"""Trains on one shard of rated texts (rating, tab, text), starting from the previous round's model if any."""
 import json
 import os
 

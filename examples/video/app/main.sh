@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes an MP4 and a thumbnail of each video in a chunk, which is a zip. These settings give the same pictures on processors
+# Makes an MP4 and a thumbnail of each video in a zip. These settings give identical frames on CPUs
 # with and without AVX-512.
 set -e
 height=$(echo "$APP_PARAMS" | jq -r '.height // 240')
@@ -12,7 +12,7 @@ find . -type f | sort | while read -r video; do
   ffmpeg -v error -y -i "$video" -map 0:v:0 -map 0:a? -vf "scale=-2:$height:flags=lanczos+bitexact" \
     -c:v libx264 -preset fast -crf "$quality" -x264-params mbtree=0 -threads 1 -c:a aac \
     -flags +bitexact -fflags +bitexact -map_metadata -1 -movflags +faststart "$name.mp4" </dev/null 2>"$problem" || {
-    # one broken video does not cost the others; a place in memory would differ from run to run
+    # Report a corrupt video and continue. Strip memory addresses, which differ between runs.
     sed -i 's/ @ 0x[0-9a-f]*//' "$problem"
     rm -f "$name.mp4"
     continue

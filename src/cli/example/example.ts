@@ -36,7 +36,7 @@ export function define(example: Command, run: Run): void {
     .option('--out <dir>', 'output directory; default: example-NAME')
     .addHelpText(
       'after',
-      '\nFor an example with several cases, such as cutting, NAME runs all of them, and NAME/CASE one.'
+      '\nFor an example with several cases, such as partitioning, NAME runs all of them, and NAME/CASE one.'
     )
     .action(run(runExample))
 }

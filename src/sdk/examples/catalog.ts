@@ -19,6 +19,9 @@ import { makeDirectory } from '../../fs/ownership.ts'
 
 const EXAMPLES = join(PACKAGE_ROOT, 'examples')
 
+/** Names from earlier releases, and their directories today. */
+const ALIASES: ReadonlyMap<string, string> = new Map([['cutting', 'partitioning']])
+
 /** Dependencies fetched before an example runs. */
 const DEPENDENCY_FIELDS = {
   files: CloneType(PackageFilesSchema, { default: [], description: 'files to extract from packages' }),
@@ -113,7 +116,7 @@ export async function findExample(name: string): Promise<Example> {
 
 /** Returns undefined for a block directory that is not a standalone example. */
 async function readExample(name: string): Promise<Example | undefined> {
-  const dir = join(EXAMPLES, name)
+  const dir = join(EXAMPLES, ALIASES.get(name) ?? name)
   const text = await readFile(join(dir, 'example.json'), 'utf8').catch(() => undefined)
   if (text === undefined) return undefined
   return { ...Value.Parse(ExampleSchema, JSON.parse(text)), name, dir }
@@ -235,7 +238,7 @@ export async function copyExample(
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
       await new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: frontend.say }).placeFiles(missing, folder)
-    await renameBlocks(folder, example.name)
+    await renameBlocks(folder, basename(dir))
     for (const file of await filesBelow(folder)) await addFile(join(to, relative(folder, file)), await readFile(file))
   } finally {
     await rm(work, { recursive: true, force: true })

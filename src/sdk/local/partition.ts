@@ -45,7 +45,7 @@ export async function partitionLocally(
     const engine = builtinEngines.partitioner(name, files)
     if (engine === undefined)
       throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, so it cannot run on its own`, {
-        remedy: 'for a demonstration: nightshift example run cutting'
+        remedy: 'for a demonstration: nightshift example run partitioning'
       })
     const params = await validateParams(engine, parseParams(options.param ?? []))
     const made: { path: string; size: number }[] = []

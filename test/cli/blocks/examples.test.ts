@@ -25,6 +25,13 @@ describe('the examples', () => {
     }
   })
 
+  it('keep working under a released name', async () => {
+    expect(await findExample('cutting/rows')).toEqual({ ...(await findExample('partitioning/rows')), name: 'cutting' })
+    const to = join(await folder(), 'mine')
+    await copyExample(TERMINAL, await findExample('cutting'), to, signal)
+    expect((await readBlock(to, 'app')).block.manifest.name).toBe('mine')
+  })
+
   it('detect a wrong result', async () => {
     const { dir } = await findExample('mathematics')
     const out = await folder()
@@ -41,7 +48,7 @@ describe('the examples', () => {
   it('are prepared once by concurrent first runs', async () => {
     vi.stubEnv('NIGHTSHIFT_CACHE', await folder())
     captureStream('stderr', () => undefined)
-    const example = await findExample('cutting')
+    const example = await findExample('partitioning')
     const places = await Promise.all([
       prepareExample(TERMINAL, example, signal),
       prepareExample(TERMINAL, example, signal)

@@ -7,7 +7,7 @@ describe('every example', async () => {
   let folder: CommandFolder
   beforeAll(async () => {
     folder = await CommandFolder.make()
-    // Needed by one "cutting" case. The other optional components are in the checkout.
+    // Needed by one "partitioning" case. The other optional components are in the checkout.
     expect((await folder.run(['engine', 'install', 'languages'])).code).toBe(0)
     expect((await folder.run(['cluster', 'up', '--workers', '2'])).code).toBe(0)
   }, 900_000)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Joins the reads of all chunks, and writes what is known of the genome they come from.
+# Merges the aligned reads of all chunks and calls variants.
 set -e
 cp /reference/genome.fa /tmp/genome.fa
 samtools merge --no-PG -f "$OUTPUT_DIR/reads.bam" "$TASK_RESULTS_DIR"/*.bam

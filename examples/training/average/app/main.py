@@ -1,4 +1,4 @@
-"""Makes one model of those of all shares, and lets it rate the texts in test.txt if there are any."""
+"""Averages the models of all shards, and predicts ratings for test.txt if it exists."""
 import os
 import pathlib
 

@@ -2,7 +2,7 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { crc32, deflateSync } from 'node:zlib'
 
-/** Makes the input of every case, and what must come out where that is something else. */
+/** Generates each case's input, and its expected output where that differs. */
 export async function prepare(dir) {
   for (const [path, content] of Object.entries({ ...tables(), ...texts(), ...pictures(), 'input/talk.wav': talk() })) {
     await mkdir(dirname(join(dir, path)), { recursive: true })
@@ -107,7 +107,7 @@ function number(value) {
   return bytes
 }
 
-/** Samples a second. */
+/** Sample rate in Hz. */
 const RATE = 8000
 
 /** 20 s of a tone that pauses for a second every five. */
@@ -118,13 +118,13 @@ function talk() {
   return wav(Buffer.from(samples.buffer))
 }
 
-/** Recordings one after the other, with a second of silence between them. */
+/** Concatenates recordings, separated by a second of silence. */
 function speech(recordings) {
   const [first, second] = recordings.map(recording => recording.subarray(recording.indexOf('data') + 8))
   return wav(Buffer.concat([first, Buffer.alloc(2 * RATE), second]))
 }
 
-/** One channel of 16 bits. */
+/** 16-bit mono. */
 function wav(samples) {
   const head = Buffer.alloc(44)
   head.write('RIFF')

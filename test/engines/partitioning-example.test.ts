@@ -12,19 +12,19 @@ import { assemble, partition } from './support.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
 
 const { signal } = new AbortController()
-const example = await findExample('cutting')
+const example = await findExample('partitioning')
 const { prepare } = (await import(pathToFileURL(join(example.dir, 'prepare.mjs')).href)) as {
   prepare: (dir: string) => Promise<void>
 }
 
-/** Cases whose engines need neither a sandbox nor a tool; "example run cutting" has them all. */
+/** Cases whose engines need neither a sandbox nor a tool; "example run partitioning" has them all. */
 const light = Object.entries(example.cases ?? {}).filter(
   ([, { partitioner, assembler }]) =>
     !('program' in (builtinEngines.partitioner(partitioner) ?? {})) &&
     !('program' in (builtinEngines.assembler(assembler) ?? {}))
 )
 
-describe('the cutting example', () => {
+describe('the partitioning example', () => {
   it.each(light)('passes its checks for %s', async (_name, chosen) => {
     expect((await verdictOn(chosen)).checks).toEqual(
       Array.from({ length: chosen.assembler === 'images' ? 3 : 2 }, () => ({ what: expect.any(String), holds: true }))

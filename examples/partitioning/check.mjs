@@ -6,17 +6,17 @@ import { gunzipSync, inflateRawSync } from 'node:zlib'
 
 const run = promisify(execFile)
 
-/** Compares the result of a case with the file or folder that it must be like. */
+/** Compares a case's result with the expected file or directory. */
 export async function check({ dir, out, library, chosen, chunks }) {
   const wanted = join(dir, chosen.expected)
-  const isFolder = (await stat(wanted)).isDirectory()
+  const isDirectory = (await stat(wanted)).isDirectory()
   const [expected, found] = await Promise.all([
-    isFolder ? contents(wanted, library) : [['', await read(wanted, library)]],
+    isDirectory ? contents(wanted, library) : [['', await read(wanted, library)]],
     contents(out, library)
   ])
   const page = found.findIndex(([name]) => name === 'index.html')
   const [[, html] = []] = page < 0 ? [] : found.splice(page, 1)
-  const isSame = isFolder
+  const isSame = isDirectory
     ? found.length === expected.length &&
       found.every(([name, bytes], i) => name === expected[i][0] && bytes.equals(expected[i][1]))
     : found.length > 0 && found.every(([, bytes]) => bytes.equals(expected[0][1]))
@@ -34,13 +34,13 @@ export async function check({ dir, out, library, chosen, chunks }) {
   return { checks: [...checks, { what: 'a page shows them', holds: isShown }] }
 }
 
-/** What is compared of files that may be written in several ways. */
-const SAME = { '.wav': 'the same samples', '.png': 'the same pixels', '.mp4': 'the same pictures at the same times' }
+/** Normalizes files that have several valid encodings. */
+const SAME = { '.wav': 'the same samples', '.png': 'the same pixels', '.mp4': 'the same frames at the same times' }
 
 async function read(path, sharp) {
   const kind = extname(path)
   if (kind === '.mp4') {
-    // a worker made the file, and ffmpeg would follow it as a list of others to play
+    // Force the format: ffmpeg would follow a playlist in a worker's file.
     const { stdout } = await run('ffmpeg', ['-v', 'error', '-f', 'mp4', '-i', path, '-map', '0:v:0', '-f', 'framemd5', '-'])
     return Buffer.from(stdout)
   }
@@ -49,7 +49,7 @@ async function read(path, sharp) {
   return kind === '.wav' ? bytes.subarray(bytes.indexOf('data') + 8) : bytes
 }
 
-/** All files below a folder by name, with those in archives. */
+/** Lists files recursively by name, including archive members. */
 async function contents(dir, sharp) {
   const entries = await readdir(dir, { recursive: true, withFileTypes: true })
   const files = []
@@ -63,7 +63,7 @@ async function contents(dir, sharp) {
   return files.sort(([a], [b]) => (a < b ? -1 : 1))
 }
 
-/** The files that the directory at the end of a zip names. */
+/** Reads the files in a zip's central directory. */
 function* unzipped(zip) {
   for (let at = zip.readUInt32LE(zip.lastIndexOf('PK\x05\x06') + 16); zip.readUInt32LE(at) === 0x02014b50;) {
     const [name, extra, comment] = [28, 30, 32].map(offset => zip.readUInt16LE(at + offset))
