@@ -5,10 +5,6 @@ import type { Command } from 'commander'
 import { type Checkpoint, signedBalances } from '../../billing/ledger/checkpoint.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
-import { checkDataDir, storeDirs } from '../../node/data-dir.ts'
-import { archiveDirs, repairArchive } from '../../storage/journal-archive.ts'
-import { checkMirror } from '../../storage/mirror-files.ts'
-import { checkDatabase, repairFromMirror } from '../../storage/repair.ts'
 import { dataDirectory } from '../../util/paths.ts'
 import { saveToUserPath } from '../../fs/replace-file.ts'
 import { localCoordinatorDirs, findCoordinator } from '../../sdk/client/connect.ts'
@@ -16,6 +12,7 @@ import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, EXIT, printResult, saveOrPrint, say } from '../output.ts'
 import { verifyFile, verifyDirectory } from './ledger-verify.ts'
 import { confirmed } from '../prompt.ts'
+import { repairNodeData } from '../../node/ledger-repair.ts'
 
 export function define(ledger: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(ledger, spec, description))
@@ -120,35 +117,20 @@ async function repair(command: ConfirmedCommand): Promise<number> {
   const folder = dirOf(command.data)
   const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Continue?`
   if (!(await confirmed(command, question))) return EXIT.error
-  await checkDataDir(folder)
-  const { dir, mirrorDir } = storeDirs(folder)
-  const { figures, lines } = await repairDatabase(dir, mirrorDir)
-  const archiveFiles = await repairArchive(archiveDirs(folder), say)
+  const { database, archiveFiles } = await repairNodeData(folder, say)
   printResult(
     command.output,
-    { ...figures, archiveFiles },
-    ...lines,
+    { ...database, archiveFiles },
+    ...('kept' in database
+      ? [
+          `repaired up to batch ${database.batch}: snapshot ${database.snapshot} ` +
+            `and ${database.batches} batches after it`,
+          `  the damaged database is kept in ${database.kept}`
+        ]
+      : [`the database is intact up to batch ${database.batch}, and has more than the mirror: it stays as it is`]),
     archiveFiles > 0 &&
       `  ${counted(archiveFiles, 'damaged or missing file')} of the archive replaced by the other copy`
   )
   say('start the node again')
   return EXIT.done
-}
-
-async function repairDatabase(dir: string, mirrorDir: string): Promise<{ figures: object; lines: readonly string[] }> {
-  const database = await checkDatabase(dir)
-  // The damage may be in the archive only, and a truncated mirror looks intact: never roll the database back.
-  if (database.state === 'whole' && database.batch > (await checkMirror(mirrorDir)).position.n)
-    return {
-      figures: { batch: database.batch },
-      lines: [`the database is intact up to batch ${database.batch}, and has more than the mirror: it stays as it is`]
-    }
-  const { position, snapshot, batches, kept } = await repairFromMirror(dir, mirrorDir, say)
-  return {
-    figures: { batch: position.n, snapshot, batches, kept },
-    lines: [
-      `repaired up to batch ${position.n}: snapshot ${snapshot} and ${batches} batches after it`,
-      `  the damaged database is kept in ${kept}`
-    ]
-  }
 }
