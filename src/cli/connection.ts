@@ -1,15 +1,9 @@
-import type { ApiClient } from '../sdk/client/api-client.ts'
 import { say } from './output.ts'
 
 /** Builds a query string, omitting undefined fields. */
 export function queryOf(fields: Readonly<Record<string, string | number | boolean | undefined>>): string {
   const known = Object.entries(fields).flatMap(([name, value]) => (value === undefined ? [] : [[name, String(value)]]))
   return new URLSearchParams(known).toString()
-}
-
-/** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
-export function noteRemoteCoordinator({ isElsewhere, url }: ApiClient): void {
-  if (isElsewhere) say(`this goes to ${url}, where you are logged in`)
 }
 
 /** Reports that the coordinator is unreachable and the command is waiting. */

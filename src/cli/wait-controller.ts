@@ -17,14 +17,14 @@ type AbortReason = 'timeout' | 'stalled' | NodeJS.Signals
 /** Cancels a command's wait on a signal or timeout. A second signal exits the process. */
 export class WaitController {
   readonly #controller = new AbortController()
-  readonly #timers = new Set<NodeJS.Timeout>()
+  readonly #timer: NodeJS.Timeout | undefined
   readonly #timeoutS: number | undefined
   #reason: AbortReason = 'timeout'
 
   constructor(timeoutS?: number) {
     this.#timeoutS = timeoutS
     for (const signal of SIGNALS) process.on(signal, this.#onSignal)
-    if (timeoutS !== undefined) this.after(timeoutS, 'timeout')
+    if (timeoutS !== undefined) this.#timer = setTimeout(() => this.abort('timeout'), timeoutS * 1000)
   }
 
   get signal(): AbortSignal {
@@ -47,27 +47,17 @@ export class WaitController {
     return this.#reason === 'timeout' ? EXIT.timeout : 128 + constants.signals[this.#reason]
   }
 
-  /** Aborts after a delay. Returns a function that cancels the timer. */
-  after(seconds: number, reason: 'timeout' | 'stalled'): () => void {
-    const timer = setTimeout(() => this.#abort(reason), seconds * 1000)
-    this.#timers.add(timer)
-    return () => {
-      clearTimeout(timer)
-      this.#timers.delete(timer)
-    }
-  }
-
   close(): void {
     for (const signal of SIGNALS) process.off(signal, this.#onSignal)
-    for (const timer of this.#timers) clearTimeout(timer)
+    clearTimeout(this.#timer)
   }
 
   readonly #onSignal = (signal: NodeJS.Signals): void => {
     if (this.signal.aborted) process.exit(128 + constants.signals[signal])
-    this.#abort(signal)
+    this.abort(signal)
   }
 
-  #abort(reason: AbortReason): void {
+  abort(reason: AbortReason): void {
     if (this.signal.aborted) return
     this.#reason = reason
     this.#controller.abort()

@@ -1,16 +1,16 @@
 import { type Command, Option } from 'commander'
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { SecretView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { SECRET_TYPES } from '../../server/service/secrets.ts'
-import { noteRemoteCoordinator } from '../connection.ts'
 import { addCommand, repeatable, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { pairOf } from '../../sdk/jobs/params.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
 import { readSecret } from '../user-input.ts'
 import type { ImportedCredentials } from '../../data/sources/aws-profile.ts'
+import { TERMINAL } from '../terminal.ts'
 
 const TYPED_KEYS = ['accessKey', 'secretKeyFile', 'sessionTokenFile']
 
@@ -46,7 +46,7 @@ interface SetCommand extends CommandOptions {
 async function set(id: string, command: SetCommand): Promise<void> {
   const { data, output, type: secretType, param = [], expires } = command
   const client = await findCoordinator(data)
-  noteRemoteCoordinator(client)
+  noteRemoteCoordinator(TERMINAL, client)
   const keys = await credentialsOf(id, command)
   const secret = {
     id,

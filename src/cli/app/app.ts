@@ -1,6 +1,6 @@
 import { basename, resolve } from 'node:path'
 import { Argument, type Command, Option } from 'commander'
-import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
+import { findCoordinator, ifCoordinatorRunning, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
@@ -9,7 +9,6 @@ import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/bl
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { deadline } from '../../util/deadline.ts'
-import { noteRemoteCoordinator } from '../connection.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
 import { refersToBlockDir } from '../../sdk/jobs/block-name.ts'
 import {
@@ -218,7 +217,7 @@ async function push(noun: Noun, dir: string, command: CommandOptions & PushOptio
   const read = await readDirectory(noun, dir)
   await requireApproval(TERMINAL, read.dir, blockCapabilities(read.block))
   const client = await findCoordinator(command.data)
-  noteRemoteCoordinator(client)
+  noteRemoteCoordinator(TERMINAL, client)
   const { pushBlockDir } = await import('../../sdk/push-block.ts')
   const { tag, hash, isTemplateStored, templateId: id } = await pushBlockDir(TERMINAL, client, read, dir, command)
   if (id !== undefined && !isTemplateStored)

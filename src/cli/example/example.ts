@@ -1,7 +1,6 @@
-import { lstat, mkdir, readdir } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
-import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { WaitController } from '../wait-controller.ts'
@@ -21,13 +20,12 @@ import {
 } from '../output.ts'
 import { formatDuration } from '../../util/format.ts'
 import { allExamples, type Example, type ExampleCase, findExample, isInstalled } from '../../sdk/examples/catalog.ts'
-import { type CheckedRun, runAndCheck, WORKERS } from './example-run.ts'
-import { hasLocalCoordinator } from '../../sdk/client/connect.ts'
+import { type CheckedRun, runAndCheck } from './example-run.ts'
 import type { ExampleVerdict } from '../../sdk/examples/check.ts'
 import { showVerdict } from './verdict.ts'
 import { fileText } from '../../fs/read-file.ts'
-import { warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
 import { TERMINAL } from '../terminal.ts'
+import { claimDirectory, withExampleCluster } from '../../sdk/examples/run.ts'
 
 export function define(example: Command, run: Run): void {
   addCommand(example, 'list', 'list examples and whether their dependencies are installed').action(run(list))
@@ -97,21 +95,6 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
   return EXIT.done
 }
 
-/**
- * Creates the default output directory.
- * @throws NS_E_USAGE if another user owns it (as is possible in /tmp) and could redirect the output
- */
-export async function claimDirectory(dir: string): Promise<string> {
-  await mkdir(dir).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'EEXIST') throw error
-  })
-  const { uid } = await lstat(dir)
-  if (uid === (process.getuid?.() ?? uid)) return dir
-  throw new NightshiftError('NS_E_USAGE', `${dir} is there already, and belongs to another user`, {
-    remedy: 'name a directory for the result with --out'
-  })
-}
-
 const PROBLEM = '.problem.txt'
 const MAX_LISTED_PROBLEMS = 10
 
@@ -147,32 +130,29 @@ async function runCases(example: Example, command: RunCommand): Promise<number> 
       remedy: `name one of them: ${cases.map(([name]) => `${example.name}/${name}`).join(', ')}`
     })
   const out = command.out ?? (await claimDirectory(`example-${example.name}`))
-  const isRunning = command.data !== undefined || (await hasLocalCoordinator())
-  if (!isRunning) await warnIfUnsandboxed(TERMINAL)
   const results: CaseResult[] = []
   const leaving = new WaitController()
-  let cluster: ThrowAwayCluster | undefined
   try {
-    if (!isRunning) cluster = await throwAwayCluster({ workers: WORKERS, signal: leaving.signal })
-    for (const [name, { shows }] of cases) {
-      const options = { ...command, output: 'table' as const, out: join(out, name), cluster }
-      const ran = await runAndCheck(await findExample(`${example.name}/${name}`), options).catch(
-        (failure: unknown): Partial<CheckedRun> => {
-          printError(failure)
-          return { error: errorView(failure) }
-        }
-      )
-      if (leaving.signal.aborted) return leaving.exitCode
-      const result = { name, ...resultOf(ran) }
-      results.push(result)
-      if (command.output === 'table') print(`  ${markOf(result)}  ${name}: ${shows}; ${result.found}`)
-    }
+    await withExampleCluster(TERMINAL, { data: command.data, signal: leaving.signal }, async cluster => {
+      for (const [name, { shows }] of cases) {
+        const options = { ...command, output: 'table' as const, out: join(out, name), cluster }
+        const ran = await runAndCheck(await findExample(`${example.name}/${name}`), options).catch(
+          (failure: unknown): Partial<CheckedRun> => {
+            printError(failure)
+            return { error: errorView(failure) }
+          }
+        )
+        leaving.signal.throwIfAborted()
+        const result = { name, ...resultOf(ran) }
+        results.push(result)
+        if (command.output === 'table') print(`  ${markOf(result)}  ${name}: ${shows}; ${result.found}`)
+      }
+    })
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     return leaving.exitCode
   } finally {
     leaving.close()
-    await cluster?.close()
   }
   const wrong = results.filter(({ right }) => right === false).map(({ name }) => name)
   const left = results.filter(({ right }) => right === undefined).map(({ name }) => name)

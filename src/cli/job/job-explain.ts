@@ -1,4 +1,4 @@
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
@@ -15,7 +15,6 @@ import {
 import { jobStateText, counted, shortPeer } from '../../model/labels.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
-import { noteRemoteCoordinator } from '../connection.ts'
 import { untilInterrupted } from '../wait-controller.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
@@ -30,7 +29,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
   const prepared = await prepareJob(TERMINAL, command)
   if (prepared.fromTemplate !== undefined) say(prepared.fromTemplate)
   const client = await findCoordinator(command.data)
-  noteRemoteCoordinator(client)
+  noteRemoteCoordinator(TERMINAL, client)
   // A plan runs nothing, but the uploaded blocks remain and a template can reference them by hash.
   await approveForCluster(TERMINAL, [prepared.app, prepared.partitioner, prepared.assembler], client)
   const startedAt = Date.now()

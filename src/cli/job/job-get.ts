@@ -3,13 +3,12 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { jobEnded } from '../../model/states.ts'
 import { counted } from '../../model/labels.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
-import { saveFiles, saveResult } from '../../sdk/results/result-directory.ts'
-import { subdirectory, saveLogs, saveReceipt, saveInput, defaultChunkDir } from '../../sdk/results/job-files.ts'
+import { saveFiles } from '../../sdk/results/result-directory.ts'
+import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
@@ -34,18 +33,7 @@ export async function getJob(id: string, command: GetCommand): Promise<number> {
 
 async function getOutput(client: Nightshift, id: string, command: GetCommand): Promise<number> {
   const job = await client.jobs.get(id)
-  if (!jobEnded(job.state))
-    throw new NightshiftError('NS_E_JOB_STATE', `job ${job.id} is ${job.state.toLowerCase()}: it has no result yet`, {
-      remedy:
-        `"nightshift job wait ${job.id} --out DIR" waits for it; ` +
-        `"nightshift job logs ${job.id}" shows what its tasks printed so far`
-    })
-  const out = command.out ?? `job-${job.id}`
-  const [outputs, logFolder] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
-  const files = await saveResult(TERMINAL, client, job.id, outputs)
-  await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
-  const receipt = join(out, 'receipt.json')
-  await saveReceipt(TERMINAL, client, job.id, receipt)
+  const { out, outputs, logFolder, files, receipt } = await saveJob(TERMINAL, client, job, command.out)
   printResult(
     command.output,
     { id: job.id, state: job.state, out, files, receipt },

@@ -1,18 +1,11 @@
-import { randomBytes } from 'node:crypto'
-import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import { requestWithReconnect } from '../../sdk/client/follow.ts'
-import { type ThrowAwayCluster, throwAwayCluster } from '../../cluster/throw-away.ts'
 import { errorView, NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
-import { newJobId } from '../../model/task.ts'
 import { locationOf } from '../../model/address.ts'
-import { counted } from '../../model/labels.ts'
-import { noteCoordinatorOffline, noteRemoteCoordinator } from '../connection.ts'
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { noteCoordinatorOffline } from '../connection.ts'
 import { WaitController } from '../wait-controller.ts'
 import { EXIT, print, printError, printJson, say } from '../output.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
-import { type PreparedJob, prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
+import type { PreparedJob } from '../../sdk/jobs/prepare-job.ts'
 import {
   type AwaitedJob,
   printReport,
@@ -22,19 +15,12 @@ import {
   waitForResult
 } from './job-wait.ts'
 import { TERMINAL } from '../terminal.ts'
-import { checkOwner } from '../../fs/ownership.ts'
-import { approveForCluster, warnIfUnsandboxed } from '../../sdk/approval/unsandboxed.ts'
+import { type JobTarget, prepareRun, withSubmittedJob } from '../../sdk/jobs/submit-job.ts'
 
-interface RunCommand extends JobOptions, WaitCommand {
-  readonly localCluster?: number
-  /** an existing cluster that outlives the command */
-  readonly cluster?: ThrowAwayCluster
+interface RunCommand extends JobOptions, JobTarget, WaitCommand {
   readonly detach?: boolean
   readonly idOnly?: boolean
 }
-
-/** Where the job goes, and when to stop waiting for it. */
-type Destination = Pick<AwaitedJob, 'connect' | 'isLocal' | 'leaving'>
 
 export interface JobEnd {
   readonly exitCode: number
@@ -78,28 +64,29 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
   }
 }
 
-/** Runs the job on the given cluster, a temporary one, or the default coordinator. */
 async function runOnTarget(command: RunCommand, leaving: WaitController, submitted: Submitted): Promise<number> {
-  const job = await prepareJob(TERMINAL, {
+  const prepared = await prepareRun(TERMINAL, command)
+  if (command.localCluster !== undefined && (command.detach === true || command.idOnly === true))
+    throw new NightshiftError(
+      'NS_E_USAGE',
+      `--${command.detach === true ? 'detach' : 'id-only'} does not go with --local-cluster, ` +
+        'which ends with this command',
+      { remedy: 'leave it out, or start a cluster with "nightshift up"' }
+    )
+  const options = {
     ...command,
-    runsHere: (command.cluster ?? command.localCluster) !== undefined
-  })
-  // Check early: failing at the end would lose the result with the temporary cluster.
-  const out = command.out ?? (command.localCluster === undefined ? undefined : '.')
-  if (out !== undefined && locationOf(out) === undefined) checkOwner(out)
-  if (job.fromTemplate !== undefined) say(job.fromTemplate)
-  const { partitioner, params } = job
-  if (
-    (partitioner === 'rows' || partitioner === 'lines') &&
-    !('size' in params.partitioner || 'count' in params.partitioner)
+    signal: leaving.signal,
+    onAway: noteCoordinatorOffline,
+    onSlowTeardown: () => say('taking its cluster down'),
+    onTeardownError: printError
+  }
+  return await withSubmittedJob(
+    TERMINAL,
+    prepared,
+    options,
+    async ({ placementTimeout, ...submission }) =>
+      await reportAndWait({ ...command, placementTimeout }, prepared, { ...submission, leaving }, submitted)
   )
-    say('size of chunks: by the input and the number of machines; --param partitioner.size=8MiB sets it')
-  if (command.cluster !== undefined)
-    return await submitAndWait(command, job, { connect: command.cluster.connect, leaving, isLocal: true }, submitted)
-  if (command.localCluster !== undefined)
-    return await runLocally(command, job, command.localCluster, leaving, submitted)
-  const { reconnect } = await findCoordinator(command.data)
-  return await submitAndWait(command, job, { connect: reconnect, leaving, isLocal: false }, submitted)
 }
 
 const NO_JOB = { id: null, chunks: { total: 0, done: 0, failed: 0 }, out: null, cost: '0' }
@@ -110,54 +97,12 @@ function abortedBeforeSubmit({ cause }: WaitController): NightshiftError {
   })
 }
 
-const LOCAL_PLACEMENT_S = 30
-/** Teardown that takes longer than this prints a notice. */
-const QUIET_MS = 1000
-
-/** Runs a job on a temporary cluster, which is always removed afterwards. */
-async function runLocally(
-  command: RunCommand,
-  job: PreparedJob,
-  workers: number,
-  leaving: WaitController,
-  submitted: Submitted
-): Promise<number> {
-  if (command.detach === true || command.idOnly === true)
-    throw new NightshiftError(
-      'NS_E_USAGE',
-      `--${command.detach === true ? 'detach' : 'id-only'} does not go with --local-cluster, ` +
-        'which ends with this command',
-      { remedy: 'leave it out, or start a cluster with "nightshift up"' }
-    )
-  say(`starting a coordinator and ${counted(workers, 'worker')} for this job`)
-  await warnIfUnsandboxed(TERMINAL)
-  const { connect, close } = await throwAwayCluster({ workers, signal: leaving.signal })
-  if (typeof job.app !== 'string' && job.app.block.manifest.platform_config.container !== undefined)
-    say('each worker gets the image and unpacks it: the first chunks wait for that')
-  try {
-    // with one worker there is no second result to compare with
-    const replicas = job.options.replicas ?? (workers === 1 ? 1 : undefined)
-    return await submitAndWait(
-      { ...command, placementTimeout: command.placementTimeout ?? LOCAL_PLACEMENT_S },
-      replicas === undefined ? job : { ...job, options: { ...job.options, replicas } },
-      { connect, leaving, isLocal: true },
-      submitted
-    )
-  } finally {
-    const noticeTimer = setTimeout(() => say('taking its cluster down'), QUIET_MS)
-    // A cleanup failure does not affect the result.
-    await close().catch(printError)
-    clearTimeout(noticeTimer)
-  }
-}
-
-async function submitAndWait(
+async function reportAndWait(
   command: RunCommand,
   prepared: PreparedJob,
-  destination: Destination,
+  { job, ...destination }: Omit<AwaitedJob, 'command'>,
   submitted: Submitted
 ): Promise<number> {
-  const job = await submit(prepared, destination)
   if (command.idOnly === true) {
     print(job.id)
     return EXIT.done
@@ -174,27 +119,4 @@ async function submitAndWait(
   const waiting = { ...destination, ...appDirectory, job, command: { ...rest, ...place } }
   submitted.waiting = waiting
   return await waitForResult(waiting)
-}
-
-/**
- * Uploads and submits a job, retrying across coordinator restarts. The client-generated id makes this idempotent. Jobs
- * that read stdin cannot be retried.
- */
-async function submit(
-  prepared: PreparedJob,
-  { connect: reconnect, leaving: { signal }, isLocal }: Destination
-): Promise<JobView> {
-  const id = newJobId({ bytes: randomBytes })
-  const send = async (client: Nightshift): Promise<JobView> => {
-    const within = client.within(signal)
-    return await within.jobs.submit({ ...(await uploadJob(TERMINAL, within, prepared, signal)), jobId: id })
-  }
-  const first = await reconnect()
-  // Fail fast if the coordinator is unreachable from the start.
-  await first.within(signal).get('/v1/computing/status')
-  noteRemoteCoordinator(first)
-  const blocks = [prepared.app, prepared.partitioner, prepared.assembler]
-  await approveForCluster(TERMINAL, blocks, isLocal ? undefined : first)
-  if (prepared.options.input === '-') return await send(first)
-  return await requestWithReconnect({ connect: reconnect, signal, onAway: noteCoordinatorOffline }, send)
 }

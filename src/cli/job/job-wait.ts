@@ -1,20 +1,16 @@
-import { mkdir, stat } from 'node:fs/promises'
-import { resolve } from 'node:path'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import { followJob } from '../../sdk/client/follow.ts'
-import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView } from '../../model/job.ts'
 import { counted } from '../../model/labels.ts'
 import { coordinatorOfflineText } from '../connection.ts'
-import { quoted } from '../../sdk/template/shell-line.ts'
 import { type CommandOptions, EXIT, print, printJson, say } from '../output.ts'
 import { roundedAmount } from '../../util/format.ts'
-import { saveInput, saveReceipt } from '../../sdk/results/job-files.ts'
 import { WaitController } from '../wait-controller.ts'
 import { JobProgress } from './job-progress.ts'
 import { TERMINAL } from '../terminal.ts'
 import { saveResult } from '../../sdk/results/result-directory.ts'
+import { watchJob } from '../../sdk/client/follow.ts'
+import { type JobInProgress, placementError, withDebugRemedy } from '../../sdk/jobs/job-errors.ts'
+import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -29,16 +25,9 @@ export interface WaitCommand extends CommandOptions {
 }
 
 /** A submitted job that a command waits for. */
-export interface AwaitedJob {
-  /** last known state */
-  job: JobView
-  readonly connect: () => Promise<Nightshift>
+export interface AwaitedJob extends JobInProgress {
   readonly command: WaitCommand
   readonly leaving: WaitController
-  /** the job runs on a temporary cluster that stops with the command */
-  readonly isLocal: boolean
-  /** app directory, if given */
-  readonly appFolder?: string
 }
 
 /** `nightshift job wait`: reattaches to a job. With `--out`, downloads its result like `job run`. */
@@ -59,7 +48,7 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
   try {
     await follow(waiting)
     if (waiting.job.state === 'COMPLETED') return await deliver(waiting)
-    return failed(waiting, await withDebugRemedy(waiting), EXIT.jobFailed)
+    return failed(waiting, await withDebugRemedy(TERMINAL, waiting, leaving.signal), EXIT.jobFailed)
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     return reportDetached(waiting)
@@ -71,15 +60,14 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
   const progress = new JobProgress()
   const warned = new Set<string>()
-  let cancelTimer: (() => void) | undefined
-  const following = {
+  await watchJob(job.id, {
     connect,
     signal: leaving.signal,
     onAway: ({ message }: Error) => progress.say(coordinatorOfflineText(message)),
-    onBack: () => progress.say('the coordinator is back')
-  }
-  try {
-    for await (const view of followJob(job.id, following)) {
+    onBack: () => progress.say('the coordinator is back'),
+    stallTimeoutS: command.placementTimeout,
+    onStallTimeout: () => leaving.abort('stalled'),
+    onChange: view => {
       // Keep our id: it is printed in commands to copy, and the coordinator may be untrusted.
       waiting.job = { ...view, id: job.id }
       progress.show(view)
@@ -88,16 +76,8 @@ async function follow(waiting: AwaitedJob): Promise<void> {
         if (!warned.has(warning)) progress.say(`warning: ${warning}`)
         warned.add(warning)
       }
-      if (view.state !== 'STALLED') {
-        cancelTimer?.()
-        cancelTimer = undefined
-      } else if (command.placementTimeout !== undefined)
-        cancelTimer ??= leaving.after(command.placementTimeout, 'stalled')
     }
-  } finally {
-    cancelTimer?.()
-    progress.done()
-  }
+  }).finally(() => progress.done())
   for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
 }
 
@@ -114,10 +94,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   const files = await saveResult(TERMINAL, client, job.id, out, leaving.signal)
   if (command.isStep === true) return EXIT.done
   // Only a temporary cluster's receipt must be saved now; others can be fetched later.
-  const receipt = isLocal ? `${out}.receipt.json` : undefined
-  // The receipt lists parameters and file names, so it inherits the permissions of the output directory.
-  if (receipt !== undefined)
-    await saveReceipt(TERMINAL, client, job.id, receipt, leaving.signal, (await stat(resolve(out))).mode & 0o666)
+  const receipt = isLocal ? await saveReceiptBeside(TERMINAL, client, job.id, out, leaving.signal) : undefined
   if (output === 'json') printReport(job, out)
   else {
     print(`done: ${counted(files.length, 'file')} in ${out}, ${costText(job)}`)
@@ -131,15 +108,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
 function reportDetached(waiting: AwaitedJob): number {
   const { job, command, leaving, isLocal } = waiting
   const { cause, exitCode } = leaving
-  if (leaving.isStalled) {
-    const error = {
-      code:
-        job.reason?.code === 'PURSE_EMPTY' || job.reason?.code === 'MONTHLY_LIMIT' ? 'NS_E_FUNDS' : 'NS_E_NOT_PLACED',
-      message: `the job could not be placed: ${job.reason?.text ?? 'no reason is known'}`,
-      remedy: placementRemedy(job)
-    }
-    return failed(waiting, { ...job, error }, exitCode)
-  }
+  if (leaving.isStalled) return failed(waiting, { ...job, error: placementError(job) }, exitCode)
   if (isLocal) {
     const error = { code: 'NS_E_ABORTED', message: `${cause}: the job is ended, with the cluster it had for itself` }
     return failed(waiting, { ...job, state: 'CANCELLED', error }, exitCode)
@@ -157,19 +126,6 @@ function reportDetached(waiting: AwaitedJob): number {
 
 function costText({ cost, ownWork }: JobView): string {
   return cost === '0' && ownWork !== '0' ? 'on your own machines' : `for ${roundedAmount(cost)} BYC`
-}
-
-/** A submitted job cannot be changed, so a higher price takes a new job. */
-function placementRemedy({ id, reason }: JobView): string {
-  if (reason?.code === 'PURSE_EMPTY')
-    return `"nightshift wallet topup AMOUNT", and it resumes automatically; or "nightshift job abort ${id}"`
-  if (reason?.code === 'MONTHLY_LIMIT')
-    return `have an administrator raise the limit, and it resumes automatically; or "nightshift job abort ${id}"`
-  if (reason?.code === 'BUDGET_EXHAUSTED') return `"nightshift job abort ${id}", and submit it again with more --budget`
-  return reason?.code === 'PRICE_TOO_HIGH'
-    ? 'wait for cheaper workers, it resumes automatically; ' +
-        `or "nightshift job abort ${id}", and submit it again with more --max-price`
-    : `add what is missing and it resumes automatically; or "nightshift job abort ${id}"`
 }
 
 /** @param job with an error that says why there is no result */
@@ -200,32 +156,4 @@ export function summaryOf({ id, state, chunks: { total, done, failed: lost }, co
 
 export function sayNextCommands({ id }: JobView): void {
   say(`  nightshift job describe ${id}\n  nightshift job logs ${id}\n  nightshift job get ${id}`)
-}
-
-/**
- * Adds ready-to-run debugging commands to a failed job's remedy. On a temporary cluster, saves the failed chunk first.
- */
-async function withDebugRemedy({ job, connect, isLocal, appFolder = 'DIR', leaving }: AwaitedJob): Promise<JobView> {
-  const { error } = job
-  if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
-  const dir = quoted(appFolder)
-  if (!isLocal) return { ...job, error: { ...error, remedy: error.remedy.replaceAll(' DIR', () => ` ${dir}`) } }
-  const client = await connect()
-  const { tasks } = await client.get<{ tasks: readonly AttemptView[] }>(
-    `/v1/computing/jobs/${job.id}/tasks?state=failed`
-  )
-  const lost = tasks.find(({ chunkState }) => chunkState === 'FAILED')
-  if (lost === undefined) return { ...job, error: { code: error.code, message: error.message } }
-  const chunk = await client.jobs.chunk(job.id, lost.chunk)
-  // Keep this unrequested copy of the input private: others may be able to read the working directory.
-  await mkdir(`job-${job.id}`, { recursive: true, mode: 0o700 })
-  const { data, out } = await saveInput(TERMINAL, client, chunk, undefined, leaving.signal)
-  const params = Object.entries(chunk.environment.params ?? {}).map(
-    ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`
-  )
-  const remedy = [
-    `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again:`,
-    `nightshift app test ${dir} --input ${quoted(data)}${params.join('')}`
-  ].join('\n    ')
-  return { ...job, error: { ...error, remedy } }
 }

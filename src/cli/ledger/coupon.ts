@@ -1,11 +1,11 @@
 import type { Command } from 'commander'
-import { findCoordinator } from '../../sdk/client/connect.ts'
+import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
 import type { CouponView } from '../../server/api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
-import { noteRemoteCoordinator } from '../connection.ts'
 import { addCommand, numberIn, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 import { timeText } from '../../util/format.ts'
+import { TERMINAL } from '../terminal.ts'
 
 /** Defines `wallet coupon` and `wallet rate`. */
 export function defineCoupons(wallet: Command, run: Run): void {
@@ -40,7 +40,7 @@ async function create(amount: string, command: CommandOptions & { readonly expir
 
 async function redeem(given: string, { data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
-  noteRemoteCoordinator(client)
+  noteRemoteCoordinator(TERMINAL, client)
   // The code is a bearer token, and process arguments are visible to other local users.
   const code = given === '-' ? (await readSecret('coupon code')).trim() : given
   const { amount } = await client.wallet.redeem(code)

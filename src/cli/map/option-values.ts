@@ -1,5 +1,6 @@
 import { InvalidArgumentError } from 'commander'
 import { LIMITS } from '../../model/limits.ts'
+import type { Halt } from '../../sdk/commands/types.ts'
 
 /** The most commands that run at once. */
 const MAX_JOBS = LIMITS.parallelCommands
@@ -80,16 +81,6 @@ export function parseResults(text: string): string {
   return text
 }
 
-/** When to stop early. */
-export interface Halt {
-  /** `soon` lets running commands finish */
-  readonly when: 'now' | 'soon'
-  readonly on: 'fail' | 'success' | 'done'
-  /** a number of commands, or a share of all */
-  readonly count?: number
-  readonly share?: number
-}
-
 /** Parses `now,fail=1`, `soon,success=10%`, `never`, and the older `0`, `1` and `2`. */
 export function parseHalt(text: string): Halt {
   if (text === '0' || text === 'never') return { when: 'soon', on: 'done', count: Infinity }
@@ -97,16 +88,4 @@ export function parseHalt(text: string): Halt {
   const [, when, on, amount = '', percent] = /^(now|soon),(fail|success|done)=(\d+)(%?)$/.exec(text) ?? []
   if (Number(amount) < 1) throw new InvalidArgumentError('Write it like now,fail=1 or soon,fail=10%.')
   return { when, on, ...(percent === '%' ? { share: Number(amount) / 100 } : { count: Number(amount) }) } as Halt
-}
-
-export interface Counts {
-  readonly failed: number
-  readonly succeeded: number
-  readonly total: number
-}
-
-export function isHalted({ on, count, share = 1 }: Halt, { failed, succeeded, total }: Counts): boolean {
-  const reached = { fail: failed, success: succeeded, done: failed + succeeded }[on]
-  // as in GNU parallel, a share counts only after three commands
-  return count === undefined ? failed + succeeded >= 3 && reached >= share * total : reached >= count
 }

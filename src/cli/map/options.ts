@@ -2,8 +2,8 @@ import { type Command, Option } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
 import type { CommandOptions } from '../output.ts'
+import type { Halt } from '../../sdk/commands/types.ts'
 import {
-  type Halt,
   type JobCount,
   nonEmpty,
   parseBlockSize,

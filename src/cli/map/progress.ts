@@ -1,7 +1,7 @@
 import { escapeControls, say } from '../output.ts'
 import { formatDuration } from '../../util/format.ts'
 import type { LiveText } from '../progress.ts'
-import type { Counts } from './option-values.ts'
+import type { Counts } from '../../sdk/commands/halt.ts'
 
 /** Without a terminal, a shorter run gets no progress lines. */
 const QUIET_MS = 5000

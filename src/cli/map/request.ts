@@ -78,7 +78,7 @@ export async function commandRequestOf(
     overwrite,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && 'implied'),
-    mayHalt: options.halt !== undefined,
+    halt: options.halt,
     tries: options.retries,
     timeoutS: options.timeout,
     delayS: options.delay,

@@ -1,25 +1,22 @@
 import { mkdir, rm } from 'node:fs/promises'
-import { availableParallelism, constants } from 'node:os'
-import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
-import { isUnisolated } from '../../sdk/client/isolation.ts'
+import { constants } from 'node:os'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import type { ThrowAwayCluster } from '../../cluster/throw-away.ts'
-import type { MachineView } from '../../coordinator/reports/views.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { commandMode, type CommandPlan, planCommands } from '../../sdk/commands/run.ts'
 import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
 import { type MappedCommand, programOf } from '../../sdk/template/expand.ts'
-import { noteCoordinatorOffline, noteRemoteCoordinator } from '../connection.ts'
+import { noteCoordinatorOffline } from '../connection.ts'
 import { WaitController } from '../wait-controller.ts'
 import { EXIT, printError, say } from '../output.ts'
 import { Joblog } from '../../sdk/commands/joblog.ts'
-import { isHalted } from './option-values.ts'
 import type { MapOptions } from './options.ts'
 import { printCommands, Printer } from './printing.ts'
 import { MapProgress } from './progress.ts'
 import { type MapWords, commandRequestOf } from './request.ts'
 import { printSummary, type Report } from './summary.ts'
 import { TERMINAL } from '../terminal.ts'
+import { commandCoordinator, commandSlots, withCommandCluster } from '../../sdk/commands/target.ts'
+import { haltedSuccessfully } from '../../sdk/commands/halt.ts'
 
 const NOTHING_RAN: Report = {
   total: 0,
@@ -49,12 +46,12 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
     stream.removeAllListeners('error').on('error', error => output.abort(error))
   let spool: string | undefined
   try {
-    const client = await runningCoordinator(options)
+    const client = options.dryRun === true ? undefined : await commandCoordinator(TERMINAL, options.data)
     const mode = await commandMode(client, options)
     const request = await commandRequestOf(words, options, {
       env,
       mode,
-      slots: async () => (await slotsOf(client)) || availableParallelism(),
+      slots: async () => await commandSlots(client),
       spoolDirectory: async () => (spool = await (await import('../../cluster/throw-away.ts')).throwAwayDirectory())
     })
     if (options.dryRun === true) {
@@ -78,74 +75,38 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
   }
 }
 
-async function runningCoordinator({ data, dryRun }: MapOptions): Promise<Nightshift | undefined> {
-  if (dryRun === true) return undefined
-  const client = data === undefined ? await ifCoordinatorRunning(findCoordinator()) : await findCoordinator(data)
-  if (client === undefined) return undefined
-  noteRemoteCoordinator(client)
-  if (await isUnisolated(client)) say('this cluster was started without isolation: commands can do everything you can')
-  return client
-}
-
-async function slotsOf(client: Nightshift | undefined): Promise<number> {
-  const { machines = [] } = (await client?.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')) ?? {}
-  return machines.reduce((sum, { connected, trusted, slots }) => sum + (connected && trusted ? slots : 0), 0)
-}
-
 /** Without a coordinator, starts a cluster for this call. */
 async function runOn(client: Nightshift | undefined, call: Call): Promise<number> {
   const leaving = new WaitController()
-  let cluster: ThrowAwayCluster | undefined
   try {
-    if (client === undefined) {
-      cluster = await startCluster(call, leaving.signal)
-      return await runPlan(await cluster.connect(), call, leaving)
-    }
-    return await runPlan(client, call, leaving)
+    if (client !== undefined) return await runPlan(client, call, leaving)
+    const options = { mode: call.mode, jobs: call.request.jobs, signal: leaving.signal, onTeardownError: printError }
+    return await withCommandCluster(TERMINAL, options, async started => await runPlan(started, call, leaving))
   } catch (error) {
     if (!leaving.signal.aborted) throw error
     say(leaving.cause)
     return leaving.exitCode
   } finally {
-    await cluster?.close().catch(printError)
     leaving.close()
   }
 }
 
-async function startCluster({ request, mode }: Call, signal: AbortSignal): Promise<ThrowAwayCluster> {
-  const { MAX_WORKERS } = await import('../../cluster/cluster.ts')
-  const cores = availableParallelism()
-  // an isolated job exceeds the cores only with more workers
-  const size =
-    mode === 'isolated'
-      ? { workers: Math.min(request.jobs ?? cores, MAX_WORKERS) }
-      : { slots: cores, containers: false }
-  say('no coordinator runs: starting one for this call; "nightshift up" keeps one')
-  await (await import('../../sdk/approval/unsandboxed.ts')).warnIfUnsandboxed(TERMINAL)
-  return await (await import('../../cluster/throw-away.ts')).throwAwayCluster({ ...size, signal })
-}
-
 async function runPlan(client: Nightshift, call: Call, leaving: WaitController): Promise<number> {
   const { words, options, request, plan, output } = call
-  const { halt } = options
   if (options.results !== undefined) await makeResultsDirectory(options.results)
   const joblog = options.joblog === undefined ? undefined : new Joblog(options.joblog)
-  const stop = { now: new AbortController(), soon: new AbortController() }
-  const signal = AbortSignal.any([leaving.signal, output.signal, stop.now.signal])
   const progress = new MapProgress(programOf(request.template), plan.pending.length)
   const printer = new Printer(options, isMidLine => progress.clear(isMidLine))
   const isLive = options.lineBuffer === true && options.output !== 'json'
   const summary = await plan
     .run(client, {
-      signal,
-      drain: halt === undefined ? undefined : stop.soon.signal,
+      signal: AbortSignal.any([leaving.signal, output.signal]),
       order: isLive ? 'completion' : 'input',
       onOutcome: async outcome => await printer.print(outcome),
       onLiveOutput: isLive ? live => printer.showLive(live) : undefined,
       onEnded: outcome => {
         progress[outcome.exitCode === 0 ? 'succeeded' : 'failed']++
         joblog?.add(outcome)
-        if (halt !== undefined && isHalted(halt, progress)) stop[halt.when].abort()
       },
       onStatus: ({ waiting }) => progress.setWaiting(waiting),
       onNotice: text => {
@@ -156,7 +117,7 @@ async function runPlan(client: Nightshift, call: Call, leaving: WaitController):
         progress.clear()
         noteCoordinatorOffline(error)
       },
-      provideImage: async (name, recipeDir) => {
+      provideImage: async (name, recipeDir, signal) => {
         const { provideImage } = await import('../image.ts')
         // it shows its own progress
         progress.clear(true)
@@ -172,8 +133,7 @@ async function runPlan(client: Nightshift, call: Call, leaving: WaitController):
   const { total, elapsedMs } = progress
   await printSummary({ ...summary, total, elapsedMs, causes: printer.causes }, options.output, words.all)
   if (leaving.signal.aborted) return leaving.exitCode
-  const haltedWell = halt !== undefined && isHalted(halt, progress) && (halt.on === 'success' || progress.failed === 0)
-  return summary.succeeded === total || haltedWell ? EXIT.done : EXIT.jobFailed
+  return summary.succeeded === total || haltedSuccessfully(options.halt, progress) ? EXIT.done : EXIT.jobFailed
 }
 
 async function makeResultsDirectory(path: string): Promise<void> {

@@ -5,6 +5,7 @@ import { clusterDirectory, dataDirectory } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
+import type { Frontend } from '../frontend.ts'
 
 /** Data directories of local coordinators in lookup order: the local cluster's, then the default. */
 export function localCoordinatorDirs(): readonly string[] {
@@ -95,4 +96,9 @@ export async function connectWorker(dataDir = dataDirectory('worker')): Promise<
 export async function hasLocalCoordinator(): Promise<boolean> {
   for (const folder of localCoordinatorDirs()) if ((await readEndpoint(folder)) !== undefined) return true
   return false
+}
+
+/** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
+export function noteRemoteCoordinator(frontend: Frontend, { isElsewhere, url }: ApiClient): void {
+  if (isElsewhere) frontend.say(`this goes to ${url}, where you are logged in`)
 }

@@ -27,6 +27,33 @@ export async function* followJob(id: string, following: ReconnectOptions): Async
   })
 }
 
+interface WatchOptions extends ReconnectOptions {
+  readonly onChange?: (job: JobView) => void
+  /** `onStallTimeout` is called when the job stays stalled for this long */
+  readonly stallTimeoutS?: number | undefined
+  readonly onStallTimeout?: () => void
+}
+
+/** Waits until the job ends, successfully or not, and returns its final state. */
+export async function watchJob(id: string, options: WatchOptions): Promise<JobView> {
+  const { onChange, stallTimeoutS, onStallTimeout } = options
+  let last: JobView | undefined
+  let timer: NodeJS.Timeout | undefined
+  try {
+    for await (last of followJob(id, options)) {
+      onChange?.(last)
+      if (last.state !== 'STALLED') {
+        clearTimeout(timer)
+        timer = undefined
+      } else if (stallTimeoutS !== undefined) timer ??= setTimeout(() => onStallTimeout?.(), stallTimeoutS * 1000)
+    }
+  } finally {
+    clearTimeout(timer)
+  }
+  if (last === undefined) throw new NightshiftError('NS_E_INTERNAL', 'an event stream ended without a job')
+  return last
+}
+
 /** Yields each log line of a job exactly once, until it ends or the signal aborts. */
 export async function* followLogs<T>(path: string, following: ReconnectOptions): AsyncGenerator<T> {
   let seen = 0

@@ -8,7 +8,7 @@ import type { JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, defuseGitPath } from '../../model/paths.ts'
 import { symlinkRedirectError } from '../../fs/directory-files.ts'
-import { followJob, followLogs, type ReconnectOptions } from './follow.ts'
+import { followJob, followLogs, type ReconnectOptions, watchJob } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 
@@ -42,10 +42,9 @@ export class JobHandle {
    * @throws the job's error if it failed, or NS_E_ABORTED if it was aborted
    */
   async wait(signal?: AbortSignal): Promise<JobView> {
-    let last: JobView | undefined
-    for await (last of this.events(signal));
-    if (last?.state === 'COMPLETED') return last
-    const { code, message, remedy } = last?.error ?? { code: 'NS_E_ABORTED', message: `job ${this.id} was aborted` }
+    const last = await watchJob(this.id, this.#following(signal))
+    if (last.state === 'COMPLETED') return last
+    const { code, message, remedy } = last.error ?? { code: 'NS_E_ABORTED', message: `job ${this.id} was aborted` }
     throw new NightshiftError(code as ErrorCode, message, remedy === undefined ? {} : { remedy })
   }
 

@@ -246,7 +246,7 @@ export class CommandJob<C extends FilledCommand> {
       inPlace: request.inPlace,
       placement: request.placement,
       parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
-      lockstep: (context.isSequential && request.inPlace !== true) || request.mayHalt === true,
+      lockstep: (context.isSequential && request.inPlace !== true) || request.halt !== undefined,
       tries: request.tries,
       timeoutMs: scaled(request.timeoutS, 1000),
       delayMs: scaled(request.delayS, 1000),

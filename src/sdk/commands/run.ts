@@ -21,6 +21,7 @@ import type {
   CommandRequest,
   CommandSummary
 } from './types.ts'
+import { withHalt } from './halt.ts'
 
 /**
  * How commands with these options run on a coordinator.
@@ -104,7 +105,11 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   async run(client: JobClient, events: CommandEvents<C> = {}): Promise<CommandSummary<C>> {
     if (client.isElsewhere && !allowsUntrustedWorkers(this.#request)) await checkSentFiles(this.#request, true)
     const committer = await this.#newCommitter()
-    const session = new CommandSession(this.#tasks('run', 'continue', 'replay', 'uncertain'), committer, events)
+    const session = new CommandSession(
+      this.#tasks('run', 'continue', 'replay', 'uncertain'),
+      committer,
+      withHalt(events, this.#request.halt, this.pending.length)
+    )
     let summary: CommandSummary<C> | undefined
     try {
       try {

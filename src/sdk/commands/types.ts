@@ -72,8 +72,8 @@ export interface CommandRunOptions {
   readonly timeoutS?: number | undefined
   /** minimum time between two starts */
   readonly delayS?: number | undefined
-  /** the caller may stop the run from `onEnded`: a slot starts nothing before its last outcome was seen */
-  readonly mayHalt?: boolean | undefined
+  /** stops the run early; a slot then starts nothing before its last outcome was seen */
+  readonly halt?: Halt | undefined
   /** text in the words that stands for the slot number */
   readonly slotToken?: string | undefined
   /** only the caller's machine, or only the others */
@@ -168,7 +168,9 @@ export interface CommandEvents<C extends FilledCommand = FilledCommand> {
   /** the coordinator went away; the run waits for it */
   readonly onAway?: ((error: NightshiftError) => void) | undefined
   /** replaces the silent pull or build of `image`; `name` is what the coordinator must know it by */
-  readonly provideImage?: ((name: string, recipeDir: string | undefined) => Promise<void>) | undefined
+  readonly provideImage?:
+    | ((name: string, recipeDir: string | undefined, signal: AbortSignal) => Promise<void>)
+    | undefined
 }
 
 export interface CommandSummary<C extends FilledCommand = FilledCommand> {
@@ -178,4 +180,14 @@ export interface CommandSummary<C extends FilledCommand = FilledCommand> {
   readonly filesWritten: number
   /** lines for the user: backups, conflicts, files left out, machines dropped */
   readonly notices: readonly string[]
+}
+
+/** When to stop early. */
+export interface Halt {
+  /** `soon` lets running commands finish */
+  readonly when: 'now' | 'soon'
+  readonly on: 'fail' | 'success' | 'done'
+  /** a number of commands, or a share of all */
+  readonly count?: number
+  readonly share?: number
 }

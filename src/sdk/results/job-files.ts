@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
-import { lstat, realpath } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { lstat, realpath, stat } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../client/nightshift.ts'
@@ -12,8 +12,10 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { openNew, replaceFile, saveToUserPath } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { downloadFiles, ensureOutputSubdir, backUpUserFile } from './result-directory.ts'
+import { downloadFiles, ensureOutputSubdir, backUpUserFile, saveResult } from './result-directory.ts'
 import type { Frontend } from '../frontend.ts'
+import type { JobView } from '../../model/job.ts'
+import { jobEnded } from '../../model/states.ts'
 
 /** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
 export async function saveInput(
@@ -103,4 +105,34 @@ export async function saveLogs(client: Nightshift, path: string, target: string)
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`
   }, file)
+}
+
+/** Saves the receipt next to the output directory, and returns its path. */
+export async function saveReceiptBeside(
+  frontend: Frontend,
+  client: Nightshift,
+  id: string,
+  out: string,
+  signal?: AbortSignal
+): Promise<string> {
+  const file = `${out}.receipt.json`
+  // The receipt lists parameters and file names, so it inherits the permissions of the output directory.
+  await saveReceipt(frontend, client, id, file, signal, (await stat(resolve(out))).mode & 0o666)
+  return file
+}
+
+/** Saves the output, logs and receipt of a job that has ended. */
+export async function saveJob(frontend: Frontend, client: Nightshift, job: JobView, out = `job-${job.id}`) {
+  if (!jobEnded(job.state))
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${job.id} is ${job.state.toLowerCase()}: it has no result yet`, {
+      remedy:
+        `"nightshift job wait ${job.id} --out DIR" waits for it; ` +
+        `"nightshift job logs ${job.id}" shows what its tasks printed so far`
+    })
+  const [outputs, logFolder] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
+  const files = await saveResult(frontend, client, job.id, outputs)
+  await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
+  const receipt = join(out, 'receipt.json')
+  await saveReceipt(frontend, client, job.id, receipt)
+  return { out, outputs, logFolder, files, receipt }
 }

@@ -121,7 +121,7 @@ export class ChunkJobs<C extends FilledCommand> {
     const { name, recipeDir } = image
     const { events, signal } = this.#session
     const client = await this.#following.connect()
-    await (events.provideImage?.(name, recipeDir) ??
+    await (events.provideImage?.(name, recipeDir, signal) ??
       imageTools(UNATTENDED).provideImage(client, name, recipeDir, signal))
   }
 

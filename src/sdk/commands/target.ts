@@ -1,0 +1,56 @@
+import { availableParallelism } from 'node:os'
+import { findCoordinator, ifCoordinatorRunning, noteRemoteCoordinator } from '../client/connect.ts'
+import { isUnisolated } from '../client/isolation.ts'
+import type { Nightshift } from '../client/nightshift.ts'
+import type { MachineView } from '../../coordinator/reports/views.ts'
+import type { CommandMode } from './types.ts'
+import type { Frontend } from '../frontend.ts'
+import type { TeardownEvents } from '../temporary-cluster.ts'
+
+/** The coordinator of `data`, or else the default one if it runs. */
+export async function commandCoordinator(
+  frontend: Frontend,
+  data: string | undefined
+): Promise<Nightshift | undefined> {
+  const client = data === undefined ? await ifCoordinatorRunning(findCoordinator()) : await findCoordinator(data)
+  if (client === undefined) return undefined
+  noteRemoteCoordinator(frontend, client)
+  if (await isUnisolated(client))
+    frontend.say('this cluster was started without isolation: commands can do everything you can')
+  return client
+}
+
+/** The slots of all connected trusted machines, or else this machine's cores. */
+export async function commandSlots(client: Nightshift | undefined): Promise<number> {
+  const { machines = [] } = (await client?.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')) ?? {}
+  return (
+    machines.reduce((sum, { connected, trusted, slots }) => sum + (connected && trusted ? slots : 0), 0) ||
+    availableParallelism()
+  )
+}
+
+interface CommandClusterOptions extends TeardownEvents {
+  readonly mode: CommandMode
+  readonly jobs: number | undefined
+  readonly signal: AbortSignal
+}
+
+/** Runs `work` on a temporary cluster sized for the commands. Loads the cluster code lazily: few calls need it. */
+export async function withCommandCluster<T>(
+  frontend: Frontend,
+  { mode, jobs, ...options }: CommandClusterOptions,
+  work: (client: Nightshift) => Promise<T>
+): Promise<T> {
+  const { withTemporaryCluster } = await import('../temporary-cluster.ts')
+  const { MAX_WORKERS } = await import('../../cluster/cluster.ts')
+  const cores = availableParallelism()
+  // an isolated job exceeds the cores only with more workers
+  const size =
+    mode === 'isolated' ? { workers: Math.min(jobs ?? cores, MAX_WORKERS) } : { slots: cores, containers: false }
+  frontend.say('no coordinator runs: starting one for this call; "nightshift up" keeps one')
+  return await withTemporaryCluster(
+    frontend,
+    { ...size, ...options },
+    async ({ connect }) => await work(await connect())
+  )
+}
