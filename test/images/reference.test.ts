@@ -11,6 +11,8 @@ describe('image references', () => {
     ['python:3.13-slim', 'docker.io/library/python:3.13-slim'],
     ['docker.io/python', 'docker.io/library/python:latest'],
     ['index.docker.io/library/python:3', 'docker.io/library/python:3'],
+    ['index.docker.io/python:3', 'docker.io/library/python:3'],
+    ['Index.Docker.io/team/app', 'docker.io/team/app:latest'],
     ['team/app', 'docker.io/team/app:latest'],
     ['ghcr.io/team/app/part:1.2', 'ghcr.io/team/app/part:1.2'],
     ['localhost/app', 'localhost/app:latest'],

@@ -24,15 +24,15 @@ export function parseReference(text: string): ImageReference {
   const slash = name.indexOf('/')
   const first = slash < 0 ? '' : name.slice(0, slash)
   const named = first === 'localhost' || /[.:]/.test(first)
-  const registry = named ? first.toLowerCase() : 'docker.io'
+  const host = named ? first.toLowerCase() : 'docker.io'
+  const registry = host === 'index.docker.io' ? 'docker.io' : host
   const path = named ? name.slice(slash + 1) : name
   if (!HOST.test(registry)) throw invalid(text, `"${registry}" is not a registry's host`)
   const repository = registry === 'docker.io' && !path.includes('/') ? `library/${path}` : path
   if (repository.length > 255 || !REPOSITORY.test(repository))
     throw invalid(text, `"${path}" is not a repository name (lower case letters, digits, and . _ - between them)`)
-  const host = registry === 'index.docker.io' ? 'docker.io' : registry
-  if (digest !== undefined) return { registry: host, repository, ...(tag === undefined ? {} : { tag }), digest }
-  return { registry: host, repository, tag: tag ?? 'latest' }
+  if (digest !== undefined) return { registry, repository, ...(tag === undefined ? {} : { tag }), digest }
+  return { registry, repository, tag: tag ?? 'latest' }
 }
 
 /** The canonical form, used for comparisons. */
