@@ -146,17 +146,20 @@ describe('a hostile registry', () => {
   })
 
   it('cannot exhaust memory with an infinite config', async () => {
-    let sent = 0
+    let sentMiB = 0
     const host = await serve((_request, response) => {
       const send = (): void => {
-        while (!response.destroyed && response.write(Buffer.alloc(1024 * 1024))) sent++
+        // Larger than the high-water mark, so every write is followed by a drain event.
+        response.write(Buffer.alloc(1024 * 1024))
+        sentMiB++
       }
       response.on('drain', send)
       send()
     })
     const config = await new RegistryClient(host).blob(IMAGE, `sha256:${'0'.repeat(64)}`, deadline(60_000))
     await expect(readAll(config)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
-    expect(sent).toBeLessThan(64)
+    expect(sentMiB).toBeGreaterThan(4)
+    expect(sentMiB).toBeLessThan(64)
   })
 
   it('cannot block the event loop with concurrent large manifests', async () => {

@@ -1,8 +1,10 @@
 import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, createServer } from 'node:net'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { MachinePrograms } from '../../../src/runtime/host/machine-programs.ts'
 import { createHostExecutor } from '../../../src/runtime/host/host-executor.ts'
 import { seccompProfile } from '../../../src/runtime/sandbox/seccomp-profile.ts'
@@ -205,10 +207,14 @@ for path in ('/proc/1/mem', '/proc/1/task/1/mem'):
   })
 
   test('has the network only when it asks', async () => {
-    const count = 'tail -n +3 /proc/net/dev | wc -l'
-    const all = Number(await shell(count, { ...NO_NEEDS, network: 'egress' }))
-    expect(Number(await shell(count))).toBe(1)
-    expect(all).toBeGreaterThanOrEqual(1)
+    const server = createServer(socket => socket.end('reached')).listen(0, '127.0.0.1')
+    onTestFinished(() => void server.close())
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+    const dial = `bash -c 'cat </dev/tcp/127.0.0.1/${port}' || printf unreachable`
+    expect(await shell(dial, { ...NO_NEEDS, network: 'egress' })).toBe('reached')
+    expect(await shell(dial)).toBe('unreachable')
+    expect(Number(await shell('tail -n +3 /proc/net/dev | wc -l'))).toBe(1)
   })
 
   test('leaves no process behind, not even one that left its session', async () => {
