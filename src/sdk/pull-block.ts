@@ -96,7 +96,6 @@ async function* verifiedContent(client: ApiClient, file: FileRef, signal?: Abort
   let size = 0
   for await (const part of file.size === 0 ? [] : await client.download(file, 0, signal)) {
     size += part.length
-    if (size > file.size) break
     hash.update(part)
     yield part
   }

@@ -111,9 +111,9 @@ export class ApiClient {
     return await readJson<T>(await this.#request('PUT', path, { body: data, headers, signal }), this.room())
   }
 
-  /** Streams content from byte offset `start`. */
+  /** Streams content from byte offset `start`. Fails with NS_E_BLOB_CORRUPT once it exceeds `file.size`. */
   async download(
-    file: Pick<FileRef, 'sha256'>,
+    file: Pick<FileRef, 'sha256'> & { readonly size?: number | undefined },
     start: number,
     signal?: AbortSignal
   ): Promise<AsyncIterable<Uint8Array>> {
@@ -121,7 +121,7 @@ export class ApiClient {
       headers: start > 0 ? { range: `bytes=${start}-` } : {},
       signal
     })
-    return bodyOf(response, signal)
+    return capDownload(bodyOf(response, signal), start, file.size ?? Infinity)
   }
 
   /** Streams a response body. */
@@ -296,6 +296,19 @@ async function* textOf(response: IncomingMessage, room: ResponseBudget, signal?:
     const text = decoder.decode(part, { stream: true })
     room.take(text)
     yield text
+  }
+}
+
+/** A hash can only be checked at the end, when an endless response has already filled the disk or memory. */
+async function* capDownload(body: AsyncIterable<Uint8Array>, start: number, size: number): AsyncGenerator<Uint8Array> {
+  let offset = start
+  for await (const part of body) {
+    offset += part.length
+    if (offset > size)
+      throw new NightshiftError('NS_E_BLOB_CORRUPT', `a download exceeds its declared size of ${size} bytes`, {
+        remedy: 'fetch it again; if that fails too, run "nightshift doctor" on the coordinator'
+      })
+    yield part
   }
 }
 

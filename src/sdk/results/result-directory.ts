@@ -248,6 +248,10 @@ async function downloadToTemp(
     // Unlike `write`, `appendFile` handles short writes, as on a full disk.
     if (file.size > 0)
       for await (const part of counter.count(await client.download(file, start, signal))) await handle.appendFile(part)
+  } catch (error) {
+    // Only an interrupted download is worth resuming.
+    if (error instanceof NightshiftError && error.code === 'NS_E_BLOB_CORRUPT') await removeFile(partial)
+    throw error
   } finally {
     await handle.close()
   }

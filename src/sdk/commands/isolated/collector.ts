@@ -201,7 +201,8 @@ export class Collector<C extends FilledCommand> {
     if (file.size === 0) return
     const hash = createHash('sha256')
     let size = 0
-    for await (const part of await client.download(file, 0, this.#session.signal)) {
+    // The size is checked here, so that an excess counts as a failure of the command.
+    for await (const part of await client.download({ sha256: file.sha256 }, 0, this.#session.signal)) {
       size += part.length
       if (size > file.size) throw unusable('is larger than it was declared to be')
       hash.update(part)
