@@ -1,6 +1,6 @@
 import { statfs } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../limits/semaphore.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 
@@ -63,7 +63,7 @@ const SHORT_RECORD_BYTES = 4096
 export class DiskReserve {
   readonly #dir: string
   readonly #bytes: number
-  readonly #serialize = pLimit(1)
+  readonly #serialize = createSemaphore(1)
   #unchecked = DISK_CHECK_INTERVAL_BYTES
 
   constructor(dir: string, bytes = RESERVE_BYTES) {

@@ -10,6 +10,14 @@ interface Reservation<Holder> {
   amount: number
 }
 
+type Waiter = (release: ReleaseReservation) => void
+
+interface WaitQueue {
+  readonly waiters: Set<Waiter>
+  /** Kept between grants: a new iterator scans past all deleted entries, which is quadratic for a long queue. */
+  head?: Iterator<Waiter, undefined> | undefined
+}
+
 /**
  * Accounts for one resource by scope. Amounts are integers. The method chooses the overflow policy:
  *
@@ -21,7 +29,7 @@ interface Reservation<Holder> {
 export class Limiter<Holder = never> {
   readonly #perScope: number
   readonly #used = new Map<LimitScope, number>()
-  readonly #queues = new Map<LimitScope, Set<(release: ReleaseReservation) => void>>()
+  readonly #queues = new Map<LimitScope, WaitQueue>()
   /** oldest first */
   readonly #held = new Map<Holder, Reservation<Holder>>()
   #total = 0
@@ -44,7 +52,7 @@ export class Limiter<Holder = never> {
   }
 
   waiting(scope?: LimitScope): number {
-    return this.#queues.get(scope)?.size ?? 0
+    return this.#queues.get(scope)?.waiters.size ?? 0
   }
 
   tryReserve(scope?: LimitScope, amount = 1): ReleaseReservation | undefined {
@@ -122,16 +130,21 @@ export class Limiter<Holder = never> {
 
   #enqueue(scope: LimitScope, signal: AbortSignal | undefined): Promise<ReleaseReservation | undefined> {
     return new Promise(resolve => {
-      const queue = this.#queues.get(scope) ?? new Set()
+      const queue: WaitQueue = this.#queues.get(scope) ?? { waiters: new Set() }
       const settle = (release?: ReleaseReservation): void => {
-        queue.delete(settle)
-        if (queue.size === 0) this.#queues.delete(scope)
+        queue.waiters.delete(settle)
+        if (queue.waiters.size === 0) this.#queues.delete(scope)
         signal?.removeEventListener('abort', onAbort)
         resolve(release)
       }
-      const onAbort = (): void => settle()
+      const onAbort = (): void => {
+        // An idle iterator would retain every table that the set outgrows.
+        queue.head = undefined
+        settle()
+      }
       signal?.addEventListener('abort', onAbort)
-      this.#queues.set(scope, queue.add(settle))
+      queue.waiters.add(settle)
+      this.#queues.set(scope, queue)
     })
   }
 
@@ -141,11 +154,13 @@ export class Limiter<Holder = never> {
     // Peers can invent scopes, so an idle one must cost no memory.
     if (used === 0) this.#used.delete(scope)
     else this.#used.set(scope, used)
-    if (change >= 0) return
-    for (const grant of this.#queues.get(scope) ?? []) {
+    const queue = change < 0 ? this.#queues.get(scope) : undefined
+    if (queue === undefined) return
+    while (queue.waiters.size > 0) {
       const release = this.tryReserve(scope)
       if (release === undefined) return
-      grant(release)
+      queue.head ??= queue.waiters.values()
+      queue.head.next().value?.(release)
     }
   }
 }

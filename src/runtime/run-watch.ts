@@ -1,4 +1,4 @@
-import pLimit from 'p-limit'
+import { createSemaphore } from '../limits/semaphore.ts'
 import { errorMessage } from '../model/errors.ts'
 import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
@@ -81,7 +81,7 @@ const KILL_TIMEOUT_MS = 30_000
 const MAX_PAUSED_CPU_MS = 10_000
 
 /** An app can block a directory listing, so keep two of libuv's four threads for the database and disk checks. */
-const checkLimiter = pLimit(2)
+const checkLimiter = createSemaphore(2)
 
 interface RunBounds {
   readonly limits: Limits

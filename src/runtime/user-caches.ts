@@ -2,7 +2,7 @@ import { createHash, randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readdir, rename, rmdir, stat, utimes } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../limits/semaphore.ts'
 import { errorMessage } from '../model/errors.ts'
 import type { CacheOverflow, OpenUserCache, Task } from '../model/task.ts'
 import { removeTree } from '../fs/remove-tree.ts'
@@ -45,7 +45,7 @@ export class UserCaches {
   readonly #diskGib: () => number | undefined
   readonly #log: Pick<Logger, 'warn'>
   readonly #caches = new Set<Cache>()
-  readonly #exclusive = pLimit(1)
+  readonly #exclusive = createSemaphore(1)
   #timer: NodeJS.Timeout | undefined
 
   private constructor(dataDir: string, diskGib: () => number | undefined, log: Pick<Logger, 'warn'>) {

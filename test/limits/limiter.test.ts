@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest'
 import { Limiter } from '../../src/limits/limiter.ts'
 import { RateLimiter } from '../../src/limits/rate.ts'
+import { createSemaphore, mapLimited } from '../../src/limits/semaphore.ts'
 
 it('rejects a reservation only in the scope that is full', () => {
   const limiter = new Limiter(10)
@@ -64,4 +65,26 @@ it('refills the rate of each scope by the given clock', () => {
   expect(rates.of('a', 0).take(3, 0)).toBe(1000)
   expect(rates.of('b', 0).tryTake(0)).toBe(true)
   expect([500, 1000].map(now => rates.isExceeded('a', now))).toEqual([true, false])
+})
+
+it('maps in order with no more concurrency than the semaphore permits', async () => {
+  const items = Array.from({ length: 1000 }, (_, i) => i)
+  const started: number[] = []
+  let [running, peak] = [0, 0]
+  const results = mapLimited(createSemaphore(3), items, async item => {
+    started.push(item)
+    peak = Math.max(peak, ++running)
+    await Promise.resolve()
+    running--
+    return item
+  })
+  expect(started).toEqual([])
+  expect({ results: await results, started, peak }).toEqual({ results: items, started: items, peak: 3 })
+})
+
+it('frees the permit of work that throws', async () => {
+  const mutex = createSemaphore(1)
+  const [failed, next] = [mutex(() => BigInt('x')), mutex(() => 'ran')]
+  await expect(failed).rejects.toThrow(SyntaxError)
+  expect(await next).toBe('ran')
 })

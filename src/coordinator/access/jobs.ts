@@ -1,5 +1,5 @@
-import pLimit from 'p-limit'
 import { Limiter } from '../../limits/limiter.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -56,7 +56,7 @@ export class JobAccess {
   readonly #io: CoordinatorIo
   /** weak cache of output lists, which can have millions of files and many readers */
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
-  readonly #outputMutex = pLimit(1)
+  readonly #outputMutex = createSemaphore(1)
   /** serializes submissions by id, so no job is created and removed during the unused-id check */
   readonly #submitLocks = new Limiter(1)
 

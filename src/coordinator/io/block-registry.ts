@@ -1,7 +1,7 @@
-import pLimit from 'p-limit'
 import { blockHash, BUNDLE_LIMITS, withoutCredentials } from '../../data/blocks/block-directory.ts'
 import { checkSchema } from '../../data/blocks/params.ts'
 import { resolveTag } from '../../data/blocks/tags.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
 import { type Block, checkResultChecker } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -42,7 +42,7 @@ export class BlockRegistry {
   /** shared cache by tag; otherwise each request would load its own copy of all users' blocks */
   #registered: Promise<Map<string, RegisteredBlock>> | undefined
   /** prevents deleting a block while it is being tagged: a dangling tag would break every listing */
-  readonly #mutex = pLimit(1)
+  readonly #mutex = createSemaphore(1)
 
   /** @param reserve disk space that blocks must leave free */
   constructor(store: Store, blobs: BlobStore, credentials: ImageCredentials, reserve: DiskReserve) {

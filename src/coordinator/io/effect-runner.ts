@@ -1,4 +1,4 @@
-import pLimit, { type LimitFunction } from 'p-limit'
+import { createSemaphore, type Semaphore } from '../../limits/semaphore.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { jobFinal } from '../../model/states.ts'
@@ -43,9 +43,9 @@ export class EffectRunner {
   readonly #closing = new AbortController()
   /** jobs awaiting content cleanup; ids only, so that removed jobs can be freed */
   readonly #ended: string[] = []
-  readonly #cleanupQueue = pLimit(1)
+  readonly #cleanupQueue = createSemaphore(1)
   /** serialized, as passes modify the same, possibly large, lists */
-  readonly #gcQueue = pLimit(1)
+  readonly #gcQueue = createSemaphore(1)
   #isGcQueued = false
 
   constructor(io: CoordinatorIo) {
@@ -266,7 +266,7 @@ export class EffectRunner {
     })
   }
 
-  #cleanUp(enqueue: LimitFunction, work: (signal: AbortSignal) => Promise<void>): void {
+  #cleanUp(enqueue: Semaphore, work: (signal: AbortSignal) => Promise<void>): void {
     const { signal } = this.#closing
     const done = enqueue(async () => {
       if (!signal.aborted) await work(signal)

@@ -1,4 +1,4 @@
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -87,7 +87,7 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
   const outputs = await readOutputs(io.store, job.record)
   const { store, name } = await io.openPlace(job.record, destination)
   const step = io.steps.start(id, sumOf(outputs))
-  const oneLarge = pLimit(1)
+  const oneLarge = createSemaphore(1)
   await inParallel(outputs, signal, async ({ path, size, sha256 }, stop) => {
     const kind = size > LARGE_BYTES ? 'large' : 'medium'
     const write = async (): Promise<void> => {

@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
-import pLimit from 'p-limit'
 import { pack } from 'tar-stream'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import type { Block } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
@@ -24,7 +24,7 @@ const [DIR_BYTES, MAX_DEPTH] = [4096, 64]
 const MAX_DIRS = BUNDLE_LIMITS.files + 2
 
 /** Concurrent decompression bombs could fill the disk. */
-const oneAtATime = pLimit(1)
+const oneAtATime = createSemaphore(1)
 
 /**
  * Unpacks a block tarball (optionally gzipped) into a temporary directory for the duration of `use`.

@@ -1,6 +1,7 @@
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import pLimit, { type LimitFunction } from 'p-limit'
+import { Limiter } from '../../limits/limiter.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { spawnCachedProgram } from '../../util/program-files.ts'
@@ -69,10 +70,11 @@ async function runValidation(
 ): Promise<Exclude<ParamsCheckResponse, { readonly schemaProblem: string }>> {
   const text = JSON.stringify(schema)
   if (text.length > SCHEMA_BYTES) throw invalidSchema(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
-  const userQueue = userQueues.get(user) ?? pLimit(1)
-  userQueues.set(user, userQueue)
   const request = { schema: text, params, maxChars: PARAMS_BYTES + SCHEMA_BYTES }
-  const response = await userQueue(async () => await oneAtATime(async () => await sendToValidator(request, where)))
+  const response = await userQueues.run(
+    user,
+    async () => await oneAtATime(async () => await sendToValidator(request, where))
+  )
   if ('schemaProblem' in response) throw invalidSchema(where, response.schemaProblem)
   return response
 }
@@ -87,9 +89,9 @@ const START_TIMEOUT_MS = 30_000
 const RESPONSE_TIMEOUT_MS = 5_000
 const MEMORY_MIB = 128
 
-const oneAtATime = pLimit(1)
+const oneAtATime = createSemaphore(1)
 /** One queued request per user, so that slow schemas cannot starve other users. */
-const userQueues = new Map<string, LimitFunction>()
+const userQueues = new Limiter(1)
 /** Reused until a schema exceeds the time or memory limit. */
 let validator: ChildProcess | undefined
 

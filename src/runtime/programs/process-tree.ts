@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
-import pLimit from 'p-limit'
+import { createSemaphore, mapLimited } from '../../limits/semaphore.ts'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
 import { hasProcfs, processFile, signalProcess } from '../processes.ts'
@@ -43,7 +43,7 @@ async function unlessExited<T>(read: () => T): Promise<T | undefined> {
 export class ProcessTree {
   readonly #root: number
   readonly #proc: ProcReader
-  readonly #limit = pLimit(READ_CONCURRENCY)
+  readonly #limit = createSemaphore(READ_CONCURRENCY)
   #stopped = new Set<number>()
   /** all pids seen by `stop` */
   #known: ReadonlySet<number> = new Set()
@@ -56,7 +56,7 @@ export class ProcessTree {
   /** Cumulative CPU time and current memory. */
   async measure(): Promise<GroupUsage & { readonly processes: number; readonly threads: number }> {
     const all = hasProcfs()
-      ? await this.#limit.map(await this.#list(), async pid => await measureOne(pid, this.#proc))
+      ? await mapLimited(this.#limit, await this.#list(), async pid => await measureOne(pid, this.#proc))
       : (await treeFromPs(this.#root)).map(listed => ({ ...listed, threads: 1 }))
     return {
       processes: all.length,
@@ -118,7 +118,8 @@ export class ProcessTree {
     for (const pid of found) {
       if (found.length > MAX_PROCESSES) break
       // children are listed per thread
-      const children = await this.#limit.map(
+      const children = await mapLimited(
+        this.#limit,
         (await this.#proc.threads(pid)) ?? [],
         async id => await this.#proc.file(pid, `task/${id}/children`)
       )

@@ -1,7 +1,7 @@
 import { open } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import pLimit from 'p-limit'
 import { tryLstat, tryStat } from '../../fs/entries.ts'
+import { createSemaphore, mapLimited } from '../../limits/semaphore.ts'
 import { osPath } from '../../util/os-string.ts'
 import { type Operation, readRange, removal } from '../../fs/operations.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -71,7 +71,8 @@ export class Committer {
     const edits = group.filter(({ transaction }) =>
       transaction.effects.some(({ kind }) => kind === 'replaced' || kind === 'removed')
     )
-    await pLimit(CONCURRENT_FSYNCS).map(
+    await mapLimited(
+      createSemaphore(CONCURRENT_FSYNCS),
       edits.flatMap(({ transaction }) => transaction.staged),
       fsync
     )

@@ -1,4 +1,3 @@
-import pLimit from 'p-limit'
 import { validateParams } from '../../data/blocks/params.ts'
 import { resolveTag } from '../../data/blocks/tags.ts'
 import {
@@ -9,6 +8,7 @@ import {
 } from '../../coordinator/io/block-registry.ts'
 import { type AuthorizationCheck, withEngineNames } from '../../coordinator/io/submit.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -31,7 +31,7 @@ export class Catalog {
   readonly #blocks: BlockRegistry
   readonly #rights: ContentRights
   /** prevents a name's owner from changing between check and use */
-  readonly #mutex = pLimit(1)
+  readonly #mutex = createSemaphore(1)
 
   constructor(store: Store, clock: Clock, blocks: BlockRegistry, rights: ContentRights) {
     this.#store = store

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import pLimit from 'p-limit'
 import type { LedgerAccess } from '../../coordinator/access/ledger.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
@@ -18,7 +18,7 @@ export class Coupons {
   readonly #clock: Clock
   readonly #random: Random
   readonly #ledger: LedgerAccess
-  readonly #mutex = pLimit(1)
+  readonly #mutex = createSemaphore(1)
 
   constructor(store: Store, clock: Clock, random: Random, ledger: LedgerAccess) {
     this.#store = store

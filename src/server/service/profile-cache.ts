@@ -1,5 +1,5 @@
-import pLimit from 'p-limit'
 import type { JobProfile } from '../../coordinator/reports/profile/job-profile.ts'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import type { JobView } from '../../model/job.ts'
 
 const MAX_PROFILES = 3
@@ -19,7 +19,7 @@ interface Entry {
 export class ProfileCache {
   readonly #entries = new Map<string, Entry>()
   readonly #views = new WeakMap<JobProfile, Map<string, object>>()
-  readonly #oneScan = pLimit(1)
+  readonly #oneScan = createSemaphore(1)
 
   async get(job: Pick<JobView, 'id' | 'endedAt'>, scan: () => Promise<JobProfile>): Promise<JobProfile> {
     const cached = (): JobProfile | undefined => {

@@ -1,6 +1,6 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { jwtVerify, SignJWT } from 'jose'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../limits/semaphore.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
@@ -31,7 +31,7 @@ export class UserRegistry {
   readonly #keys = new Map<string, ApiKey>()
   readonly #keyIds = new Map<string, string>()
   readonly #revokedTokens = new Map<string, number>()
-  readonly #mutex = pLimit(1)
+  readonly #mutex = createSemaphore(1)
   /** users whose last login is being written */
   readonly #signingIn = new Set<string>()
 

@@ -1,9 +1,9 @@
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { isIP } from 'node:net'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../limits/semaphore.ts'
 
 /** libuv runs two getaddrinfo calls at a time. One slot stays free for names that the owner configured. */
-const serialize = pLimit(1)
+const serialize = createSemaphore(1)
 /** Maximum wait for the remaining slot. */
 const WAIT_MS = 2000
 /** Needs no thread, but ignores /etc/hosts and other NSS sources. */

@@ -5,7 +5,7 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../../limits/semaphore.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import { publicNetworks } from '../../../data/sources/network-guard.ts'
 import { flushConntrack } from './conntrack.ts'
@@ -123,10 +123,11 @@ export async function openEgress(
     for (const program of PROGRAMS) await run(program, ['--version'], { timeout: COMMAND_TIMEOUT_MS })
     hasBegun = true
     // concurrent calls would create the network twice
-    const serialized = pLimit(1)
+    const serialized = createSemaphore(1)
     const resolver = join(scratchDir, 'resolv.conf')
-    const prepare = async (): Promise<void> => await serialized(prepareEgress, engine, resolver)
-    const refreshFirewall = async (): Promise<void> => await serialized(applyHostFirewall, engine, routers)
+    const prepare = async (): Promise<void> => await serialized(async () => await prepareEgress(engine, resolver))
+    const refreshFirewall = async (): Promise<void> =>
+      await serialized(async () => await applyHostFirewall(engine, routers))
     await prepare()
     await refreshFirewall()
     const renew = async (): Promise<void> =>
@@ -140,7 +141,7 @@ export async function openEgress(
       installFirewall: async (pid, containerId) => await applyTaskFirewall(pid, containerId, routers),
       close: async () => {
         watch.close()
-        await serialized(closeEgress, engine, routers, log)
+        await serialized(async () => await closeEgress(engine, routers, log))
       }
     }
   } catch (error) {

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { dirname } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import pLimit from 'p-limit'
+import { createSemaphore, mapLimited } from '../../../limits/semaphore.ts'
 import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
 import { uploadBlock } from '../../client/uploads.ts'
@@ -219,13 +219,17 @@ export class ChunkJobs<C extends FilledCommand> {
     await requestWithReconnect(this.#following, async connected => {
       const client = connected.within(signal)
       const { hash } = await uploadBlock(client, app, false, signal)
-      const files = await pLimit(CONCURRENT_UPLOADS).map(chunks, async ({ parts, bytes }, i): Promise<FileRef> => {
-        signal.throwIfAborted()
-        const path = `chunk-${String(i).padStart(7, '0')}`
-        const sha256 = await sha256Of(readParts(parts))
-        if (await client.hasContent(sha256)) return { path, size: bytes, sha256 }
-        return { path, ...(await client.upload(readParts(parts), signal)) }
-      })
+      const files = await mapLimited(
+        createSemaphore(CONCURRENT_UPLOADS),
+        chunks,
+        async ({ parts, bytes }, i): Promise<FileRef> => {
+          signal.throwIfAborted()
+          const path = `chunk-${String(i).padStart(7, '0')}`
+          const sha256 = await sha256Of(readParts(parts))
+          if (await client.hasContent(sha256)) return { path, size: bytes, sha256 }
+          return { path, ...(await client.upload(readParts(parts), signal)) }
+        }
+      )
       return await client.jobs.submit({
         jobId,
         name,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { delimiter, isAbsolute, join, normalize } from 'node:path'
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../../limits/semaphore.ts'
 import type { ApiClient } from '../../client/api-client.ts'
 import type { FileRange } from '../../../fs/operations.ts'
 import type { ChunkResult } from '../../../model/block.ts'
@@ -44,7 +44,7 @@ export class Collector<C extends FilledCommand> {
   readonly problems = new Map<PlannedTask<C>, string>()
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
-  readonly #exclusive = pLimit(1)
+  readonly #exclusive = createSemaphore(1)
   #isAutoLoaded: ((path: string) => Promise<boolean>) | undefined
 
   constructor(request: CommandRequest<C>, session: CommandSession<C>) {

@@ -1,4 +1,4 @@
-import pLimit from 'p-limit'
+import { createSemaphore } from '../../../limits/semaphore.ts'
 import { ResponseBudget, LIST_BUDGET_BYTES } from '../../client/response-budget.ts'
 import { type ReconnectOptions, followItems, followJob } from '../../client/follow.ts'
 import type { JobClient } from '../../client/jobs-api.ts'
@@ -34,7 +34,7 @@ export async function followChunks(
   onChange: (job: JobView) => void
 ): Promise<JobView> {
   const handled = new Map<number, { readonly result: ChunkResult; readonly done: Promise<void> }>()
-  const limit = pLimit(CONCURRENT_CHUNKS)
+  const limit = createSemaphore(CONCURRENT_CHUNKS)
   const budget = new ResponseBudget(LIST_BUDGET_BYTES)
   const valueOf = (result: ChunkResult): string => resultHash({ exitCode: 0, files: ownFiles(result) })
   const handle = (result: ChunkResult, isFromJobOutput = false): void => {
