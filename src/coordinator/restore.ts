@@ -131,7 +131,7 @@ export function freshState(
     config,
     ledger,
     channels: new Map(),
-    channelsUntil: new BoundedMap(MAX_PAID_HOSTS),
+    receiptMemory: new RateLimiter(LIMITS.receiptByteRate, MAX_PAID_HOSTS),
     contributors: new Map(),
     spending: new Map(),
     ahead: new Map(),

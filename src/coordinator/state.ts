@@ -174,8 +174,8 @@ export interface CoordinatorState {
   // payment, by worker
   readonly ledger: Ledger
   readonly channels: Map<string, PayerChannel>
-  /** when each host's payment channel quota is fully replenished */
-  readonly channelsUntil: Map<string, number>
+  /** bytes of stored payment receipts, by host */
+  readonly receiptMemory: RateLimiter
   /** the user who may spend each worker's earnings */
   readonly contributors: Map<string, string>
   readonly spending: Map<string, Spending>

@@ -66,6 +66,22 @@ export class Limiter<Holder = never> {
     }
   }
 
+  /** Counts existing usage, whatever the limit. For a limiter that is rebuilt from state for each decision. */
+  add(scope: LimitScope, amount: number): void {
+    if (amount > 0) this.#charge(scope, amount)
+  }
+
+  /**
+   * Whether `amount` fits in a capacity that all scopes share. Untrusted peers may never use what they reserve, so
+   * each scope counts against the others only up to an equal share.
+   */
+  fitsFairly(scope: LimitScope, amount: number, capacity: number): boolean {
+    const share = capacity / (this.#used.size + (this.#used.has(scope) ? 0 : 1))
+    let taken = this.used(scope)
+    for (const [other, used] of this.#used) if (other !== scope) taken += Math.min(used, share)
+    return taken + amount <= capacity
+  }
+
   /** Waits for one unit. Resolves with undefined if the signal aborts first. */
   acquire(request: { scope: LimitScope; signal?: never }): Promise<ReleaseReservation>
   acquire(request: { scope?: LimitScope; signal: AbortSignal }): Promise<ReleaseReservation | undefined>

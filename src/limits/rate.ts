@@ -7,13 +7,15 @@ export class TokenBucket {
   readonly #perMs: number
   readonly #burst: number
   readonly #parent: TokenBucket | undefined
+  readonly #maxDebt: number
   #tokens: number
   #refilledAt: number
 
   /** @param parent an enclosing bucket that is charged as well */
-  constructor(perSecond: number, burst: number, now: number, parent?: TokenBucket) {
+  constructor(perSecond: number, burst: number, now: number, parent?: TokenBucket, maxDebtMs = MAX_DEBT_MS) {
     this.#parent = parent
     this.#perMs = perSecond / 1000
+    this.#maxDebt = maxDebtMs * this.#perMs
     this.#burst = burst
     this.#tokens = burst
     this.#refilledAt = now
@@ -22,7 +24,7 @@ export class TokenBucket {
   /** Takes tokens, going into debt if necessary. Returns the milliseconds to wait, or 0 within the rate. */
   take(tokens: number, now: number): number {
     this.#refill(now)
-    this.#tokens = Math.max(this.#tokens - tokens, -MAX_DEBT_MS * this.#perMs)
+    this.#tokens = Math.max(this.#tokens - tokens, -this.#maxDebt)
     const waitMs = this.#tokens >= 0 ? 0 : -this.#tokens / this.#perMs
     return this.#parent === undefined ? waitMs : Math.max(waitMs, this.#parent.take(tokens, now))
   }
@@ -55,6 +57,8 @@ export interface RateLimit {
   readonly perSecond: number
   /** the burst size */
   readonly atOnce: number
+  /** the longest wait that debt can cause; five minutes by default */
+  readonly maxDebtMs?: number
 }
 
 /** One token bucket per scope. Beyond `maxScopes` the least recently charged scope is forgotten. */
@@ -68,10 +72,16 @@ export class RateLimiter {
   }
 
   /** The bucket to charge: with `tryTake` to reject on overflow, with `take` to wait. */
-  of(scope: string, now: number): TokenBucket {
-    const bucket = this.#buckets.get(scope) ?? new TokenBucket(this.#rate.perSecond, this.#rate.atOnce, now)
+  of(scope: string, now: number, parent?: TokenBucket): TokenBucket {
+    const { perSecond, atOnce, maxDebtMs } = this.#rate
+    const bucket = this.#buckets.get(scope) ?? new TokenBucket(perSecond, atOnce, now, parent, maxDebtMs)
     this.#buckets.set(scope, bucket)
     return bucket
+  }
+
+  /** The bucket of a scope, if it is remembered. Does not count as a charge. */
+  peek(scope: string): TokenBucket | undefined {
+    return this.#buckets.get(scope)
   }
 
   /** Whether a scope has taken more than its rate allows. Does not count as a charge. */

@@ -170,12 +170,14 @@ export const LIMITS = {
   fruitlessAttemptsPerJob: 512,
   /** Fruitless attempts at undecided chunks | host and user | The host starts no new chunks */
   fruitlessAttemptsPerUser: 4096,
-  /** Memory for payment receipts, refilled over days | host | Only workers that have earned the base credit get work */
-  receiptBytes: 32 * 1024 * 1024,
+  /** Memory for payment receipts | host | Only workers that have earned the base credit get work */
+  receiptByteRate: { perSecond: 100, atOnce: 32 * 1024 * 1024, maxDebtMs: Infinity },
 
   // Untrusted coordinators of a worker
   /** Leases that never run; the burst grows with the slots | host | Leases are declined */
   unusedLeaseRate: { perSecond: 25, atOnce: 512 },
+  /** Queued leases per slot | host | Leases are declined */
+  queuedLeasesPerSlot: 128,
   /** Results awaiting a decision | host | Leases are declined */
   keptResults: 8192,
   /** Coordinators and members with unpaid work; tripled for one that has paid | host | Leases are declined */

@@ -1,4 +1,5 @@
 import { stored } from '../kernel/stored.ts'
+import { Limiter } from '../limits/limiter.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import { countsOf } from '../util/counts.ts'
 import { returnLease, removeAttempt } from './attempt-lifecycle.ts'
@@ -7,7 +8,6 @@ import { sendOffers } from './bidding.ts'
 import { resumeAfterRejection, rejectCoordinator } from './coordinator-session.ts'
 import { countLoss } from '../billing/worker/credit.ts'
 import { isNearlyFull, LOW_DISK_FRACTION } from './eligibility.ts'
-import { FairReservations } from './leases.ts'
 import { type Allowance, allowanceOf, type OwnerCommand, unlimited } from './owner/allowance.ts'
 import { appDenied, coordinatorDenied, drainingReason, runShareOf } from './owner/restrictions.ts'
 import type { Machine, OwnerUpdate, WorkerState, WorkerTurn } from './state.ts'
@@ -52,10 +52,12 @@ function freeDisk(turn: WorkerTurn): void {
   const sharing = countsOf(results.flatMap(({ input }) => (input.size === 0 ? [] : input.sha256)))
   const bytesOf = ({ outcome, input }: FinishedAttempt): number =>
     (outcome.usage.outputBytes ?? 0) + input.size / (sharing.get(input.sha256) ?? 1)
-  const hosts = new FairReservations()
+  const hosts = new Limiter()
   for (const result of results) hosts.add(result.charged, bytesOf(result))
   let kept = results.reduce((sum, result) => sum + bytesOf(result), 0)
-  for (const result of results.sort((a, b) => hosts.of(b.charged) - hosts.of(a.charged) || bytesOf(b) - bytesOf(a))) {
+  for (const result of results.sort(
+    (a, b) => hosts.used(b.charged) - hosts.used(a.charged) || bytesOf(b) - bytesOf(a)
+  )) {
     if (kept <= quotaBytes * LOW_DISK_FRACTION) return
     kept -= bytesOf(result)
     countLoss(turn, result)
@@ -73,9 +75,9 @@ function abortLateTransfers(turn: WorkerTurn, afterMs: number): void {
   const late = [...turn.state.attempts.unfinished.values()]
     .filter(it => it.state === 'RUNNING')
     .filter(it => it.contentWait === 'late' && it.charged !== it.coordinator)
-  const expected = new FairReservations()
+  const expected = new Limiter()
   for (const { charged, input } of late) expected.add(charged, input.size)
-  const [smallest] = late.sort((a, b) => expected.of(a.charged) - expected.of(b.charged))
+  const [smallest] = late.sort((a, b) => expected.used(a.charged) - expected.used(b.charged))
   const why = reason('BUSY', 'the disk quota is exhausted and its content has not arrived')
   for (const attempt of late)
     if (attempt.charged !== smallest?.charged || turn.now - attempt.begunAtMs >= afterMs)

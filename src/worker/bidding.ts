@@ -151,7 +151,7 @@ export const MAX_BIDS_PER_COORDINATOR = LIMITS.bidsPerCoordinator
 /** Across all untrusted coordinators. A bid takes up to 3 KiB, and hundreds can be connected. */
 const MAX_TOTAL_BIDS = LIMITS.bids
 /** Further leases are declined. */
-export const MAX_QUEUED_PER_SLOT = 128
+export const MAX_QUEUED_PER_SLOT = LIMITS.queuedLeasesPerSlot
 
 /**
  * Caps a lease's rate relative to the bid. A coordinator mints its own money, so it could otherwise overpay to inflate

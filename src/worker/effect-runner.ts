@@ -182,7 +182,7 @@ export class WorkerEffectRunner {
 }
 
 interface LeaseInboxInit {
-  readonly state: Pick<WorkerState, 'coordinators' | 'unrunLeases'>
+  readonly state: Pick<WorkerState, 'coordinators' | 'unusedLeases'>
   readonly blobs: BlobStore
   readonly locks: ContentLocks
   readonly given: ContentProvenance
@@ -206,7 +206,7 @@ export class LeaseInbox {
   receive({ peer, messages }: ReceivedFrame): void {
     const { state, post } = this.#init
     const view = state.coordinators.get(peer)
-    const isInDebt = state.unrunLeases.get(chargedFor(state, peer))?.wasInDebt === true
+    const isInDebt = state.unusedLeases.peek(chargedFor(state, peer))?.wasInDebt === true
     for (const message of messages) {
       const { attempt, input } = message.lease ?? {}
       if (input !== undefined && input.inline.length > 0) {

@@ -1,5 +1,6 @@
 import { Value } from '@sinclair/typebox/value'
 import { blobInputs } from '../data/blocks/task-files.ts'
+import { Limiter } from '../limits/limiter.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { bundleKey } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
@@ -14,7 +15,7 @@ import { SMALL_BLOB_BYTES } from '../storage/blob-store.ts'
 import { DocumentRates } from '../util/document-rates.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
-import { FairReservations, specExcess, type TaskBounds } from './leases.ts'
+import { specExcess, type TaskBounds } from './leases.ts'
 
 /** The spec and app files shared by all tasks of a job. */
 export interface JobBundle {
@@ -154,15 +155,15 @@ export class JobBundles {
     cached.memoryBytes = inMemory + SPEC_FACTOR * spec.size
     this.evictUnused()
     if (charged === coordinator) return
-    const [disk, memory] = [new FairReservations(), new FairReservations()]
+    const [disk, memory] = [new Limiter(), new Limiter()]
     for (const other of this.#cache.values()) {
       if (other === cached) continue
       disk.add(other.charged, other.bytes)
       memory.add(other.charged, other.memoryBytes)
     }
     const capacity = this.#bounds().diskMiB * MIB
-    if (this.#exceedsHostQuota(cached) || !disk.hasCapacity(charged, cached.bytes, capacity)) throw diskFullError()
-    if (!memory.hasCapacity(charged, cached.memoryBytes, MAX_MEMORY_BYTES))
+    if (this.#exceedsHostQuota(cached) || !disk.fitsFairly(charged, cached.bytes, capacity)) throw diskFullError()
+    if (!memory.fitsFairly(charged, cached.memoryBytes, MAX_MEMORY_BYTES))
       throw new NightshiftError('NS_E_TOO_LARGE', 'not enough memory for this app alongside the running ones')
   }
 

@@ -1,6 +1,7 @@
 import { chargedFor, isNew, recordOf } from '../billing/worker/accounts.ts'
 import { BUNDLE_LIMITS } from '../data/blocks/block-directory.ts'
-import { TokenBucket } from '../limits/rate.ts'
+import { Limiter } from '../limits/limiter.ts'
+import type { TokenBucket } from '../limits/rate.ts'
 import { fileListProblem } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type Reason, reason } from '../model/reasons.ts'
@@ -168,11 +169,11 @@ type Tenant = Pick<LeasedTask, 'coordinator' | 'charged' | 'member'>
  * Usage per host as it counts against one user. A member can leave results undecided for free, so the largest other
  * member is excluded, as in `creditFor`.
  */
-function sharesFor({ tally }: WorkerTurn, tenant: Tenant, what: 'results' | 'listBytes'): FairReservations {
+function sharesFor({ tally }: WorkerTurn, tenant: Tenant, what: 'results' | 'listBytes'): Limiter {
   const [excluded] = [...tally.partsOf(tenant.coordinator)]
     .filter(({ member }) => member !== undefined && member !== tenant.member)
     .sort((a, b) => b[what] - a[what])
-  const shares = new FairReservations()
+  const shares = new Limiter()
   for (const part of tally.parts) if (part !== excluded) shares.add(part.charged, part[what])
   return shares
 }
@@ -185,7 +186,7 @@ function sharesFor({ tally }: WorkerTurn, tenant: Tenant, what: 'results' | 'lis
 export function fileListFits(turn: WorkerTurn, tenant: Tenant, bytes: number, capacity = MAX_FILE_LIST_BYTES): boolean {
   return (
     !coordinatorPolicy(turn.state, tenant.coordinator).enforcesQuotas ||
-    sharesFor(turn, tenant, 'listBytes').hasCapacity(tenant.charged, bytes, capacity)
+    sharesFor(turn, tenant, 'listBytes').fitsFairly(tenant.charged, bytes, capacity)
   )
 }
 
@@ -217,7 +218,7 @@ function newLeaseProblem(
 ): Reason | undefined {
   const { state, now } = turn
   const charged = chargedFor(state, peer)
-  const [reserved, waiting] = [new FairReservations(), new FairReservations()]
+  const [reserved, waiting] = [new Limiter(), new Limiter()]
   const member = state.coordinators.get(peer)?.bids.get(lease.attempt?.jobId ?? '')?.announce.member
   const tenant = { coordinator: peer, charged, member }
   let [ofJob, others, otherMembers] = [0, 0, 0]
@@ -233,14 +234,14 @@ function newLeaseProblem(
   const problem = unfairTo(state, peer, now) ?? bidProblem(state, peer, lease, ofJob, now) ?? owed
   if (problem !== undefined) return problem
   const capacity = boundsOf(state).diskMiB * MIB
-  if (inputBytes > 0 && !reserved.hasCapacity(charged, inputBytes, capacity))
+  if (inputBytes > 0 && !reserved.fitsFairly(charged, inputBytes, capacity))
     return reason('BUSY', 'not enough disk space for its input alongside other leases')
-  const ownBytes = reserved.of(charged)
+  const ownBytes = reserved.used(charged)
   if (ownBytes + inputBytes > inputQuota(state, peer))
     return reason('BUSY', `its other leases reserve ${ownBytes} bytes of the disk, and half of it is for others`)
   const results = sharesFor(turn, tenant, 'results')
-  const kept = results.of(charged)
-  if (kept >= MAX_UNSETTLED_RESULTS || !results.hasCapacity(charged, 1, MAX_TOTAL_UNSETTLED_RESULTS))
+  const kept = results.used(charged)
+  if (kept >= MAX_UNSETTLED_RESULTS || !results.fitsFairly(charged, 1, MAX_TOTAL_UNSETTLED_RESULTS))
     return reason('BUSY', `${kept} results are awaiting its verdict and payment: the limit is reached`)
   const maxUsers = isNew(state, peer) ? MAX_USERS : MAX_USERS_IF_PAID
   if ((others >= maxUsers || otherMembers >= MAX_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
@@ -248,14 +249,11 @@ function newLeaseProblem(
   // the other half is reserved for running tasks
   if (!fileListFits(turn, tenant, 0, MAX_FILE_LIST_BYTES / 2))
     return reason('BUSY', 'the file lists of its unsettled results exceed the memory quota')
-  const [queued, maxQueued] = [waiting.of(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
-  const isCrowded = charged !== peer && queued > 0 && !waiting.hasCapacity(charged, 1, FULL_QUEUES * maxQueued)
+  const [queued, maxQueued] = [waiting.used(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
+  const isCrowded = charged !== peer && queued > 0 && !waiting.fitsFairly(charged, 1, FULL_QUEUES * maxQueued)
   if (queued >= maxQueued || isCrowded) return reason('BUSY', `${queued} leases wait here already`)
   return resultsProblem(turn, tenant) ?? chargeUnusedLease(turn, peer)
 }
-
-/** Per host. The burst is extended by two full queues, because a job that ends recalls all its leases. */
-const UNUSED_LEASE_RATE = LIMITS.unusedLeaseRate
 
 /**
  * Rate-limits leases that never run; the token is refunded if this one does. Fetching and cleanup cost about thirty
@@ -271,11 +269,7 @@ function chargeUnusedLease(turn: WorkerTurn, coordinator: string): Reason | unde
 /** The host's token bucket for leases that never run; undefined if unlimited. */
 export function unusedLeaseBucket({ state, now }: WorkerTurn, coordinator: string): TokenBucket | undefined {
   const charged = chargedFor(state, coordinator)
-  if (charged === coordinator) return undefined
-  const atOnce = UNUSED_LEASE_RATE.atOnce + 2 * state.config.slots * MAX_QUEUED_PER_SLOT
-  const left = state.unrunLeases.get(charged) ?? new TokenBucket(UNUSED_LEASE_RATE.perSecond, atOnce, now)
-  state.unrunLeases.set(charged, left)
-  return left
+  return charged === coordinator ? undefined : state.unusedLeases.of(charged, now)
 }
 
 /** Stops an untrusted peer from filling the disk for a day with results that it never decides. */
@@ -286,29 +280,6 @@ function resultsProblem({ state, tally }: WorkerTurn, { coordinator, charged }: 
   return bytes > offeredDiskMiB(state) * MIB
     ? reason('BUSY', `its unsettled results and their inputs take ${bytes} bytes, over its disk quota`)
     : undefined
-}
-
-/**
- * Disk or memory reservations by fair-share key. Untrusted peers may never use what they reserve, so each counts
- * against the others only up to an equal share.
- */
-export class FairReservations {
-  readonly #reserved = new Map<string, number>()
-
-  add(charged: string, amount: number): void {
-    if (amount > 0) this.#reserved.set(charged, this.of(charged) + amount)
-  }
-
-  of(charged: string): number {
-    return this.#reserved.get(charged) ?? 0
-  }
-
-  hasCapacity(charged: string, amount: number, capacity: number): boolean {
-    const share = capacity / new Set([...this.#reserved.keys(), charged]).size
-    let taken = this.of(charged)
-    for (const [other, reserved] of this.#reserved) if (other !== charged) taken += Math.min(reserved, share)
-    return taken + amount <= capacity
-  }
 }
 
 /** The requirements that this worker bid on. Leases without a bid have already been declined. */

@@ -53,7 +53,7 @@ export function onTaskDone(turn: WorkerTurn, key: string, result: TaskResult, co
   // charge idle time too, or tasks that end just before their content is late could idle all slots almost for free
   turn.state.queue.charge(task.charged, ranMs + idleMs - tookMs)
   const hasRun = attempt !== undefined && (result.ok || result.usage.wallMs > 0)
-  if (hasRun) turn.state.unrunLeases.get(task.charged)?.refund()
+  if (hasRun) turn.state.unusedLeases.peek(task.charged)?.refund()
   if (attempt !== undefined) handleResult(turn, key, task, result, content)
   // a failed task may have spent its time waiting for content
   returnWaitingLeases(turn, task, result.ok ? ranMs : tookMs)

@@ -1,7 +1,8 @@
+import { Limiter } from '../limits/limiter.ts'
 import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { resourceFractions } from './eligibility.ts'
-import { boundsOf, FairReservations } from './leases.ts'
+import { boundsOf } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** @param wait undefined once the content has arrived */
@@ -22,7 +23,7 @@ export function startQueued(turn: WorkerTurn): void {
   const waiting = new Map<string, [string, QueuedAttempt][]>()
   const active = new Set<string>()
   const { diskMiB } = boundsOf(turn.state)
-  const reservedMiB = new FairReservations()
+  const reservedMiB = new Limiter()
   const dispatched = new Map<string, number>()
   const fetching: StartedAttempt[] = []
   let running = 0
@@ -60,7 +61,7 @@ export function startQueued(turn: WorkerTurn): void {
     if (next === undefined) continue
     const [key, task] = next
     const neededMiB = task.announced.minDiskMiB
-    if (neededMiB > 0 && running + own > 0 && !reservedMiB.hasCapacity(charged, neededMiB, diskMiB)) continue
+    if (neededMiB > 0 && running + own > 0 && !reservedMiB.fitsFairly(charged, neededMiB, diskMiB)) continue
     reservedMiB.add(charged, neededMiB)
     dispatched.set(charged, own + dispatchWeight(turn.state, task))
     const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) } as const

@@ -1,7 +1,8 @@
 import type { CoordinatorRecord, Earnings } from '../billing/worker/accounts.ts'
 import { DelayedMessages, type LogNote, NodeTurn } from '../kernel/turn.ts'
-import type { TokenBucket } from '../limits/rate.ts'
+import { RateLimiter, type TokenBucket } from '../limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
+import { LIMITS } from '../model/limits.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
@@ -85,7 +86,7 @@ export interface WorkerState {
   /** the same for their debt on results billed in aggregate */
   readonly newCoordinatorDebts: WorkerState['hostLosses']
   /** per-host rate limit on leases that never run, see `countUnrun` */
-  readonly unrunLeases: BoundedMap<string, TokenBucket>
+  readonly unusedLeases: RateLimiter
   /** divides the machine's time among coordinators */
   readonly queue: FairQueue
   /** messages that may wait for the next frame to a coordinator */
@@ -181,6 +182,8 @@ const MAX_FAILED_IMAGES = 1000
 /** Initial state, with no known coordinators. */
 export function initialWorkerState(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
   const { hardware, cores, memoryMiB, numericClass = '' } = config
+  // Two full queues more, because a job that ends recalls all its leases.
+  const leaseBurst = LIMITS.unusedLeaseRate.atOnce + 2 * config.slots * LIMITS.queuedLeasesPerSlot
   return {
     self: signer.self,
     signer,
@@ -197,7 +200,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     auctions: new BoundedMap(MAX_AUCTIONS),
     hostLosses: new BoundedMap(MAX_HOSTS),
     newCoordinatorDebts: new BoundedMap(MAX_HOSTS),
-    unrunLeases: new BoundedMap(MAX_HOSTS),
+    unusedLeases: new RateLimiter({ ...LIMITS.unusedLeaseRate, atOnce: leaseBurst }, MAX_HOSTS),
     queue: new FairQueue(),
     delayed: new DelayedMessages(),
     ends: [],

@@ -88,3 +88,17 @@ it('frees the permit of work that throws', async () => {
   await expect(failed).rejects.toThrow(SyntaxError)
   expect(await next).toBe('ran')
 })
+
+it('counts other scopes only up to an equal share of the capacity', () => {
+  const limiter = new Limiter()
+  limiter.add('greedy', 100)
+  limiter.add('idle', 0)
+  expect([50, 51].map(amount => limiter.fitsFairly('new', amount, 100))).toEqual([true, false])
+  expect(limiter.fitsFairly('greedy', 1, 100)).toBe(false)
+})
+
+it('caps debt at five minutes unless the rate says otherwise', () => {
+  const rate = { perSecond: 1000, atOnce: 0 }
+  expect(new RateLimiter(rate).of('a', 0).take(1e9, 0)).toBe(300_000)
+  expect(new RateLimiter({ ...rate, maxDebtMs: Infinity }).of('a', 0).take(1e9, 0)).toBe(1e9)
+})

@@ -1,8 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { type RateLimit, TokenBucket } from '../../limits/rate.ts'
+import { type RateLimit, RateLimiter, TokenBucket } from '../../limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { BoundedMap } from '../../util/bounded-map.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import { endpointOf, hostNetwork, isRelayed, memoizeByAddress, widenIpv6Prefix } from '../addresses.ts'
 
@@ -12,7 +11,6 @@ export const UNTRUSTED_PER_HOST = LIMITS.connectionsPerHost
 /** An IPv6 /48 gets the limits of this many hosts. */
 export const HOSTS_PER_SUBNET = LIMITS.hostsPerSubnet
 
-const REMEMBERED_HOSTS = 4096
 /** A host's rate is divided into this many per-connection shares. With more connections, each share shrinks. */
 const SHARES_PER_HOST = CONNECTIONS_PER_PEER * UNTRUSTED_PER_HOST
 
@@ -39,12 +37,20 @@ export interface Share {
 export class HostRates {
   readonly #rate: RateLimit
   readonly #isLocal: boolean
-  readonly #hosts = new BoundedMap<string, Host>(REMEMBERED_HOSTS)
+  readonly #hosts: RateLimiter
+  readonly #subnets: RateLimiter
+  /** forgotten together with the bucket */
+  readonly #connections = new WeakMap<TokenBucket, Host>()
 
   /** @param options.local nodes share one address, so treat each as its own host */
   constructor(rate: RateLimit, { local = false }: { readonly local?: boolean } = {}) {
     this.#rate = rate
     this.#isLocal = local
+    this.#hosts = new RateLimiter(rate)
+    this.#subnets = new RateLimiter({
+      perSecond: rate.perSecond * HOSTS_PER_SUBNET,
+      atOnce: rate.atOnce * HOSTS_PER_SUBNET
+    })
   }
 
   of(host: string, now: number): TokenBucket {
@@ -82,20 +88,15 @@ export class HostRates {
     if (name === undefined || this.#isLocal) return { all: this.#newBucket(now), parts: [], open: 0 }
     const subnetName = widenIpv6Prefix(name)
     const site = subnetName === name ? undefined : this.#host(subnetName, now)
-    const share = name.endsWith('/48') ? HOSTS_PER_SUBNET : 1
-    const host = this.#hosts.get(name) ?? {
-      all: this.#newBucket(now, share, site?.all),
-      parts: site?.parts ?? [],
-      site,
-      open: 0
-    }
-    this.#hosts.set(name, host)
+    const all = (name.endsWith('/48') ? this.#subnets : this.#hosts).of(name, now, site?.all)
+    const host = this.#connections.get(all) ?? { all, parts: site?.parts ?? [], site, open: 0 }
+    this.#connections.set(all, host)
     return host
   }
 
   /** @param share multiplier of the per-host rate */
-  #newBucket(now: number, share = 1, parent?: TokenBucket): TokenBucket {
-    return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now, parent)
+  #newBucket(now: number, share = 1): TokenBucket {
+    return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now)
   }
 }
 

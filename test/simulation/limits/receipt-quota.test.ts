@@ -3,6 +3,7 @@ import { channelOf, saveChannel } from '../../../src/billing/coordinator/receipt
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { MINT, peerAccount } from '../../../src/billing/ledger/accounts.ts'
 import { BASE_CREDIT, owe } from '../../../src/billing/ledger/payment-channel.ts'
+import { LIMITS } from '../../../src/model/limits.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -52,18 +53,23 @@ describe('per-host quota for unacknowledged receipts', () => {
 
   it('counts payments made after a worker left and is freed on acknowledgement', () => {
     const net = new SimulatedNetwork(1)
-    const left = (): number => (net.coordinator.channelsUntil.get(HOST) ?? 0) - net.now
+    const msUntilRefilled = (): number => {
+      const bucket = net.coordinator.receiptMemory.of(HOST, net.now)
+      const waitMs = bucket.take(LIMITS.receiptByteRate.atOnce, net.now)
+      bucket.take(-LIMITS.receiptByteRate.atOnce, net.now)
+      return waitMs
+    }
     net.addWorker('w', { taskMs: 100, slots: 1, network: HOST, asksForPay: true })
     net.withholdReceipts = true
     net.submit(simulatedJob(ID, { replicas: 1 }), 100)
     net.run(60_000, job => job.record.decided >= 10 && job.unpaid.size > 0)
-    const whileHere = left()
+    const whileHere = msUntilRefilled()
     net.coordinator.workers.delete('w')
     net.onCoordinator({ kind: 'abort', jobId: ID })
-    expect(left()).toBeGreaterThan(whileHere)
+    expect(msUntilRefilled()).toBeGreaterThan(whileHere)
     net.withholdReceipts = false
     net.reconnect('w')
     net.quiet(1000)
-    expect(left()).toBeLessThan(whileHere / 4)
+    expect(msUntilRefilled()).toBeLessThan(whileHere / 4)
   })
 })
