@@ -1,5 +1,6 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { EarlierApp, JobSpec } from '../model/job.ts'
+import { LIMITS } from '../model/limits.ts'
 import { nodeArch, type RequirementsView } from '../model/machine.ts'
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/rules/worker-reputation.ts'
@@ -13,9 +14,6 @@ export interface ReplacementApp extends EarlierApp {
   /** its task spec; absent until the job is partitioned */
   readonly task?: BlobRef
 }
-
-/** Limit on successive apps per job, since the receipt lists them all. */
-const MAX_APPS = 16
 
 /**
  * The job's spec with a replacement app. The previous app stays listed if any of its results are kept, so that the
@@ -38,7 +36,7 @@ export function specWithReplacementApp(job: Job, { task, app, params, images }: 
   const earlier = kept.some(chunk => (chunk.app ?? 0) === currentAppIndex(spec))
     ? [...(spec.earlier ?? []), appOf(spec)]
     : (spec.earlier ?? [])
-  if (earlier.length >= MAX_APPS)
+  if (earlier.length >= LIMITS.appsPerJob)
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has results of ${earlier.length} apps, the maximum`, {
       remedy: 'submit a new job'
     })

@@ -36,6 +36,18 @@ export const LIMITS = {
   folders: 1_000_000,
   /** Task specification | task | `NS_E_TOO_LARGE` */
   specBytes: 4 * 1024 * 1024,
+  /** Path in an app, input or result | file | Rejected */
+  pathChars: 1024,
+  /** Name in such a path | file | Rejected */
+  fileNameBytes: 255,
+  /** Parameters as JSON | block | `NS_E_PARAMS_INVALID` */
+  paramsChars: 1024 * 1024,
+  /** Parameter schema | block | `NS_E_BLOCK_INVALID` */
+  paramsSchemaChars: 256 * 1024,
+  /** Definition as JSON, without the file list | job | `NS_E_TOO_LARGE` */
+  jobChars: 4 * 1024 * 1024,
+  /** Replaced apps, which the receipt lists | job | `NS_E_JOB_STATE` */
+  appsPerJob: 16,
   /** App files | app | `NS_E_TOO_LARGE` */
   appFiles: 10_000,
   /** App size | app | `NS_E_TOO_LARGE` */
@@ -90,6 +102,30 @@ export const LIMITS = {
   imageDirectories: 500_000,
   /** Directory depth | image | `NS_E_IMAGE` */
   imageDepth: 256,
+  /** Total length of paths, which stay in memory | image | `NS_E_IMAGE` */
+  imagePathChars: 128 * 1024 * 1024,
+  /** Path resolution steps, which symlinks multiply | image | `NS_E_IMAGE` */
+  imageResolutionSteps: 20_000_000,
+  /** Files | layer | `NS_E_IMAGE` */
+  layerFiles: 1_000_000,
+  /** Total size of paths and link targets, which stay in memory | layer | `NS_E_IMAGE` */
+  layerTotalPathBytes: 128 * 1024 * 1024,
+  /** Path or symlink target | layer entry | `NS_E_IMAGE` */
+  layerPathBytes: 4096,
+  /** File name | layer entry | `NS_E_IMAGE` */
+  layerNameBytes: 255,
+  /** Headers, including long names and PAX attributes | layer entry | `NS_E_IMAGE` */
+  layerHeaderBytes: 16 * 1024 * 1024,
+  /** Path for a container engine, which prepends its own directory | untrusted image | `NS_E_IMAGE` */
+  enginePathBytes: 2048,
+  /** Components of a symlink target for a container engine | untrusted image | `NS_E_IMAGE` */
+  engineSymlinkComponents: 100,
+  /** Sum of squared path depths; an engine resolves paths outside any cgroup | untrusted image | `NS_E_IMAGE` */
+  engineSquaredDepths: 1_000_000_000,
+  /** Environment variables, labels and volumes | image | Rejected */
+  imageSettings: 2000,
+  /** Runtime settings as JSON | image | Rejected */
+  imageSettingsChars: 512 * 1024,
   /** Declared volumes | image | The task fails */
   imageVolumes: 16,
   /** Memory for unpacking images, at most half the heap | node | The largest fails with `NS_E_IMAGE` */
@@ -124,6 +160,10 @@ export const LIMITS = {
   bodyBytes: 256 * 1024,
   /** JSON body on routes that take file lists | request | Rejected */
   largeBodyBytes: 32 * 1024 * 1024,
+  /** JSON values | request | `NS_E_TOO_LARGE` */
+  bodyValues: 500_000,
+  /** Keys of one JSON object, which is copied many times | request | `NS_E_TOO_LARGE` */
+  bodyObjectKeys: 20_000,
   /** Unauthenticated body | request | Rejected */
   anonymousBodyBytes: 16 * 1024,
   /** Submitted commands | request | Rejected */
@@ -142,10 +182,28 @@ export const LIMITS = {
   apiKeys: 1000,
   /** Secrets | user | `NS_E_TOO_LARGE` */
   secrets: 100,
+  /** Size without the secret key; a lookup reads all of a user's secrets | secret | `NS_E_TOO_LARGE` */
+  storedSecretBytes: 32 * 1024,
+  /** Dashboard sessions | user | An earlier one ends */
+  sessions: 100,
+  /** Sign-in links | user | An earlier one expires */
+  signInLinks: 10,
+  /** Coupons | coordinator | `NS_E_TOO_LARGE` */
+  coupons: 100_000,
   /** Webhooks | user | `NS_E_TOO_LARGE` */
   webhooks: 20,
+  /** Concurrent webhook deliveries | user | Queued */
+  concurrentDeliveries: 4,
   /** Templates | user | `NS_E_TOO_LARGE` */
   templates: 10_000,
+  /** Memory for templates | user | `NS_E_TOO_LARGE` */
+  templateBytes: 16 * 1024 * 1024,
+  /** Concurrent engine subprocesses | user | Queued */
+  engineProcesses: 3,
+  /** Concurrent plans; each can buffer a long input line | user | Queued */
+  concurrentPlans: 2,
+  /** Job receipts being written | user | Queued */
+  concurrentReceipts: 4,
   /** Jobs not yet started | user | `NS_E_TOO_LARGE` */
   draftJobs: 1000,
   /** Jobs, including finished ones | member | `NS_E_TOO_LARGE` */
@@ -154,12 +212,16 @@ export const LIMITS = {
   memberJobRate: { perSecond: 1 / 4, atOnce: 20_000 },
   /** Memory for job definitions | member | `NS_E_TOO_LARGE` */
   memberJobBytes: 128 * 1024 * 1024,
+  /** Memory for job definitions, including their blocks | member | `NS_E_TOO_LARGE` */
+  memberJobTotalBytes: 512 * 1024 * 1024,
   /** Memory for pushed apps | member | `NS_E_TOO_LARGE` */
   memberAppBytes: 32 * 1024 * 1024,
   /** Input files and chunks in all jobs | member | `NS_E_TOO_LARGE` */
   memberFilesAndChunks: 2_000_000,
   /** Heap for jobs, and again for chunks; one member gets half of what is left | all members | `NS_E_TOO_LARGE` */
   memberHeapShare: 1 / 3,
+  /** Heap that is always granted, so that small jobs run | member | The shared heap limit applies */
+  memberGuaranteedBytes: 4 * 1024 * 1024,
 
   // Untrusted workers of a coordinator
   /** Advertised slots | worker | The excess is ignored */
@@ -180,6 +242,8 @@ export const LIMITS = {
   queuedLeasesPerSlot: 128,
   /** Results awaiting a decision | host | Leases are declined */
   keptResults: 8192,
+  /** Memory for their file lists; half is for running tasks | worker | Leases are declined */
+  keptFileListBytes: 64 * 1024 ** 2,
   /** Coordinators and members with unpaid work; tripled for one that has paid | host | Leases are declined */
   unpaidUsers: 32,
   /** Reveals | result | Requests are ignored */
@@ -230,6 +294,10 @@ export const LIMITS = {
   dhtQueryRate: { perSecond: 5, atOnce: 200 },
   /** Peers learned from DHT responses | host | Ignored */
   dhtPeerRate: { perSecond: 10, atOnce: 128 },
+  /** Identify pushes, which cost 10 ms or more each | host | Rejected */
+  identifyPushRate: { perSecond: 2, atOnce: 64 },
+  /** mDNS packets | host | Ignored */
+  mdnsPacketRate: { perSecond: 10, atOnce: 32 },
   /** Coordinator lists | host | Skipped */
   peerListRate: { perSecond: 1 / 15, atOnce: 4 },
 

@@ -1,10 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { NightshiftError } from './errors.ts'
+import { LIMITS } from './limits.ts'
 
 // Rules for the paths of inputs, results and the files of apps. Sandboxes check them too.
-
-const MAX_PATH_CHARS = 1024
-const MAX_NAME_BYTES = 255
 
 /**
  * Checks that a path is relative and cannot escape its directory on any OS.
@@ -13,7 +11,7 @@ const MAX_NAME_BYTES = 255
  */
 export function checkRelativePath(path: string): string {
   // normalization is quadratic, and shrinks a path by at most a factor of four
-  const normal = path.length > 4 * MAX_PATH_CHARS ? path : path.normalize('NFC')
+  const normal = path.length > 4 * LIMITS.pathChars ? path : path.normalize('NFC')
   const problem = pathProblem(normal)
   if (problem === undefined) return normal
   throw new NightshiftError('NS_E_PATH_UNSAFE', `the path ${JSON.stringify(path.slice(0, 200))} ${problem}`, {
@@ -24,15 +22,15 @@ export function checkRelativePath(path: string): string {
 /** Why a path is unsafe; undefined if it is relative and cannot escape its directory on any OS. */
 export function pathProblem(path: string): string | undefined {
   if (path === '') return 'is empty'
-  if (path.length > MAX_PATH_CHARS) return `has ${path.length} characters, ${MAX_PATH_CHARS} are allowed`
+  if (path.length > LIMITS.pathChars) return `has ${path.length} characters, ${LIMITS.pathChars} are allowed`
   if (path.startsWith('/') || /^[A-Za-z]:/.test(path)) return 'is absolute'
   if (/[\u0000-\u001f\u007f\\]/.test(path) || !path.isWellFormed())
     return 'contains characters that are not allowed in a file name'
   for (const name of path.split('/')) {
     if (name === '' || name === '.' || name === '..') return `has a part that is not a name ("${name}")`
     // fast path: a UTF-16 code unit takes at most three bytes
-    if (3 * name.length > MAX_NAME_BYTES && Buffer.byteLength(name) > MAX_NAME_BYTES)
-      return `has a name longer than ${MAX_NAME_BYTES} bytes`
+    if (3 * name.length > LIMITS.fileNameBytes && Buffer.byteLength(name) > LIMITS.fileNameBytes)
+      return `has a name longer than ${LIMITS.fileNameBytes} bytes`
   }
   return undefined
 }

@@ -159,7 +159,6 @@ const MAX_USERS_IF_PAID = 3 * MAX_USERS
  * Memory for the file lists of all unsettled results. A task can write 100,000 empty files; every list is persisted,
  * and all can be requested, decided or recalled in one turn.
  */
-const MAX_FILE_LIST_BYTES = 64 * MIB
 /** Fraction of file list memory or disk above which a coordinator is asked to settle. */
 const SETTLE_THRESHOLD = 1 / 8
 
@@ -183,7 +182,12 @@ function sharesFor({ tally }: WorkerTurn, tenant: Tenant, what: 'results' | 'lis
  * decide every result.
  * @param bytes size of the list
  */
-export function fileListFits(turn: WorkerTurn, tenant: Tenant, bytes: number, capacity = MAX_FILE_LIST_BYTES): boolean {
+export function fileListFits(
+  turn: WorkerTurn,
+  tenant: Tenant,
+  bytes: number,
+  capacity = LIMITS.keptFileListBytes
+): boolean {
   return (
     !coordinatorPolicy(turn.state, tenant.coordinator).enforcesQuotas ||
     sharesFor(turn, tenant, 'listBytes').fitsFairly(tenant.charged, bytes, capacity)
@@ -198,7 +202,7 @@ export function isNearResultQuota({ state, tally }: WorkerTurn, coordinator: str
   return (
     (coordinatorPolicy(state, coordinator).enforcesQuotas &&
       share(MAX_USERS, part => Number(part.results > 0)) > 1 / 2) ||
-    share(MAX_FILE_LIST_BYTES, part => part.listBytes) > SETTLE_THRESHOLD ||
+    share(LIMITS.keptFileListBytes, part => part.listBytes) > SETTLE_THRESHOLD ||
     share(boundsOf(state).diskMiB * MIB, part => part.resultBytes) > SETTLE_THRESHOLD ||
     (parts.length > 0 &&
       state.attempts.keptInputBytes(chargedFor(state, coordinator)) > offeredDiskMiB(state) * MIB * SETTLE_THRESHOLD)
@@ -247,7 +251,7 @@ function newLeaseProblem(
   if ((others >= maxUsers || otherMembers >= MAX_USERS) && coordinatorPolicy(state, peer).enforcesQuotas)
     return reason('BUSY', `${others} other users or coordinators of its host have work here that is not paid yet`)
   // the other half is reserved for running tasks
-  if (!fileListFits(turn, tenant, 0, MAX_FILE_LIST_BYTES / 2))
+  if (!fileListFits(turn, tenant, 0, LIMITS.keptFileListBytes / 2))
     return reason('BUSY', 'the file lists of its unsettled results exceed the memory quota')
   const [queued, maxQueued] = [waiting.used(charged), state.config.slots * MAX_QUEUED_PER_SLOT]
   const isCrowded = charged !== peer && queued > 0 && !waiting.fitsFairly(charged, 1, FULL_QUEUES * maxQueued)

@@ -4,6 +4,7 @@ import { schemaCheck } from '../../data/blocks/json-file.ts'
 import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
 import { FileRefSchema, resultHash } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { hasProvisionalKey, UNKNOWN_HASH } from '../../model/pending-hash.ts'
 import type { Signer, Store } from '../../model/services.ts'
 import { provenanceHashesOf } from '../../model/task.ts'
@@ -253,16 +254,13 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
 
 const WRITE_BUFFER_CHARS = 64 * 1024
 
-/** Concurrent receipts per user. Any number of jobs may end together or be due at startup. */
-const RECEIPTS_PER_USER = 4
-
 /** Builds and durably stores a finished job's receipt, then posts `receipt-made`. */
 export async function storeReceipt(io: CoordinatorIo, id: string, signal: AbortSignal): Promise<void> {
   // hold no reference to the job while queued, so that it can be freed if removed
   const { user, outputs = 0, endedAt } = io.state.jobs.get(id)?.record ?? {}
   if (user === undefined) return
   // the output list is held in memory several times
-  const [name, limit] = outputs > LONG_OUTPUT_LIST_FILES ? ['long receipt', 1] : ['receipt', RECEIPTS_PER_USER]
+  const [name, limit] = outputs > LONG_OUTPUT_LIST_FILES ? ['long receipt', 1] : ['receipt', LIMITS.concurrentReceipts]
   const release = await acquireUserPermit(io, `${name} ${user}`, limit, signal)
   try {
     const record = io.state.jobs.get(id)?.record

@@ -12,8 +12,6 @@ const PART_BYTES = 300
 
 /** Memory for all members' files and chunks. The rest of their job data gets the same amount again. */
 export const SHARED_BYTES = HEAP_BYTES * LIMITS.memberHeapShare
-/** Guaranteed per user, so that small jobs always run. */
-const GUARANTEED_BYTES = 4 * 1024 * 1024
 
 /**
  * Limits a user to half the memory that the others leave free. A few users within their own quotas could otherwise
@@ -21,7 +19,7 @@ const GUARANTEED_BYTES = 4 * 1024 * 1024
  * @throws NS_E_TOO_LARGE
  */
 export function requireMemoryShare(ownBytes: number, othersBytes: number, sharedBytes: number): void {
-  if (ownBytes <= Math.max(GUARANTEED_BYTES, (sharedBytes - othersBytes) / 2)) return
+  if (ownBytes <= Math.max(LIMITS.memberGuaranteedBytes, (sharedBytes - othersBytes) / 2)) return
   throw new NightshiftError('NS_E_TOO_LARGE', 'the coordinator has no memory left for this user', {
     remedy: 'delete jobs, or ask an administrator to delete those of others or to give the coordinator more memory'
   })

@@ -79,9 +79,6 @@ export interface ChunkCount {
   readonly tookMs?: number
 }
 
-/** Concurrent plans per user. Hundreds may be requested, and each can buffer a long input line. */
-const PLANS_PER_USER = 2
-
 /**
  * Counts the chunks for a plan. Runs a built-in partitioner and discards its output; a custom one is not run without
  * payment.
@@ -120,7 +117,7 @@ export async function countChunks(
     }
     return { count, inputBytes: Math.ceil(size / count), exact: true }
   }
-  const release = await acquireUserPermit(io, `plan ${user}`, PLANS_PER_USER, signal)
+  const release = await acquireUserPermit(io, `plan ${user}`, LIMITS.concurrentPlans, signal)
   try {
     const options = { signal, usualBytes: defaultChunkBytes(io, spec) }
     const scanned = await scanInput(io, { user, spec }, options)

@@ -8,6 +8,7 @@ import { forwardWarnings, type Warn } from '../../data/engines/warnings.ts'
 import type { Block, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { missingTools } from '../../model/machine-tools.ts'
 import type { Executor, Limits, Task, TaskIo, Usage } from '../../model/task.ts'
 import { cachedProgramSource } from '../../util/program-files.ts'
@@ -192,8 +193,6 @@ function failureIn(stderr: string): EngineFailureReport | undefined {
   }
 }
 
-/** Concurrent engine subprocesses per user. */
-const PROCESSES_PER_USER = 3
 const PROCESS_MEMORY_MIB = 2048
 const PROCESS_IDLE_TIMEOUT_MS = 120_000
 
@@ -203,6 +202,6 @@ export function processLimits(io: CoordinatorIo, user: string): ProcessLimits {
     memoryMiB: Math.min(PROCESS_MEMORY_MIB, io.memoryMiB),
     scratch: io.reserve,
     silentMs: PROCESS_IDLE_TIMEOUT_MS,
-    enter: async signal => await acquireUserPermit(io, `process ${user}`, PROCESSES_PER_USER, signal)
+    enter: async signal => await acquireUserPermit(io, `process ${user}`, LIMITS.engineProcesses, signal)
   }
 }

@@ -3,14 +3,12 @@ import { once } from 'node:events'
 import { Limiter } from '../../limits/limiter.ts'
 import { createSemaphore } from '../../limits/semaphore.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { spawnCachedProgram } from '../../util/program-files.ts'
 import type { ParamsCheckResponse, ParamsCheckRequest } from './params-process.ts'
 
 type Schema = Readonly<Record<string, unknown>>
-
-const SCHEMA_BYTES = 256 * 1024
-const PARAMS_BYTES = 1024 * 1024
 
 /** A block or a built-in engine. */
 interface ParamsOwner {
@@ -54,10 +52,10 @@ export async function checkSchema(schema: Schema, where: string, user = ''): Pro
 
 function paramsText(name: string, params: Schema): string {
   const text = JSON.stringify(params)
-  if (text.length <= PARAMS_BYTES) return text
+  if (text.length <= LIMITS.paramsChars) return text
   throw new NightshiftError(
     'NS_E_PARAMS_INVALID',
-    `the parameters of ${name} have ${text.length} bytes, ${PARAMS_BYTES} are allowed`,
+    `the parameters of ${name} have ${text.length} bytes, ${LIMITS.paramsChars} are allowed`,
     { remedy: "put large data into the job's input instead" }
   )
 }
@@ -69,8 +67,9 @@ async function runValidation(
   user: string
 ): Promise<Exclude<ParamsCheckResponse, { readonly schemaProblem: string }>> {
   const text = JSON.stringify(schema)
-  if (text.length > SCHEMA_BYTES) throw invalidSchema(where, `it has ${text.length} bytes, ${SCHEMA_BYTES} are allowed`)
-  const request = { schema: text, params, maxChars: PARAMS_BYTES + SCHEMA_BYTES }
+  if (text.length > LIMITS.paramsSchemaChars)
+    throw invalidSchema(where, `it has ${text.length} bytes, ${LIMITS.paramsSchemaChars} are allowed`)
+  const request = { schema: text, params, maxChars: LIMITS.paramsChars + LIMITS.paramsSchemaChars }
   const response = await userQueues.run(
     user,
     async () => await oneAtATime(async () => await sendToValidator(request, where))

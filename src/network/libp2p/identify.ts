@@ -8,6 +8,7 @@ import {
 } from '@libp2p/identify'
 import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
 import { TokenBucket } from '../../limits/rate.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 
 /** Exchanges addresses and protocols on connect. */
@@ -36,8 +37,6 @@ export function isDhtParticipant({ protocols }: Peer): boolean {
   return DHT_PARTICIPANT_PROTOCOLS.some(name => protocols.includes(name))
 }
 
-/** Inbound pushes per host. Each costs 10 ms or more; a node sends a few on start. */
-const INBOUND_PUSH_RATE = { perSecond: 2, atOnce: 64 } as const
 /** Outbound pushes. Each costs milliseconds per peer, and an untrusted relay or DHT peer can trigger them. */
 const OUTBOUND_PUSH_RATE = { perSecond: 1 / 60, atOnce: 8, gatherMs: 1000 } as const
 
@@ -49,7 +48,7 @@ interface PushInternals {
 
 /** Rate-limited identify push, which announces changes of address or DHT mode. */
 export function identifyPushService(local: boolean): (components: IdentifyPushComponents) => IdentifyPush {
-  const changes = new HostRates(INBOUND_PUSH_RATE, { local })
+  const changes = new HostRates(LIMITS.identifyPushRate, { local })
   return components => {
     const service = identifyPush()(components) as IdentifyPush & PushInternals
     const own = new TokenBucket(OUTBOUND_PUSH_RATE.perSecond, OUTBOUND_PUSH_RATE.atOnce, performance.now())

@@ -6,12 +6,11 @@ import { networkInterfaces } from 'node:os'
 import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface'
 import { mdns, type MulticastDNSComponents, type MulticastDNSInit } from '@libp2p/mdns'
 import { TokenBucket } from '../../limits/rate.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
 
-/** Packets per host. Every node responds to every query, so dropping some is harmless. */
-const HOST_RATE = { perSecond: 10, atOnce: 32 } as const
 /** Global limit, since source addresses can be spoofed. A packet costs about 1 ms, plus 1 ms per `bytes`. */
 const GLOBAL_RATE = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
 /**
@@ -55,7 +54,7 @@ function guard(socket: Socket, group = GROUP): void {
   // Bind to the group, since sources can be spoofed. Only Linux can send from such a socket.
   if (process.platform === 'linux')
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
-  const packets = new HostRates(HOST_RATE)
+  const packets = new HostRates(LIMITS.mdnsPacketRate)
   const all = new TokenBucket(GLOBAL_RATE.perSecond, GLOBAL_RATE.atOnce, performance.now())
   const answeredAt = new BoundedMap<string, number>(DEDUPLICATION.remembered)
   const accepts = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean => {

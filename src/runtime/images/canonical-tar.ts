@@ -6,16 +6,12 @@ import { Transform, type Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { type Pack, pack } from 'tar-stream'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import type { ImageTree } from './image-tree.ts'
 import type { ChargeImageEntry } from './memory-budget.ts'
 import { contentFile } from './unpack-layer.ts'
 
-/** Half of PATH_MAX: an engine prepends its own directory. */
-const MAX_PATH_BYTES = 2048
-/** An engine resolves paths outside any cgroup and cannot be interrupted. These two bound that work. */
-const MAX_SYMLINK_COMPONENTS = 100
-const MAX_SUM_OF_SQUARED_DEPTHS = 1_000_000_000
 /** tar-stream writes seconds as a signed 32-bit integer. */
 const MAX_MTIME_MS = (2 ** 31 - 1) * 1000
 
@@ -66,13 +62,14 @@ async function addEntries(tree: ImageTree, tar: Pack, output: Writable, keep: Ch
   for (const [name, node] of tree.entries()) {
     entries++
     squaredDepths += name.split('/').length ** 2
-    if (squaredDepths > MAX_SUM_OF_SQUARED_DEPTHS) throw overLimit('too many deeply nested files')
-    if (Buffer.byteLength(name) > MAX_PATH_BYTES) throw overLimit(`a path longer than ${MAX_PATH_BYTES} bytes`)
+    if (squaredDepths > LIMITS.engineSquaredDepths) throw overLimit('too many deeply nested files')
+    if (Buffer.byteLength(name) > LIMITS.enginePathBytes)
+      throw overLimit(`a path longer than ${LIMITS.enginePathBytes} bytes`)
     const firstName = firstNames.get(node)
     if (node.kind === 'folder') await add({ name: `${name}/`, type: 'directory', mode: node.mode | 0o700 })
     else if (node.kind === 'link') {
-      if (node.to.split('/').length > MAX_SYMLINK_COMPONENTS)
-        throw overLimit(`a symlink target with more than ${MAX_SYMLINK_COMPONENTS} components`)
+      if (node.to.split('/').length > LIMITS.engineSymlinkComponents)
+        throw overLimit(`a symlink target with more than ${LIMITS.engineSymlinkComponents} components`)
       await add({ name, type: 'symlink', linkname: node.to })
     } else {
       const file = contentFile(node.dir, node.content)

@@ -31,12 +31,8 @@ const MAX_SYMLINK_DEPTH = 40
 const MAX_DIR_DEPTH = LIMITS.imageDepth
 /** Entries across all layers, which are held in memory. */
 const MAX_ENTRIES = LIMITS.imageFiles
-/** Total length of all paths. Even a short name retains its full path in memory. */
-const MAX_TOTAL_PATH_CHARS = 128 * 1024 * 1024
 /** Limited separately, because one entry can imply many nested directories. */
 const MAX_DIRS = LIMITS.imageDirectories
-/** Total path resolution steps. Symlinks can make a single lookup very long. */
-const MAX_RESOLUTION_STEPS = 20_000_000
 /** Typical disk usage of a directory. Symlinks are charged the same, because they consume an inode. */
 const BLOCK_BYTES = 4096
 /** Directory entry overhead, excluding the name. */
@@ -64,7 +60,7 @@ export class ImageTree {
     this.#names += entries.length
     checkImageEntryCount(this.#names)
     for (const entry of entries) this.#characters += entry.path.length + (entry.kind === 'link' ? entry.to.length : 0)
-    if (this.#characters > MAX_TOTAL_PATH_CHARS)
+    if (this.#characters > LIMITS.imagePathChars)
       throw new NightshiftError('NS_E_IMAGE', 'the image exceeds the total path length limit')
     // Apply whiteouts first: they affect only lower layers.
     for (const entry of entries) {
@@ -156,7 +152,7 @@ export class ImageTree {
     from: readonly string[] = []
   ): Node | undefined {
     this.#steps += from.length + names.length
-    if (this.#steps > MAX_RESOLUTION_STEPS)
+    if (this.#steps > LIMITS.imageResolutionSteps)
       throw new NightshiftError('NS_E_IMAGE', 'resolving the paths of the image takes too many steps')
     const trail: Directory[] = [this.#root]
     const walked: string[] = []

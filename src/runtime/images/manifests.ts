@@ -83,16 +83,11 @@ function trimDescriptor({ digest, size, platform }: Static<typeof Descriptor>): 
   }
 }
 
-/** Limit on environment variables, labels and volumes, which are kept in memory and passed to each container. */
-const MAX_SETTINGS = 2000
-/** Maximum JSON length of the runtime settings. */
-const MAX_SETTINGS_CHARS = 512 * 1024
-
 function settingsWithinLimits(config: unknown): boolean {
   if (typeof config !== 'object' || config === null) return true
-  if (isTooDeep(config) || JSON.stringify(config).length > MAX_SETTINGS_CHARS) return false
+  if (isTooDeep(config) || JSON.stringify(config).length > LIMITS.imageSettingsChars) return false
   const { Env, Labels, Volumes } = config as { Env?: unknown; Labels?: unknown; Volumes?: unknown }
-  return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= MAX_SETTINGS
+  return [Env, Labels, Volumes].flatMap(part => Object.keys(part ?? {})).length <= LIMITS.imageSettings
 }
 
 /** Reads an image's config. Throws NS_E_IMAGE, also when the image is not for Linux. */

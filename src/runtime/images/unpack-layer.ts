@@ -7,6 +7,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
 import { textLines } from '../../fs/text-lines.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { decompressor, requireAllRead } from './layers.ts'
 import { type ChargeImageEntry, withImageMemoryBudget } from './memory-budget.ts'
 
@@ -32,13 +33,6 @@ export interface UnpackOptions {
   readonly modeOf?: (mode: number, uid: number) => number
 }
 
-const MAX_ENTRIES = 1_000_000
-/** Total size of a layer's paths and link targets, which are held in memory. */
-const MAX_TOTAL_PATH_BYTES = 128 * 1024 * 1024
-const MAX_PATH_BYTES = 4096
-const MAX_NAME_BYTES = 255
-/** Maximum size of an entry's headers, including long names and PAX attributes. */
-const MAX_HEADER_BYTES = 16 * 1024 * 1024
 /** Typical per-file disk overhead. */
 const ENTRY_BYTES = 4096
 
@@ -191,7 +185,7 @@ class LayerReader {
   /** Guards against a decompression bomb of headers, which no other limit counts and which could run for hours. */
   passed(bytes: Uint8Array): Uint8Array {
     this.#since += bytes.byteLength
-    if (this.#since > this.#expected + MAX_HEADER_BYTES) throw malformed('has an oversized header')
+    if (this.#since > this.#expected + LIMITS.layerHeaderBytes) throw malformed('has an oversized header')
     return bytes
   }
 
@@ -199,12 +193,12 @@ class LayerReader {
     const { header } = entry
     this.#since = 0
     this.#expected = header.size ?? 0
-    if (this.entries.length >= MAX_ENTRIES) throw malformed(`has more than ${MAX_ENTRIES} files`)
+    if (this.entries.length >= LIMITS.layerFiles) throw malformed(`has more than ${LIMITS.layerFiles} files`)
     // Measure as stored: JSON escapes take up to six bytes per character.
     const nameBytes = Buffer.byteLength(JSON.stringify([header.name, header.linkname]))
     this.bytes += ENTRY_BYTES + nameBytes
     this.#nameBytes += nameBytes
-    if (this.#nameBytes > MAX_TOTAL_PATH_BYTES) throw malformed('exceeds the total path length limit')
+    if (this.#nameBytes > LIMITS.layerTotalPathBytes) throw malformed('exceeds the total path length limit')
     this.#keep(nameBytes)
     this.#options.chargeInode?.()
     // the reader would drop such a file, or return it without its holes
@@ -234,7 +228,8 @@ class LayerReader {
         return { kind: 'folder', path, mode: this.#modeOf(entry) }
       case 'symlink':
         if (!linkname || linkname.includes('\0')) throw malformed('has an invalid symlink target')
-        if (Buffer.byteLength(linkname) > MAX_PATH_BYTES) throw malformed('has a symlink target that is too long')
+        if (Buffer.byteLength(linkname) > LIMITS.layerPathBytes)
+          throw malformed('has a symlink target that is too long')
         return { kind: 'link', path, to: linkname }
       case 'link':
         return { kind: 'same', path, as: safePath(linkname ?? '') }
@@ -276,8 +271,8 @@ function safePath(name: string): string {
   if (names.includes('..')) throw malformed('has a path that escapes its root')
   if (
     name.includes('\0') ||
-    Buffer.byteLength(name) > MAX_PATH_BYTES ||
-    names.some(it => Buffer.byteLength(it) > MAX_NAME_BYTES)
+    Buffer.byteLength(name) > LIMITS.layerPathBytes ||
+    names.some(it => Buffer.byteLength(it) > LIMITS.layerNameBytes)
   )
     throw malformed('has an invalid file name')
   return names.join('/')

@@ -2,6 +2,7 @@ import { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { decodeText } from '../../util/decode-text.ts'
 import { MAX_JSON_DEPTH, MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
@@ -40,10 +41,6 @@ export class CoalescingRequest extends IncomingMessage {
     super.push(bytes)
   }
 }
-
-const MAX_BODY_VALUES = 500_000
-/** Objects are copied many times; one with 500,000 keys would take seconds. */
-const MAX_OBJECT_KEYS = 20_000
 
 /**
  * Replaces Fastify's body parsers, which buffer one-byte fragments individually and do not limit the number of arrays
@@ -116,9 +113,9 @@ function checkJsonLimits(json: string): number {
       at += textLength + 1
     } else if (char === COLON) {
       allNames++
-      if ((names[levels] = (names[levels] ?? 0) + 1) > MAX_OBJECT_KEYS)
+      if ((names[levels] = (names[levels] ?? 0) + 1) > LIMITS.bodyObjectKeys)
         throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has an object with too many keys', {
-          remedy: `send at most ${MAX_OBJECT_KEYS} in one object, and long tables as a file`
+          remedy: `send at most ${LIMITS.bodyObjectKeys} in one object, and long tables as a file`
         })
     } else if (char === COMMA) values++
     else if ((char | BRACE_BIT) === CLOSING) levels--
@@ -128,9 +125,9 @@ function checkJsonLimits(json: string): number {
     }
     // Invalid JSON; the parser stops here too.
     if (levels < 0) break
-    if (values <= MAX_BODY_VALUES && levels <= MAX_JSON_DEPTH) continue
+    if (values <= LIMITS.bodyValues && levels <= MAX_JSON_DEPTH) continue
     throw new NightshiftError('NS_E_TOO_LARGE', 'the request body has too many values, or too many levels', {
-      remedy: `send at most ${MAX_BODY_VALUES} values, on ${MAX_JSON_DEPTH} levels`
+      remedy: `send at most ${LIMITS.bodyValues} values, on ${MAX_JSON_DEPTH} levels`
     })
   }
   return allNames

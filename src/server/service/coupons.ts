@@ -3,6 +3,7 @@ import type { LedgerAccess } from '../../coordinator/access/ledger.ts'
 import { createSemaphore } from '../../limits/semaphore.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import { COUPONS, EXCHANGE_RATE } from './tables.ts'
 import type { Coupon, ExchangeRate } from './records.ts'
@@ -10,7 +11,6 @@ import type { Coupon, ExchangeRate } from './records.ts'
 const ID_CHARS = 8
 /** excludes look-alike characters */
 const ALPHABET = 'ABCDEFGHJKLMNPQRSTUVWXYZ23456789'
-const MAX_COUPONS = 100_000
 
 /** Coupons of this coordinator, and its exchange rate. */
 export class Coupons {
@@ -31,8 +31,8 @@ export class Coupons {
   async create(amount: string, expiresAt?: number): Promise<{ readonly code: string; readonly coupon: Coupon }> {
     const units = parseByc(amount)
     if (units <= 0n) throw new NightshiftError('NS_E_USAGE', 'the coupon amount must be positive')
-    if ((await this.list()).length >= MAX_COUPONS)
-      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${MAX_COUPONS} coupons, and more are not allowed`)
+    if ((await this.list()).length >= LIMITS.coupons)
+      throw new NightshiftError('NS_E_TOO_LARGE', `there are ${LIMITS.coupons} coupons, and more are not allowed`)
     const letters = [...this.#random.bytes(20)].map(byte => ALPHABET[byte % ALPHABET.length] ?? '').join('')
     const coupon: Coupon = {
       id: letters.slice(0, ID_CHARS),

@@ -10,12 +10,8 @@ import { OWNER } from './users.ts'
 import type { User } from './records.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
 
-/** Maximum JSON size of a job, excluding its file list. A larger one could not run, and every response repeats it. */
-const MAX_JOB_CHARS = 4 * 1024 * 1024
 /** Memory quota for one user's jobs. The owner is exempt from all of these limits. */
 const MAX_BYTES = LIMITS.memberJobBytes
-/** The quota including each job's blocks. */
-const MAX_JOB_BYTES = 512 * 1024 * 1024
 /** Per user, including ended jobs: listing, fair-share scheduling and cleanup iterate over all of them. */
 const MAX_JOBS = LIMITS.memberJobs
 
@@ -166,10 +162,12 @@ export class JobList {
   /** @throws NS_E_TOO_LARGE if the order would exceed its user's quota */
   checkQuota(order: Order, sharedBytes = SHARED_BYTES): void {
     if (order.user === OWNER) return
-    if (JSON.stringify({ ...order, files: [] }).length > MAX_JOB_CHARS) {
-      throw new NightshiftError('NS_E_TOO_LARGE', `a job may have ${MAX_JOB_CHARS / 1024 ** 2} MiB besides its files`, {
-        remedy: 'send long parameters as a file'
-      })
+    if (JSON.stringify({ ...order, files: [] }).length > LIMITS.jobChars) {
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `a job may have ${LIMITS.jobChars / 1024 ** 2} MiB besides its files`,
+        { remedy: 'send long parameters as a file' }
+      )
     }
     let [jobs, bytes, jobBytes, ofOthers] = [1, this.#sizeOf(order), 0, 0]
     for (const other of this.#orders.values()) {
@@ -187,7 +185,7 @@ export class JobList {
         remedy: 'delete those that are no longer needed'
       })
     }
-    if (bytes <= MAX_BYTES && bytes + jobBytes <= MAX_JOB_BYTES)
+    if (bytes <= MAX_BYTES && bytes + jobBytes <= LIMITS.memberJobTotalBytes)
       return requireMemoryShare(bytes + jobBytes, ofOthers, sharedBytes)
     throw new NightshiftError('NS_E_TOO_LARGE', `the jobs of a user may have ${MAX_BYTES / 1024 ** 2} MiB together`, {
       remedy: 'delete some, or send long parameters as a file'

@@ -11,9 +11,6 @@ import type { Secret, StoredSecret } from './records.ts'
 /** Kinds of secrets; `s3` is the older name of `aws`. */
 export const SECRET_TYPES = ['aws', 's3', 'gcp', 'gcs', 'storj', 'azure', 'http', 'other'] as const
 
-/** Limit per secret, excluding its secret key. Each lookup reads all of the user's secrets. */
-const MAX_BYTES = 32 * 1024
-
 /** Users' storage credentials. They are encrypted at rest and never returned by the API. */
 export class Secrets {
   readonly #store: Store
@@ -28,10 +25,12 @@ export class Secrets {
 
   /** Stores a secret, in place of an earlier one with the same type and id. `params.sessionToken` is secret too. */
   async set(userId: string, secret: Omit<Secret, 'createdAt'>, secretKey: string): Promise<void> {
-    if (memoryOf(secret) > MAX_BYTES)
-      throw new NightshiftError('NS_E_TOO_LARGE', `a secret may have ${MAX_BYTES / 1024} KiB beside its secret key`, {
-        remedy: 'send fewer params, or shorter ones'
-      })
+    if (memoryOf(secret) > LIMITS.storedSecretBytes)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `a secret may have ${LIMITS.storedSecretBytes / 1024} KiB beside its secret key`,
+        { remedy: 'send fewer params, or shorter ones' }
+      )
     const all = await this.list(userId)
     const isNew = !all.some(({ id, secretType }) => id === secret.id && secretType === secret.secretType)
     if (isNew && all.length >= LIMITS.secrets)

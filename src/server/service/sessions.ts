@@ -1,5 +1,6 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import { NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Random, Store } from '../../model/services.ts'
 import { SESSIONS } from './tables.ts'
 import type { Session } from './records.ts'
@@ -22,9 +23,6 @@ interface NewSession {
 /** Lifetimes of a session and of an unused sign-in link. */
 const SESSION_MS = 30 * 86_400_000
 const LINK_MS = 10 * 60_000
-/** Per user, so that repeated sign-ins evict only that user's sessions. */
-const MAX_SESSIONS = 100
-const MAX_LINKS = 10
 
 interface SessionContext {
   readonly store?: Store
@@ -58,7 +56,7 @@ export class Sessions {
     const code = this.#secret()
     const endsAt = this.#context.clock.now() + LINK_MS
     this.#links.set(hashOf(code), { ...principal, endsAt })
-    for (const id of excessIds(MAX_LINKS, this.#links, principal)) this.#links.delete(id)
+    for (const id of excessIds(LIMITS.signInLinks, this.#links, principal)) this.#links.delete(id)
     return { code, endsAt }
   }
 
@@ -101,7 +99,7 @@ export class Sessions {
     const [cookie, proof] = [this.#secret(), this.#secret()]
     const session: Session = { ...principal, id: hashOf(cookie), proof: hashOf(proof), endsAt: now + SESSION_MS }
     const old = [...this.#sessions.values()].filter(({ endsAt }) => endsAt <= now).map(({ id }) => id)
-    old.push(...excessIds(MAX_SESSIONS - 1, this.#sessions, principal))
+    old.push(...excessIds(LIMITS.sessions - 1, this.#sessions, principal))
     const kept = isSecure ? [SESSIONS.put(session.id, session)] : []
     // Update memory first, or hundreds of concurrent sign-ins would each delete the same sessions.
     for (const id of old) this.#sessions.delete(id)

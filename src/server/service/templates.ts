@@ -20,7 +20,6 @@ export const TEMPLATE_ORDERINGS: Orderings<StoredTemplate> = {
 
 /** Per-user quotas; all templates are held in memory. */
 const MAX_TEMPLATES = LIMITS.templates
-const MAX_BYTES = 16 * 1024 * 1024
 
 /** Templates of jobs. A user sees their own, and those that others have made public. */
 export class Templates {
@@ -48,10 +47,10 @@ export class Templates {
     const [all, key] = [await this.#byKey(), keyOf(userId, template.id)]
     const earlier = all.get(key)
     const others = [...all.values()].filter(other => other.owner === userId && other !== earlier)
-    if (others.length >= MAX_TEMPLATES || memoryOf([template, ...others]) > MAX_BYTES)
+    if (others.length >= MAX_TEMPLATES || memoryOf([template, ...others]) > LIMITS.templateBytes)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
-        `a user may have ${MAX_TEMPLATES} templates, and ${MAX_BYTES / 1024 ** 2} MiB of them`,
+        `a user may have ${MAX_TEMPLATES} templates, and ${LIMITS.templateBytes / 1024 ** 2} MiB of them`,
         { remedy: 'delete some, or make them shorter' }
       )
     const now = this.#clock.now()

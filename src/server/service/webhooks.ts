@@ -22,8 +22,6 @@ const RESPONSE_TIMEOUT_MS = 15_000
 /** A delivery is dropped after failing for this long. */
 const MAX_DELIVERY_AGE_MS = 3 * 86_400_000
 const RETRY = { firstMs: 5_000, mostMs: 6 * 3_600_000 }
-/** Per user, so that one user's slow endpoints do not delay others. */
-const MAX_IN_FLIGHT = 4
 
 interface WebhooksContext {
   readonly store: Store
@@ -204,7 +202,7 @@ export class Webhooks {
   #trySend(delivery: Delivery): void {
     const userId = this.#hooks.get(delivery.webhookId)?.userId ?? ''
     const count = (): number => this.#inFlight.get(userId) ?? 0
-    if (count() >= MAX_IN_FLIGHT) return
+    if (count() >= LIMITS.concurrentDeliveries) return
     this.#inFlight.set(userId, count() + 1)
     const sending = this.#deliver(delivery)
       .catch((err: unknown) =>
