@@ -43,7 +43,7 @@ interface Lease {
   network?: string
   /** set if results are comparable only within a numeric class */
   readonly numericClass?: string
-  /** its result alone decides: the worker was trusted at lease time and has had no strike since */
+  /** leased under the `trusted` policy, with no strike since; read it through `attemptPolicy` */
   trusted: boolean
   /** maximum payment, and the actual payment after acceptance; units */
   price: bigint
@@ -194,11 +194,6 @@ export function largestAgreement(chunk: Attempted): number {
 
 export function resultsDiffer(chunk: Attempted): boolean {
   return new Set(revealedAttempts(chunk).map(countedValue)).size > 1
-}
-
-/** Whether the attempt may reveal without committing, which requires that its worker is still trusted. */
-export function mayRevealDirectly({ state, showsAtOnce, trusted }: Attempt): boolean {
-  return showsAtOnce === true && trusted && (state === 'LEASED' || state === 'RUNNING')
 }
 
 export function commitAttempt(attempt: Attempt, id: AttemptId, commitment: Commitment): CommittedAttempt {

@@ -58,6 +58,7 @@ import { WalletFile } from './wallet-file.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
+import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
 
 const TICK_MS = 250
 /**
@@ -277,7 +278,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       admission,
       gpus,
       unwanted: image => imageDenied(state, image),
-      isOwn: coordinator => state.config.own?.has(coordinator) === true,
+      policyOf: coordinator => coordinatorPolicy(state, coordinator),
       onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
       onUnused: content => post({ kind: 'unused', content })
     })

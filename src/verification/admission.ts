@@ -6,12 +6,14 @@ import { provedNondeterministic } from './comparability.ts'
 import { canRunReference } from './local-checks.ts'
 import { hasResultChecker } from './pipeline/checker-verdicts.ts'
 import { decidesAlone } from './policy.ts'
-import { isProven, passesFor, reputationLevelOf } from './trust.ts'
+import { isProven, isTrusted, passesFor } from './trust.ts'
 
 export const UNVERIFIABLE = reason(
   'NOT_DETERMINISTIC',
   'the app gave different results in two runs on the coordinator, so results of workers cannot be verified'
 )
+
+const LOCAL_ONLY = reason('NOT_TRUSTED', 'the job runs on its coordinator alone (--trust local)')
 
 /** Why the job's trust level excludes this worker. */
 export function trustObstacle(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
@@ -22,32 +24,31 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
         '"nightshift join --new" prints a code to join with'
     )
   if (provedNondeterministic(job) && !decidesAlone(state, job, worker, now)) return UNVERIFIABLE
-  const isTrusted = reputationLevelOf(state, job, worker, now) === 'trusted'
-  if (job.record.spec.app.manifest.determinism === 'none' && !isTrusted) {
+  if (isTrusted(state, worker, now, job.record.user))
+    return job.record.spec.config.trust === 'local' ? LOCAL_ONLY : undefined
+  if (job.record.spec.app.manifest.determinism === 'none') {
     return reason(
       'NOT_TRUSTED',
       'results of the app differ each time (determinism "none"), so untrusted workers cannot be verified: ' +
         'name workers with "coordinator --trust <peer>"'
     )
   }
-  if (!isTrusted && lacksResultChecker(state, job))
+  if (lacksResultChecker(state, job))
     return reason(
       'NOT_TRUSTED',
       'the app checks results with a script of its own, and this coordinator lacks what the app asks for, such as a ' +
         'GPU or the internet: name workers with "coordinator --trust <peer>"'
     )
-  if (secretsOf(job.record.spec.app).length > 0 && !isTrusted)
+  if (secretsOf(job.record.spec.app).length > 0)
     return reason('NOT_TRUSTED', 'the app is given secrets, which only trusted workers may read')
   switch (job.record.spec.config.trust) {
     case 'local':
-      return reason('NOT_TRUSTED', 'the job runs on its coordinator alone (--trust local)')
+      return LOCAL_ONLY
     case 'private':
-      return isTrusted
-        ? undefined
-        : reason(
-            'NOT_TRUSTED',
-            'the job goes to trusted workers only (--trust private): name them with "coordinator --trust <peer>"'
-          )
+      return reason(
+        'NOT_TRUSTED',
+        'the job goes to trusted workers only (--trust private): name them with "coordinator --trust <peer>"'
+      )
     case 'verified':
       return isProven(state, job, worker, now)
         ? undefined

@@ -35,6 +35,11 @@ export function decidesAlone(state: CoordinatorState, job: Job, worker: string, 
   return isTrusted(state, worker, now, job.record.user) && (fixedReplicas(job) ?? 1) === 1
 }
 
+/** Whether the collusion rules restrict what this worker may verify. */
+export function mayCollude({ state, now }: Turn, job: Job, worker: string): boolean {
+  return !isTrusted(state, worker, now, job.record.user)
+}
+
 /** True when the reputation of a job's workers decides how its chunks are checked. */
 export function isAdaptive(job: Job): boolean {
   return fixedReplicas(job) === undefined

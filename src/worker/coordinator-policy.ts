@@ -6,6 +6,8 @@ export interface CoordinatorPolicy {
   readonly enforcesFairness: boolean
   /** its bids, queued tasks and stored results are subject to the quotas for untrusted peers */
   readonly enforcesQuotas: boolean
+  /** it must send content once before its tasks may use a cached copy */
+  readonly requiresProofOfPossession: boolean
   /** it may use what is reserved for the owner: host programs, persistent caches, egress and load reports */
   readonly hasOwnerAccess: boolean
 }
@@ -14,12 +16,14 @@ const OWNER: CoordinatorPolicy = {
   limitsCredit: false,
   enforcesFairness: false,
   enforcesQuotas: false,
+  requiresProofOfPossession: false,
   hasOwnerAccess: true
 }
 const UNTRUSTED: CoordinatorPolicy = {
   limitsCredit: true,
   enforcesFairness: true,
   enforcesQuotas: true,
+  requiresProofOfPossession: true,
   hasOwnerAccess: false
 }
 

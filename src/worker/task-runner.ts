@@ -33,6 +33,7 @@ import { type Admission, type SlotOccupancy, LATE_MS, waitForGate, type Admissio
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
+import type { CoordinatorPolicy } from './coordinator-policy.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -49,8 +50,7 @@ interface TaskServices {
   readonly gpus?: { readonly hasWaitingCommand: boolean }
   /** why the owner denies this image, if so */
   readonly unwanted: (image: string) => Reason | undefined
-  /** whether a coordinator belongs to this machine's owner */
-  readonly isOwn: (coordinator: string) => boolean
+  readonly policyOf: (coordinator: string) => CoordinatorPolicy
   /** called when a task's content is delayed, and again when it arrives */
   readonly onWait: (key: string, wait: ContentWait | undefined) => void
   /** called with content that tasks no longer use */
@@ -168,7 +168,7 @@ export class TaskRunner {
 
   /** Only the owner's app, in the owner's job, may outlive its task. */
   #isWarm({ warm, coordinator, cacheUser }: LeasedTask): boolean {
-    return warm === true && cacheUser === coordinator && this.#services.isOwn(coordinator)
+    return warm === true && cacheUser === coordinator && this.#services.policyOf(coordinator).hasOwnerAccess
   }
 
   async #secretsOf({ coordinator, id }: LeasedTask, { spec }: JobBundle, signal: AbortSignal): Promise<Variables> {
@@ -186,21 +186,22 @@ export class TaskRunner {
   }
 
   async #fetch(owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal): Promise<void> {
-    const { blobs, transport, locks, given, isOwn, onUnused } = this.#services
+    const { blobs, transport, locks, given, policyOf, onUnused } = this.#services
     const { sha256 } = ref
     const lock = async (): Promise<void> => await locks.lock(owner, sha256)
-    const mayUse = isOwn(coordinator) || given.has(coordinator, sha256)
+    const { requiresProofOfPossession } = policyOf(coordinator)
+    const mayUse = !requiresProofOfPossession || given.has(coordinator, sha256)
     if (mayUse) await lock()
     let size = mayUse ? await blobs.size(sha256) : undefined
     if (size === undefined) {
       // Lock untrusted content only once it has arrived, or a stalled transfer could pin a large blob with that hash.
       // Fetch it even if cached or just received from another coordinator, as proof of possession.
-      if (mayUse && !isOwn(coordinator)) {
+      if (mayUse && requiresProofOfPossession) {
         locks.unlock(owner, [sha256])
         onUnused([sha256])
       }
       const put: BlobStore['put'] = async (data, options) => await blobs.put(data, { ...options, lock })
-      const into = isOwn(coordinator) ? blobs : { has: () => Promise.resolve(false), put }
+      const into = requiresProofOfPossession ? { has: () => Promise.resolve(false), put } : blobs
       await transport.fetch(coordinator, { sha256, size: ref.size }, into, signal)
       given.add(coordinator, sha256)
       // if the blob arrived by another route, the fetch was skipped and its size is unchecked
@@ -267,7 +268,7 @@ export class TaskRunner {
   }
 
   async #runApp(ready: ReadyTask, { gate, cores, onCpu, givesUp: signal }: AdmissionPermit): Promise<TaskResult> {
-    const { executors, random, hook, admission, bounds, isOwn, transport } = this.#services
+    const { executors, random, hook, admission, bounds, policyOf, transport } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id
     const executor = executors.get(spec.platform)
@@ -309,7 +310,7 @@ export class TaskRunner {
         limits,
         ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
         isWarm: this.#isWarm(task),
-        ...platformSettings(ready, isOwn(task.coordinator))
+        ...platformSettings(ready, policyOf(task.coordinator).hasOwnerAccess)
       },
       {
         signal,
@@ -441,11 +442,11 @@ function isLongList(files: readonly FileRef[]): boolean {
  */
 function platformSettings(
   { spec: { platform, container, host }, task }: ReadyTask,
-  isOwn: boolean
+  hasOwnerAccess: boolean
 ): { container?: ContainerTask; host?: HostTask } {
   const gpus = task.announced.gpus.length > 0 ? task.announced.gpus : task.announced.gpuCount
   if (platform === 'host' && host !== undefined) return { host: gpus === 0 ? host : { ...host, gpus } }
   if (platform !== 'docker') return {}
   if (container === undefined) throw new NightshiftError('NS_E_PROTOCOL', 'the task specification names no image')
-  return { container: isOwn && container.network === 'egress' ? { ...container, isOwn } : container }
+  return { container: hasOwnerAccess && container.network === 'egress' ? { ...container, isOwn: true } : container }
 }

@@ -20,6 +20,7 @@ import { TaskRunner } from '../../src/worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../../src/worker/worker.ts'
 import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { answer } from './peer-process.ts'
+import { coordinatorPolicy } from '../../src/worker/coordinator-policy.ts'
 
 /**
  * Hosts many real workers in one process, each with its own connection. They use in-memory stores and share one
@@ -117,7 +118,7 @@ async function startWorker(dataDir: string): Promise<void> {
     bounds: () => boundsOf(state),
     admission,
     unwanted: () => undefined,
-    isOwn: peer => peer === coordinator,
+    policyOf: peer => coordinatorPolicy({ config: { own: new Set([coordinator]) } }, peer),
     onWait: (key, wait) => {
       post({ kind: 'content-wait', key, wait })
     },

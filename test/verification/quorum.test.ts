@@ -16,21 +16,18 @@ import {
   withStrike
 } from '../../src/verification/rules/worker-reputation.ts'
 
-const vote = (value: string, trusted = false) => ({ value, trusted })
-
 describe('voting on revealed results', () => {
   it('waits for the quorum', () => {
-    expect(decideByQuorum([vote('a')], 2)).toEqual({ kind: 'wait', missing: 1 })
-    expect(decideByQuorum([vote('a'), vote('a')], 2)).toEqual({ kind: 'agreed', value: 'a' })
+    expect(decideByQuorum(['a'], 2)).toEqual({ kind: 'wait', missing: 1 })
+    expect(decideByQuorum(['a', 'a'], 2)).toEqual({ kind: 'agreed', value: 'a' })
   })
 
   it('settles a disagreement by reference run, not by majority', () => {
-    expect(decideByQuorum([vote('a'), vote('b'), vote('a')], 2)).toEqual({ kind: 'dispute', values: 2 })
-    expect(decideByQuorum([vote('a'), vote('b'), vote('b', true)], 2)).toEqual({ kind: 'agreed', value: 'b' })
+    expect(decideByQuorum(['a', 'b', 'a'], 2)).toEqual({ kind: 'dispute', values: 2 })
   })
 
   it('falls back to a majority without a trusted result', () => {
-    const [a, b] = [vote('a'), vote('b')]
+    const [a, b] = ['a', 'b']
     expect(decideByMajority([a], 1).kind).toBe('wait')
     expect(decideByMajority([a, b], 1).kind).toBe('wait')
     expect(decideByMajority([a, b, a], 1)).toMatchObject({ kind: 'agreed', value: 'a' })

@@ -13,6 +13,7 @@ import { ContentProvenance } from '../../src/storage/content-provenance.ts'
 import { Admission } from '../../src/worker/owner/admission.ts'
 import type { TaskResult } from '../../src/worker/state.ts'
 import { type TaskHook, TaskRunner } from '../../src/worker/task-runner.ts'
+import { coordinatorPolicy } from '../../src/worker/coordinator-policy.ts'
 
 const USAGE = { wallMs: 1, cpuMs: 1, peakMemoryBytes: 1 }
 
@@ -87,7 +88,7 @@ export class TwoStores {
       }),
       admission: this.admission,
       unwanted: () => undefined,
-      isOwn: coordinator => coordinator === this.own,
+      policyOf: peer => coordinatorPolicy({ config: { own: new Set(peer === this.own ? [peer] : []) } }, peer),
       onWait: (key, wait) => {
         this.waits.push([key, wait])
       },

@@ -21,6 +21,7 @@ import type { CoordinatorState } from '../../coordinator/state.ts'
 import { SHORT_LIST } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { billingOf } from './policy.ts'
+import { workerPolicy } from '../../coordinator/worker-policy.ts'
 
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -84,7 +85,7 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
-    const isBelieved = ran <= mostMs || turn.state.ownMachines.has(attempt.worker)
+    const isBelieved = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
     const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
     released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
     delete attempt.mostMs
@@ -270,9 +271,9 @@ function countOwnWork(turn: Turn, job: Job): void {
 
 /** Pays everything a worker is owed, whatever the job. */
 export function settleWorker(turn: Turn, worker: string): void {
-  const { openJobs, ownMachines, unpaid } = turn.state
+  const { openJobs, unpaid } = turn.state
   // fast path: workers can request settlement at any rate
-  if (!unpaid.has(worker) && !ownMachines.has(worker)) return
+  if (!unpaid.has(worker) && workerPolicy(turn.state, worker).limitsCredit) return
   for (const job of openJobs) {
     settleChunks(
       turn,

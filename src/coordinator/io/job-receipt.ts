@@ -29,6 +29,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
 import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
 import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
+import { isAuthoritative } from '../../verification/attempt-policy.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -213,7 +214,7 @@ function verificationMethodOf(
   inBatch: boolean,
   isChecked: boolean
 ): VerificationMethod {
-  if (winners.some(({ trusted }) => trusted)) return 'trusted'
+  if (winners.some(isAuthoritative)) return 'trusted'
   if (isChecked) return 'checked'
   if (winners.length > 1) return inBatch && chunk.audit !== undefined ? 'audited' : 'agreed'
   // readers recompute the risk of 'batch' from its audits, which say nothing about a non-deterministic app

@@ -14,7 +14,7 @@ import type { ReceivedFrame } from '../../protocol/transport.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { deadline } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
-import { type Attempt, hostOf, listSize, mayRevealDirectly } from '../attempt.ts'
+import { type Attempt, hostOf, listSize } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
 import { isOwnOrAllowlisted } from '../../verification/trust.ts'
@@ -22,6 +22,7 @@ import { chunksAt } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
+import { attemptPolicy, mayRevealDirectly } from '../../verification/attempt-policy.ts'
 
 /** Errors attributable to the sender. No other error justifies a strike. */
 const SENDER_ERRORS: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']
@@ -173,7 +174,7 @@ function requireListQuota(state: CoordinatorState, peer: string, reveal: Reveal)
         const size = attempt.result?.files === undefined ? 0 : listSize(attempt.result.files)
         all += size
         if (size > 0 && isOwnOrAllowlisted(state, attempt.worker)) ofAllowlisted += size
-        if (attempt.trusted || hostOf(attempt) !== host) continue
+        if (!attemptPolicy(attempt).enforcesQuotas || hostOf(attempt) !== host) continue
         ofHost += size
         if (found !== undefined && job.record.user !== found.job.record.user) forOthers += size
       }

@@ -11,6 +11,7 @@ import { nextInputBytes, paceOf, transferMs, workMs } from './estimates.ts'
 import { isOnTrial } from './lease-backoff.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
 import { isFreeWithin, isAtParallelLimit } from './work-left.ts'
+import { workerPolicy } from '../worker-policy.ts'
 
 /**
  * A worker's remaining capacity for this job: prefetch depth times slots, minus its leases of the job. Zero while its
@@ -42,7 +43,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
  * more, lose its award and end up in backoff.
  */
 function leasesByDisk({ state }: Turn, job: Job, { peer, offer }: WorkerView): number {
-  const diskBytes = (offer?.diskMiB ?? 0) * 1024 ** 2 * (state.ownMachines.has(peer) ? 1 : 1 / 2)
+  const diskBytes = (offer?.diskMiB ?? 0) * 1024 ** 2 * workerPolicy(state, peer).diskShare
   return Math.max(1, Math.floor(diskBytes / Math.max(1, nextInputBytes(job))))
 }
 

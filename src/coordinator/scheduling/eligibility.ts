@@ -3,6 +3,7 @@ import { type Attempt, isOfHost, isPaid, openAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { fitsClassOf } from '../../verification/comparability.ts'
+import { isAuthoritative } from '../../verification/attempt-policy.ts'
 
 /**
  * Whether the worker may lease this chunk now: it has not run it, no worker on its host holds or failed it, its
@@ -56,6 +57,6 @@ export function canBeTaken(state: CoordinatorState, job: Job, chunk: Chunk): boo
 export function attemptsWanted(chunk: Chunk): number {
   if ((chunk.state !== 'PENDING' && chunk.state !== 'ACTIVE') || chunk.audit === 'trusted') return 0
   const open = openAttempts(chunk)
-  if (open.some(attempt => attempt.trusted)) return 0
+  if (open.some(isAuthoritative)) return 0
   return Math.max(0, chunk.quorum - open.length)
 }

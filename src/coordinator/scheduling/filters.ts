@@ -12,6 +12,7 @@ import type { CoordinatorState, WorkerView } from '../state.ts'
 import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { leaseBackoffReason } from './lease-backoff.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
+import { workerPolicy } from '../worker-policy.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -84,7 +85,7 @@ export const goodStanding: WorkerFilter = ({ state, job, worker, now }) => {
 }
 
 export const hostAppAllowed: WorkerFilter = ({ state, job, worker }) => {
-  if (job.needs.platform === 'host' && !state.ownMachines.has(worker.peer))
+  if (job.needs.platform === 'host' && !workerPolicy(state, worker.peer).runsHostApps)
     return [
       reason(
         'NOT_OWN_MACHINE',

@@ -20,6 +20,7 @@ import { recordExclusionReason } from './explanations.ts'
 import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 import { DISMISSAL } from './filters.ts'
 import { recordLeaseExpiry, recordLeaseDecline } from './lease-backoff.ts'
+import { workerPolicy } from '../worker-policy.ts'
 
 /** A worker loses its leases after this long without a heartbeat; see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
@@ -55,7 +56,7 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   if (found === undefined || !attemptIsLive(found.attempt.state)) return
   const { job, chunk } = found
   if (TRANSIENT_DECLINES.includes(why.code)) {
-    if (!turn.state.ownMachines.has(worker)) recordLeaseDecline(turn, job, worker)
+    if (workerPolicy(turn.state, worker).backsOffOnDecline) recordLeaseDecline(turn, job, worker)
     job.awards.delete(worker)
     // it still counts as a potential verifier
     if (why.code === 'CREDIT_LIMIT') recordExclusionReason(turn.state, job, worker, [why])

@@ -3,6 +3,7 @@ import { attemptsIn } from '../attempt.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { isOwnOrAllowlisted } from '../../verification/trust.ts'
+import { attemptPolicy } from '../../verification/attempt-policy.ts'
 
 // An unsuccessful attempt stays in memory, with kilobytes of worker-supplied text, until its chunk is decided. Failing
 // is free for an attacker, and the coordinator reruns such chunks one at a time, if at all.
@@ -18,9 +19,12 @@ export function countWastedAttempts({ openJobs, wastedAttempts }: CoordinatorSta
   wastedAttempts.clear()
   for (const job of openJobs)
     for (const chunk of chunksAt(job, triedChunks(job)))
-      for (const { network = UNKNOWN_HOST, trusted } of attemptsIn(chunk, ...WASTED_STATES))
-        for (const key of trusted ? [] : [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
+      for (const attempt of attemptsIn(chunk, ...WASTED_STATES)) {
+        if (!attemptPolicy(attempt).enforcesQuotas) continue
+        const { network = UNKNOWN_HOST } = attempt
+        for (const key of [`${network} job ${job.record.id}`, `${network} user ${job.record.user}`])
           wastedAttempts.set(key, (wastedAttempts.get(key) ?? 0) + 1)
+      }
 }
 
 /** After a retry a million chunks can wait, of which few have an attempt. */

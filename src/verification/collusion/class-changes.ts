@@ -21,6 +21,7 @@ import { presentHostCount, presentWorkers } from './credit.ts'
 import { decisiveClasses, hasOtherClass } from './decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION } from './hosts.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 // An attacker can claim a numeric class that is one host short and withhold the missing result. So a stuck chunk
 // restarts in another class, and its job avoids the first for a while.
@@ -146,7 +147,7 @@ function resultsOf(chunk: Chunk): readonly Attempt[] {
 
 function lacksResult(chunk: Chunk): boolean {
   const open = openAttempts(chunk)
-  if (open.length === 0 || open.some(({ trusted }) => trusted)) return false
+  if (open.length === 0 || open.some(isAuthoritative)) return false
   // the quorum does not grow while a speculative copy runs, and attackers can keep one running
   return resultsOf(chunk).length < Math.max(chunk.quorum, open.length)
 }

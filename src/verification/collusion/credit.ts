@@ -2,7 +2,7 @@ import { peerAccount } from '../../billing/ledger/accounts.ts'
 import { BASE_CREDIT, creditLimit } from '../../billing/ledger/payment-channel.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { canRunReference } from '../local-checks.ts'
-import { isAdaptive } from '../policy.ts'
+import { isAdaptive, mayCollude } from '../policy.ts'
 import { BAD_SHARE, MAX_REPLICAS } from '../rules/worker-reputation.ts'
 import { attemptsIn, hostOf, openAttempts, undelivered } from '../../coordinator/attempt.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
@@ -10,7 +10,7 @@ import type { CoordinatorState, WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { awardedWorkers, mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
-import { isProven, isTrusted } from '../trust.ts'
+import { isProven } from '../trust.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 
 // Workers extend limited credit, and only verified results are paid. With long chunks, all could exhaust their credit
@@ -22,10 +22,11 @@ export function needsCreditForChecks(state: CoordinatorState, job: Job): boolean
 }
 
 /** Undecided chunks that a typical worker's credit covers; Infinity if credit need not be rationed. */
-export function runsOnCredit({ state, now }: Turn, job: Job): number {
+export function runsOnCredit(turn: Turn, job: Job): number {
+  const { state } = turn
   if (!needsCreditForChecks(state, job)) return Infinity
   const { needs, record } = job
-  if (participants(state, job).some(({ peer }) => isTrusted(state, peer, now, record.user))) return Infinity
+  if (participants(state, job).some(({ peer }) => !mayCollude(turn, job, peer))) return Infinity
   const all = presentWorkers(state, job)
   // assume the timeout until measured: estimates can be wrong, and forged results are instant
   const price = chunkPrice(needs, robustDurationMs(job, all) ?? record.spec.config.taskTimeout * 1000, 1000)

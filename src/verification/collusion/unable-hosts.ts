@@ -10,6 +10,7 @@ import { hostsAreMissing } from './missing-hosts.ts'
 import type { Chunk, AttemptContext, Job } from '../../coordinator/job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS, type WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { attemptPolicy } from '../attempt-policy.ts'
 
 // If honest hosts fail on a chunk or lack the capacity, nothing contradicts a forged result. So these hosts count
 // against its results; otherwise the draw would repeat until it selects an accomplice.
@@ -35,7 +36,10 @@ export function noteMissed({ job, chunk, attempt }: AttemptContext, { code }: Re
   // unpaid workers are awaited instead; see credit.ts
   const waitsForPay = attempt.state === 'DECLINED' && code === 'CREDIT_LIMIT'
   // a failure also excludes the host from later draws; app failures on trusted workers are counted separately
-  const counts = attempt.state === 'FAILED' ? !attempt.trusted || attempt.retryAtMs !== undefined : wasCheck
+  const counts =
+    attempt.state === 'FAILED'
+      ? !attemptPolicy(attempt).hasCredibleFailures || attempt.retryAtMs !== undefined
+      : wasCheck
   if (!isAdaptive(job) || waitsForPay || !counts) return
   if (missed.length >= MAX_UNABLE_HOSTS || missed.some(other => other.host === host && other.wasCheck)) return
   chunk.missed = [...missed.filter(other => other.host !== host), { host, wasCheck }]

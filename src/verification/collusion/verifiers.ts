@@ -3,7 +3,7 @@ import { cannotAffordMajority } from '../../billing/coordinator/agreements.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { isAdaptive } from '../policy.ts'
+import { isAdaptive, mayCollude } from '../policy.ts'
 import { drawVerifier, pausedWorkers } from './check-draws.ts'
 import { chunkNumericClass, fitsClassOf } from '../comparability.ts'
 import { outOfCredit, wasHandedAround } from './credit.ts'
@@ -12,7 +12,7 @@ import { independentAmong } from './hosts.ts'
 import { excludedWorkers } from './excluded-hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { mayBegin } from './unproven-workers.ts'
-import { isProven, isTrusted } from '../trust.ts'
+import { isProven } from '../trust.ts'
 import { CHUNK_TIMES, factsOf, hasRunsLeft, verifierTimeoutFor, worksElsewhere } from './turn-facts.ts'
 
 /**
@@ -31,8 +31,8 @@ function halfOrTrusted(turn: Turn, job: Job, proven: readonly WorkerView[], all:
   return 2 * independentAmong(proven) >= independentAmong([...new Set(all)]) ? proven : trustedOf(turn, job, proven)
 }
 
-function trustedOf({ state, now }: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
-  return workers.filter(({ peer }) => isTrusted(state, peer, now, job.record.user))
+function trustedOf(turn: Turn, job: Job, workers: readonly WorkerView[]): readonly WorkerView[] {
+  return workers.filter(({ peer }) => !mayCollude(turn, job, peer))
 }
 
 /**
@@ -73,8 +73,7 @@ function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonl
 
 /** False while an untrusted worker may not verify this chunk. See `fairDrawsOf` and missing-hosts.ts. */
 export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView): boolean {
-  const { state, now } = turn
-  if (isTrusted(state, worker.peer, now, job.record.user)) return true
+  if (!mayCollude(turn, job, worker.peer)) return true
   if (hostsAreMissing(job) && openAttempts(chunk).length > 0) return false
   const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))
   return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
@@ -82,7 +81,7 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
 
 /** True while untrusted workers may not verify at any price. See `cannotAffordMajority`. */
 export function checksAwaitFunds(turn: Turn, job: Job, { peer }: WorkerView): boolean {
-  if (!isAdaptive(job) || isTrusted(turn.state, peer, turn.now, job.record.user)) return false
+  if (!isAdaptive(job) || !mayCollude(turn, job, peer)) return false
   return (factsOf(turn, job).affordsTooFew ??= cannotAffordMajority(turn, job))
 }
 
@@ -158,14 +157,14 @@ const FOR_PROVEN_MS = 10_000
  * stall. It requires a candidate, or the first worker to ask would win.
  */
 export function isReservedForProven(turn: Turn, job: Job, chunk: Chunk, proven: () => readonly WorkerView[]): boolean {
-  const { state, now } = turn
+  const { now } = turn
   const open = openAttempts(chunk)
   if (open.length === 0) return false
   const since = Math.max(...open.map(({ leasedAt }) => leasedAt))
   const isKept = now - since < Math.max(FOR_PROVEN_MS, CHUNK_TIMES * job.durations.value)
   const draw = pendingDraw(turn, job, chunk)
   // keep a pending draw: attackers could force redraws by outwaiting the reservation or toggling the proven half
-  if (draw !== undefined) return draw.ofProven && (isKept || !isTrusted(state, draw.peer, now, job.record.user))
+  if (draw !== undefined) return draw.ofProven && (isKept || mayCollude(turn, job, draw.peer))
   const mayBeDrawn = (worker: WorkerView): boolean =>
     mayRun(job, chunk, worker, now) && takesPart(turn, job, worker.peer)
   return isKept && provenVerifiers(turn, job, chunk, proven).some(mayBeDrawn)

@@ -39,6 +39,7 @@ import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './unpaid-results.ts'
 import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -363,7 +364,7 @@ function endLateResults(job: Job, chunk: Chunk): void {
 function forgetFiles(chunk: Chunk): void {
   const supporters = attemptsIn(chunk, 'VERIFIED').filter(({ result }) => result.value === chunk.value)
   const isMadeHere = supporters.some(isReferenceRun)
-  const isFinal = isMadeHere || supporters.every(({ trusted }) => trusted)
+  const isFinal = isMadeHere || supporters.every(isAuthoritative)
   const kept = isFinal ? undefined : supporters.find(({ result }) => result.files !== undefined)
   for (const attempt of supporters) if (attempt !== kept) delete attempt.result.files
 }

@@ -33,6 +33,7 @@ import type { CoordinatorState } from '../../coordinator/state.ts'
 import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
+import { attemptPolicy } from '../attempt-policy.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
 // workers to rerun. If these match, the whole batch is accepted.
@@ -292,11 +293,11 @@ function drawNext(job: Job, members: readonly Member[]): Member {
 
 function startAudit(turn: Turn, { job, chunk, attempt }: Member): void {
   if (chunk.audit !== undefined) return
-  const isTrusted =
+  const needsReference =
     attempt.commitment?.auditBy === 'trusted' && canRunReference(turn.state, job, chunkNumericClass(chunk))
-  chunk.audit = isTrusted ? 'trusted' : 'any'
+  chunk.audit = needsReference ? 'trusted' : 'any'
   job.record.checks.audits++
-  if (!isTrusted) {
+  if (!needsReference) {
     chunk.quorum = 2
     requeue(turn, job, chunk)
   }
@@ -349,7 +350,7 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
 export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
   const { job, chunk, attempt } = found
   if (
-    !attempt.trusted ||
+    attemptPolicy(attempt).audit !== 'single' ||
     attempt.commitment === undefined ||
     chunk.audit !== undefined ||
     !isAdaptive(job) ||

@@ -16,6 +16,7 @@ import type { AwaitedFiles, CoordinatorState } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
+import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 
 // File sizes are self-reported and scale the transfer timeout to over a day. So these fetches must not block other
 // work or the job's end.
@@ -34,9 +35,11 @@ export function askForFiles(turn: Turn, job: Job, chunk: Chunk, holders: readonl
     chunk: chunk.index,
     value,
     // trusted first: the first source gets a head start that grows with size, and trusted files never time out
-    from: [...holders].sort((a, b) => Number(b.trusted) - Number(a.trusted)).map(({ worker }) => worker),
+    from: [...holders]
+      .sort((a, b) => Number(isAuthoritative(b)) - Number(isAuthoritative(a)))
+      .map(({ worker }) => worker),
     files: agreedFiles(holdersOf(chunk, value)) ?? [],
-    ...(first?.state === 'REVEALED' && !first.trusted ? { unacceptedOf: hostOf(first) } : {})
+    ...(first?.state === 'REVEALED' && attemptPolicy(first).enforcesQuotas ? { unacceptedOf: hostOf(first) } : {})
   })
 }
 
@@ -143,7 +146,7 @@ export function overdueFiles({ state, now }: Turn, job: Job, chunk: Chunk, idle:
     const unavailableAt = holders.map(({ worker }) => worker)
     const timeoutMs = baseMs * TIMEOUT_FACTOR ** (hostsOf(holders) - 1 + hostsOf(undelivered(chunk)))
     const isOverdue =
-      !holders.some(({ trusted }) => trusted) &&
+      holders.every(holder => attemptPolicy(holder).enforcesQuotas) &&
       !all.some(holder => hasFilesHere(state, holder)) &&
       holders.some(holder => isOver(holder, timeoutMs)) &&
       idle.some(peer => !unavailableAt.includes(peer) && couldStepIn(state, job, chunk, holders, peer))
@@ -164,9 +167,9 @@ function couldStepIn(state: CoordinatorState, job: Job, chunk: Chunk, slow: read
   const rest = { ...chunk, attempts: chunk.attempts.filter(attempt => !slow.includes(attempt)) }
   const worker = state.workers.get(peer)
   if (worker !== undefined && mayRun(job, rest, worker, Infinity)) return true
-  const results = revealedAttempts(rest).filter(attempt => attempt.trusted || !isAsked(state, attempt))
+  const results = revealedAttempts(rest).filter(attempt => isAuthoritative(attempt) || !isAsked(state, attempt))
   const isEnough =
-    results.some(({ trusted }) => trusted) ||
+    results.some(isAuthoritative) ||
     results.length >= plannedReplicas(job) ||
     (isAdaptive(job) && canRunReference(state, job, chunkNumericClass(rest)))
   return isEnough && results.some(attempt => attempt.worker === peer)

@@ -1,6 +1,7 @@
 import { resultCheckerOf, type Verdict } from '../../model/block.ts'
 import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../coordinator/attempt.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 // An app may supply a result checker: a checker validates one result, a comparator compares two. Verdicts are cached
 // on the chunk.
@@ -65,15 +66,16 @@ function verdictOn(chunk: Chunk, values: readonly string[]): Verdict | undefined
 function requiredChecks(job: Job, chunk: Chunk): readonly (readonly string[])[] {
   if (!hasResultChecker(job)) return []
   const all = revealedAttempts(chunk)
-  const reference = checksEachResult(job) ? all.find(({ trusted }) => trusted) : referenceOf(job, chunk)
+  const reference = checksEachResult(job) ? all.find(isAuthoritative) : referenceOf(job, chunk)
   const others = all.filter(attempt => needsCheck(job, attempt, reference))
   if (checksEachResult(job)) return others.map(({ result }) => [result.value])
   return reference === undefined ? [] : others.map(attempt => checkInputs(job, attempt, reference))
 }
 
 /** A trusted result is checked only against a reference run, where a mere byte difference would count as wrong. */
-function needsCheck(job: Job, { trusted, result }: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
-  return result.value !== reference?.result.value && (!trusted || (reference !== undefined && outranks(job, reference)))
+function needsCheck(job: Job, attempt: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
+  if (attempt.result.value === reference?.result.value) return false
+  return !isAuthoritative(attempt) || (reference !== undefined && outranks(job, reference))
 }
 
 /** True for a reference run of an app with a comparator: it decides also where a trusted worker has a result. */
@@ -93,7 +95,7 @@ function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
   const all = revealedAttempts(chunk)
   return (
     all.find(attempt => outranks(job, attempt)) ??
-    all.find(({ trusted }) => trusted) ??
+    all.find(isAuthoritative) ??
     (checksEachResult(job) ? all.find(({ result }) => verdictOn(chunk, [result.value]) === 'yes') : all[0])
   )
 }
@@ -101,7 +103,7 @@ function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
 /** Shows whether the script works at all: the trusted result, by itself or compared with itself. */
 function probeOf(job: Job, chunk: Chunk): readonly string[] | undefined {
   const reference = referenceOf(job, chunk)
-  if (reference?.trusted !== true) return undefined
+  if (reference === undefined || !isAuthoritative(reference)) return undefined
   const { value } = reference.result
   return checksEachResult(job) ? [value] : [value, value]
 }

@@ -10,8 +10,7 @@ import {
   mostCredible,
   riskOfBatch,
   riskOfOne,
-  riskOfVotes,
-  type Vote
+  riskOfVotes
 } from '../rules/credibility.ts'
 import {
   type Attempt,
@@ -47,6 +46,7 @@ import {
   outvotes,
   weighVotes
 } from '../collusion/votes.ts'
+import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
@@ -144,7 +144,7 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
   if (nextResultCheck(job, chunk) !== undefined) {
     if (!acceptsUnchecked(state, job)) return { kind: 'check-results' }
     const shown = revealedAttempts(chunk)
-    const kept = shown.find(({ trusted }) => trusted) ?? shown.at(-1)
+    const kept = shown.find(isAuthoritative) ?? shown.at(-1)
     return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
   }
   if (resultCheckerIsBroken(job, chunk)) {
@@ -163,7 +163,7 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
   if (equal.length > 0) return { kind: 'note-equal', results: equal }
   if (!checksEachResult(job)) return undefined
   const wrong = attemptsIn(chunk, 'REVEALED').filter(
-    attempt => !attempt.trusted && verdictAbout(job, chunk, attempt, '') === 'no'
+    attempt => !isAuthoritative(attempt) && verdictAbout(job, chunk, attempt, '') === 'no'
   )
   return wrong.length > 0 ? { kind: 'strike', attempts: wrong } : undefined
 }
@@ -179,8 +179,7 @@ function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: nu
 /** One result that the app's checker finds right is enough. */
 function decideByChecker(job: Job, chunk: Chunk): Decision {
   const voters = revealedAttempts(chunk)
-  const right =
-    voters.find(attempt => attempt.trusted) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
+  const right = voters.find(isAuthoritative) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
   if (right !== undefined) return { kind: 'agreed', value: countedValue(right) }
   return voters.length > 0 ? { kind: 'dispute', values: voters.length } : { kind: 'wait', missing: 1 }
 }
@@ -188,14 +187,14 @@ function decideByChecker(job: Job, chunk: Chunk): Decision {
 /** A value counts once the workers that gave it are credible together. Results that differ are a dispute first. */
 function decideByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const voters = revealedAttempts(chunk)
-  const votes = votesOf(voters)
-  const values = new Set(votes.map(({ value }) => value)).size
+  const values = new Set(voters.map(countedValue)).size
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
-  if (votes.some(vote => vote.trusted)) {
+  const authority = voters.find(isAuthoritative)
+  if (authority !== undefined) {
     if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
     // a compromised trusted worker must not get others struck
     const isOpen = values > 1 && isVerifiable(job) && hasReference
-    return isOpen ? { kind: 'dispute', values } : decideByQuorum(votes, 1)
+    return isOpen ? { kind: 'dispute', values } : { kind: 'agreed', value: countedValue(authority) }
   }
   if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
   const best = mostCredible(weighVotes(state, job, voters, now))
@@ -209,7 +208,9 @@ function decideByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, no
 export function isAuditedHere(chunk: Chunk): boolean {
   return (
     chunk.audit === 'trusted' &&
-    attemptsIn(chunk, 'REVEALED').some(({ trusted, commitment }) => trusted && commitment?.auditBy !== undefined)
+    attemptsIn(chunk, 'REVEALED').some(
+      run => attemptPolicy(run).audit === 'single' && run.commitment?.auditBy !== undefined
+    )
   )
 }
 
@@ -219,17 +220,15 @@ export function isAuditedHere(chunk: Chunk): boolean {
  */
 function decideByReplicas(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
   const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
-  const votes = votesOf(revealedAttempts(chunk))
-  const hasTrusted = votes.some(vote => vote.trusted)
+  const voters = revealedAttempts(chunk)
+  const authority = voters.find(isAuthoritative)
+  if (authority !== undefined) return { kind: 'agreed', value: countedValue(authority) }
+  const votes = voters.map(countedValue)
   if (votes.length === 0) return { kind: 'wait', missing: chunk.quorum }
   // others reported an app failure, so an untrusted result cannot decide
-  if (chunk.audit === 'trusted' && !hasTrusted) return { kind: 'wait', missing: 0 }
-  if (!chunk.disputed || hasReference || hasTrusted) return decideByQuorum(votes, chunk.quorum)
+  if (chunk.audit === 'trusted') return { kind: 'wait', missing: 0 }
+  if (!chunk.disputed || hasReference) return decideByQuorum(votes, chunk.quorum)
   return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? UNPROVEN_QUORUM : 1, fixedReplicas(job))
-}
-
-function votesOf(attempts: readonly Attempt[]): Vote[] {
-  return attempts.map(attempt => ({ value: countedValue(attempt), trusted: attempt.trusted }))
 }
 
 /** The results are not credible enough: one more run is needed, unless one is under way. */
@@ -241,7 +240,7 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
   const isOvertaken = (run: Attempt): boolean =>
     run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
-  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !run.trusted && isOvertaken(run))
+  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !isAuthoritative(run) && isOvertaken(run))
   if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
     return { kind: 'recall', attempts: overtaken }
   if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
@@ -304,7 +303,7 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   const differing = compared.filter(attempt => countedValue(attempt) !== value)
   // with a second key, a trusted worker could shift blame to the app and keep its unaudited wrong results
   const canTell = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
-  const suspects = canTell ? differing.filter(({ trusted, own }) => trusted && !own) : []
+  const suspects = canTell ? differing.filter(attempt => isAuthoritative(attempt) && attempt.own !== true) : []
   const wrong = differing.map(attempt => ({
     attempt,
     fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
@@ -336,7 +335,8 @@ const MIN_STRIKE_CREDIBILITY = 0.989999
 /** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
 function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
-  if (hasResultChecker(job) || voters.some(voter => voter.trusted && countedValue(voter) === value)) return true
+  if (hasResultChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value))
+    return true
   if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
   // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
   if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
@@ -374,8 +374,8 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
 /** Arrival order must not decide: a forged result comes first and would discredit the honest worker. */
 function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
   if (canRunReference(state, job, chunkNumericClass(chunk))) return true
-  if (attemptsIn(chunk, 'VERIFIED').some(({ trusted }) => trusted)) return false
-  if (against.some(({ trusted }) => trusted)) return true
+  if (attemptsIn(chunk, 'VERIFIED').some(isAuthoritative)) return false
+  if (against.some(isAuthoritative)) return true
   return isAdaptive(job) && !isCertain(state, job, chunk, chunk.value ?? '', now)
 }
 
@@ -391,7 +391,7 @@ export function riskOf(
   now: number
 ): number {
   const winners = votes.filter(attempt => countedValue(attempt) === value)
-  if (checksEachResult(job) || winners.some(attempt => attempt.trusted)) return 0
+  if (checksEachResult(job) || winners.some(isAuthoritative)) return 0
   if (votes.length > 1)
     return riskOfVotes(
       votes.map(attempt => weighedVote(state, job, attempt, now)),

@@ -38,6 +38,7 @@ import {
   withMissed
 } from '../collusion/unable-hosts.ts'
 import { othersMayCome, spansRecentOutage } from '../collusion/votes.ts'
+import { attemptPolicy } from '../attempt-policy.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -67,8 +68,9 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   else endAttempt(turn, found, 'FAILED', failure.reason)
   const failures = attemptsIn(chunk, 'FAILED').length
   chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
+  const { hasCredibleFailures } = attemptPolicy(attempt)
   // otherwise the first hosts back from an outage could exhaust the attempts with fake transport failures
-  if (!attempt.trusted && 2 * failures >= maxAttempts(job, chunk))
+  if (!hasCredibleFailures && 2 * failures >= maxAttempts(job, chunk))
     chunk.retryAtMs = Math.max(chunk.retryAtMs, hostsBackAt(turn.state, job))
   const tail = failure.stderrTail.trim().split('\n').slice(-5).join('\n').slice(-LIMITS.reasonChars)
   // the reason often ends with the last line already
@@ -77,15 +79,15 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   const crashesNodes = failsNodes(chunk)
   const isExhausted = failures >= maxAttempts(job, chunk)
   const isHopeless = isAppsFault || crashesNodes || isExhausted
-  const isBelieved = attempt.trusted && failure.failureClass === 'app'
-  const crashesHere = attempt.trusted && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
+  const isBelieved = hasCredibleFailures && failure.failureClass === 'app'
+  const crashesHere = hasCredibleFailures && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
   if ((isBelieved || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
     chunk.failedAtTrusted = true
   const isInDoubt = chunk.failedAtTrusted === true
   if (isInDoubt && askOthers(turn, found)) return
   // a trusted worker that never got the input does not confirm untrusted reports
   const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isExhausted
-  if (isHopeless && (!attempt.trusted || wasNotRun) && !isInDoubt) {
+  if (isHopeless && (!hasCredibleFailures || wasNotRun) && !isInDoubt) {
     if (!isExhausted && othersMayTry(turn.state, job, chunk)) return
     if (fallBackToReferenceRun(turn, job, chunk)) return
     if (othersCanArbitrate(turn, job, chunk)) return
@@ -233,7 +235,7 @@ function blame(turn: Turn, { job, chunk, attempt }: AttemptContext, { failureCla
     recordExclusionReason(turn.state, job, worker, [reason])
   }
   if (failureClass !== 'transport') exclude(chunk, worker)
-  if (failureClass !== 'transport' && !attempt.trusted) noteUnable({ job, chunk, attempt })
+  if (failureClass !== 'transport' && !attemptPolicy(attempt).hasCredibleFailures) noteUnable({ job, chunk, attempt })
   if (failureClass === 'app' && !chunk.appFailures.includes(worker)) chunk.appFailures = [...chunk.appFailures, worker]
   if (failureClass === 'node' && worker !== turn.state.self) {
     // count per operator, whose machines often share a defect

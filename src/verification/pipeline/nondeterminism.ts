@@ -4,6 +4,7 @@ import { endAttempt, firstQuorum, requeue } from '../../coordinator/scheduling/a
 import type { Turn } from '../../coordinator/turn.ts'
 import { UNVERIFIABLE } from '../admission.ts'
 import { decidesAlone } from '../policy.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 /** Two reference runs of `chunk` differed. The job continues like one whose app declares `determinism: none`. */
 export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
@@ -28,7 +29,7 @@ export function recallUnverifiable(turn: Turn, job: Job): readonly Chunk[] {
   for (const chunk of chunksAt(job, job.active)) {
     if (chunk.state !== 'ACTIVE') continue
     const open = openAttempts(chunk)
-    const untrusted = open.filter(({ trusted }) => !trusted)
+    const untrusted = open.filter(attempt => !isAuthoritative(attempt))
     // without an open attempt, `audit` queues a chunk that failed on workers for the coordinator
     if (untrusted.length === 0 && (chunk.audit === undefined || open.length === 0)) continue
     delete chunk.audit

@@ -23,6 +23,7 @@ import { recallUnverifiable } from './nondeterminism.ts'
 import { isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -107,7 +108,7 @@ function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
     lackedSince.set(first, since)
     const hasWaited = ({ leasedAt, commitment }: Attempt): boolean =>
       now - since > Math.max(OVERDUE.leastMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
-    if (done.every(attempt => !attempt.trusted && hasWaited(attempt))) startReferenceRun(turn, job, chunk)
+    if (done.every(attempt => !isAuthoritative(attempt) && hasWaited(attempt))) startReferenceRun(turn, job, chunk)
   }
 }
 

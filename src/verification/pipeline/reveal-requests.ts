@@ -16,6 +16,7 @@ import { reputationLevelOf } from '../trust.ts'
 import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../coordinator/job-state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
+import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
 
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const IN_FLIGHT_MS = 1000
@@ -89,7 +90,7 @@ export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
     keepForBatch(turn, { job, chunk, attempt: first })
     return
   }
-  const areEnough = bound.some(attempt => attempt.trusted) || chunk.disputed || bound.length >= chunk.quorum
+  const areEnough = bound.some(isAuthoritative) || chunk.disputed || bound.length >= chunk.quorum
   if (!areEnough) return
   for (const attempt of bound) {
     if (attempt.state !== 'COMMITTED' || attempt.reveal.askedAt !== undefined) continue
@@ -102,7 +103,7 @@ export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
 function waitsForBatch(job: Job, chunk: Chunk, attempt: Attempt): boolean {
   return (
     isAdaptive(job) &&
-    !attempt.trusted &&
+    attemptPolicy(attempt).audit === 'batch' &&
     !chunk.disputed &&
     chunk.quorum === 1 &&
     attempt.state === 'COMMITTED' &&

@@ -12,7 +12,6 @@ import {
   firstResults,
   demoteChecks,
   hostOf,
-  mayRevealDirectly,
   revealAttempt,
   revealedAttempts
 } from '../../coordinator/attempt.ts'
@@ -26,6 +25,7 @@ import { drawTrustedResult } from './audits.ts'
 import { awaitsReveals } from './decide.ts'
 import { askForReveal, noteCommit } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
+import { mayRevealDirectly, skipsCommitment } from '../attempt-policy.ts'
 
 /** Validates a reveal against its commitment, then reviews the chunk. */
 export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
@@ -87,14 +87,14 @@ function revealProblem(
   value: string
 ): string | undefined {
   const { exitCode, resultHash: shown, nonce, attestation } = reveal
-  const { commitment, worker, trusted, showsAtOnce } = found.attempt
+  const { commitment, worker } = found.attempt
   if (exitCode !== 0) return `it revealed the result of a run that ended with code ${exitCode}`
   const matchesHash = value === hex(shown)
   if (commitment.hash === '') return matchesHash ? undefined : 'its files are not those of the result it named'
   if (!matchesHash || !opensCommitment(fromHex(commitment.hash), idOf(found), worker, shown, nonce))
     return 'what it revealed is not what it had committed to'
   // immediate reveals are unsigned, and may arrive after a commitment that was sent as a fallback
-  if (showsAtOnce === true && trusted) return undefined
+  if (skipsCommitment(found.attempt)) return undefined
   return attestationIsValid(attestationOf(state.self, found, { value, exitCode }), hex(attestation), state.signer)
     ? undefined
     : 'it did not sign for what it was given to run and what it revealed'

@@ -40,6 +40,7 @@ import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -158,7 +159,7 @@ function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readon
 
 /** True if the worker is proven, or was at lease time: an attacker can shed its passes in another job. */
 export function reliesOnReputation({ state, now }: Turn, job: Job, attempt: Attempt): boolean {
-  if (!isAdaptive(job) || attempt.trusted) return false
+  if (!isAdaptive(job) || isAuthoritative(attempt)) return false
   const { worker, network, ofNewcomer, commitment } = attempt
   return ofNewcomer !== true || commitment?.batch !== undefined || isProven(state, job, worker, now, network)
 }
@@ -283,7 +284,7 @@ function accuserFor(state: CoordinatorState, { jobId, reason: { code } }: Incide
 function distrustLeases(turn: Turn, job: Job, worker: string): void {
   for (const chunk of chunksAt(job, [...job.active, ...job.late])) {
     for (const attempt of openAttempts(chunk)) {
-      if (!attempt.trusted || attempt.worker !== worker || attempt.state === 'VERIFIED') continue
+      if (!isAuthoritative(attempt) || attempt.worker !== worker || attempt.state === 'VERIFIED') continue
       attempt.trusted = false
       if (isAdaptive(job)) chunk.quorum = Math.max(2, chunk.quorum)
       requeue(turn, job, chunk)
@@ -352,8 +353,7 @@ function hasWitness(found: AttemptContext, accepted: string): boolean {
 function evidenceAgainst(turn: Turn, found: AttemptContext<RevealedAttempt>, accepted: string): Evidence | undefined {
   const { self } = turn.state
   const witnesses = witnessesOf(found, accepted)
-  const witness =
-    witnesses.find(({ worker }) => worker === self) ?? witnesses.find(({ trusted }) => trusted) ?? witnesses[0]
+  const witness = witnesses.find(({ worker }) => worker === self) ?? witnesses.find(isAuthoritative) ?? witnesses[0]
   if (witness === undefined || found.attempt.result.attestation === '') return undefined
   const attested = (attempt: RevealedAttempt) =>
     attestationOf(self, { ...found, attempt }, { value: attempt.result.value, exitCode: 0 })

@@ -11,6 +11,7 @@ import { RESULTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
 
 // Review of unpaid results after one of their workers is penalized. For paid ones, see paid-results.ts.
 
@@ -108,9 +109,10 @@ export function weighSupport(
   const believed = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
   const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
   // unbatched supporters risk no audit, however many: they could confirm only forgeries that are sure to pass
-  const stands = believed.some(
-    ({ trusted, commitment, worker, network }) =>
-      trusted || (commitment?.batch !== undefined && isProven(state, job, worker, now, network))
-  )
+  const stands =
+    believed.some(isAuthoritative) ||
+    believed.some(
+      ({ commitment, worker, network }) => commitment?.batch !== undefined && isProven(state, job, worker, now, network)
+    )
   return { believed, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
 }

@@ -39,36 +39,22 @@ export function mostCredible(
   return best
 }
 
-/** One revealed result of a chunk. */
-export interface Vote {
-  /** hex, see `resultHash` */
-  readonly value: string
-  /** the coordinator itself, or a peer it trusts */
-  readonly trusted: boolean
-}
-
 export type Decision =
   | { readonly kind: 'wait'; readonly missing: number }
   | { readonly kind: 'agreed'; readonly value: string }
   | { readonly kind: 'dispute'; readonly values: number }
 
-/**
- * Compares the revealed results of a chunk. A trusted vote decides alone. Without
- * one, `quorum` workers must agree; a single differing vote makes a dispute, which
- * a reference run decides.
- */
-export function decideByQuorum(votes: readonly Vote[], quorum: number): Decision {
-  const trusted = votes.find(vote => vote.trusted)
-  if (trusted !== undefined) return { kind: 'agreed', value: trusted.value }
-  const values = new Set(votes.map(vote => vote.value))
+/** `quorum` result hashes must agree. A single differing one makes a dispute, which a reference run decides. */
+export function decideByQuorum(votes: readonly string[], quorum: number): Decision {
+  const values = new Set(votes)
   if (values.size > 1) return { kind: 'dispute', values: values.size }
   if (votes.length < quorum) return { kind: 'wait', missing: quorum - votes.length }
-  return { kind: 'agreed', value: votes[0]?.value ?? '' }
+  return { kind: 'agreed', value: votes[0] ?? '' }
 }
 
 /** Decides a dispute without a reference run. The winner needs two votes, the quorum, and `lead` over any other. */
-export function decideByMajority(votes: readonly Vote[], lead: number, quorum = 2): Decision {
-  const counts = countsOf(votes.map(({ value }) => value))
+export function decideByMajority(votes: readonly string[], lead: number, quorum = 2): Decision {
+  const counts = countsOf(votes)
   for (const [value, count] of counts) {
     const others = Math.max(0, ...[...counts].filter(([other]) => other !== value).map(([, votes]) => votes))
     if (count >= Math.max(2, quorum) && count - others >= lead) return { kind: 'agreed', value }
