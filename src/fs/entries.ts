@@ -1,5 +1,6 @@
 import { lstatSync, realpathSync, type Stats, statSync } from 'node:fs'
 import { decodeOsString, osPath } from '../util/os-string.ts'
+import { foldPathSpelling } from '../model/paths.ts'
 
 // These calls are synchronous: a run looks at 100,000 paths, and a trip to the thread pool costs ten times a stat.
 
@@ -42,4 +43,9 @@ export function stampAt(path: string): Stamp {
 /** Whether `path` is `directory` or below it. Both are absolute and normalized. */
 export function containsPath(directory: string, path: string): boolean {
   return path.startsWith(directory) && (directory === '/' || (path[directory.length] ?? '/') === '/')
+}
+
+/** `containsPath` for an untrusted path, treating equivalent spellings as equal. */
+export function mayContain(folder: string, resolved: string): boolean {
+  return containsPath(foldPathSpelling(folder), foldPathSpelling(resolved))
 }

@@ -3,7 +3,7 @@ import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:pat
 import { NightshiftError } from '../model/errors.ts'
 import { containsPath, tryLstat, tryRealpath, tryStat } from './entries.ts'
 import { decodeOsString, osPath } from '../util/os-string.ts'
-import { checkOwner, isRedirected, makeDirectory, redirectedError } from './ownership.ts'
+import { checkOwner, isRedirected, makeDirectory, redirectedError, isSharedDirectory } from './ownership.ts'
 
 export interface TreeEntry {
   /** relative to the root */
@@ -11,6 +11,8 @@ export interface TreeEntry {
   readonly hostPath: string
   readonly type: 'file' | 'directory' | 'symlink'
 }
+
+const IN_GIT = /(^|\/)\.git(\/|$)/
 
 /**
  * A directory that the user named. Its own path is trusted, symlinks included, and is resolved once. A path below it
@@ -67,6 +69,54 @@ export class RootedDir {
     return located
   }
 
+  /**
+   * Resolves a symlink below the directory. A target in .git counts as external: that is local state, and may hold
+   * the credentials used to clone.
+   * @throws a user-facing error if it dangles, or is external and that is not allowed
+   */
+  followSymlink(path: string, { allowsExternal = false } = {}): { target: string; isExternal: boolean } {
+    const target = tryRealpath(join(this.path, path))
+    if (target === undefined) throw new Error(`${path} is a dangling symlink`)
+    if (!target.isWellFormed()) throw new Error(`${path} is a symlink to a name that is not valid UTF-8`)
+    const leaves = !this.contains(dirname(target))
+    const isExternal = leaves || (IN_GIT.test(this.display(target)) && !IN_GIT.test(path))
+    if (isExternal && !allowsExternal)
+      throw new Error(`${path} is a symlink ${leaves ? 'that leaves its directory' : 'into .git'}`)
+    return { target, isExternal }
+  }
+
+  /**
+   * Guards a long-lived directory: once it is removed from a place like /tmp, any user can recreate it.
+   * @returns a check that gives an error message if any owner along the path has changed
+   */
+  ownerChangeCheck(): () => string | undefined {
+    const ancestors = this.#existingAncestors()
+    const owners = (): string => ancestors.map(at => tryLstat(at)?.uid).join()
+    const first = owners()
+    return () => (owners() === first ? undefined : `${this.#named} was removed: start the node again`)
+  }
+
+  /**
+   * `ownerChangeCheck` for every access. Only entries of shared directories can be squatted, so others cost nothing.
+   * @returns a getter for the path, which throws NS_E_PATH_UNSAFE once another user may control it
+   */
+  ownerGuardedPath(): () => string {
+    const checks = this.#existingAncestors()
+      .filter(at => isSharedDirectory(dirname(at)))
+      .map(at => new RootedDir(at).ownerChangeCheck())
+    return () => {
+      if (checks.every(check => check() === undefined)) return this.#named
+      throw new NightshiftError('NS_E_PATH_UNSAFE', 'the directory for data was removed', { remedy: 'start again' })
+    }
+  }
+
+  /** Includes the directory itself, but not /, which cannot be removed. */
+  #existingAncestors(): readonly string[] {
+    const ancestors = new Set([this.#named, this.path])
+    for (const at of ancestors) ancestors.add(dirname(at))
+    return [...ancestors].filter(at => at !== dirname(at) && tryLstat(at) !== undefined)
+  }
+
   contains(realPath: string): boolean {
     return containsPath(this.path, realPath)
   }
@@ -80,12 +130,14 @@ export class RootedDir {
    * The entries below it, breadth first. Symlinks are not followed; special files and the content of unreadable
    * directories are skipped.
    * @param include a directory that it rejects is not entered
+   * @param isStrict throw instead of skipping
    */
-  *walk(include: (entry: TreeEntry) => boolean = () => true): Generator<TreeEntry> {
+  *walk(include: (entry: TreeEntry) => boolean = () => true, { isStrict = false } = {}): Generator<TreeEntry> {
     const prefixes = ['']
     const root = join(this.path, '/')
     for (const prefix of prefixes)
-      for (const [name, type] of listDirectory(root + prefix)) {
+      for (const [name, type] of listDirectory(root + prefix, isStrict)) {
+        if (type === undefined && isStrict) throw new Error(`${root}${prefix}${name} is neither a file nor a directory`)
         if (type === undefined) continue
         const entry = { path: prefix + name, hostPath: root + prefix + name, type }
         if (!include(entry)) continue
@@ -95,13 +147,17 @@ export class RootedDir {
   }
 }
 
-function listDirectory(directory: string): readonly (readonly [string, TreeEntry['type'] | undefined])[] {
+function listDirectory(
+  directory: string,
+  isStrict: boolean
+): readonly (readonly [string, TreeEntry['type'] | undefined])[] {
   try {
     const entries = readdirSync(osPath(directory), { withFileTypes: true })
     if (!entries.some(({ name }) => name.includes('\uFFFD'))) return entries.map(entry => [entry.name, typeOf(entry)])
     const names = readdirSync(osPath(directory), 'buffer').map(decodeOsString)
     return names.map(name => [name, typeOf(tryLstat(directory + name))])
-  } catch {
+  } catch (error) {
+    if (isStrict) throw error
     return []
   }
 }

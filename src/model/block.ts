@@ -205,6 +205,8 @@ export interface SourceFile {
   readonly size: number
   /** set for local files */
   readonly hostPath?: string
+  /** set if a symlink brings it in from this directory, outside the input */
+  readonly externalDir?: string | undefined
   /** Bytes [start, end) of the file; the whole file by default. */
   open: (range?: ByteRange) => AsyncIterable<Uint8Array>
 }

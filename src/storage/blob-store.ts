@@ -7,10 +7,10 @@ import type { BlobRef, DurableBlobStore, FileContent, PutOptions } from '../mode
 import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
-import { ownerGuardedPath } from '../fs/owner-guard.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
+import { RootedDir } from '../fs/rooted-dir.ts'
 
 /** Blobs up to this size are stored in the database, larger ones as files. */
 export const SMALL_BLOB_BYTES = 16 * 1024
@@ -236,7 +236,7 @@ class LargeBlobs {
   readonly #incoming = new Set<IncomingBlob>()
 
   private constructor(dir: string) {
-    this.#dir = ownerGuardedPath(dir)
+    this.#dir = new RootedDir(dir).ownerGuardedPath()
   }
 
   /** Opens the directory and removes partial files left by an earlier process. */

@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Level } from 'level'
 import { databaseBytesLeft, noSpace } from '../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../fs/owner-guard.ts'
 import { hasFreeFiles, isOutOfFiles } from '../util/open-files.ts'
+import { RootedDir } from '../fs/rooted-dir.ts'
 
 /** Poll interval for disk space and file descriptors. */
 const POLL_MS = 50
@@ -43,7 +43,7 @@ export class Database<V> {
   constructor(level: Level<string, V>, options: DatabaseOptions) {
     this.#level = level
     this.#options = options
-    this.#checkDir = ownerGuardedPath(level.location)
+    this.#checkDir = new RootedDir(level.location).ownerGuardedPath()
   }
 
   /** Iterators created by `work` fail if the database is reopened. */

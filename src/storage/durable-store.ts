@@ -4,13 +4,13 @@ import type { Level } from 'level'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { Store, Write } from '../model/services.ts'
 import { DiskReserve, RESERVE_BYTES } from '../fs/disk-reserve.ts'
-import { ownerChangeCheck } from '../fs/owner-guard.ts'
 import { Database, type ShortageOptions } from './database.ts'
 import { accessError, entriesOf, GroupCommit, openLevel, syncError } from './leveldb.ts'
 import { batchesAfter, type Position } from './mirror-files.ts'
 import { Mirror, type SnapshotSigner } from './mirror.ts'
 import { finishRepair, removeUnfinished } from './repair.ts'
 import { checkedValue, corrupt, storedEntries, verifiedHead, writeStamped } from './stamps.ts'
+import { RootedDir } from '../fs/rooted-dir.ts'
 
 /** Bytes mirrored between snapshots. */
 const SNAPSHOT_BYTES = 64 * 1024 * 1024
@@ -109,7 +109,7 @@ class DurableStore implements Store {
     this.#mirror = mirror
     this.#head = head
     this.#options = options
-    this.#loss = ownerChangeCheck(options.dir)
+    this.#loss = new RootedDir(options.dir).ownerChangeCheck()
     this.#reserve = options.reserve ?? new DiskReserve(options.mirrorDir, RESERVE_BYTES / 4)
   }
 

@@ -1,13 +1,13 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { readFileSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import { requestOf } from '../../src/sdk/jobs/run-request.ts'
 import { TERMINAL } from '../../src/cli/terminal.ts'
@@ -139,6 +139,33 @@ describe('multi-user CLI', () => {
     const { files } = await requestOf(await findCoordinator(here), { app: 'x', input })
     expect(files?.map(({ path }) => path)).toEqual(['a.txt'])
     expect(warned).toHaveBeenCalledWith(expect.stringContaining('2 hidden files'))
+  })
+
+  it('sends the targets of input symlinks to own machines, and to others only after approval', async () => {
+    await login(String((await runOnCoordinator('key', 'create', 'linker')).key))
+    const dir = await folder({ 'input/a': 'a', 'store/b': 'b', 'private/c': 'c', '.ssh/id': 'key' })
+    const input = join(dir, 'input')
+    const here = join(network.dir, 'coordinator')
+    const allowlist = process.env.NIGHTSHIFT_TRUSTED_FOLDERS
+    onTestFinished(() => void (process.env.NIGHTSHIFT_TRUSTED_FOLDERS = allowlist))
+    process.env.NIGHTSHIFT_TRUSTED_FOLDERS = ''
+    const send = async (dataDir: string | undefined, trust: string, answer?: boolean): Promise<string[]> => {
+      const frontend = { ...TERMINAL, confirm: async () => answer }
+      return (await uploadInput(await findCoordinator(dataDir), input, { frontend, trust })).map(({ path }) => path)
+    }
+    const refusal = { code: 'NS_E_ISOLATION' }
+    symlinkSync('../store/b', join(input, 'b'))
+    symlinkSync('../.ssh/id', join(input, 'key'))
+    expect(await send(here, 'private')).toEqual(['a', 'b', 'key'])
+    await expect(send(here, 'open')).rejects.toMatchObject(refusal)
+    await expect(send(undefined, 'private')).rejects.toMatchObject(refusal)
+    await expect(send(here, 'open', false)).rejects.toMatchObject(refusal)
+    expect(await send(here, 'open', true)).toEqual(['a', 'b'])
+    expect(await send(here, 'open')).toEqual(['a', 'b'])
+    symlinkSync('../private', join(input, 'more'))
+    await expect(send(here, 'open')).rejects.toMatchObject(refusal)
+    process.env.NIGHTSHIFT_TRUSTED_FOLDERS = input
+    expect(await send(here, 'open')).toEqual(['a', 'b', 'more/c'])
   })
 
   it("withholds an app's hidden files, except those of its packages", async () => {

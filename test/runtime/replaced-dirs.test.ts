@@ -11,9 +11,9 @@ import { startRunner } from '../../src/runtime/sandbox/runner-process.ts'
 import { Uploads } from '../../src/server/service/uploads.ts'
 import { openBlobStore } from '../../src/storage/blob-store.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
-import { ownerChangeCheck } from '../../src/fs/owner-guard.ts'
 import { folder } from '../support/folder.ts'
 import { hostTask, run } from './support/tasks.ts'
+import { RootedDir } from '../../src/fs/rooted-dir.ts'
 
 describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by another user', () => {
   let dir: string
@@ -36,7 +36,7 @@ describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by a
   it('is detected in a distant ancestor, even if its parent became writable later', async () => {
     await chmod(dirname(dir), 0o755)
     await mkdir(join(dir, 'a/b'), { recursive: true })
-    const loss = ownerChangeCheck(join(dir, 'a/b'))
+    const loss = new RootedDir(join(dir, 'a/b')).ownerChangeCheck()
     await chmod(dirname(dir), 0o775)
     expect(loss()).toBeUndefined()
     await replace()
@@ -47,7 +47,7 @@ describe.runIf(process.getuid?.() === 0)('a directory deleted and recreated by a
     const command = await sandboxCommand({ kind: 'wasm-runner', isolation: 'process' })
     // All tests share the real directory, so substitute one.
     expect(command.loss).toBeDefined()
-    const loss = ownerChangeCheck(dir)
+    const loss = new RootedDir(dir).ownerChangeCheck()
     await replace()
     const started = startRunner({ ...command, loss }, runner => onTestFinished(() => runner.kill()))
     await expect(started).rejects.toThrow(`${dir} was removed`)

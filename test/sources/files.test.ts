@@ -78,11 +78,31 @@ describe('openSource', () => {
     expect(await spooled()).toEqual(before)
   })
 
+  it('follows symlinks that leave the directory, and reports where they lead', async () => {
+    const dir = await folder({ 'in/a': 'a', 'in/.git/annex': 'x', 'store/b': 'b', 'set/deep/c': 'c', 'far/d': 'd' })
+    const links = { 'in/b': 'store/b', 'in/same': 'in/a', 'in/set': 'set', 'set/d': 'far/d', 'in/x': 'in/.git/annex' }
+    for (const [path, target] of Object.entries(links)) await symlink(join(dir, target), join(dir, path))
+    const { files } = await openSource(join(dir, 'in'))
+    expect(
+      await Promise.all(files.map(async file => [file.path, await textOf(file.open()), file.externalDir]))
+    ).toEqual([
+      ['.git/annex', 'x', undefined],
+      ['a', 'a', undefined],
+      ['b', 'b', join(dir, 'store')],
+      ['same', 'a', undefined],
+      ['set/d', 'd', join(dir, 'far')],
+      ['set/deep/c', 'c', join(dir, 'set')],
+      ['x', 'x', join(dir, 'in/.git')]
+    ])
+    await symlink('../in', join(dir, 'set/back'))
+    await expect(openSource(join(dir, 'in'))).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
+  })
+
   it('explains why an input is unreadable', async () => {
     const dir = await folder({ 'full/a': '' })
     await mkdir(join(dir, 'empty'))
-    await mkdir(join(dir, 'leaky'))
-    await symlink('/etc/hostname', join(dir, 'leaky/link'))
+    await mkdir(join(dir, 'broken'))
+    await symlink('../absent', join(dir, 'broken/link'))
     await mkdir(join(dir, 'loop'))
     await symlink('.', join(dir, 'loop/self'))
     execFileSync('mkfifo', [join(dir, 'pipe')])
@@ -94,7 +114,7 @@ describe('openSource', () => {
     const cases: Array<[string, string]> = [
       ['absent', 'does not exist'],
       ['empty', 'holds no file'],
-      ['leaky', 'leaves its directory'],
+      ['broken', 'dangling'],
       ['loop', 'self'],
       ['pipe', 'neither a file nor a directory'],
       ['doubled', 'too many symlinks']

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { LIMITS } from '../../model/limits.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../../fs/owner-guard.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 export interface LogLine {
   readonly chunk: number
@@ -41,7 +41,7 @@ export class JobLogs {
     maxChars = LIMITS.jobLogChars,
     reserve = new DiskReserve(dir)
   ) {
-    this.#dir = ownerGuardedPath(dir)
+    this.#dir = new RootedDir(dir).ownerGuardedPath()
     this.#maxChars = maxChars
     this.#reserve = reserve
     this.#onError = onError

@@ -9,13 +9,15 @@ import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
-import { checkSymlinkConfined, type DirectoryFile, listDirectoryFiles } from '../../fs/directory-files.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
 import { readBlockTemplate } from './template.ts'
 import { WARM_HELPER_PATH, warmHelperFor } from './warm-helper.ts'
 import { fileBytes } from '../../fs/read-file.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
+import { tryLstat } from '../../fs/entries.ts'
+import { type DirectoryFile, listDirectoryFiles } from '../../fs/list-files.ts'
 
 /** A block on disk. */
 export interface BlockDirectory {
@@ -134,7 +136,7 @@ const IGNORED: ReadonlySet<string> = new Set(['.git', '__pycache__', '.DS_Store'
 
 /** @throws NS_E_BLOCK_INVALID for escaping symlinks, devices and loops; NS_E_TOO_LARGE */
 async function listBundle(root: string): Promise<readonly DirectoryFile[]> {
-  const files = await listDirectoryFiles(root, { ignored: IGNORED, most: BUNDLE_LIMITS.files }).catch(
+  const files = await listDirectoryFiles(root, { ignored: IGNORED, maxFiles: BUNDLE_LIMITS.files }).catch(
     (error: unknown) => {
       throw error instanceof NightshiftError ? error : invalid(root, errorMessage(error))
     }
@@ -148,10 +150,13 @@ async function listBundle(root: string): Promise<readonly DirectoryFile[]> {
 
 /** @throws NS_E_BLOCK_INVALID if a path is a FIFO or a symlink that escapes `dir` */
 async function checkSymlinks(dir: string, paths: readonly string[]): Promise<void> {
+  const root = new RootedDir(dir)
   for (const path of paths) {
-    await checkSymlinkConfined(dir, path).catch((error: unknown) => {
+    try {
+      if (tryLstat(join(dir, path))?.isSymbolicLink() === true) root.followSymlink(path)
+    } catch (error) {
       throw invalid(dir, errorMessage(error))
-    })
+    }
     if ((await stat(join(dir, path)).catch(() => undefined))?.isFIFO() === true)
       throw invalid(join(dir, path), 'it is a pipe')
   }

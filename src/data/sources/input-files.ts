@@ -8,9 +8,9 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { BlobStore } from '../../model/services.ts'
-import { type DirectoryFile, listDirectoryFiles } from '../../fs/directory-files.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { fileBytes } from '../../fs/read-file.ts'
+import { type DirectoryFile, listDirectoryFiles } from '../../fs/list-files.ts'
 
 /** Input files that can be read until `close`. */
 interface OpenSource {
@@ -108,14 +108,18 @@ async function listFiles(path: string): Promise<SourceFile[]> {
     await access(path, constants.R_OK)
     return [sourceFile({ path: checkRelativePath(basename(await realpath(path))), hostPath: path, size: info.size })]
   }
-  const files = await listDirectoryFiles(path, { ignored: OS_METADATA_FILES, most: LIMITS.inputFiles })
+  const files = await listDirectoryFiles(path, {
+    ignored: OS_METADATA_FILES,
+    maxFiles: LIMITS.inputFiles,
+    allowsExternal: true
+  })
   if (files.length === 0) throw new Error('the directory holds no file')
   if (files.length > LIMITS.inputFiles) throw new Error(`it holds more than ${LIMITS.inputFiles} files`)
   return files.map(sourceFile)
 }
 
-function sourceFile({ path, hostPath, size }: DirectoryFile): SourceFile {
-  return { path, size, hostPath, open: range => readRange(hostPath, size, range) }
+function sourceFile(file: DirectoryFile): SourceFile {
+  return { ...file, open: range => readRange(file.hostPath, file.size, range) }
 }
 
 async function* readRange(

@@ -7,7 +7,6 @@ import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cacheDirectory, directoryEnv } from '../../util/paths.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
-import { ownerChangeCheck } from '../../fs/owner-guard.ts'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { appFailure, cancelledFailure, type Failure, sandboxFailure, withoutRun } from '../failures.ts'
 import { LogCapture } from '../log-capture.ts'
@@ -24,6 +23,7 @@ import { type FoundProgram, MachinePrograms } from './machine-programs.ts'
 import { type ProgramEnd, programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, type ProgramCommand, runProgram } from '../programs/program-run.ts'
 import { type GpuDevice, GpuPool } from '../gpus/pool.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 /** Processes and threads of one task. */
 const MAX_PROCESSES = 1024
@@ -90,7 +90,7 @@ class MachineExecutor implements Executor {
     this.#options = options
     this.isolation = options.isolation
     this.#dir = dir
-    this.#loss = ownerChangeCheck(dir)
+    this.#loss = new RootedDir(dir).ownerChangeCheck()
     this.#groups = groups
     this.#gpus = options.gpus ?? new GpuPool()
     this.#slots = new Limiter(options.slots)

@@ -4,9 +4,9 @@ import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } fro
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { ownerChangeCheck } from '../../fs/owner-guard.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { builtProgram, PACKAGE_ROOT } from '../../util/program-files.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 export type RunnerKind = 'python-runner' | 'wasm-runner'
 
@@ -77,7 +77,7 @@ function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runt
     folders: parts.map(({ to }) => join(base, to)),
     entry: join(base, 'runner', `${kind}.js`),
     manifest: join(base, 'package.json'),
-    loss: ownerChangeCheck(base)
+    loss: new RootedDir(base).ownerChangeCheck()
   }
 }
 

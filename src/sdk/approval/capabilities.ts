@@ -7,7 +7,14 @@ import { type BlockDirectory, readBlock } from '../../data/blocks/block-director
 import { tryRealpath } from '../../fs/entries.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { addressOf, isRemote } from '../../model/address.ts'
-import { permissionsRequestedBy, type Block, type DataLocation, secretsOf, type Template } from '../../model/block.ts'
+import {
+  permissionsRequestedBy,
+  type Block,
+  type DataLocation,
+  secretsOf,
+  type Template,
+  type SourceFile
+} from '../../model/block.ts'
 import { withoutMoney } from '../../model/bytechip.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
@@ -15,7 +22,7 @@ import type { ApiClient } from '../client/api-client.ts'
 import { reachesUntrustedMachines } from '../client/upload-filter.ts'
 import { FULL_ACCESS } from './store.ts'
 
-/** Something that an app or a template does beyond computing in a sandbox. */
+/** Something that an app, a template or an input does beyond computing in a sandbox. */
 export interface Capability {
   /** stored with approvals */
   readonly id: string
@@ -39,6 +46,20 @@ export async function declaredCapabilities(dir: string): Promise<readonly Capabi
     ...blockCapabilities(folder.block),
     ...templateCapabilities(join(dir, 'template.json'), { ...folder.template, app: undefined })
   ]
+}
+
+/** A downloaded data set could link to the user's private files. One capability per directory that it reaches. */
+export async function inputCapabilities(
+  client: ApiClient,
+  files: readonly SourceFile[],
+  trust: string | undefined
+): Promise<readonly Capability[]> {
+  const dirs = new Set(files.flatMap(({ externalDir }) => externalDir ?? []))
+  if (dirs.size === 0 || !(await reachesUntrustedMachines(client, trust))) return []
+  return [...dirs].map(dir => ({
+    id: `symlinks:${dir}`,
+    risk: `has symlinks into ${JSON.stringify(dir)}: untrusted machines may receive their targets`
+  }))
 }
 
 export function networkCapabilities({ manifest }: Block): readonly Capability[] {

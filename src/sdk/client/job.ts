@@ -7,10 +7,10 @@ import type { FileRef } from '../../model/files.ts'
 import type { JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, defuseGitPath } from '../../model/paths.ts'
-import { symlinkRedirectError } from '../../fs/directory-files.ts'
 import { followJob, followLogs, type ReconnectOptions, watchJob } from './follow.ts'
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
+import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
 
 /** A submitted job. Its streams survive disconnects and coordinator restarts. */
 export class JobHandle {

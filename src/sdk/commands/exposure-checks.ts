@@ -3,8 +3,8 @@ import { dirname, join, relative } from 'node:path'
 import { containsPath } from '../../fs/entries.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
-import { isHiddenViaSymlink, escapesViaSymlink, suspiciousSymlinkTarget } from '../../fs/directory-files.ts'
 import type { CommandRunOptions, CommandRequest, LocalFile } from './types.ts'
+import { escapesViaSymlink, isHiddenViaSymlink, suspiciousSymlinkTarget } from '../../fs/symlink-exposure.ts'
 
 type NamedFile = Pick<LocalFile, 'path' | 'hostPath' | 'root'>
 

@@ -3,9 +3,9 @@ import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, writeFi
 import { join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { ownerGuardedPath } from '../../fs/owner-guard.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { mapRecords } from '../../util/paths.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 const RETENTION_MS = 30 * 86_400_000
 const OWN_FILE = /^[0-9a-f]{24}\.jsonl(\.\w+\.spool)?$/
@@ -22,7 +22,7 @@ export class JsonLinesLog<T extends object> {
   #separator = '\n'
 
   private constructor(directory: string, name: string) {
-    this.#directory = ownerGuardedPath(directory)
+    this.#directory = new RootedDir(directory).ownerGuardedPath()
     this.#name = name
   }
 

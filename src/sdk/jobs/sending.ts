@@ -6,6 +6,8 @@ import type { FileRef } from '../../model/files.ts'
 import { counted } from '../../model/labels.ts'
 import { openSource } from '../../data/sources/input-files.ts'
 import type { Frontend } from '../frontend.ts'
+import { requireApproval } from '../approval/approve.ts'
+import { inputCapabilities } from '../approval/capabilities.ts'
 
 export interface SendOptions {
   readonly frontend: Frontend
@@ -38,6 +40,7 @@ export async function uploadInput(
   const source = await openSource(input, { signal })
   try {
     const { sent, leftOut } = await filterInputFiles(client, source.files, { input, trust, withHidden })
+    await requireApproval(frontend, input, await inputCapabilities(client, sent, trust))
     warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer('uploading the input', total, async counter => {

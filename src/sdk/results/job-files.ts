@@ -7,7 +7,6 @@ import type { Nightshift } from '../client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
-import { symlinkRedirectError } from '../../fs/directory-files.ts'
 import { fileSha256 } from '../../fs/file-hash.ts'
 import { openNew, replaceFile, saveToUserPath } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
@@ -16,6 +15,7 @@ import { downloadFiles, ensureOutputSubdir, backUpUserFile, saveResult } from '.
 import type { Frontend } from '../frontend.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
+import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
 
 /** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
 export async function saveInput(

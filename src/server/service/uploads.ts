@@ -8,8 +8,8 @@ import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { RemoteStore } from '../../data/sources/store-types.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
-import { ownerGuardedPath } from '../../fs/owner-guard.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { RootedDir } from '../../fs/rooted-dir.ts'
 
 /** Resumable uploads of input files for drafts. */
 export class Uploads {
@@ -19,7 +19,7 @@ export class Uploads {
   readonly #locks = new Limiter(1)
 
   constructor(dir: string) {
-    this.#dir = ownerGuardedPath(dir)
+    this.#dir = new RootedDir(dir).ownerGuardedPath()
     this.#reserve = new DiskReserve(dir)
   }
 

@@ -3,12 +3,12 @@ import { dirname, join, relative, resolve } from 'node:path'
 import picomatch from 'picomatch'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { isHidden } from '../../../model/paths.ts'
-import { symlinkRedirectError, suspiciousSymlinkTarget } from '../../../fs/directory-files.ts'
 import type { BuildProgressReporter } from './debian.ts'
 import { ModelHub } from './model-hub.ts'
 import type { ModelPart } from './recipe.ts'
 import { containsPath } from '../../../fs/entries.ts'
 import { fileBytes } from '../../../fs/read-file.ts'
+import { suspiciousSymlinkTarget, symlinkRedirectError } from '../../../fs/symlink-exposure.ts'
 
 /** Image directory that holds each model under OWNER/NAME. */
 const MODELS = 'models'

@@ -5,10 +5,10 @@ import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { NightshiftError } from '../../../model/errors.ts'
 import { foldPathSpelling } from '../../../model/paths.ts'
-import { mayContain } from '../../../fs/directory-files.ts'
 import { realLocation, RootedDir } from '../../../fs/rooted-dir.ts'
 import { isRedirected } from '../../../fs/ownership.ts'
 import { fileText } from '../../../fs/read-file.ts'
+import { mayContain } from '../../../fs/entries.ts'
 
 const Name = Type.String({ minLength: 1, maxLength: 256 })
 /** Prevents option injection into apt, by a leading hyphen or by the path of a package with such a name. */
