@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs'
 import { cp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { basename, join, relative, resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import { CloneType, type Static, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { type BlockDirectory, readBlock } from '../../data/blocks/block-directory.ts'
 import { isPartInstalled, loadPart } from '../../data/engines/optional-dependencies.ts'
+import { loadExampleScript } from './load-script.ts'
 import { ImageBuilder } from '../../runtime/images/recipes/image-builder.ts'
 import { keyOf, localImageName, PackageFilesSchema } from '../../runtime/images/recipes/recipe.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -201,9 +201,7 @@ async function populateDir(frontend: Frontend, example: Example, place: string, 
     const script = join(dir, 'prepare.mjs')
     if (existsSync(script)) {
       steps.tell('preparing the input')
-      const { prepare } = (await import(pathToFileURL(script).href)) as {
-        prepare: (dir: string, library: unknown) => Promise<void>
-      }
+      const { prepare } = loadExampleScript(script) as { prepare: (dir: string, library: unknown) => Promise<void> }
       await prepare(folder, await libraryOf(example, signal))
     }
     signal.throwIfAborted()

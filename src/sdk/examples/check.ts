@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import type { ExampleCase } from './catalog.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { checkPart } from '../../data/engines/optional-dependencies.ts'
+import { loadExampleScript } from './load-script.ts'
 
 /** The report of an example's check.mjs. */
 export interface ExampleVerdict {
@@ -27,7 +27,7 @@ interface CheckContext {
 
 /** Runs an example's check.mjs. An unreadable result is reported as a failed check. */
 export async function checkResult(example: string, context: CheckContext): Promise<ExampleVerdict> {
-  const { check } = (await import(pathToFileURL(join(example, 'check.mjs')).href)) as {
+  const { check } = loadExampleScript(join(example, 'check.mjs')) as {
     check: (context: CheckContext) => Promise<ExampleVerdict>
   }
   try {
