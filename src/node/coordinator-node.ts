@@ -21,7 +21,7 @@ import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
 import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { Turn } from '../coordinator/turn.ts'
-import { type ContainerOptions, createContainerExecutor, NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
+import { createContainerExecutor, NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
 import { passesSelfTest } from '../runtime/containers/engine-watch.ts'
 import { RouterAddresses } from '../data/sources/router-addresses.ts'
 import { closeExecutors, openExecutors } from '../runtime/executors.ts'
@@ -35,15 +35,13 @@ import { imageArchitecture } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { readNetworkKey } from '../network/network-key.ts'
-import { openTransport, type ReachOptions } from '../network/transport.ts'
+import { openTransport } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { CommandService } from '../server/service/commands/command-service.ts'
 import { openService, openServiceParts, type Service } from '../server/service/service.ts'
 import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
-import type { Logger } from '../util/logger.ts'
 import { lentDirectory } from '../util/paths.ts'
-import { VERSION } from '../util/program-files.ts'
 import { BorrowedContent } from './borrowed-content.ts'
 import {
   claimDataDir,
@@ -53,9 +51,10 @@ import {
   withCorruptionHandler,
   invalidLedgerError
 } from './data-dir.ts'
+import { baseTransportOptions, type CommonNodeOptions } from './node-options.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop, type TurnHook } from './event-loop.ts'
-import { type ColocatedNode, type OwnCluster } from './own-cluster.ts'
+import type { OwnCluster } from './own-cluster.ts'
 import { withColocatedFetch } from './colocated-fetch.ts'
 import { LedgerMaintenance } from './ledger-maintenance.ts'
 import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
@@ -79,13 +78,7 @@ const DEFAULT_OPENING = '1000'
 /** Fraction of this machine's memory that a block may use. */
 const MEMORY_SHARE = 0.9
 
-export interface CoordinatorOptions {
-  readonly dataDir: string
-  readonly listen: readonly string[]
-  readonly peers: readonly string[]
-  readonly mdns: boolean
-  readonly profile: 'local' | 'open'
-  readonly reach?: ReachOptions
+export interface CoordinatorOptions extends CommonNodeOptions {
   /** the user's initial ByteChips, issued once per data directory; default 1000 */
   readonly openingBalance?: string
   /** peers whose results are accepted without verification */
@@ -94,16 +87,12 @@ export interface CoordinatorOptions {
   readonly own?: readonly string[]
   /** membership in the owner's cluster; default: accept any worker */
   readonly ownCluster?: OwnCluster
-  /** the owner's other nodes on this machine; default: none */
-  readonly beside?: readonly ColocatedNode[]
   /** retention of finished jobs and their output; default 0 (forever) */
   readonly keepJobsDays?: number
   /**
    * takeover: books workers' receipts missing from this ledger and supersedes all earlier incarnations; default false
    */
   readonly adoptReceipts?: boolean
-  /** default: none */
-  readonly containers?: ContainerOptions
   /** run apps locally for verification even without a sandbox; default false */
   readonly allowProcessIsolation?: boolean
   /** the same for the owner's jobs only; default false */
@@ -112,7 +101,6 @@ export interface CoordinatorOptions {
   readonly allowInnerSources?: boolean
   /** for test clusters */
   readonly onTurn?: TurnHook
-  readonly log: Logger
 }
 
 interface CoordinatorNode {
@@ -214,10 +202,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     config.numericClass = await ownNumericClass(hardware)
     log.debug({ platforms: config.platforms }, STARTUP_STAGES.machine)
 
-    let fail: (error: Error) => void = () => undefined
-    const failed = new Promise<Error>(resolve => {
-      fail = resolve
-    })
+    const { promise: failed, resolve: fail } = Promise.withResolvers<Error>()
     const post = (event: CoordinatorEvent): void => loop.post(event)
     const store = withCorruptionHandler(database, error => loop.fail(error))
     const blobs = opened.add(
@@ -253,14 +238,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const transport = opened.add(
       'network',
       await openTransport({
-        dataDir,
-        listen: options.listen,
-        peers: options.peers,
-        mdns: options.mdns,
-        profile: options.profile,
-        ...options.reach,
-        role: 'coordinator',
-        hello: () => ({ version: 1, role: 'coordinator', agent: `nightshift/${VERSION}` }),
+        ...baseTransportOptions('coordinator', options),
         blobs,
         isAllowlisted: peer => isOwnOrAllowlisted(state, peer),
         isKnown: peer =>
@@ -279,8 +257,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
             receiver.receive(frame)
             await loop.waitForCapacity(frame.bytes)
           }
-        },
-        log
+        }
       })
     )
     const locks = new JobContentLocks(systemClock)

@@ -18,7 +18,6 @@ import type { PeerIntroduction, Transport, UnreachedPeer } from '../protocol/tra
 import { ContentLocks } from '../storage/content-locks.ts'
 import { ContentProvenance } from '../storage/content-provenance.ts'
 import { deadline } from '../util/deadline.ts'
-import { VERSION } from '../util/program-files.ts'
 import { neededContent } from '../worker/attempt-lifecycle.ts'
 import { viewAuctions } from '../worker/auction-history.ts'
 import { owesResults } from '../worker/availability.ts'
@@ -47,6 +46,7 @@ import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
 import { CommandWorker } from './commands/command-worker.ts'
 import { claimDataDir, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-dir.ts'
+import { baseTransportOptions } from './node-options.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
 import { clampToHardware, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
@@ -206,10 +206,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       offeredBy(selfTests.usable(sandboxes.keys()), containersWork && containers, isolation, options)
     state.offered = offered()
 
-    let fail: (error: Error) => void = () => undefined
-    const failed = new Promise<Error>(resolve => {
-      fail = resolve
-    })
+    const { promise: failed, resolve: fail } = Promise.withResolvers<Error>()
     const post = (event: WorkerEvent): void => loop.post(event)
     const given = new ContentProvenance()
     const locks = new ContentLocks()
@@ -223,14 +220,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const transport = opened.add(
       'network',
       await openTransport({
-        dataDir,
-        listen: options.listen,
-        peers: options.peers,
-        mdns: options.mdns,
-        profile: options.profile,
-        ...options.reach,
-        role: 'worker',
-        hello: () => ({ version: 1, role: 'worker', agent: `nightshift/${VERSION}` }),
+        ...baseTransportOptions('worker', options),
         blobs,
         commands,
         isAllowlisted: peer => state.config.own?.has(peer) === true,
@@ -250,8 +240,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
             inbox.receive(frame)
             await loop.waitForCapacity(frame.bytes)
           }
-        },
-        log
+        }
       })
     )
     seenAt = transport.seenAt

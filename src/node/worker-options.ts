@@ -1,14 +1,12 @@
-import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
 import { findSocket } from '../runtime/containers/engine.ts'
 import { type RunnerIsolation, sandboxProblem } from '../runtime/sandbox/isolation.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
-import type { ReachOptions } from '../network/transport.ts'
-import type { Logger } from '../util/logger.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
 import type { TaskHook } from '../worker/task-runner.ts'
 import type { TurnHook } from './event-loop.ts'
-import type { ColocatedNode, OwnCluster } from './own-cluster.ts'
+import type { CommonNodeOptions } from './node-options.ts'
+import type { OwnCluster } from './own-cluster.ts'
 import type { OwnerOptions } from './owner-watch.ts'
 
 /** How long a draining worker waits for running tasks. */
@@ -18,13 +16,7 @@ export const HANDOVER_MS = 3000
 /** Maximum total drain time. */
 export const DRAIN_SECONDS = (DRAIN_MS + HANDOVER_MS) / 1000
 
-export interface WorkerOptions {
-  readonly dataDir: string
-  readonly listen: readonly string[]
-  readonly peers: readonly string[]
-  readonly mdns: boolean
-  readonly profile: 'local' | 'open'
-  readonly reach?: ReachOptions
+export interface WorkerOptions extends CommonNodeOptions {
   /** concurrent tasks; default half the cores, or all of them in the owner's cluster; at least one */
   readonly slots?: number
   /** price relative to the suggested tariff, per mille; default 1000 */
@@ -44,10 +36,6 @@ export interface WorkerOptions {
   readonly memoryMiB?: number
   /** membership in the owner's cluster, to which it offers all cores; default: it works for others */
   readonly ownCluster?: OwnCluster
-  /** the owner's other nodes on this machine; default: none */
-  readonly beside?: readonly ColocatedNode[]
-  /** default: none */
-  readonly containers?: ContainerOptions
   /** executors shared by the workers in one process, closed by the caller; default: opens its own */
   readonly sandboxes?: ReadonlyMap<string, Executor>
   /** run the private network's apps without a sandbox; never applies to untrusted peers */
@@ -60,7 +48,6 @@ export interface WorkerOptions {
   readonly hook?: (slots: number) => WorkerHook
   /** the owner's restrictions; default: none */
   readonly ownerSettings?: OwnerOptions
-  readonly log: Logger
 }
 
 /** Fault injection hooks for test clusters. */

@@ -1,0 +1,24 @@
+import type { ReachOptions, TransportOptions } from '../network/transport.ts'
+import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
+import { VERSION } from '../util/program-files.ts'
+import type { ColocatedNode } from './own-cluster.ts'
+
+type NetworkOptions = Pick<TransportOptions, 'dataDir' | 'listen' | 'peers' | 'mdns' | 'profile' | 'log'>
+
+/** Options common to coordinators and workers. */
+export interface CommonNodeOptions extends NetworkOptions {
+  readonly reach?: ReachOptions
+  /** the owner's other nodes on this machine; default: none */
+  readonly beside?: readonly ColocatedNode[]
+  /** default: none */
+  readonly containers?: ContainerOptions
+}
+
+/** The transport options that do not depend on the node's state. */
+export function baseTransportOptions(
+  role: TransportOptions['role'],
+  { dataDir, listen, peers, mdns, profile, reach, log }: CommonNodeOptions
+): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello'> {
+  const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}` })
+  return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log }
+}
