@@ -6,6 +6,7 @@ import type { Ed25519PrivateKey } from '@libp2p/interface'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../fs/replace-file.ts'
+import { ignoreMissing } from '../util/fallible.ts'
 
 export interface Identity {
   readonly peerId: string
@@ -18,10 +19,7 @@ export interface Identity {
  */
 export async function loadIdentity(dataDir: string): Promise<Identity> {
   const file = join(dataDir, 'identity.key')
-  const stored = await readFile(file).catch((error: unknown) => {
-    if ((error as { code?: string }).code === 'ENOENT') return undefined
-    throw error
-  })
+  const stored = await readFile(file).catch(ignoreMissing)
   if (stored === undefined) await checkNew(dataDir)
   const privateKey = stored === undefined ? await create(file) : decode(file, stored)
   return { peerId: peerIdFromPrivateKey(privateKey).toString(), privateKey }

@@ -6,6 +6,7 @@ import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
 import { CpuLoad, dirSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
+import { ignoreMissing } from '../util/fallible.ts'
 import type { Logger } from '../util/logger.ts'
 import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../fs/disk-reserve.ts'
@@ -69,10 +70,8 @@ interface OwnerWatchOptions {
  * @throws NS_E_CONFIG if the file is not a JSON object
  */
 export async function readRawSettings(file: string): Promise<OwnerSettings> {
-  const text = await readStateFile(file).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return '{}'
-    throw error
-  })
+  const text = await readStateFile(file).catch(ignoreMissing)
+  if (text === undefined) return {}
   try {
     const written: unknown = JSON.parse(text)
     if (typeof written === 'object' && written !== null && !Array.isArray(written)) return written
@@ -254,13 +253,8 @@ export function ownerFile(dataDir: string, { file }: Pick<OwnerOptions, 'file'> 
 
 /** Fingerprint of a file's version; empty if it does not exist. */
 async function stampOf(file: string): Promise<string> {
-  try {
-    const { mtimeMs, size, ino } = await stat(file)
-    return `${mtimeMs}/${size}/${ino}`
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-    return ''
-  }
+  const info = await stat(file).catch(ignoreMissing)
+  return info === undefined ? '' : `${info.mtimeMs}/${info.size}/${info.ino}`
 }
 
 const DAY_MS = 86_400_000

@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
+import { orUndefined } from '../util/fallible.ts'
 import { hasThreads, signalProcess } from './processes.ts'
 
 /** Most sandboxes exit within this time. */
@@ -28,16 +29,8 @@ export async function endAllProcesses(first: string, signal?: AbortSignal): Prom
 function killDescendants(first: number): void {
   const found = [first]
   for (const pid of found)
-    for (const thread of unlessExited(() => readdirSync(`/proc/${pid}/task`)) ?? []) {
-      const children = unlessExited(() => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g))
+    for (const thread of orUndefined(() => readdirSync(`/proc/${pid}/task`)) ?? []) {
+      const children = orUndefined(() => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g))
       for (const child of (children ?? []).map(Number).reverse()) if (signalProcess(child, 'SIGKILL')) found.push(child)
     }
-}
-
-function unlessExited<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch {
-    return undefined
-  }
 }

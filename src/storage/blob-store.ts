@@ -8,6 +8,7 @@ import { ByteQueue } from '../util/byte-queue.ts'
 import { DiskReserve, noSpace } from '../fs/disk-reserve.ts'
 import { fsyncDirectory, moveByHardLink } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
+import { ignoreMissing } from '../util/fallible.ts'
 import type { ShortageOptions } from './database.ts'
 import { BLOB_KEY, SmallBlobs } from './small-blobs.ts'
 import { RootedDir } from '../fs/rooted-dir.ts'
@@ -252,12 +253,7 @@ class LargeBlobs {
   }
 
   async size(key: string): Promise<number | undefined> {
-    try {
-      return (await stat(this.path(key))).size
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-      throw error
-    }
+    return (await stat(this.path(key)).catch(ignoreMissing))?.size
   }
 
   /** Reads one subdirectory at a time, since there may be millions of blobs. */

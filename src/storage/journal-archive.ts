@@ -5,6 +5,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { JournalArchive } from '../model/services.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
+import { ignoreMissing } from '../util/fallible.ts'
 
 const NAME = /^journal-(\d{15})\.ndjson$/
 /** Far above the size of any journal segment. */
@@ -147,10 +148,6 @@ async function archived(dir: string): Promise<readonly string[]> {
     return []
   })
   return names.filter(name => NAME.test(name)).sort()
-}
-
-function ignoreMissing(error: unknown): void {
-  if ((error as { code?: string }).code !== 'ENOENT') throw error
 }
 
 function nameOf(first: number): string {

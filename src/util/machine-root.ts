@@ -4,6 +4,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, statfsSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import { join } from 'node:path'
+import { orUndefined } from './fallible.ts'
 
 /** Holds the hostname of the first machine. */
 const CLAIM = 'hostname'
@@ -53,7 +54,7 @@ export function claimMachineRootIn(root: string): void {
 export function isSharedRoot(root: string): boolean {
   if (existsSync(join(root, HOSTS))) return true
   if (process.platform !== 'linux') return false
-  const type = attempt(() => statfsSync(root).type) ?? 0
+  const type = orUndefined(() => statfsSync(root).type) ?? 0
   return Object.values(NETWORK_FILE_SYSTEMS).includes(type) || (isOfOtherHost(root) && runsInOtherContainer(root))
 }
 
@@ -64,7 +65,7 @@ function isOfOtherHost(root: string): boolean {
   const cluster = readJson<{ beside?: object; coordinator?: { name: string } }>(
     join(root, 'worker', 'own-cluster.json')
   )
-  const names = attempt(() => readdirSync(join(root, 'worker', 'host')))?.map(name => name.split('.')[2]) ?? []
+  const names = orUndefined(() => readdirSync(join(root, 'worker', 'host')))?.map(name => name.split('.')[2]) ?? []
   if (cluster?.beside !== undefined) names.push(cluster.coordinator?.name)
   const tags = names.flatMap(name => name?.replaceAll(/\W/g, '') ?? [])
   return tags.length > 0 && !tags.includes(os.hostname().replaceAll(/\W/g, ''))
@@ -72,7 +73,7 @@ function isOfOtherHost(root: string): boolean {
 
 /** Whether a node of `root` runs on this kernel in another UTS namespace. */
 function runsInOtherContainer(root: string): boolean {
-  const namespaceOf = (pid: number): string | undefined => attempt(() => readlinkSync(`/proc/${pid}/ns/uts`))
+  const namespaceOf = (pid: number): string | undefined => orUndefined(() => readlinkSync(`/proc/${pid}/ns/uts`))
   return ['coordinator', 'worker'].some(role => {
     const { pid = 0, boot } = readJson<{ pid?: number; boot?: string }>(join(root, role, 'api.json')) ?? {}
     const isNode = readText(`/proc/${pid}/cmdline`)?.split('\0').includes(role) === true
@@ -83,17 +84,9 @@ function runsInOtherContainer(root: string): boolean {
 }
 
 function readJson<T>(file: string): T | undefined {
-  return attempt(() => JSON.parse(readFileSync(file, 'utf8')) as T)
+  return orUndefined(() => JSON.parse(readFileSync(file, 'utf8')) as T)
 }
 
 function readText(file: string): string | undefined {
-  return attempt(() => readFileSync(file, 'utf8').trim())
-}
-
-function attempt<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch {
-    return undefined
-  }
+  return orUndefined(() => readFileSync(file, 'utf8').trim())
 }

@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 
 /** Logins per member; the oldest are evicted. Every job with a private image reads all of them. */
 const MAX_LOGINS = 100
@@ -45,13 +46,8 @@ export class ImageCredentials {
   }
 
   async #read(): Promise<Record<string, Credentials>> {
-    let text: string
-    try {
-      text = await readFile(this.#path, 'utf8')
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {}
-      throw error
-    }
+    const text = await readFile(this.#path, 'utf8').catch(ignoreMissing)
+    if (text === undefined) return {}
     try {
       return JSON.parse(text) as Record<string, Credentials>
     } catch {

@@ -5,6 +5,7 @@ import type { AttemptId } from '../../model/task.ts'
 import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 
 export interface LogLine {
   readonly chunk: number
@@ -104,10 +105,7 @@ export class JobLogs {
   /** Reads a job's log from byte offset `start`. Yields each line with its end offset. */
   async *read(jobId: string, start = 0): AsyncGenerator<{ readonly line: LogLine; readonly end: number }> {
     await this.#writing
-    const file = await open(this.#file(jobId)).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return undefined
-      throw error
-    })
+    const file = await open(this.#file(jobId)).catch(ignoreMissing)
     if (file === undefined) return
     const { mtime } = await file.stat()
     let end = start

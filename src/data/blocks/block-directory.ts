@@ -9,6 +9,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
 import { canonicalText } from '../../protocol/signed-document.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 import { readJsonObject } from './json-file.ts'
 import { readManifest } from './manifest.ts'
 import { checkSchema } from './params.ts'
@@ -206,10 +207,7 @@ export interface ExampleChunk {
 export async function readExampleChunk(dir: string): Promise<ExampleChunk | undefined> {
   const path = join(dir, 'example', 'data.bin')
   await checkSymlinks(dir, ['example', 'example/data.bin', 'example/params.json'])
-  const found = await stat(path).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw error
-  })
+  const found = await stat(path).catch(ignoreMissing)
   if (found === undefined) return undefined
   if (!found.isFile())
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${path} is not a file`, {

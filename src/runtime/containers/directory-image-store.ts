@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { Limiter } from '../../limits/limiter.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 import { checkImageEntryCount, ImageTree } from '../images/image-tree.ts'
 import { withImageMemoryBudget } from '../images/memory-budget.ts'
 import { hasLayer, readLayer, unpackLayer } from '../images/unpack-layer.ts'
@@ -249,11 +250,7 @@ export class DirectoryImageStore implements ImageStore {
   }
 
   async #read(key: string): Promise<ImageRecord | undefined> {
-    try {
-      return JSON.parse(await readFile(join(this.#images, key, RECORD), 'utf8')) as ImageRecord
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-      throw error
-    }
+    const text = await readFile(join(this.#images, key, RECORD), 'utf8').catch(ignoreMissing)
+    return text === undefined ? undefined : (JSON.parse(text) as ImageRecord)
   }
 }

@@ -3,6 +3,7 @@ import { lstat, opendir } from 'node:fs/promises'
 import os from 'node:os'
 import { join } from 'node:path'
 import type { MachineLoad } from '../../model/machine-load.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 
 const TICK_MS = 10
 const MIB = 1024 ** 2
@@ -146,8 +147,4 @@ export async function dirSize(dir: string, excluded: readonly string[], signal: 
     }
   }
   return bytes
-}
-
-function ignoreMissing(error: unknown): undefined {
-  if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
 }

@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
+import { ignoreMissing } from '../../util/fallible.ts'
 
 const KEY_BYTES = 32
 const NONCE_BYTES = 12
@@ -68,10 +69,7 @@ export class ServiceKey {
 /** Loads the key from the data directory, creating it on first start. */
 export async function loadServiceKey(dataDir: string): Promise<ServiceKey> {
   const file = join(dataDir, 'service.key')
-  const stored = await readFile(file).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return undefined
-    throw error
-  })
+  const stored = await readFile(file).catch(ignoreMissing)
   if (stored !== undefined && stored.length !== KEY_BYTES)
     throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is damaged`, {
       remedy: 'put it back from a backup. Without one remove it: then users sign in again and store their secrets again'
