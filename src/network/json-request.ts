@@ -2,6 +2,7 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import type { Static, TSchema } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { deadline } from '../util/deadline.ts'
+import { tryParseJson } from '../util/json.ts'
 import type { Logger } from '../util/logger.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
@@ -88,12 +89,7 @@ async function receive<T extends TSchema>(
  * @throws PeerFault
  */
 export function parseMessage<T extends TSchema>(text: string, schema: T): Static<T> {
-  let message: unknown
-  try {
-    message = JSON.parse(text)
-  } catch {
-    // Drop the parser's error, which would quote possibly secret input.
-  }
+  const message = tryParseJson(text)
   if (Value.Check(schema, message)) return message
   throw new PeerFault('MESSAGE_INVALID', 'the message does not match its schema')
 }

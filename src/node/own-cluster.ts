@@ -5,6 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { readStateFile } from '../fs/read-file.ts'
+import { tryParseJson } from '../util/json.ts'
 
 const FILE = 'own-cluster.json'
 
@@ -47,12 +48,8 @@ export async function readOwnCluster(dataDir: string): Promise<OwnCluster | unde
     throw error
   })
   if (text === undefined) return undefined
-  try {
-    const value: unknown = JSON.parse(text)
-    if (Value.Check(OwnClusterSchema, value)) return value
-  } catch {
-    // reported below
-  }
+  const value = tryParseJson(text)
+  if (Value.Check(OwnClusterSchema, value)) return value
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
     remedy: 'remove it, then run "nightshift up" on the first machine or "nightshift join CODE" on any other'
   })

@@ -7,6 +7,7 @@ import { CpuLoad, dirSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import { ignoreMissing } from '../util/fallible.ts'
+import { isObject, tryParseJson } from '../util/json.ts'
 import type { Logger } from '../util/logger.ts'
 import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../fs/disk-reserve.ts'
@@ -72,12 +73,8 @@ interface OwnerWatchOptions {
 export async function readRawSettings(file: string): Promise<OwnerSettings> {
   const text = await readStateFile(file).catch(ignoreMissing)
   if (text === undefined) return {}
-  try {
-    const written: unknown = JSON.parse(text)
-    if (typeof written === 'object' && written !== null && !Array.isArray(written)) return written
-  } catch {
-    // reported below
-  }
+  const written = tryParseJson(text)
+  if (isObject(written)) return written
   throw new NightshiftError('NS_E_CONFIG', `${file} is not a JSON object`, { remedy: INVALID_SETTINGS_REMEDY })
 }
 
@@ -317,15 +314,9 @@ class TrafficHistory {
 
 /** An unreadable file resets the totals; no money depends on them. */
 function readDays(text: string): [number, number][] {
-  try {
-    const days: unknown = JSON.parse(text)
-    return Array.isArray(days)
-      ? days.filter(
-          (day): day is [number, number] =>
-            Array.isArray(day) && Number.isSafeInteger(day[0]) && Number.isSafeInteger(day[1])
-        )
-      : []
-  } catch {
-    return []
-  }
+  const days = tryParseJson(text)
+  if (!Array.isArray(days)) return []
+  return days.filter(
+    (day): day is [number, number] => Array.isArray(day) && Number.isSafeInteger(day[0]) && Number.isSafeInteger(day[1])
+  )
 }

@@ -1,3 +1,5 @@
+import { isObject, tryParseJson } from './json.ts'
+
 /** Escapes DEL and C1 control characters, which JSON leaves raw and terminals interpret. */
 export function withoutControls(json: string): string {
   return json.replace(/[\u007f-\u009f]/g, character => `\\u00${character.charCodeAt(0).toString(16)}`)
@@ -11,12 +13,8 @@ const MAX_VALUE_CHARS = 300
 /** Formats a JSON log line as time, message and fields. Other lines are unchanged. */
 export function logLineText(line: string): string {
   if (!line.startsWith('{')) return line
-  let entry: Record<string, unknown>
-  try {
-    entry = JSON.parse(line) as Record<string, unknown>
-  } catch {
-    return line
-  }
+  const entry = tryParseJson(line)
+  if (!isObject(entry)) return line
   const { time, level, msg } = entry
   if (typeof time !== 'number' || typeof msg !== 'string') return line
   const fields = Object.entries(entry)

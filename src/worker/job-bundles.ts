@@ -13,6 +13,7 @@ import {
 } from '../model/task.ts'
 import { SMALL_BLOB_BYTES } from '../storage/blob-store.ts'
 import { DocumentRates } from '../util/document-rates.ts'
+import { isObject } from '../util/json.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
 import { specExcess, type TaskBounds } from './leases.ts'
@@ -216,9 +217,7 @@ function parseSpec(text: string): TaskSpec {
   const spec = parseJson(text)
   if (!Value.Check(TaskSpecSchema, spec))
     throw malformed(Value.Errors(TaskSpecSchema, spec).First()?.message ?? 'unknown')
-  const params = parseJson(spec.params)
-  if (params === null || typeof params !== 'object' || Array.isArray(params))
-    throw malformed('its parameters are not an object')
+  if (!isObject(parseJson(spec.params))) throw malformed('its parameters are not an object')
   return spec
 }
 

@@ -2,6 +2,7 @@ import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { parseByc } from '../model/bytechip.ts'
 import { errorMessage } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
+import { isObject, tryParseJson } from '../util/json.ts'
 import type { PriceResponse, PriceRequest } from './pricing.ts'
 
 /** Limits on a script's stdout and retained stderr, in characters. */
@@ -77,13 +78,10 @@ export async function runPriceScript(
 
 /** Parses a script's output. */
 export function parsePriceOutput(text: string): PriceResponse {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch {
+  const value = tryParseJson(text)
+  if (value === undefined)
     return { kind: 'failed', why: `its output is not JSON: ${JSON.stringify(text.slice(0, 100))}` }
-  }
-  const { price, no } = (typeof value === 'object' && value !== null ? value : {}) as { price?: unknown; no?: unknown }
+  const { price, no } = isObject(value) ? value : {}
   if (typeof no === 'string' && price === undefined) return { kind: 'no', why: no.slice(0, MAX_REASON_CHARS) }
   if (no === undefined && (typeof price === 'string' || (typeof price === 'number' && price >= 0))) {
     try {

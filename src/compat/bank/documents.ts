@@ -5,6 +5,7 @@ import { channelId } from '../../billing/ledger/payment-receipt.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { closed, PeerId, Sha256 } from '../../model/files.ts'
 import type { Signer } from '../../model/services.ts'
+import { tryParseJson } from '../../util/json.ts'
 import { hashOf, isSigned, sign, type Verifier } from './signatures.ts'
 
 /** Channels in one agreement. */
@@ -214,12 +215,8 @@ function canonical({ proposer, accepter, seq, prevHash, amount, claims }: Nettin
 }
 
 function parse<T extends TSchema>(schema: T, text: string): Static<T> {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch {
-    throw invalid('it is not JSON')
-  }
+  const value = tryParseJson(text)
+  if (value === undefined) throw invalid('it is not JSON')
   if (Value.Check(schema, value)) return value
   const error = Value.Errors(schema, value).First()
   throw invalid(`${error?.path ?? ''} ${error?.message ?? 'is malformed'}`)

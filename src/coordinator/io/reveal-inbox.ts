@@ -11,6 +11,7 @@ import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { refFromWire, refToWire } from '../../protocol/codec.ts'
 import { type Message, type Ref, Reveal } from '../../protocol/control.ts'
 import type { ReceivedFrame } from '../../protocol/transport.ts'
+import { tryParseJson } from '../../util/json.ts'
 import { rest } from '../../util/time-slicing.ts'
 import { deadline } from '../../util/deadline.ts'
 import { hex } from '../../util/hex.ts'
@@ -325,12 +326,7 @@ function hasOnlyFiles(text: string): boolean {
 
 /** @throws NS_E_PROTOCOL if the list is malformed */
 export function parseResultList(text: string): readonly FileRef[] {
-  let list: unknown
-  try {
-    list = hasOnlyFiles(text) ? JSON.parse(text) : undefined
-  } catch {
-    list = undefined
-  }
+  const list = hasOnlyFiles(text) ? tryParseJson(text) : undefined
   if (!Value.Check(FileList, list)) throw new NightshiftError('NS_E_PROTOCOL', 'a list of result files is malformed')
   return list
 }

@@ -6,6 +6,7 @@ import { type ErrorCode, errorMessage, NightshiftError } from '../../model/error
 import { decodeText } from '../../util/decode-text.ts'
 import { isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import { fileBytes } from '../../fs/read-file.ts'
+import { isObject } from '../../util/json.ts'
 
 export type JsonObject = Record<string, unknown>
 
@@ -51,10 +52,6 @@ function syntaxRemedy(text: string): string {
   if (/\/[/*]|#/.test(syntax)) return 'remove the comments: JSON has none'
   if (/['“”]/.test(syntax)) return 'put names and strings in straight double quotes'
   return /,\s*[\]}]/.test(syntax) ? 'remove the trailing comma' : 'correct the file at that place'
-}
-
-export function isObject(value: unknown): value is JsonObject {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
 /** Key normalization makes several passes and blocks the coordinator's event loop. */

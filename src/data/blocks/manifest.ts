@@ -1,16 +1,9 @@
 import { join } from 'node:path'
 import { type Manifest, ManifestSchema } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { isObject } from '../../util/json.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
-import {
-  canonicalKeys,
-  isObject,
-  type JsonObject,
-  readJsonObject,
-  schemaCheck,
-  spellings,
-  toNumber
-} from './json-file.ts'
+import { canonicalKeys, type JsonObject, readJsonObject, schemaCheck, spellings, toNumber } from './json-file.ts'
 
 /** The app directory supplies values that a manifest leaves out. */
 interface AppDirectory {

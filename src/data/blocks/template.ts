@@ -3,16 +3,9 @@ import { isRemote } from '../../model/address.ts'
 import { type Template, TemplateSchema } from '../../model/block.ts'
 import { withoutMoney } from '../../model/bytechip.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { isObject } from '../../util/json.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
-import {
-  canonicalKeys,
-  isObject,
-  type JsonObject,
-  readJsonObject,
-  schemaCheck,
-  spellings,
-  toNumber
-} from './json-file.ts'
+import { canonicalKeys, type JsonObject, readJsonObject, schemaCheck, spellings, toNumber } from './json-file.ts'
 
 /**
  * Reads a template in any published spelling: `params`, or `default_params` with `{app_id, version, parameters}` per

@@ -5,6 +5,7 @@ import { isAlive, processMark } from '../../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { isObject, tryParseJson } from '../../util/json.ts'
 import { configDirectory } from '../../util/paths.ts'
 import { readStateFile } from '../../fs/read-file.ts'
 
@@ -147,12 +148,8 @@ function readBootId(): string | undefined {
 
 /** @throws NS_E_DATA_CORRUPT when the file holds no JSON object */
 function readObject(text: string, file: string): Record<string, unknown> {
-  try {
-    const value: unknown = JSON.parse(text)
-    if (typeof value === 'object' && value !== null && !Array.isArray(value)) return value as Record<string, unknown>
-  } catch {
-    // Reported below.
-  }
+  const value = tryParseJson(text)
+  if (isObject(value)) return value
   throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
     remedy: 'start the node again: it replaces the file'
   })

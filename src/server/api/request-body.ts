@@ -6,6 +6,7 @@ import { LIMITS } from '../../model/limits.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { decodeText } from '../../util/decode-text.ts'
 import { MAX_JSON_DEPTH, MAX_JSON_KEY_LENGTH } from '../../util/json-memory.ts'
+import { endOfString } from '../../util/json.ts'
 import { timeSliceReads } from './read-scheduler.ts'
 
 /** Small buffered body fragments are coalesced up to this size. */
@@ -90,7 +91,7 @@ async function textOf({ headers, routeOptions }: FastifyRequest, payload: Incomi
   return decodeText(body.takeAll(), 'the request body', 'NS_E_USAGE')
 }
 
-const [QUOTE, COMMA, COLON, BACKSLASH, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x5c, 0x7b, 0x7d]
+const [QUOTE, COMMA, COLON, OPENING, CLOSING] = [0x22, 0x2c, 0x3a, 0x7b, 0x7d]
 /** The bit that distinguishes `{}` from `[]` in ASCII. */
 const BRACE_BIT = 0x20
 
@@ -109,7 +110,7 @@ function checkJsonLimits(json: string): number {
         remedy: `use keys of at most ${MAX_JSON_KEY_LENGTH} characters`
       })
     if (char === QUOTE) {
-      textLength = endOfString(json, at) - at - 1
+      textLength = endOfString(json, at) - at - 2
       at += textLength + 1
     } else if (char === COLON) {
       allNames++
@@ -131,14 +132,4 @@ function checkJsonLimits(json: string): number {
     })
   }
   return allNames
-}
-
-/** Index of the quote that closes the string opened at `start`. */
-function endOfString(json: string, start: number): number {
-  for (let end = json.indexOf('"', start + 1); end !== -1; end = json.indexOf('"', end + 1)) {
-    let before = end
-    while (json.charCodeAt(before - 1) === BACKSLASH) before--
-    if ((end - before) % 2 === 0) return end
-  }
-  return json.length
 }

@@ -1,7 +1,8 @@
 import type { TSchema } from '@sinclair/typebox'
 import type { ErrorObject } from 'ajv'
-import { canonicalKeys, isObject, spellings } from '../../data/blocks/json-file.ts'
+import { canonicalKeys, spellings } from '../../data/blocks/json-file.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { isObject } from '../../util/json.ts'
 import { describeErrors } from '../../util/schema-errors.ts'
 
 /**

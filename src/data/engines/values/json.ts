@@ -1,14 +1,6 @@
 // Takes JSON apart without converting its values, which would round numbers.
 
-/** The offset after the string that opens at `start`. */
-export function endOfString(json: string, start: number): number {
-  for (let at = json.indexOf('"', start + 1); at !== -1; at = json.indexOf('"', at + 1)) {
-    let before = at - 1
-    while (json[before] === '\\') before--
-    if ((at - before) % 2 === 1) return at + 1
-  }
-  return json.length
-}
+import { endOfString } from '../../../util/json.ts'
 
 /** The content of a JSON string; any other value as written. */
 export function jsonText(value: string): string {
