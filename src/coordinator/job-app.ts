@@ -1,4 +1,5 @@
 import { NightshiftError } from '../model/errors.ts'
+import { totalSize } from '../model/files.ts'
 import type { EarlierApp, JobSpec } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import { nodeArch, type RequirementsView } from '../model/machine.ts'
@@ -89,7 +90,7 @@ function requirements(record: JobRecord): RequirementsView {
   const { app, config } = record.spec
   const device = app.manifest.device_requirements
   const image = record.spec.images?.[app.hash]
-  const appBytes = app.files.reduce((sum, { size }) => sum + size, 0)
+  const appBytes = totalSize(app.files)
   return {
     platform: app.manifest.platform,
     minCores: device.min_cpu ?? 0,

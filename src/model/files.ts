@@ -93,7 +93,7 @@ interface FileListBounds {
  */
 export function fileListProblem(files: readonly FileRef[], bounds: FileListBounds): string | undefined {
   if (files.length > bounds.outputFiles) return `lists ${files.length} files, ${bounds.outputFiles} are allowed`
-  const bytes = files.reduce((sum, file) => sum + file.size, 0)
+  const bytes = totalSize(files)
   if (bytes > bounds.outputBytes) return `lists ${bytes} bytes, ${bounds.outputBytes} are allowed`
   const excess = excessOfChars(files)
   if (excess !== undefined) return excess
@@ -151,4 +151,8 @@ export function countImpliedDirs(paths: readonly string[]): number {
     last = path
   }
   return count
+}
+
+export function totalSize(files: readonly { readonly size: number }[]): number {
+  return files.reduce((sum, { size }) => sum + size, 0)
 }

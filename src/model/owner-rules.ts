@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
+import { GIB } from './units.ts'
 
 /** Size limits and sources of container images. Name filters are in the owner's settings. */
 export interface ImageRules {
@@ -9,8 +10,6 @@ export interface ImageRules {
   /** registries that this machine uses itself; other images come from the coordinator */
   readonly registries: readonly string[]
 }
-
-const GIB = 1024 ** 3
 
 export const DEFAULT_IMAGE_RULES: ImageRules = {
   maxBytes: 10 * GIB,

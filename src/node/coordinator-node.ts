@@ -19,6 +19,7 @@ import { StepProgress } from '../coordinator/io/step-progress.ts'
 import { superseded } from '../billing/coordinator/takeover.ts'
 import { loadCoordinator, openingTransfer } from '../coordinator/restore.ts'
 import { LEASE_TTL_MS } from '../coordinator/scheduling/live-leases.ts'
+import { DAY_MS } from '../model/units.ts'
 import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { Turn } from '../coordinator/turn.ts'
 import { createContainerExecutor, NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
@@ -72,7 +73,6 @@ export const STARTUP_STAGES = {
   ledger: 'ledger and jobs are read',
   machine: 'what this machine can run is known'
 } as const
-const DAY_MS = 86_400_000
 const DEFAULT_BUDGET = '100'
 const DEFAULT_OPENING = '1000'
 /** Fraction of this machine's memory that a block may use. */

@@ -1,6 +1,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { DAY_MS } from '../model/units.ts'
 import { untrustedDirs } from '../runtime/containers/directories.ts'
 import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
 import { CpuLoad, dirSize } from '../runtime/hardware/usage.ts'
@@ -254,7 +255,6 @@ async function stampOf(file: string): Promise<string> {
   return info === undefined ? '' : `${info.mtimeMs}/${info.size}/${info.ino}`
 }
 
-const DAY_MS = 86_400_000
 /** A traffic quota spans at most a year. */
 const RETENTION_DAYS = 366
 /** Flush interval, which bounds what a crash can lose. */

@@ -6,6 +6,7 @@ import { comparePaths, pathProblem } from '../model/paths.ts'
 import type { Limits, TaskIo } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'
 import { removeDirectory } from '../fs/remove-tree.ts'
+import { MIB } from '../model/units.ts'
 import {
   type Failure,
   outputBytesFailure,
@@ -14,8 +15,6 @@ import {
   outputNamesFailure,
   type ExceededQuota
 } from './failures.ts'
-
-const MIB = 1024 * 1024
 
 /** Allowance for directories and other entries on top of the result files. */
 export const EXTRA_ENTRIES = 4096

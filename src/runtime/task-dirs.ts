@@ -3,7 +3,7 @@ import { constants } from 'node:fs'
 import { chmod, copyFile, link, mkdir, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { countImpliedDirs } from '../model/files.ts'
+import { countImpliedDirs, totalSize } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
 import { type InputFile, readContent, type Task } from '../model/task.ts'
@@ -212,7 +212,7 @@ export class AppDirCache {
       }
       // even empty files can need gigabytes of directories
       const path = this.#make(bundle, names => (app.bytes += names * DIR_BYTES))
-      const app: CachedApp = { path, bytes: bundle.reduce((sum, { size }) => sum + size, 0) }
+      const app: CachedApp = { path, bytes: totalSize(bundle) }
       this.#ready.set(key, app)
       path.catch(() => this.#ready.delete(key))
       return await path

@@ -3,13 +3,12 @@ import { missingTools } from '../model/machine-tools.ts'
 import { isLendable, type RequirementsView, type Isolation } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
 import { MIN_APP_MEMORY_MIB } from '../model/task.ts'
+import { MIB } from '../model/units.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { AnnouncedRequirements } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
-
-const MIB = 1024 ** 2
 
 /** Why this machine cannot run the job at any price, if so. */
 export function whyIneligible(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {

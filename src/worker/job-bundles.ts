@@ -2,7 +2,7 @@ import { Value } from '@sinclair/typebox/value'
 import { blobInputs } from '../data/blocks/task-files.ts'
 import { Limiter } from '../limits/limiter.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { bundleKey } from '../model/files.ts'
+import { bundleKey, totalSize } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'
 import {
   type InputFile,
@@ -11,6 +11,7 @@ import {
   type TaskSpec,
   TaskSpecSchema
 } from '../model/task.ts'
+import { MIB } from '../model/units.ts'
 import { SMALL_BLOB_BYTES } from '../storage/blob-store.ts'
 import { DocumentRates } from '../util/document-rates.ts'
 import { isObject } from '../util/json.ts'
@@ -34,7 +35,6 @@ interface SharedContent {
 
 /** Few jobs are active at a time. */
 const MAX_BUNDLES = 64
-const MIB = 1024 ** 2
 /** Total memory limit. A 1 MB spec can list the same small file 10,000 times. */
 const MAX_MEMORY_BYTES = 256 * MIB
 /** Ratio of a parsed spec's memory size to its length. */
@@ -151,7 +151,7 @@ export class JobBundles {
     const cached = this.#cache.get(key)
     // the load was abandoned
     if (cached === undefined) return
-    cached.bytes = files.reduce((sum, { size }) => sum + size, 0)
+    cached.bytes = totalSize(files)
     const inMemory = files.reduce((sum, { size }) => sum + (size <= SMALL_BLOB_BYTES ? size : 0), 0)
     cached.memoryBytes = inMemory + SPEC_FACTOR * spec.size
     this.evictUnused()

@@ -7,6 +7,7 @@ import { LIMITS } from '../model/limits.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, TaskSpec } from '../model/task.ts'
+import { MIB } from '../model/units.ts'
 import { refFromWire } from '../protocol/codec.ts'
 import type { Lease } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
@@ -19,8 +20,6 @@ import { coordinatorPolicy } from './coordinator-policy.ts'
 import { cacheUserOf, isNearlyFull, offeredDiskMiB, resourceFractions } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
-
-const MIB = 1024 ** 2
 
 /** Queues a lease, or declines it with a reason. */
 export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {

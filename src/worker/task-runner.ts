@@ -3,7 +3,7 @@ import { Limiter } from '../limits/limiter.ts'
 import type { UserCaches } from '../runtime/user-caches.ts'
 import { WarmPool } from '../runtime/warm/warm-pool.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { type FileRef, resultHash } from '../model/files.ts'
+import { type FileRef, resultHash, totalSize } from '../model/files.ts'
 import type { ImagePart } from '../model/machine.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { BlobRef, BlobStore, DurableBlobStore, Random } from '../model/services.ts'
@@ -346,7 +346,7 @@ export class TaskRunner {
       value: resultHash({ exitCode: 0, files }),
       files,
       ran,
-      usage: { ...usage, outputBytes: files.reduce((sum, file) => sum + file.size, 0) },
+      usage: { ...usage, outputBytes: totalSize(files) },
       nonce: hex(random.bytes(32))
     }
   }

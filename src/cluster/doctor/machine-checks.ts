@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { access, constants, open, readdir } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
+import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
 import { exposureToContainers, CONTAINERS_UNKILLABLE } from '../../runtime/containers/exposure.ts'
@@ -17,7 +18,6 @@ import { openFileLimitOf } from '../../util/open-files.ts'
 import { formatBytes } from '../../util/format.ts'
 import os from 'node:os'
 
-const GIB = 1024 ** 3
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
 const SYNCS = 5

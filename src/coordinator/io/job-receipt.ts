@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
 import { schemaCheck } from '../../data/blocks/json-file.ts'
 import { JobParams, ManifestSchema, ParamsSchema } from '../../model/block.ts'
-import { FileRefSchema, resultHash } from '../../model/files.ts'
+import { FileRefSchema, resultHash, totalSize } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { hasProvisionalKey, UNKNOWN_HASH } from '../../model/pending-hash.ts'
@@ -72,7 +72,7 @@ function recipeOf({ spec, usualBytes }: JobRecord): JobRecipe {
     ...rest,
     source: {
       files: source.length,
-      bytes: source.reduce((sum, { size }) => sum + size, 0),
+      bytes: totalSize(source),
       sha256: source.some(hasProvisionalKey) ? UNKNOWN_HASH : resultHash({ exitCode: 0, files: source })
     },
     usualBytes

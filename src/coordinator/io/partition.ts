@@ -4,7 +4,7 @@ import { isolatedPartitioner } from '../../data/engines/process/engine-process.t
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import type { Block, ByteRange, ChunkData, ProgramEngine } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import { type FileRef, totalSize } from '../../model/files.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -91,7 +91,7 @@ export async function countChunks(
   signal: AbortSignal
 ): Promise<ChunkCount> {
   if ('block' in spec.partitioner) {
-    const bytes = sizeOf(spec.source)
+    const bytes = totalSize(spec.source)
     const count = assumed ?? 1
     const why =
       assumed === undefined
@@ -121,7 +121,7 @@ export async function countChunks(
   try {
     const options = { signal, usualBytes: defaultChunkBytes(io, spec) }
     const scanned = await scanInput(io, { user, spec }, options)
-    if (scanned !== undefined) [count, size] = [scanned.length, sizeOf(scanned)]
+    if (scanned !== undefined) [count, size] = [scanned.length, totalSize(scanned)]
     else
       for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) {
         for await (const part of chunk) size += part.length
@@ -153,7 +153,7 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
-  const step = io.steps.start(job.record.id, sizeOf(job.record.spec.source))
+  const step = io.steps.start(job.record.id, totalSize(job.record.spec.source))
   const scanned = await scanInput(io, job.record, { ...options, onProgress: step.add }).finally(step.end)
   if (scanned === undefined) await hashJobSource(io, job, content, options.signal)
   yield* scanned ?? storedChunks(io, job, content, options)
@@ -180,7 +180,7 @@ async function* storedChunks(
     yield* wholeFiles(io, content, spec.source)
     return
   }
-  const step = io.steps.start(job.record.id, sizeOf(spec.source))
+  const step = io.steps.start(job.record.id, totalSize(spec.source))
   try {
     yield* store(content, builtinChunks(io, job.record, spec.partitioner.builtin, options, step.count), signal)
   } finally {
@@ -204,10 +204,6 @@ async function* wholeFiles(
     await io.blobs.copy(sha256)
     yield { sha256, size }
   }
-}
-
-function sizeOf(files: readonly BlobRef[]): number {
-  return files.reduce((sum, { size }) => sum + size, 0)
 }
 
 async function* builtinChunks(
@@ -241,7 +237,7 @@ const CHUNKS_PER_SLOT = 8
 function defaultChunkBytes({ state }: CoordinatorIo, { source }: JobSpec): number {
   let slots = 0
   for (const { connected, offer } of state.workers.values()) slots += connected ? (offer?.slotsTotal ?? 0) : 0
-  const share = Math.ceil(sizeOf(source) / (CHUNKS_PER_SLOT * Math.max(1, slots)))
+  const share = Math.ceil(totalSize(source) / (CHUNKS_PER_SLOT * Math.max(1, slots)))
   return Math.min(MAX_DEFAULT_CHUNK_BYTES, Math.max(MIN_DEFAULT_CHUNK_BYTES, share))
 }
 

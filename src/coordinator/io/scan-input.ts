@@ -2,6 +2,7 @@ import { isolatedScan } from '../../data/engines/process/engine-process.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { MIN_SCANNED_CHUNK_BYTES } from '../../data/engines/process/scan.ts'
 import type { SourceFile } from '../../model/block.ts'
+import { totalSize } from '../../model/files.ts'
 import type { ChunkRef } from '../../model/pending-hash.ts'
 import { blobSource } from '../../data/sources/input-files.ts'
 import type { JobRecord } from '../job-state.ts'
@@ -23,7 +24,7 @@ export async function scanInput(
   if ('block' in partitioner || !SCANNING.includes(partitioner.builtin)) return undefined
   const engine = builtinEngines.partitioner(partitioner.builtin, source)
   if (engine === undefined || 'program' in engine) return undefined
-  const bytes = source.reduce((sum, { size }) => sum + size, 0)
+  const bytes = totalSize(source)
   if (bytes < Math.max(MIN_SCANNED_BYTES, source.length * MIN_SCANNED_CHUNK_BYTES)) return undefined
   const locate = async (): Promise<(string | undefined)[]> => {
     const paths = []

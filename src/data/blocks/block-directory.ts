@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type Block, type BlockKind, checkResultChecker, type Manifest, type Template } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import { type FileRef, totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { InputFile } from '../../model/task.ts'
@@ -144,7 +144,7 @@ async function listBundle(root: string): Promise<readonly DirectoryFile[]> {
   )
   if (files.length > BUNDLE_LIMITS.files)
     throw tooLarge(root, `more than ${BUNDLE_LIMITS.files} files`, `${BUNDLE_LIMITS.files} files`)
-  const bytes = files.reduce((sum, { size }) => sum + size, 0)
+  const bytes = totalSize(files)
   if (bytes > BUNDLE_LIMITS.bytes) throw tooLarge(root, `${bytes} bytes`, `${BUNDLE_LIMITS.bytes} bytes`)
   return files
 }

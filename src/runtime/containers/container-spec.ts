@@ -2,6 +2,7 @@ import { posix } from 'node:path'
 import type { ContainerCreateOptions } from 'dockerode'
 import { LIMITS } from '../../model/limits.ts'
 import type { ContainerTask, Task } from '../../model/task.ts'
+import { MIB } from '../../model/units.ts'
 import { CORE_LIMIT_BYTES, userCoreLimitBytes, MEMLOCK_KIB, cpuWeight } from '../processes.ts'
 import { fileSizeRlimit } from '../result-area.ts'
 import type { Mount } from '../task-dirs.ts'
@@ -12,7 +13,6 @@ import { sandboxFailure, TaskFailure } from '../failures.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { engineGpuEdits } from '../gpus/containers.ts'
 
-const MIB = 1024 * 1024
 const MAX_OPEN_FILES = 4096
 
 /** RLIMIT_NPROC: per user, across all containers on the machine. */

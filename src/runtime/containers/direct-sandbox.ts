@@ -1,4 +1,5 @@
 import type { Limits } from '../../model/task.ts'
+import { MIB } from '../../model/units.ts'
 import type { ControlGroup } from '../programs/control-groups.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
 import {
@@ -19,7 +20,6 @@ import type { ReadyImage } from './image-store.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment } from '../gpus/injection.ts'
 
-const MIB = 1024 * 1024
 const NOBODY = '65534'
 /** Host gid of a root node's containers. Systems leave it unassigned, whereas many services share `nobody`'s. */
 export const CONTAINER_GROUP = 65529

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import { Limiter } from '../../limits/limiter.ts'
+import { roundedMib } from '../../model/units.ts'
 import { DocumentRates } from '../../util/document-rates.ts'
 import { tooLarge, verifiedLayer } from '../images/layers.ts'
 import { MAX_DOCUMENT_BYTES, parseConfig } from '../images/manifests.ts'
@@ -291,7 +292,7 @@ export class TaskImages {
     const timer = setInterval(() => {
       isDiskLow(this.#dir).then(
         isLow => {
-          if (isLow) full.abort(new TaskFailure(diskFull(mib(RESERVE_BYTES))))
+          if (isLow) full.abort(new TaskFailure(diskFull(roundedMib(RESERVE_BYTES))))
         },
         (error: unknown) => full.abort(error)
       )
@@ -345,8 +346,8 @@ export class TaskImages {
       if (!(await this.#store.remove(key))) continue
       this.#log(
         `Removed the image ${key}: ` +
-          `${count} images take ${mib(total)} MiB, ` +
-          `${MAX_CACHED_IMAGES} and ${mib(this.#rules.quotaBytes)} MiB are allowed`
+          `${count} images take ${roundedMib(total)} MiB, ` +
+          `${MAX_CACHED_IMAGES} and ${roundedMib(this.#rules.quotaBytes)} MiB are allowed`
       )
       total -= bytes
       count--
@@ -398,16 +399,12 @@ function sizeRefusal(image: Image, rules: ImageRules): Failure | undefined {
   const bytes = imageBytes(image)
   if (bytes > rules.maxBytes)
     return refused(
-      `the image ${image.reference} has ${mib(bytes)} MiB packed, ` +
-        `this machine allows ${mib(rules.maxBytes)} MiB unpacked`
+      `the image ${image.reference} has ${roundedMib(bytes)} MiB packed, ` +
+        `this machine allows ${roundedMib(rules.maxBytes)} MiB unpacked`
     )
   return undefined
 }
 
 function refused(message: string): Failure {
   return { failureClass: 'transport', code: 'IMAGE_REFUSED', message }
-}
-
-function mib(bytes: number): number {
-  return Math.round(bytes / 1024 / 1024)
 }

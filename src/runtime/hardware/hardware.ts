@@ -2,10 +2,9 @@ import os from 'node:os'
 import { cpu } from 'systeminformation/lib/cpu.js'
 import type { Hardware } from '../../model/machine.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
+import { MIB } from '../../model/units.ts'
 import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
 import { probeGpus } from './gpus/probe.ts'
-
-const MIB = 1024 * 1024
 
 /** Probe timeout, after which a fallback value is used. */
 const PROBE_TIMEOUT_MS = 5_000

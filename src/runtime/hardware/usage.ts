@@ -3,10 +3,10 @@ import { lstat, opendir } from 'node:fs/promises'
 import os from 'node:os'
 import { join } from 'node:path'
 import type { MachineLoad } from '../../model/machine-load.ts'
+import { MIB } from '../../model/units.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 
 const TICK_MS = 10
-const MIB = 1024 ** 2
 
 /** Bounds the process tree walk. A sandbox has only a few processes. */
 const MAX_PROCESSES = 4096

@@ -1,9 +1,11 @@
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { totalSize } from '../../model/files.ts'
 import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { DurableBlobStore, Store } from '../../model/services.ts'
+import { roundedMib } from '../../model/units.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { packArchive, readArchive } from './archive.ts'
 import { verifiedLayer } from './layers.ts'
@@ -211,11 +213,11 @@ export class ImageLibrary {
     const known = cached !== undefined && cached.image.config.sha256 === config.sha256
     if (known && (cached.image.registry === true) === (options.credentials === undefined))
       return await this.#touch(cached)
-    const packed = layers.reduce((sum, layer) => sum + layer.size, 0)
+    const packed = totalSize(layers)
     if (packed > maxBytes)
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
-        `the image ${full} has ${mib(packed)} MiB packed, ${mib(maxBytes)} MiB unpacked are allowed here`,
+        `the image ${full} has ${roundedMib(packed)} MiB packed, ${roundedMib(maxBytes)} MiB unpacked are allowed here`,
         { remedy: 'raise --max-image-size of the coordinator' }
       )
     const bytes = await readToParse(
@@ -360,8 +362,4 @@ function fetchError(full: string, error: unknown): unknown {
     remedy: error.remedy,
     cause: error
   })
-}
-
-function mib(bytes: number): number {
-  return Math.round(bytes / 1024 / 1024)
 }

@@ -1,6 +1,7 @@
 import { errorMessage } from '../../model/errors.ts'
 import type { Limits, Task, TaskIo, TaskLogs, TaskOutcome, Usage } from '../../model/task.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
+import { MIB } from '../../model/units.ts'
 import {
   appFailure,
   resultQuotaFailure,
@@ -13,8 +14,6 @@ import {
 import type { LogCapture } from '../log-capture.ts'
 import { withNetworkHint } from '../network-hint.ts'
 import { collectResults, type ResultArea } from '../result-area.ts'
-
-const MIB = 1024 * 1024
 
 /** How a program ended. Its results are not checked yet. */
 export interface ProgramEnd {

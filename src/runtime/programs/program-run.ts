@@ -2,6 +2,7 @@ import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process'
 import { constants } from 'node:os'
 import type { Readable } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
+import { MIB } from '../../model/units.ts'
 import { addOrphanCpuTime, useCgroupCpuTime } from '../hardware/usage.ts'
 import type { Limits, LogStream, RunGate, TaskIo, Variables } from '../../model/task.ts'
 import { resultQuotaFailure, cancelledFailure, type Failure, memoryFailure, sandboxFailure } from '../failures.ts'
@@ -16,8 +17,6 @@ import { removeFile } from '../../fs/remove-tree.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
 import type { ProgramEnd } from './program-outcome.ts'
-
-const MIB = 1024 * 1024
 
 export interface ProgramCommand {
   readonly file: string

@@ -4,6 +4,7 @@ import { cp, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } fro
 import { createRequire } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { DAY_MS } from '../../model/units.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { builtProgram, PACKAGE_ROOT } from '../../util/program-files.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
@@ -126,7 +127,6 @@ async function hashOf(parts: readonly Part[]): Promise<string> {
   return hash.digest('hex').slice(0, 16)
 }
 
-const DAY_MS = 86_400_000
 /** Copies unused for this long are removed. */
 const UNUSED_DAYS = 30
 

@@ -1,3 +1,4 @@
+import { totalSize } from '../../model/files.ts'
 import type { Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure } from '../failures.ts'
 import { FRAME } from '../runner/messages.ts'
@@ -85,7 +86,7 @@ export class WasmProcess {
     const { header, contents } = taskMessage(task, this.#bundleBytes === undefined)
     // only after path validation, because a rejected task never delivers its bundle
     this.app = task.bundleKey
-    this.#bundleBytes ??= task.bundle.reduce((sum, file) => sum + file.size, 0)
+    this.#bundleBytes ??= totalSize(task.bundle)
     const session = new TaskSession(task, io, this.#runner, OVERHEAD_BYTES)
     const active: Active = { queued, session, isSent: false }
     clearTimeout(this.#idle)

@@ -1,6 +1,7 @@
 import { collectDefaultMetrics, Gauge, Registry } from 'prom-client'
 import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { MIB } from '../../model/units.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
 import type { Logger } from '../../util/logger.ts'
 import { createServer, listenAtHost, requireLocalHostHeader } from './server.ts'
@@ -62,8 +63,6 @@ export function coordinatorMetrics(coordinator: CoordinatorAccess): Registry {
     byUser('available_byc', 'ByteChips that a user can spend', 'available')
   })
 }
-
-const MIB = 1024 ** 2
 
 export function workerMetrics(node: WorkerNode): Registry {
   const status = () => node.status()

@@ -2,6 +2,7 @@ import type { MachineLoad } from '../../model/machine-load.ts'
 import type { OwnerRules } from '../../model/owner-rules.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
+import { GIB } from '../../model/units.ts'
 import { scheduleAt } from './settings.ts'
 
 /** What the owner's rules currently allow, and why it is limited. */
@@ -168,7 +169,6 @@ function pauseThreshold(rules: OwnerRules, before: Allowance | undefined): numbe
   return before?.reason?.code === 'OTHER_LOAD' ? rules.pauseAbove * RESUME_FRACTION : rules.pauseAbove
 }
 
-const GIB = 1024 ** 3
 /**
  * Hard traffic limit, as a multiple of the quota. Running tasks need headroom to deliver results, but networked apps
  * and repeated fetches must be bounded.

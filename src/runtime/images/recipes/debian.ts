@@ -1,6 +1,7 @@
 import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NightshiftError } from '../../../model/errors.ts'
+import { totalSize } from '../../../model/files.ts'
 import { runOrThrow, runTool } from './programs.ts'
 
 /** A package version resolved by apt. */
@@ -95,7 +96,7 @@ export class Apt {
 
   async #download(packages: readonly DebianPackage[], dir: string): Promise<void> {
     const { signal, tell } = this.#options
-    const total = packages.reduce((sum, { size }) => sum + size, 0)
+    const total = totalSize(packages)
     const text = `getting ${packages.length} Debian packages`
     tell(text, { done: 0, total })
     const timer = setInterval(() => {

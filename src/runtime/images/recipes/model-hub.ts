@@ -9,6 +9,7 @@ import { Value } from '@sinclair/typebox/value'
 import picomatch from 'picomatch'
 import { type Dispatcher, EnvHttpProxyAgent, fetch, type Response, RetryAgent } from 'undici'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
+import { totalSize } from '../../../model/files.ts'
 import { checkRelativePath } from '../../../model/paths.ts'
 import type { BuildProgressReporter } from './debian.ts'
 
@@ -65,7 +66,7 @@ export class ModelHub {
         async path => await this.#file(`${this.#url}/${model}/resolve/${commit}/`, path)
       )
     )
-    const total = files.reduce((sum, { size }) => sum + size, 0)
+    const total = totalSize(files)
     let done = 0
     for (const file of files)
       await this.#download(file, dir, bytes => {
