@@ -4,7 +4,7 @@ import { join, sep } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { processesOf, processCmdline } from '../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
-import { deadline } from '../util/deadline.ts'
+import { abortable, deadline } from '../util/deadline.ts'
 import { removeTree } from '../fs/remove-tree.ts'
 import { stopNodeProcess } from './node-process.ts'
 
@@ -51,7 +51,7 @@ async function nodesBelow(dir: string): Promise<readonly { readonly pid: number;
 async function removeContainers(dir: string): Promise<string | undefined> {
   const names = await readdir(dir).catch((): string[] => [])
   if (!names.some(name => existsSync(join(dir, name, 'containers')))) return undefined
-  const { abortable, connectEngine, findSocket, removeLeftovers } = await import('../runtime/containers/engine.ts')
+  const { connectEngine, findSocket, removeLeftovers } = await import('../runtime/containers/engine.ts')
   const socket = findSocket()
   if (socket === undefined) return undefined
   const within = deadline(ENGINE_TIMEOUT_MS)

@@ -1,6 +1,6 @@
-import { once } from 'node:events'
 import { errorMessage } from '../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
+import { abortable } from '../util/deadline.ts'
 import { cancelledFailure, sandboxFailure, withoutRun } from './failures.ts'
 
 const FIRST_RETRY_MS = 5000
@@ -70,11 +70,8 @@ export class LazyExecutor implements Executor {
   /** `signal` aborts only this wait, because other tasks share the startup. */
   async #ready(signal: AbortSignal): Promise<Executor> {
     signal.throwIfAborted()
-    const opening = (this.#opening ??= this.#open(FIRST_RETRY_MS))
-    const done = new AbortController()
-    await Promise.race([opening, once(signal, 'abort', { signal: done.signal })]).finally(() => done.abort())
-    signal.throwIfAborted()
-    return await opening
+    this.#opening ??= this.#open(FIRST_RETRY_MS)
+    return await abortable(this.#opening, signal)
   }
 
   async #open(retryMs: number): Promise<Executor> {

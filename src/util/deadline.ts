@@ -65,3 +65,28 @@ export function expectManyListeners(...signals: readonly AbortSignal[]): void {
 function timeoutError(): Error {
   return new DOMException('The operation was aborted due to timeout', 'TimeoutError')
 }
+
+/** Rejects as soon as `signal` aborts. The work behind `promise` still runs to its end. */
+export async function abortable<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  let onAbort: () => void = () => undefined
+  const aborted = new Promise<never>((_, reject) => {
+    onAbort = () => reject(signal.reason as Error)
+    signal.addEventListener('abort', onAbort, { once: true })
+  })
+  try {
+    signal.throwIfAborted()
+    return await Promise.race([promise, aborted])
+  } finally {
+    signal.removeEventListener('abort', onAbort)
+    promise.catch(() => undefined)
+  }
+}
+
+/** Resolves to `fallback` if `promise` has not settled after `ms`. */
+export async function raceTimeout<T>(promise: Promise<T>, ms: number, fallback: T): Promise<T> {
+  let timer: NodeJS.Timeout | undefined
+  const timeout = new Promise<T>(resolve => {
+    timer = setTimeout(resolve, ms, fallback)
+  })
+  return await Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+}

@@ -7,6 +7,7 @@ import type { Message, Ref } from '../protocol/control.ts'
 import type { ReceivedFrame, Transport } from '../protocol/transport.ts'
 import type { ContentLocks } from '../storage/content-locks.ts'
 import type { ContentProvenance } from '../storage/content-provenance.ts'
+import { abortable } from '../util/deadline.ts'
 import { hex } from '../util/hex.ts'
 import { type Logger, RateLimitedLog } from '../util/logger.ts'
 import type { LeasedTask } from './attempts.ts'
@@ -160,10 +161,9 @@ export class WorkerEffectRunner {
 
   /** Resolves when no task runs, or when the signal aborts. */
   async idle(signal: AbortSignal): Promise<void> {
-    const aborted = new Promise<void>(resolve => {
-      signal.addEventListener('abort', () => resolve(), { once: true })
+    await abortable(this.#tasksDone(), signal).catch((error: unknown) => {
+      if (!signal.aborted) throw error
     })
-    await Promise.race([this.#tasksDone(), aborted])
   }
 
   /** Aborts all tasks and price scripts. */

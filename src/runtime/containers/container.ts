@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import type Docker from 'dockerode'
 import { errorMessage } from '../../model/errors.ts'
 import type { Limits, LogStream, RunGate, TaskIo } from '../../model/task.ts'
-import { deadline } from '../../util/deadline.ts'
+import { abortable, deadline } from '../../util/deadline.ts'
 import {
   resultQuotaFailure,
   cancelledFailure,
@@ -21,15 +21,7 @@ import { DeletedFiles } from '../programs/process-tree.ts'
 import type { ProgramEnd } from '../programs/program-outcome.ts'
 import { RunWatch, type Watched } from '../run-watch.ts'
 import { nanoCpus } from './container-spec.ts'
-import {
-  abortable,
-  libpodRequest,
-  engineGone,
-  type EngineInfo,
-  engineIsGone,
-  killProcesses,
-  statusOf
-} from './engine.ts'
+import { libpodRequest, engineGone, type EngineInfo, engineIsGone, killProcesses, statusOf } from './engine.ts'
 import type { ResultArea } from '../result-area.ts'
 import type { SocketLimits } from './socket-limits.ts'
 import type { UsageReader } from './usage.ts'

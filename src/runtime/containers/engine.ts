@@ -7,7 +7,7 @@ import { basename, isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import Docker from 'dockerode'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { deadline } from '../../util/deadline.ts'
+import { abortable, deadline } from '../../util/deadline.ts'
 import { cancelledFailure, diskFull, type Failure, sandboxFailure, TaskFailure } from '../failures.ts'
 import { endAllProcesses } from '../first-process.ts'
 import { hasThreads, isAlive, markByNsPids, processFile, signalProcess } from '../processes.ts'
@@ -152,22 +152,6 @@ function socketsBelow(dir: string, ...names: readonly string[]): readonly string
   } catch {
     // another user could create the missing directory at any time
     return []
-  }
-}
-
-/** Rejects as soon as `signal` aborts. The request behind `promise` still runs to its end. */
-export async function abortable<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  signal.throwIfAborted()
-  let onAbort: () => void = () => undefined
-  const aborted = new Promise<never>((_, reject) => {
-    onAbort = () => reject(signal.reason as Error)
-    signal.addEventListener('abort', onAbort, { once: true })
-  })
-  try {
-    return await Promise.race([promise, aborted])
-  } finally {
-    signal.removeEventListener('abort', onAbort)
-    promise.catch(() => undefined)
   }
 }
 

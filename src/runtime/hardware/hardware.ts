@@ -3,6 +3,7 @@ import { cpu } from 'systeminformation/lib/cpu.js'
 import type { Hardware } from '../../model/machine.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
 import { MIB } from '../../model/units.ts'
+import { raceTimeout } from '../../util/deadline.ts'
 import { type CgroupLimits, cgroupLimits } from './cgroup-limits.ts'
 import { probeGpus } from './gpus/probe.ts'
 
@@ -66,15 +67,8 @@ async function probeDisk(path: string): Promise<number> {
 }
 
 async function bounded<T>(probe: Promise<T>, fallback: T, timeoutMs: number): Promise<T> {
-  let timer: NodeJS.Timeout | undefined
-  const late = new Promise<T>(resolve => {
-    timer = setTimeout(resolve, timeoutMs, fallback)
-  })
-  try {
-    return await Promise.race([probe.catch(() => fallback), late])
-  } finally {
-    clearTimeout(timer)
-  }
+  const result = probe.catch(() => fallback)
+  return await raceTimeout(result, timeoutMs, fallback)
 }
 
 /** CPU flags that each level of x86-64 adds to the one below, in Linux's spelling. */

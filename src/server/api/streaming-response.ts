@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
+import { raceTimeout } from '../../util/deadline.ts'
 
 /** Maximum silence on a streaming response. */
 export const STREAM_HEARTBEAT_MS = 15_000
@@ -60,13 +61,6 @@ async function* withHeartbeats<T>(
 
 /** Whether the promise settles within one heartbeat interval. */
 async function settlesSoon(promise: Promise<unknown>): Promise<boolean> {
-  let timer: NodeJS.Timeout | undefined
-  const beat = new Promise<false>(resolve => {
-    timer = setTimeout(resolve, STREAM_HEARTBEAT_MS, false)
-  })
-  try {
-    return await Promise.race([promise.then(() => true), beat])
-  } finally {
-    clearTimeout(timer)
-  }
+  const settled = promise.then(() => true)
+  return await raceTimeout(settled, STREAM_HEARTBEAT_MS, false)
 }
