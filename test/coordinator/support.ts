@@ -21,6 +21,7 @@ import { jobEnded } from '../../src/model/states.ts'
 import type { Transport } from '../../src/protocol/transport.ts'
 import { BorrowedContent } from '../../src/node/borrowed-content.ts'
 import { type OpenBlobStore, openBlobStore } from '../../src/storage/blob-store.ts'
+import { idleTransport } from '../support/idle-transport.ts'
 import { openPlainStore } from '../support/plain-store.ts'
 import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { createLogger } from '../../src/util/logger.ts'
@@ -67,21 +68,7 @@ export class Bench {
       archive: { append: () => Promise.reject(new Error('nothing is archived here')), pieces: async function* () {} },
       blobs,
       transport: {
-        self: 'coordinator',
-        addresses: () => [],
-        seenAt: () => [],
-        reachability: () => ({ dialable: 'unknown', addresses: [] }),
-        peers: () => [],
-        traffic: () => 0,
-        frames: () => 0,
-        introductions: () => [],
-        unreached: () => [],
-        secrets: () => Promise.resolve({}),
-        dialCommands: () => Promise.reject(new Error('no command jobs here')),
-        send: () => true,
-        sendBehind: () => Promise.resolve(true),
-        disconnect: () => undefined,
-        close: () => Promise.resolve(),
+        ...idleTransport('coordinator'),
         fetch: async (...args) => {
           await this.fetch(...args)
         }

@@ -14,6 +14,7 @@ import { IDLE_CONDITIONS } from '../../../src/worker/owner/allowance.ts'
 import { rulesOf } from '../../../src/worker/owner/settings.ts'
 import { initialWorkerState, type WorkerEvent, type WorkerState, WorkerTurn } from '../../../src/worker/state.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../../../src/worker/worker.ts'
+import { idleTransport } from '../../support/idle-transport.ts'
 import { namedSigner } from '../../support/signer.ts'
 import { announceOf } from '../bench.ts'
 import { TwoStores } from '../support.ts'
@@ -65,24 +66,7 @@ class Worker {
       hook: {},
       log: createLogger('silent'),
       isNeeded: (sha256, size) => this.state.attempts.isReferenced(sha256, size),
-      transport: {
-        self: 'worker',
-        addresses: () => [],
-        seenAt: () => [],
-        reachability: () => ({ dialable: 'unknown', addresses: [] }),
-        peers: () => [],
-        traffic: () => 0,
-        frames: () => 0,
-        introductions: () => [],
-        unreached: () => [],
-        secrets: () => Promise.resolve({}),
-        dialCommands: () => Promise.reject(new Error('no command jobs here')),
-        send: () => true,
-        sendBehind: () => Promise.resolve(true),
-        fetch: () => Promise.resolve(),
-        disconnect: () => undefined,
-        close: () => Promise.resolve()
-      },
+      transport: idleTransport('worker'),
       post: event => {
         this.#posted.push(event)
         this.#wake()

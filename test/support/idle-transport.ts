@@ -1,0 +1,23 @@
+import type { Transport } from '../../src/protocol/transport.ts'
+
+/** A transport without peers that discards what it is given to send. */
+export function idleTransport(self: string): Transport {
+  return {
+    self,
+    addresses: () => [],
+    seenAt: () => [],
+    reachability: () => ({ dialable: 'unknown', addresses: [] }),
+    peers: () => [],
+    traffic: () => 0,
+    frames: () => 0,
+    introductions: () => [],
+    unreached: () => [],
+    secrets: () => Promise.resolve({}),
+    dialCommands: () => Promise.reject(new Error('no command jobs here')),
+    send: () => true,
+    sendBehind: () => Promise.resolve(true),
+    fetch: () => Promise.resolve(),
+    disconnect: () => undefined,
+    close: () => Promise.resolve()
+  }
+}
