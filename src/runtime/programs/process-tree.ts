@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { createSemaphore, mapLimited } from '../../limits/semaphore.ts'
+import { orUndefined } from '../../util/fallible.ts'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'
 import { hasProcfs, processFile, signalProcess } from '../processes.ts'
@@ -29,14 +30,8 @@ const ASYNC_READER: ProcReader = {
 
 /** Much cheaper than the thread pool, but a hostile process could block the event loop. */
 const SYNC_READER: ProcReader = {
-  file: async (pid, name) => await unlessExited(() => readFileSync(`/proc/${pid}/${name}`, 'utf8')),
-  threads: async pid => await unlessExited(() => readdirSync(`/proc/${pid}/task`))
-}
-
-async function unlessExited<T>(read: () => T): Promise<T | undefined> {
-  return await Promise.resolve()
-    .then(read)
-    .catch(() => undefined)
+  file: (pid, name) => Promise.resolve(orUndefined(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))),
+  threads: pid => Promise.resolve(orUndefined(() => readdirSync(`/proc/${pid}/task`)))
 }
 
 /** A process and its descendants, for use without cgroups. */
