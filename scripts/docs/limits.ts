@@ -30,7 +30,7 @@ function formatValue(name: string, value: number | RateLimit): string {
   if (typeof value !== 'number') {
     const format = name.endsWith('ByteRate') ? formatBytes : formatCount
     const rate = value.perSecond < 1 ? `${format(value.perSecond * 60)}/min` : `${format(value.perSecond)}/s`
-    return `${rate}, burst ${format(value.atOnce)}`
+    return `${rate}, burst ${format(value.burst)}`
   }
   if (name.endsWith('Bytes')) return formatBytes(value)
   if (name.endsWith('iB')) return `${value} ${name.slice(-3)}`

@@ -130,7 +130,7 @@ export class Steps {
   readonly #pace = new ProgressThrottle()
   #last = ''
 
-  readonly tell = (text: string, progress?: { readonly done: number; readonly total: number }): void => {
+  readonly report = (text: string, progress?: { readonly done: number; readonly total: number }): void => {
     const amount = progress === undefined ? '' : `: ${formatBytes(progress.done)} of ${formatBytes(progress.total)}`
     if (this.#live !== undefined) this.#live.show(`  ${text}${amount}`)
     else if (text !== this.#last || this.#pace.isDue(performance.now())) say(`  ${text}${amount}`)

@@ -78,8 +78,11 @@ async function get(id: string, { data, output }: CommandOptions): Promise<void> 
 
 async function list({ data, output }: CommandOptions): Promise<void> {
   const client = await findCoordinator(data)
-  const room = client.room(LIST_BUDGET_BYTES)
-  const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>('/v1/dev/templates?limit=1000', room)
+  const budget = client.room(LIST_BUDGET_BYTES)
+  const { templates } = await client.get<{ templates: readonly StoredTemplate[] }>(
+    '/v1/dev/templates?limit=1000',
+    budget
+  )
   printRows(output, 'templates', templates, {
     id: row => row.id,
     runs: row => `${row.partitioner} → ${row.app} → ${row.assembler}`,

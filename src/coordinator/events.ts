@@ -69,8 +69,8 @@ export type CoordinatorEvent =
     }
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
-  /** the operator stops or resumes scheduling on a worker; `atOnce` recalls its leases */
-  | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly atOnce?: boolean }
+  /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
+  | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }
   /** whether the coordinator's disk is too full for results */

@@ -312,7 +312,7 @@ export interface Job {
   /** numeric classes that failed to decide a chunk, oldest first */
   readonly avoidedClasses: Set<string>
   /** time of the last addition, number of fruitless resets, and verified chunks at that time */
-  readonly avoidance: { since: number; inVain: number; verified: number }
+  readonly avoidance: { since: number; failedRounds: number; verified: number }
   /** by active chunk, if results compare within a numeric class */
   readonly lacks: Map<number, ResultWait>
   /** time of the last result, by host */
@@ -322,7 +322,7 @@ export interface Job {
   /** when the job last waited for them */
   missedAt?: number
   /** recent peak of participating or awaited untrusted hosts, and its time */
-  lately?: { readonly hosts: number; readonly at: number }
+  recentHosts?: { readonly hosts: number; readonly at: number }
   /** results not yet batched, by worker, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>

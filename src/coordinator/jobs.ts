@@ -45,9 +45,9 @@ export function submitJob(turn: Turn, record: JobRecord): void {
 function enforceJobRateLimit({ state, now }: Turn, user: string): void {
   if (user === state.config.user) return
   if (state.newJobs.of(user, now).tryTake(now)) return
-  const { perSecond, atOnce } = LIMITS.memberJobRate
+  const { perSecond, burst } = LIMITS.memberJobRate
   const everySeconds = 1 / perSecond
-  throw new NightshiftError('NS_E_TOO_OFTEN', `a user may begin ${atOnce} jobs, and then one every ${everySeconds} s`, {
+  throw new NightshiftError('NS_E_TOO_OFTEN', `a user may begin ${burst} jobs, and then one every ${everySeconds} s`, {
     remedy: `wait ${everySeconds} seconds, or send more input with each job`
   })
 }
@@ -226,7 +226,7 @@ export function newJob(record: JobRecord): Job {
     drawnVerifiers: new Map(),
     avoidedClasses: new Set(),
     lacks: new Map(),
-    avoidance: { since: 0, inVain: 0, verified: 0 },
+    avoidance: { since: 0, failedRounds: 0, verified: 0 },
     deliveredAt: new BoundedMap(MAX_TRACKED_HOSTS),
     expiries: new BoundedMap(MAX_TRACKED_WORKERS),
     earnedLeases: new BoundedMap(MAX_TRACKED_WORKERS),

@@ -45,7 +45,7 @@ export function reportedObstacles(
 }
 
 /** A stable sort. */
-export function lastingFirst(reasons: readonly Reason[]): readonly Reason[] {
+export function persistentFirst(reasons: readonly Reason[]): readonly Reason[] {
   return [...reasons.filter(why => !isTransient(why)), ...reasons.filter(isTransient)]
 }
 

@@ -8,7 +8,7 @@ import { attemptsIn } from './attempt.ts'
 import { setState } from './job-end.ts'
 import { canAfford } from '../billing/coordinator/agreements.ts'
 import { noFundsReason } from '../billing/coordinator/funds.ts'
-import { lastingFirst, reportedObstacles } from './reported-obstacles.ts'
+import { persistentFirst, reportedObstacles } from './reported-obstacles.ts'
 import { changeClass } from '../verification/collusion/class-changes.ts'
 import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from '../verification/comparability.ts'
 import { waitsForCredit } from '../verification/collusion/credit.ts'
@@ -27,7 +27,7 @@ import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from '../verification/pipeline/audits.ts'
 import { whyFilesAreHeld } from '../verification/pipeline/awaited-files.ts'
-import { failDesertedChunks } from '../verification/pipeline/failures.ts'
+import { failAbandonedChunks } from '../verification/pipeline/failures.ts'
 import { startReferenceRun } from '../verification/pipeline/reference-runs.ts'
 import { mayBeSabotage } from '../verification/collusion/unable-hosts.ts'
 import { lacksChecks, whyChecksWait } from '../verification/collusion/votes.ts'
@@ -223,7 +223,7 @@ function areCandidatesBlocked(turn: Turn, job: Job): boolean {
 }
 
 function cheapestOf(awards: readonly Award[]): bigint {
-  return awards.map(({ price }) => price).reduce((least, price) => (price < least ? price : least))
+  return awards.map(({ price }) => price).reduce((min, price) => (price < min ? price : min))
 }
 
 /** Whether this worker is connected and may take the oldest waiting chunk, now or later. */
@@ -296,7 +296,7 @@ function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView
       )
     }
   }
-  const texts = [...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5)
+  const texts = [...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5)
   if (platform === 'docker' && someLackPlatform) texts.push(CONTAINER_OPT_IN)
   if (platform === 'docker' && why.some(({ code }) => code === 'NETWORK_REFUSED'))
     texts.push('a worker gives network access with --egress and a container engine')
@@ -323,7 +323,7 @@ function noBidFits(job: Job): Reason | undefined {
     ? undefined
     : reason(
         RESERVED_CODES.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
-        `no bid fits: ${[...new Set(lastingFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}`
+        `no bid fits: ${[...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}`
       )
 }
 
@@ -341,7 +341,7 @@ function moveStuckChunks(turn: Turn, job: Job): boolean {
   if (referenceRunStuckChunk(turn, job)) return true
   // hosts too few to decide a chunk must not fail it either: the others may be offline for the day
   const mayFail = !canRunReference(turn.state, job) && decisiveClasses(turn, job).size > 0
-  return (mayFail && failDesertedChunks(turn, job)) || allowSameHostRetries(turn, job)
+  return (mayFail && failAbandonedChunks(turn, job)) || allowSameHostRetries(turn, job)
 }
 
 /** Starts a reference run for a chunk that failed on every available worker. */

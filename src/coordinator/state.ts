@@ -46,7 +46,7 @@ export interface WorkerView {
   /** when it last had undecided runs; cleared after a while */
   undecidedAt?: number
   /** when its handshake was last processed; cleared on connect */
-  greetedAt?: number
+  handshakeAt?: number
   /** when it was last sent receipts */
   receiptsSentAt?: number
 }

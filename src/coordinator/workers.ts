@@ -34,7 +34,7 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   worker.connectedAt = now
   worker.connected = true
   worker.draining = false
-  delete worker.greetedAt
+  delete worker.handshakeAt
   worker.warm.clear()
   worker.sourceNetwork = network
   setHost(state, worker)

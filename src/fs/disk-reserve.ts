@@ -100,7 +100,7 @@ export class DiskReserve {
   }
 
   /** Call after a rejection. Resolves when space is available or the signal aborts. */
-  async room(signal?: AbortSignal): Promise<void> {
+  async waitForSpace(signal?: AbortSignal): Promise<void> {
     do await delay(POLL_MS, undefined, { ref: false, ...(signal && { signal }) }).catch(() => undefined)
     while (signal?.aborted !== true && (await this.isUsed().catch(() => false)))
   }

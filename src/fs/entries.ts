@@ -46,6 +46,6 @@ export function containsPath(directory: string, path: string): boolean {
 }
 
 /** `containsPath` for an untrusted path, treating equivalent spellings as equal. */
-export function mayContain(folder: string, resolved: string): boolean {
-  return containsPath(foldPathSpelling(folder), foldPathSpelling(resolved))
+export function mayContain(dir: string, resolved: string): boolean {
+  return containsPath(foldPathSpelling(dir), foldPathSpelling(resolved))
 }

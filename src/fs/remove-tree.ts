@@ -38,18 +38,18 @@ export async function removeDirectory(path: string, { mayChange = false } = {}):
 
 /** @returns false, removing nothing, if there are too many entries or a subdirectory could become a symlink */
 async function removeInProcess(root: string, mayChange: boolean): Promise<boolean> {
-  const [folders, files]: [string[], string[]] = [[root], []]
-  for (const dir of folders) {
+  const [dirs, files]: [string[], string[]] = [[root], []]
+  for (const dir of dirs) {
     for await (const entry of await opendir(dir)) {
       // A name that is not valid UTF-8 cannot be traversed here.
-      if (folders.length + files.length > MAX_IN_PROCESS_ENTRIES || entry.name.includes('\uFFFD')) return false
+      if (dirs.length + files.length > MAX_IN_PROCESS_ENTRIES || entry.name.includes('\uFFFD')) return false
       if (mayChange && entry.isDirectory()) return false
-      const kind = entry.isDirectory() ? folders : files
+      const kind = entry.isDirectory() ? dirs : files
       kind.push(join(dir, entry.name))
     }
   }
   await Promise.all(files.map(async file => await unlink(file)))
-  for (const dir of folders.reverse()) await rmdir(dir)
+  for (const dir of dirs.reverse()) await rmdir(dir)
   return true
 }
 

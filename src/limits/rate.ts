@@ -56,7 +56,7 @@ export class TokenBucket {
 export interface RateLimit {
   readonly perSecond: number
   /** the burst size */
-  readonly atOnce: number
+  readonly burst: number
   /** the longest wait that debt can cause; five minutes by default */
   readonly maxDebtMs?: number
 }
@@ -73,8 +73,8 @@ export class RateLimiter {
 
   /** The bucket to charge: with `tryTake` to reject on overflow, with `take` to wait. */
   of(scope: string, now: number, parent?: TokenBucket): TokenBucket {
-    const { perSecond, atOnce, maxDebtMs } = this.#rate
-    const bucket = this.#buckets.get(scope) ?? new TokenBucket(perSecond, atOnce, now, parent, maxDebtMs)
+    const { perSecond, burst, maxDebtMs } = this.#rate
+    const bucket = this.#buckets.get(scope) ?? new TokenBucket(perSecond, burst, now, parent, maxDebtMs)
     this.#buckets.set(scope, bucket)
     return bucket
   }

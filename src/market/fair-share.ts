@@ -48,12 +48,12 @@ export class FairQueue {
   /** The least-served waiting key, the first on a tie. */
   next(waiting: Iterable<string>): string | undefined {
     let first: string | undefined
-    let least = Infinity
+    let min = Infinity
     for (const key of waiting) {
       const { served } = this.#account(key)
-      if (served >= least) continue
+      if (served >= min) continue
       first = key
-      least = served
+      min = served
     }
     return first
   }

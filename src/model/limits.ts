@@ -33,7 +33,7 @@ export const LIMITS = {
   /** Chunks | job | Rejected */
   chunksPerJob: 1_000_000,
   /** Directories | task input or job output | `NS_E_TOO_LARGE` */
-  folders: 1_000_000,
+  directories: 1_000_000,
   /** Task specification | task | `NS_E_TOO_LARGE` */
   specBytes: 4 * 1024 * 1024,
   /** Path in an app, input or result | file | Rejected */
@@ -209,7 +209,7 @@ export const LIMITS = {
   /** Jobs, including finished ones | member | `NS_E_TOO_LARGE` */
   memberJobs: 10_000,
   /** New jobs; each leaves a ledger account in memory | member | `NS_E_TOO_OFTEN` */
-  memberJobRate: { perSecond: 1 / 4, atOnce: 20_000 },
+  memberJobRate: { perSecond: 1 / 4, burst: 20_000 },
   /** Memory for job definitions | member | `NS_E_TOO_LARGE` */
   memberJobBytes: 128 * 1024 * 1024,
   /** Memory for job definitions, including their blocks | member | `NS_E_TOO_LARGE` */
@@ -227,17 +227,17 @@ export const LIMITS = {
   /** Advertised slots | worker | The excess is ignored */
   workerSlots: 256,
   /** Leases not earned by accepted results | host and job | No further leases until it refills */
-  unearnedLeaseRate: { perSecond: 0.1, atOnce: 4096 },
+  unearnedLeaseRate: { perSecond: 0.1, burst: 4096 },
   /** Fruitless attempts at undecided chunks | host and job | The host starts no new chunks */
-  fruitlessAttemptsPerJob: 512,
+  wastedAttemptsPerJob: 512,
   /** Fruitless attempts at undecided chunks | host and user | The host starts no new chunks */
-  fruitlessAttemptsPerUser: 4096,
+  wastedAttemptsPerUser: 4096,
   /** Memory for payment receipts | host | Only workers that have earned the base credit get work */
-  receiptByteRate: { perSecond: 100, atOnce: 32 * 1024 * 1024, maxDebtMs: Infinity },
+  receiptByteRate: { perSecond: 100, burst: 32 * 1024 * 1024, maxDebtMs: Infinity },
 
   // Untrusted coordinators of a worker
   /** Leases that never run; the burst grows with the slots | host | Leases are declined */
-  unusedLeaseRate: { perSecond: 25, atOnce: 512 },
+  unusedLeaseRate: { perSecond: 25, burst: 512 },
   /** Queued leases per slot | host | Leases are declined */
   queuedLeasesPerSlot: 128,
   /** Results awaiting a decision | host | Leases are declined */
@@ -255,9 +255,9 @@ export const LIMITS = {
   /** Records of new coordinators that are offline | worker | Those that paid least are forgotten */
   newCoordinators: 1000,
   /** Price script runs | host | No bid */
-  priceScriptRate: { perSecond: 5, atOnce: 100 },
+  priceScriptRate: { perSecond: 5, burst: 100 },
   /** App documents parsed, and image documents | host | Throttled */
-  documentByteRate: { perSecond: 256 * 1024, atOnce: 8 * 1024 * 1024 },
+  documentByteRate: { perSecond: 256 * 1024, burst: 8 * 1024 * 1024 },
 
   // Peer connections
   /** Inbound connections | peer | The oldest is closed */
@@ -285,21 +285,21 @@ export const LIMITS = {
   /** Pending handshakes at a busy node | subnet | Rejected */
   handshakesPerSubnet: 2,
   /** New inbound connections | host | Rejected */
-  inboundConnectionRate: { perSecond: 10, atOnce: 10 },
+  inboundConnectionRate: { perSecond: 10, burst: 10 },
   /** Dials to addresses from untrusted peers | host | Not dialled */
-  dialRate: { perSecond: 2, atOnce: 64 },
+  dialRate: { perSecond: 2, burst: 64 },
   /** Dials through a relay to such addresses | relay | Not dialled */
-  relayedDialRate: { perSecond: 1, atOnce: 16 },
+  relayedDialRate: { perSecond: 1, burst: 16 },
   /** DHT queries | host | Rejected */
-  dhtQueryRate: { perSecond: 5, atOnce: 200 },
+  dhtQueryRate: { perSecond: 5, burst: 200 },
   /** Peers learned from DHT responses | host | Ignored */
-  dhtPeerRate: { perSecond: 10, atOnce: 128 },
+  dhtPeerRate: { perSecond: 10, burst: 128 },
   /** Identify pushes, which cost 10 ms or more each | host | Rejected */
-  identifyPushRate: { perSecond: 2, atOnce: 64 },
+  identifyPushRate: { perSecond: 2, burst: 64 },
   /** mDNS packets | host | Ignored */
-  mdnsPacketRate: { perSecond: 10, atOnce: 32 },
+  mdnsPacketRate: { perSecond: 10, burst: 32 },
   /** Coordinator lists | host | Skipped */
-  peerListRate: { perSecond: 1 / 15, atOnce: 4 },
+  peerListRate: { perSecond: 1 / 15, burst: 4 },
 
   // Peer messages
   /** Control frame | frame | Rejected unread */
@@ -319,9 +319,9 @@ export const LIMITS = {
   /** Blob pieces in flight | transfer | Queued */
   blobPiecesInFlight: 4,
   /** Blob requests | host | Throttled */
-  blobRequestRate: { perSecond: 3_000, atOnce: 10_000 },
+  blobRequestRate: { perSecond: 3_000, burst: 10_000 },
   /** Messages from untrusted peers, weighted by cost | host | Throttled */
-  untrustedMessageRate: { perSecond: 5_000, atOnce: 50_000 },
+  untrustedMessageRate: { perSecond: 5_000, burst: 50_000 },
   /** Unsent messages | peer | The send fails */
   controlQueueBytes: 8 * 1024 * 1024,
   /** Unsent messages to untrusted peers | node | The session that has lagged longest ends */
@@ -357,7 +357,7 @@ export const LIMITS = {
   /** Buffered data | relay | The subnet with most loses its longest-lagging connection */
   relayMemoryBytes: 128 * 1024 * 1024,
   /** Requests | subnet | Rejected */
-  relayRequestRate: { perSecond: 2, atOnce: 32 },
+  relayRequestRate: { perSecond: 2, burst: 32 },
   /** Small writes forwarded individually | host | Coalesced */
-  relayPieceRate: { perSecond: 1000, atOnce: 1000 }
+  relayPieceRate: { perSecond: 1000, burst: 1000 }
 } as const

@@ -242,7 +242,7 @@ export interface Executor {
   /** Prewarms one sandbox for a likely task. The hash is only a hint. */
   expectTask?: (appHash: string) => Promise<void>
   /** Releases prewarmed resources (`true`), or sizes them to the capacity currently lent. */
-  setResting?: (resting: boolean) => Promise<void>
+  setSuspended?: (suspended: boolean) => Promise<void>
   /** Ends all tasks and releases everything. */
   close: () => Promise<void>
 }

@@ -11,8 +11,8 @@ import { serveJsonRequests, sendJsonRequest } from './json-request.ts'
 
 export const APP_SECRETS = {
   name: '/nightshift/secrets/1.0.0',
-  question: Type.Object({ jobId: Type.String({ pattern: JOB_ID_PATTERN.source }) }),
-  answer: Type.Union([
+  request: Type.Object({ jobId: Type.String({ pattern: JOB_ID_PATTERN.source }) }),
+  response: Type.Union([
     Type.Object({
       variables: Type.Record(
         // Names cannot contain "=" or NUL.
@@ -23,11 +23,11 @@ export const APP_SECRETS = {
     }),
     Type.Object({ refusal: Type.String({ maxLength: LIMITS.reasonChars }) })
   ]),
-  questionBytes: 256,
+  requestBytes: 256,
   // Allows for JSON escapes and variable names.
-  answerBytes: 4 * LIMITS.secretBytes,
-  answerMs: 10_000,
-  atOnce: 8
+  responseBytes: 4 * LIMITS.secretBytes,
+  responseTimeoutMs: 10_000,
+  maxStreams: 8
 }
 
 /**
@@ -80,7 +80,7 @@ export function secretsClient(node: Libp2p): Transport['secrets'] {
 }
 
 async function fetchSecrets(node: Libp2p, peer: string, jobId: string, signal: AbortSignal): Promise<Variables> {
-  const answer = await sendJsonRequest(connectionTo(node, peer), APP_SECRETS, { jobId }, signal).catch(
+  const response = await sendJsonRequest(connectionTo(node, peer), APP_SECRETS, { jobId }, signal).catch(
     (cause: unknown) => {
       signal.throwIfAborted()
       throw new NightshiftError(
@@ -90,6 +90,6 @@ async function fetchSecrets(node: Libp2p, peer: string, jobId: string, signal: A
       )
     }
   )
-  if ('variables' in answer) return answer.variables
-  throw new NightshiftError('NS_E_UNAUTHORIZED', `the coordinator gives no secrets for ${jobId}: ${answer.refusal}`)
+  if ('variables' in response) return response.variables
+  throw new NightshiftError('NS_E_UNAUTHORIZED', `the coordinator gives no secrets for ${jobId}: ${response.refusal}`)
 }

@@ -230,7 +230,7 @@ class BlobStreamPool {
       const idle = pool.idle.pop()
       if (idle === undefined) break
       idle.stream.removeEventListener('message', idle.onMessage)
-      if (usable(idle)) return { stream: idle.stream, reader: idle.reader, site: idle.site, reused: true }
+      if (usable(idle)) return { stream: idle.stream, reader: idle.reader, subnet: idle.subnet, reused: true }
       this.discard(peer, idle, new Error('the stream is not reusable'))
     }
     // Discarding the last stream removes the pool.

@@ -21,7 +21,7 @@ import { toError } from './stream-io.ts'
 const STABLE_MS = 5000
 const DIAL_TIMEOUT_MS = 10_000
 /** With jitter the first wait is 0.2 s at most, the longest 30 s. */
-const REDIAL: Backoff = { firstMs: 130, mostMs: 20_000 }
+const REDIAL: Backoff = { firstMs: 130, maxMs: 20_000 }
 /** How often configured addresses are retried while the peer is connected by another route. */
 const FAILBACK_INTERVAL_MS = 10_000
 const MAX_DISCOVERED = 256
@@ -32,7 +32,7 @@ const ATTEMPTS = { found: 3, seen: 11 } as const
 
 interface Target {
   /** configured addresses, retried indefinitely; empty for a discovered peer */
-  told: readonly Multiaddr[]
+  configured: readonly Multiaddr[]
   /** discovered, untrusted addresses, newest first */
   found: readonly Multiaddr[]
   /** id of the peer, from the address or the first connection */
@@ -52,7 +52,7 @@ interface Target {
   dialing: boolean
   timer: NodeJS.Timeout | undefined
   /** why the last dial failed, and when the failures began */
-  trouble: (DialFailure & { readonly since: number }) | undefined
+  lastFailure: (DialFailure & { readonly since: number }) | undefined
   /** why this node is closing the connection */
   closing: DialFailure | undefined
 }
@@ -164,21 +164,21 @@ export class Dialer {
   }
 
   /** Records why this node is about to disconnect a peer. */
-  explainClose(peer: string, trouble: DialFailure): void {
-    for (const target of this.#targets) if (target.peer === peer) target.closing = trouble
+  explainClose(peer: string, lastFailure: DialFailure): void {
+    for (const target of this.#targets) if (target.peer === peer) target.closing = lastFailure
   }
 
   /** Configured peers that are not connected or whose connections never last, and why. */
   unreached(): readonly UnreachedPeer[] {
     const found: UnreachedPeer[] = []
-    for (const { told, peer, trouble, connectedAt } of this.#targets) {
+    for (const { configured, peer, lastFailure, connectedAt } of this.#targets) {
       if (
-        told.length === 0 ||
-        trouble === undefined ||
+        configured.length === 0 ||
+        lastFailure === undefined ||
         (connectedAt !== undefined && this.#init.clock.now() - connectedAt >= STABLE_MS)
       )
         continue
-      found.push({ addresses: told.map(String), ...(peer === undefined ? {} : { peer }), ...trouble })
+      found.push({ addresses: configured.map(String), ...(peer === undefined ? {} : { peer }), ...lastFailure })
     }
     return found
   }
@@ -193,7 +193,7 @@ export class Dialer {
 
   #addAddresses(target: Target, found: readonly Multiaddr[]): void {
     if (target.connectedAt !== undefined) return
-    const before = [...target.told, ...target.found].map(String)
+    const before = [...target.configured, ...target.found].map(String)
     const fresh = found.filter(address => !before.includes(address.toString()))
     if (fresh.length === 0) return
     target.found = [...fresh, ...target.found].slice(0, MAX_FOUND_ADDRESSES)
@@ -237,10 +237,10 @@ export class Dialer {
 
   /** Dials configured addresses first, so that untrusted ones cannot use up their timeout. */
   async #reach(target: Target): Promise<Connection> {
-    const { told, found } = target
-    if (told.length === 0) return await this.#open(found)
+    const { configured, found } = target
+    if (configured.length === 0) return await this.#open(found)
     try {
-      return await this.#openConfigured(target, told)
+      return await this.#openConfigured(target, configured)
     } catch (error) {
       target.isAway = true
       if (found.length === 0 || this.#stop.signal.aborted) throw error
@@ -256,12 +256,12 @@ export class Dialer {
 
   async #openConfigured(
     target: Target,
-    told: readonly Multiaddr[],
+    configured: readonly Multiaddr[],
     options?: OpenConnectionOptions
   ): Promise<Connection> {
     // libp2p may return an existing connection.
     const before = this.#init.node.getConnections()
-    const connection = await this.#open(told, { ...options, priority: CONFIGURED_DIAL_PRIORITY })
+    const connection = await this.#open(configured, { ...options, priority: CONFIGURED_DIAL_PRIORITY })
     if (before.includes(connection)) return connection
     this.#configuredConnections.add(connection)
     target.usedOtherRoute = target.isAway = false
@@ -276,7 +276,7 @@ export class Dialer {
     const { node, outranks, log } = this.#init
     const { peer, usedOtherRoute } = target
     target.usedOtherRoute = false
-    const direct = target.told.filter(address => !isRelayed(address))
+    const direct = target.configured.filter(address => !isRelayed(address))
     if (peer === undefined || direct.length === 0) return
     const open = (): Connection[] => node.getConnections().filter(({ remotePeer }) => remotePeer.toString() === peer)
     // The connection may have been opened to relay to another peer.
@@ -300,7 +300,7 @@ export class Dialer {
       for (const other of open())
         if (!this.#configuredConnections.has(other)) other.abort(new Error('switching to the configured address'))
     } catch (error) {
-      target.told = rotated(target.told)
+      target.configured = rotated(target.configured)
       log.debug({ peer, why: errorMessage(toError(error)) }, 'peer is unreachable at its configured address')
     }
   }
@@ -315,19 +315,23 @@ export class Dialer {
       target.brief = clock.now() - target.connectedAt >= STABLE_MS ? 0 : target.brief + 1
       target.failures = target.brief
     }
-    if (target.failures === 0) target.trouble = undefined
-    target.trouble = { why, since: target.trouble?.since ?? clock.now(), ...(remedy === undefined ? {} : { remedy }) }
+    if (target.failures === 0) target.lastFailure = undefined
+    target.lastFailure = {
+      why,
+      since: target.lastFailure?.since ?? clock.now(),
+      ...(remedy === undefined ? {} : { remedy })
+    }
     target.connectedAt = undefined
     const wait = backoff(REDIAL, ++target.failures, random.fraction())
     const about = {
-      addresses: [...target.told, ...target.found].map(String),
+      addresses: [...target.configured, ...target.found].map(String),
       peer: target.peer,
       why,
       remedy,
       retryInMs: Math.round(wait)
     }
     // Rotate, so that an address that accepts and then hangs does not always use up the timeout.
-    target.told = rotated(target.told)
+    target.configured = rotated(target.configured)
     target.found = rotated(target.found)
     if (isDiscovered(target) && target.failures >= (target.seen ? ATTEMPTS.seen : ATTEMPTS.found)) {
       this.#remove(target)
@@ -366,9 +370,9 @@ function targetsOf(addresses: readonly Multiaddr[]): Target[] {
   return [...groups.values()].map(group => newTarget(group, [], group[0] === undefined ? undefined : peerOf(group[0])))
 }
 
-function newTarget(told: readonly Multiaddr[], found: readonly Multiaddr[], peer: string | undefined): Target {
+function newTarget(configured: readonly Multiaddr[], found: readonly Multiaddr[], peer: string | undefined): Target {
   return {
-    told,
+    configured,
     found,
     peer,
     failures: 0,
@@ -379,7 +383,7 @@ function newTarget(told: readonly Multiaddr[], found: readonly Multiaddr[], peer
     reachedAt: undefined,
     dialing: false,
     timer: undefined,
-    trouble: undefined,
+    lastFailure: undefined,
     closing: undefined
   }
 }
@@ -388,8 +392,8 @@ function rotated(addresses: readonly Multiaddr[]): readonly Multiaddr[] {
   return [...addresses.slice(1), ...addresses.slice(0, 1)]
 }
 
-function isDiscovered({ told }: Target): boolean {
-  return told.length === 0
+function isDiscovered({ configured }: Target): boolean {
+  return configured.length === 0
 }
 
 const hostOf = memoizeByAddress((address): string => {

@@ -21,24 +21,24 @@ const RETRY_MS = 500
 const Proof = Type.String({ minLength: 43, maxLength: 43 })
 export const JOIN_PROTOCOL = {
   name: '/nightshift/join/1.0.0',
-  question: Type.Object({
+  request: Type.Object({
     /** the code's expiry in epoch seconds, from which the coordinator derives the secret */
     endsAt: Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 }),
     /** the joining machine's name */
     name: Type.String({ maxLength: 200 }),
     proof: Proof
   }),
-  answer: Type.Union([
+  response: Type.Union([
     /** `name` is the coordinator's machine name */
     Type.Object({ proof: Proof, name: Type.String({ maxLength: 200 }) }),
     Type.Object({ proof: Proof, refusal: Type.String({ maxLength: 500 }), remedy: Type.String({ maxLength: 500 }) }),
     /** sent when the proof is invalid */
     Type.Null()
   ]),
-  questionBytes: 2048,
-  answerBytes: 2048,
-  answerMs: 10_000,
-  atOnce: 1
+  requestBytes: 2048,
+  responseBytes: 2048,
+  responseTimeoutMs: 10_000,
+  maxStreams: 1
 }
 
 /** The coordinator's side of the join protocol. */
@@ -65,19 +65,19 @@ function constantTimeEquals(given: string, expected: string): boolean {
 
 /** Accepts machines that hold a join code from this coordinator. */
 export async function serveJoins(node: Libp2p, joins: () => JoinHandler | undefined, log: Logger): Promise<void> {
-  await serveJsonRequests(node, JOIN_PROTOCOL, log, async (question, { remotePeer }) => {
+  await serveJsonRequests(node, JOIN_PROTOCOL, log, async (request, { remotePeer }) => {
     const known = joins()
     if (known === undefined) throw new NightshiftError('NS_E_JOIN', 'the coordinator is still starting')
-    return await handleJoin(remotePeer.toString(), question, known, node.peerId.toString())
+    return await handleJoin(remotePeer.toString(), request, known, node.peerId.toString())
   })
 }
 
 async function handleJoin(
   peer: string,
-  { endsAt, name, proof }: Static<typeof JOIN_PROTOCOL.question>,
+  { endsAt, name, proof }: Static<typeof JOIN_PROTOCOL.request>,
   joins: JoinHandler,
   self: string
-): Promise<Static<typeof JOIN_PROTOCOL.answer>> {
+): Promise<Static<typeof JOIN_PROTOCOL.response>> {
   const secret = joins.secretFor(endsAt)
   if (!constantTimeEquals(proof, proofOf(secret, 'machine', peer, self))) return null
   const own = proofOf(secret, 'coordinator', self, peer)
@@ -120,18 +120,18 @@ export async function joinCoordinator(
     const peer = connection.remotePeer.toString()
     const { endsAt, secret } = code
     const proof = proofOf(secret, 'machine', identity.peerId, peer)
-    const answer = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, name, proof }, signal)
-    if (answer === null)
+    const response = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, name, proof }, signal)
+    if (response === null)
       throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
         remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
       })
-    if (!constantTimeEquals(answer.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
+    if (!constantTimeEquals(response.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
       throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
         remedy: 'ask for a new code, and see who else is in your network'
       })
     // Show a refusal only after authentication: a man in the middle could suggest joining with their own code.
-    if ('refusal' in answer) throw new NightshiftError('NS_E_JOIN', answer.refusal, { remedy: answer.remedy })
-    return { peer, name: answer.name }
+    if ('refusal' in response) throw new NightshiftError('NS_E_JOIN', response.refusal, { remedy: response.remedy })
+    return { peer, name: response.name }
   } catch (error) {
     signal.throwIfAborted()
     throw error instanceof NightshiftError ? error : unreachable(code, toError(error).message, error)

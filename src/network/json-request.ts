@@ -10,30 +10,30 @@ import { finish, framed, StreamReader, toError, write } from './stream-io.ts'
 /** A protocol with one length-prefixed JSON request and response per stream. */
 export interface JsonProtocol<Q extends TSchema, A extends TSchema> {
   readonly name: string
-  readonly question: Q
-  readonly answer: A
-  readonly questionBytes: number
-  readonly answerBytes: number
+  readonly request: Q
+  readonly response: A
+  readonly requestBytes: number
+  readonly responseBytes: number
   /** timeout for the whole exchange */
-  readonly answerMs: number
+  readonly responseTimeoutMs: number
   /** concurrent streams per peer */
-  readonly atOnce: number
+  readonly maxStreams: number
 }
 
 /** Registers a request handler. If it throws, the stream is aborted without a response. */
 export async function serveJsonRequests<Q extends TSchema, A extends TSchema>(
   node: Libp2p,
-  { name, question, questionBytes, answerMs, atOnce }: JsonProtocol<Q, A>,
+  { name, request: schema, requestBytes, responseTimeoutMs, maxStreams }: JsonProtocol<Q, A>,
   log: Logger,
-  answer: (question: Static<Q>, connection: Connection) => Promise<Static<A>>
+  respond: (request: Static<Q>, connection: Connection) => Promise<Static<A>>
 ): Promise<void> {
   await node.handle(
     name,
     async (stream, connection) => {
       try {
-        const signal = deadline(answerMs)
-        const request = await receive(new StreamReader(stream, questionBytes), question, questionBytes, signal)
-        await write(stream, asJson(await answer(request, connection)), signal)
+        const signal = deadline(responseTimeoutMs)
+        const request = await receive(new StreamReader(stream, requestBytes), schema, requestBytes, signal)
+        await write(stream, asJson(await respond(request, connection)), signal)
         await finish(stream, signal)
       } catch (error) {
         const why = toError(error)
@@ -44,24 +44,28 @@ export async function serveJsonRequests<Q extends TSchema, A extends TSchema>(
         stream.abort(why)
       }
     },
-    { maxInboundStreams: atOnce, maxOutboundStreams: atOnce, runOnLimitedConnection: true }
+    { maxInboundStreams: maxStreams, maxOutboundStreams: maxStreams, runOnLimitedConnection: true }
   )
 }
 
 /** Sends a request. Rejects on timeout or an invalid response. */
 export async function sendJsonRequest<Q extends TSchema, A extends TSchema>(
   connection: Connection,
-  { name, answer, answerBytes, answerMs, atOnce }: JsonProtocol<Q, A>,
-  question: Static<Q>,
+  { name, response: schema, responseBytes, responseTimeoutMs, maxStreams }: JsonProtocol<Q, A>,
+  request: Static<Q>,
   parent: AbortSignal
 ): Promise<Static<A>> {
-  const signal = deadline(answerMs, parent)
-  const stream = await connection.newStream(name, { signal, maxOutboundStreams: atOnce, runOnLimitedConnection: true })
+  const signal = deadline(responseTimeoutMs, parent)
+  const stream = await connection.newStream(name, {
+    signal,
+    maxOutboundStreams: maxStreams,
+    runOnLimitedConnection: true
+  })
   try {
     // Attach the reader before sending, or early data may be lost.
-    const reader = new StreamReader(stream, answerBytes)
-    await write(stream, asJson(question), signal)
-    const response = await receive(reader, answer, answerBytes, signal)
+    const reader = new StreamReader(stream, responseBytes)
+    await write(stream, asJson(request), signal)
+    const response = await receive(reader, schema, responseBytes, signal)
     await finish(stream, signal)
     return response
   } catch (error) {

@@ -100,9 +100,9 @@ async function openTested(
   try {
     signal.throwIfAborted()
     // idle mode, so that the test neither fills the sandbox pool nor leaves a sandbox running
-    await executor.setResting?.(true)
+    await executor.setSuspended?.(true)
     await executor.selfTest(deadline(SELF_TEST_MS, signal))
-    await executor.setResting?.(true)
+    await executor.setSuspended?.(true)
   } catch (error) {
     await executor.close()
     throw error
@@ -111,7 +111,7 @@ async function openTested(
   }
   const onError = (error: unknown): void =>
     log.warn({ platform, why: errorMessage(error) }, 'an idle sandbox could not be stopped')
-  return executor.setResting === undefined ? executor : new IdleTimeoutExecutor(executor, onError)
+  return executor.setSuspended === undefined ? executor : new IdleTimeoutExecutor(executor, onError)
 }
 
 export async function closeExecutors(executors: ReadonlyMap<string, Executor>): Promise<void> {

@@ -12,7 +12,7 @@ export class IdleTimeoutExecutor implements Executor {
   readonly #onError: (error: unknown) => void
   #running = 0
   #isPausedByOwner = false
-  #isResting = true
+  #isSuspended = true
   #isClosed = false
   #timer: NodeJS.Timeout | undefined
 
@@ -33,7 +33,7 @@ export class IdleTimeoutExecutor implements Executor {
     clearTimeout(this.#timer)
     this.#running++
     try {
-      if (this.#isResting && !this.#isPausedByOwner) await this.#rest(false).catch(this.#onError)
+      if (this.#isSuspended && !this.#isPausedByOwner) await this.#suspend(false).catch(this.#onError)
       return await this.#inner.run(task, io)
     } finally {
       if (--this.#running === 0) this.#startIdleTimer()
@@ -44,20 +44,21 @@ export class IdleTimeoutExecutor implements Executor {
     // prestarting would take CPU from running tasks
     if (this.#running > 0 || this.#isPausedByOwner || this.#isClosed) return
     // only tasks extend the timeout, or an untrusted peer's announcements could keep all sandboxes in memory
-    if (this.#isResting) this.#startIdleTimer()
-    await this.#rest(false)
-    if (!this.#isResting) await this.#inner.expectTask?.(appHash)
+    if (this.#isSuspended) this.#startIdleTimer()
+    await this.#suspend(false)
+    if (!this.#isSuspended) await this.#inner.expectTask?.(appHash)
   }
 
   /** Pauses or resumes prestarting on behalf of the machine's owner. */
-  async setResting(resting: boolean): Promise<void> {
+  async setSuspended(suspended: boolean): Promise<void> {
     // forward even if unchanged, because the number of slots may have dropped
-    if (this.#isPausedByOwner === resting) return this.#isResting ? undefined : await this.#inner.setResting?.(false)
-    this.#isPausedByOwner = resting
+    if (this.#isPausedByOwner === suspended)
+      return this.#isSuspended ? undefined : await this.#inner.setSuspended?.(false)
+    this.#isPausedByOwner = suspended
     clearTimeout(this.#timer)
-    if (!resting && this.#running === 0) this.#startIdleTimer()
-    this.#isResting = resting
-    await this.#inner.setResting?.(resting)
+    if (!suspended && this.#running === 0) this.#startIdleTimer()
+    this.#isSuspended = suspended
+    await this.#inner.setSuspended?.(suspended)
   }
 
   async close(): Promise<void> {
@@ -70,13 +71,13 @@ export class IdleTimeoutExecutor implements Executor {
     clearTimeout(this.#timer)
     if (this.#isClosed) return
     this.#timer = setTimeout(() => {
-      this.#rest(true).catch(this.#onError)
+      this.#suspend(true).catch(this.#onError)
     }, this.#idleMs).unref()
   }
 
-  async #rest(resting: boolean): Promise<void> {
-    if (this.#isResting === resting) return
-    this.#isResting = resting
-    await this.#inner.setResting?.(resting)
+  async #suspend(suspended: boolean): Promise<void> {
+    if (this.#isSuspended === suspended) return
+    this.#isSuspended = suspended
+    await this.#inner.setSuspended?.(suspended)
   }
 }

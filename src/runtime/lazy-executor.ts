@@ -24,7 +24,7 @@ export class LazyExecutor implements Executor {
   readonly #closing = new AbortController()
   #opening: Promise<Executor> | undefined
   #inner: Executor | undefined
-  #isResting = false
+  #isSuspended = false
   #retry: NodeJS.Timeout | undefined
 
   constructor(options: LazyOptions) {
@@ -49,15 +49,15 @@ export class LazyExecutor implements Executor {
   }
 
   async expectTask(appHash: string): Promise<void> {
-    if (this.#isResting) return
+    if (this.#isSuspended) return
     // onSelfTest reports a failure
     const inner = await (this.#opening ??= this.#open(FIRST_RETRY_MS)).catch(() => undefined)
     await inner?.expectTask?.(appHash)
   }
 
-  async setResting(resting: boolean): Promise<void> {
-    this.#isResting = resting
-    await this.#inner?.setResting?.(resting)
+  async setSuspended(suspended: boolean): Promise<void> {
+    this.#isSuspended = suspended
+    await this.#inner?.setSuspended?.(suspended)
   }
 
   async close(): Promise<void> {
@@ -89,7 +89,7 @@ export class LazyExecutor implements Executor {
       throw error
     }
     if (!signal.aborted) this.#options.onSelfTest(undefined)
-    if (this.#isResting) await this.#inner.setResting?.(true)
+    if (this.#isSuspended) await this.#inner.setSuspended?.(true)
     return this.#inner
   }
 }

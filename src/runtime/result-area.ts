@@ -111,14 +111,14 @@ export async function* entriesBelow(root: string): AsyncGenerator<number> {
   const pending: (readonly Buffer[])[] = [[Buffer.from(root)]]
   let top: Buffer | undefined
   for (let parts = pending.pop(); parts !== undefined; parts = pending.pop()) {
-    const folder = Buffer.concat(parts)
-    const opened = await open(folder, DIR_OPEN_FLAGS).catch(rethrowUnmeasurable)
+    const dir = Buffer.concat(parts)
+    const opened = await open(dir, DIR_OPEN_FLAGS).catch(rethrowUnmeasurable)
     if (opened === undefined) continue
     try {
       // TOCTOU: an app can swap a directory for a symlink and use its quota as an oracle for host files and their
       // sizes. So read through the descriptor, after checking that it is inside the area.
-      const fdPath = HAS_PROC ? Buffer.from(`/proc/self/fd/${opened.fd}`) : folder
-      const realPath = Buffer.concat([HAS_PROC ? await readlink(fdPath, 'buffer') : folder, SLASH])
+      const fdPath = HAS_PROC ? Buffer.from(`/proc/self/fd/${opened.fd}`) : dir
+      const realPath = Buffer.concat([HAS_PROC ? await readlink(fdPath, 'buffer') : dir, SLASH])
       top ??= realPath
       if (!top.equals(realPath.subarray(0, top.length))) continue
       const options = { bufferSize: 256, encoding: 'buffer' as BufferEncoding }
@@ -201,9 +201,9 @@ async function list(root: string, limits: Limits): Promise<{ failure: Failure } 
   const paths: string[] = []
   const pending = ['']
   let chars = 0
-  for (let folder = pending.pop(); folder !== undefined; folder = pending.pop()) {
-    for (const entry of await readdir(join(root, folder), { withFileTypes: true })) {
-      const path = folder === '' ? entry.name : `${folder}/${entry.name}`
+  for (let dir = pending.pop(); dir !== undefined; dir = pending.pop()) {
+    for (const entry of await readdir(join(root, dir), { withFileTypes: true })) {
+      const path = dir === '' ? entry.name : `${dir}/${entry.name}`
       const failure = outputNamesFailure((chars += path.length), limits)
       if (failure !== undefined) return { failure }
       // U+FFFD replaces invalid UTF-8, so the decoded name would not resolve

@@ -97,7 +97,7 @@ interface RunBounds {
 /** A program supervised by `RunWatch`. */
 export interface Watched {
   /** a directory on the disk it writes to */
-  readonly folder: string
+  readonly dir: string
   /** Returns the limit that it has reached, if any. */
   check: () => Promise<Failure | undefined>
   /** Applies the current CPU limit. Returns a failure if it must be killed instead. */
@@ -146,7 +146,7 @@ export class RunWatch {
     this.#repeat(async () => await checkLimiter(async () => (this.#isOver ? undefined : await program.check())))
     // separate loops, because an app can stall `check` for minutes
     this.#repeat(async () => await this.#limitCores())
-    this.#repeat(async () => ((await isDiskLow(program.folder)) ? resultQuotaFailure('disk', limits) : undefined))
+    this.#repeat(async () => ((await isDiskLow(program.dir)) ? resultQuotaFailure('disk', limits) : undefined))
   }
 
   /** Excludes pauses. */

@@ -112,8 +112,11 @@ async function placeFiles(
 ): Promise<number> {
   // too many directories would cost memory, and hours outside the task's time limit to create and remove
   const dirs = countImpliedDirs(files.map(({ path }) => path))
-  if (dirs > LIMITS.folders)
-    throw new NightshiftError('NS_E_TOO_LARGE', `its files are in ${dirs} directories, ${LIMITS.folders} are allowed`)
+  if (dirs > LIMITS.directories)
+    throw new NightshiftError(
+      'NS_E_TOO_LARGE',
+      `its files are in ${dirs} directories, ${LIMITS.directories} are allowed`
+    )
   await mkdir(dir, { recursive: true, mode: 0o755 })
   await chmod(dir, 0o755)
   const made = new Set([dir])
@@ -134,13 +137,13 @@ async function placeFiles(
 }
 
 /** Like `mkdir -p` up to an ancestor in `made`, but readable by containers regardless of umask. */
-async function makeReadable(folder: string, made: Set<string>): Promise<void> {
-  if (made.has(folder)) return
-  await makeReadable(dirname(folder), made)
+async function makeReadable(dir: string, made: Set<string>): Promise<void> {
+  if (made.has(dir)) return
+  await makeReadable(dirname(dir), made)
   // a few paths can imply millions of directories
-  await withinDisk(folder, DIR_BYTES, async () => await mkdir(folder))
-  await chmod(folder, 0o755)
-  made.add(folder)
+  await withinDisk(dir, DIR_BYTES, async () => await mkdir(dir))
+  await chmod(dir, 0o755)
+  made.add(dir)
 }
 
 async function placeFile(path: string, file: InputFile, share: boolean): Promise<void> {

@@ -15,7 +15,7 @@ export interface Frontend {
     work: (counter: TransferCounter) => Promise<T>
   ) => Promise<T>
   readonly steps: () => {
-    readonly tell: (text: string, progress?: { readonly done: number; readonly total: number }) => void
+    readonly report: (text: string, progress?: { readonly done: number; readonly total: number }) => void
     readonly done: () => void
   }
   /** Asks a yes/no question. Undefined if nobody can be asked. */
@@ -29,6 +29,6 @@ export const UNATTENDED: Frontend = {
   say: ignore,
   warn: text => process.emitWarning(text),
   transfer: async (_what, _total, work) => await work({ count: data => data, skip: ignore, set: ignore }),
-  steps: () => ({ tell: ignore, done: ignore }),
+  steps: () => ({ report: ignore, done: ignore }),
   confirm: async () => undefined
 }

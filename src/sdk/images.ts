@@ -49,7 +49,7 @@ export function imageTools(frontend: Frontend) {
     // Even the cache lookup walks a model directory, and an untrusted one may be unbounded.
     if (recipe.models.some(({ folder }) => folder !== undefined)) await approveBuild(frontend, recipe.dir, 'image')
     const steps = frontend.steps()
-    const builder = new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: steps.tell })
+    const builder = new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: steps.report })
     try {
       return await builder.build(recipe, async () => {
         await approveBuild(frontend, recipe.dir, 'image')

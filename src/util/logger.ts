@@ -11,7 +11,7 @@ interface LogMethod {
 }
 
 /** Rate limit in characters. The log often shares a disk with the database, and peers can trigger lines at will. */
-const CHAR_RATE = { perSecond: 2048, atOnce: 8 * 1024 * 1024 } as const
+const CHAR_RATE = { perSecond: 2048, burst: 8 * 1024 * 1024 } as const
 
 const DROPPED_MESSAGE = 'lines were left out, because there were too many'
 
@@ -29,7 +29,7 @@ export function createLogger(
   const options = { level, base: context, serializers: { err: pino.stdSerializers.err } }
   const unlimited = pino(options, { write })
   if (unlimited.isLevelEnabled('debug')) return unlimited
-  const rate = new TokenBucket(CHAR_RATE.perSecond, CHAR_RATE.atOnce, Date.now())
+  const rate = new TokenBucket(CHAR_RATE.perSecond, CHAR_RATE.burst, Date.now())
   let dropped = 0
   const writeLimited = (line: string): void => {
     if (!rate.tryTake(Date.now(), line.length)) {

@@ -68,7 +68,7 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
  */
 function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   const { app, config } = job.record.spec
-  const isBelieved = app.manifest.determinism === 'fuzzy' && config.replicas === 1
-  if (!hasResultChecker(job) || isBelieved) return false
+  const isCredible = app.manifest.determinism === 'fuzzy' && config.replicas === 1
+  if (!hasResultChecker(job) || isCredible) return false
   return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
 }

@@ -73,7 +73,7 @@ export function onPriced(turn: WorkerTurn, key: string, answer: PriceResponse): 
 function bidAsPriced(turn: WorkerTurn, { coordinator, announce }: AwaitedPrice, answer: PriceResponse): void {
   const { state } = turn
   if (answer.kind === 'failed') {
-    const { own, told: publicReason } = priceScriptFailure(answer.why)
+    const { own, publicReason } = priceScriptFailure(answer.why)
     state.priceError = { at: turn.now, reason: own }
     turn.warn(own.text, { job: announce.jobId, code: own.code })
     return declineToBid(turn, coordinator, announce, own, publicReason)

@@ -133,7 +133,7 @@ export class WorkerEffectRunner {
     for (const executor of executors.values()) {
       // keep no sandbox ready while suspended
       executor
-        .setResting?.(allowance.suspended)
+        .setSuspended?.(allowance.suspended)
         .catch((error: unknown) =>
           log.warn(
             { platform: executor.platform, why: errorMessage(error) },

@@ -308,7 +308,7 @@ export function announcementViolation(spec: TaskSpec, announced: AnnouncedRequir
   const isAllowlisted = typeof gpus !== 'number'
   if (isAllowlisted && gpus.length > 0 && [...gpus].sort().join() !== [...announced.gpus].sort().join())
     return `the job was announced with other GPUs than ${gpus.join(', ')}`
-  const max: readonly (readonly [what: string, asked: number, most: number])[] = [
+  const max: readonly (readonly [what: string, asked: number, max: number])[] = [
     ['GPUs', isAllowlisted ? 0 : gpus, announced.gpuCount],
     ['cores', (container ?? host)?.cores ?? 0, announced.minCores],
     ['MiB of memory', limits.memoryMiB, announced.minMemoryMiB]
@@ -341,7 +341,7 @@ export function boundsOf(state: Pick<WorkerState, 'machine' | 'owner' | 'config'
 
 /** Describes how a task spec exceeds `bounds`, if it does. */
 export function specExcess({ limits, files }: TaskSpec, bounds: TaskBounds): string | undefined {
-  const asked: readonly (readonly [what: string, asked: number, most: number])[] = [
+  const asked: readonly (readonly [what: string, asked: number, max: number])[] = [
     ['MiB of memory', limits.memoryMiB, bounds.memoryMiB],
     ['bytes of results', limits.outputBytes, LIMITS.resultBytes],
     ['bytes of logs', limits.logBytes, LIMITS.attemptLogBytes]

@@ -38,13 +38,13 @@ export async function runPriceScript(
     let out = ''
     let stderrTail = ''
     let ended = false
-    const end = (answer: PriceResponse): void => {
+    const end = (response: PriceResponse): void => {
       if (ended) return
       ended = true
       clearTimeout(timer)
       signal.removeEventListener('abort', onAbort)
       killGroup(child.pid)
-      resolve(answer)
+      resolve(response)
     }
     const onAbort = (): void => end({ kind: 'failed', why: 'the worker is shutting down' })
     const timer = setTimeout(() => end({ kind: 'failed', why: `it took longer than ${timeoutMs} ms` }), timeoutMs)

@@ -41,10 +41,10 @@ export function priceRequestFor(rules: PriceRules, key: string, coordinator: str
 }
 
 /** Failure reasons for the owner and for the coordinator, which must not see the script's output. */
-export function priceScriptFailure(why: string): { readonly own: Reason; readonly told: Reason } {
+export function priceScriptFailure(why: string): { readonly own: Reason; readonly publicReason: Reason } {
   return {
     own: reason('PRICE_SCRIPT_FAILED', `the price script gave no price: ${why}`),
-    told: reason('PRICE_SCRIPT_FAILED', "its owner's price script gave no price")
+    publicReason: reason('PRICE_SCRIPT_FAILED', "its owner's price script gave no price")
   }
 }
 
@@ -106,12 +106,12 @@ export class PriceQueue {
   next(): AwaitedPrice | undefined {
     if (this.#running.size >= MAX_PRICE_SCRIPTS) return undefined
     let first: string | undefined
-    let least = MAX_PRICE_SCRIPTS_PER_HOST
+    let min = MAX_PRICE_SCRIPTS_PER_HOST
     for (const [key, { charged }] of this.#waiting) {
       const count = countOf(this.#running, charged)
-      if (count >= least) continue
+      if (count >= min) continue
       first = key
-      least = count
+      min = count
     }
     const next = this.#waiting.get(first ?? '')
     this.#waiting.delete(first ?? '')

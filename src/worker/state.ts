@@ -183,7 +183,7 @@ const MAX_FAILED_IMAGES = 1000
 export function initialWorkerState(signer: Signer, config: WorkerConfig, offered: Offered): WorkerState {
   const { hardware, cores, memoryMiB, numericClass = '' } = config
   // Two full queues more, because a job that ends recalls all its leases.
-  const leaseBurst = LIMITS.unusedLeaseRate.atOnce + 2 * config.slots * LIMITS.queuedLeasesPerSlot
+  const leaseBurst = LIMITS.unusedLeaseRate.burst + 2 * config.slots * LIMITS.queuedLeasesPerSlot
   return {
     self: signer.self,
     signer,
@@ -200,7 +200,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     auctions: new BoundedMap(MAX_AUCTIONS),
     hostLosses: new BoundedMap(MAX_HOSTS),
     newCoordinatorDebts: new BoundedMap(MAX_HOSTS),
-    unusedLeases: new RateLimiter({ ...LIMITS.unusedLeaseRate, atOnce: leaseBurst }, MAX_HOSTS),
+    unusedLeases: new RateLimiter({ ...LIMITS.unusedLeaseRate, burst: leaseBurst }, MAX_HOSTS),
     queue: new FairQueue(),
     delayed: new DelayedMessages(),
     ends: [],

@@ -216,12 +216,12 @@ describe('a malicious API client', () => {
     const pulls = [1, 2, 3].map(async () => await ask('/dev/images/pull', owner, JSON.stringify({ name })))
     await vi.waitFor(() => expect(asked.length).toBeGreaterThan(1))
     await delay(200)
-    const atOnce = asked.length
+    const concurrent = asked.length
     server.on('request', (_, response: ServerResponse) => response.end())
     for (const response of asked) response.end()
     for (const { text } of await Promise.all(pulls)) expect(text).toContain('NS_E_IMAGE')
     server.close()
-    expect(atOnce).toBe(2)
+    expect(concurrent).toBe(2)
   })
 
   it('cannot exhaust the CPU with an object of very many keys', async () => {

@@ -112,7 +112,7 @@ async function directly(dir: string, script: string): Promise<ResourceUsage> {
 }
 
 /** Reports an engine's CPU time relative to its tool, and its peak memory. */
-function figures(name: string, own: ResourceUsage, tool: ResourceUsage): readonly Measurement[] {
+function measurements(name: string, own: ResourceUsage, tool: ResourceUsage): readonly Measurement[] {
   const formatUsage = ({ cpuSeconds, peakMiB }: ResourceUsage): string =>
     `${cpuSeconds.toFixed(1)} s CPU, ${peakMiB.toFixed(0)} MiB`
   return [
@@ -160,9 +160,9 @@ async function tables(executor: Executor, dir: string): Promise<readonly Measure
     DUCKDB_MEMORY_MB.sort
   )
   return [
-    ...figures(`range: ${TABLE_MB} MB table split by month`, cut, cutDirectly),
-    ...figures('range: the same with a date format', interpreted, cutDirectly),
-    ...figures('sorted: sort and merge of the parts', sorted, sortedDirectly)
+    ...measurements(`range: ${TABLE_MB} MB table split by month`, cut, cutDirectly),
+    ...measurements('range: the same with a date format', interpreted, cutDirectly),
+    ...measurements('sorted: sort and merge of the parts', sorted, sortedDirectly)
   ]
 }
 
@@ -197,7 +197,7 @@ async function images(executor: Executor, dir: string): Promise<readonly Measure
       `await sharp(${JSON.stringify(picture)}).png({ compressionLevel: 3 }).tile({ size: ` +
       `512, overlap: 16, layout: 'dz', depth: 'one' }).toFile(${JSON.stringify(join(dir, 'tiles.dz'))})`
   )
-  return figures('tiles: 81-megapixel image', cut, cutDirectly)
+  return measurements('tiles: 81-megapixel image', cut, cutDirectly)
 }
 
 async function media(executor: Executor, dir: string): Promise<readonly Measurement[]> {
@@ -210,7 +210,7 @@ async function media(executor: Executor, dir: string): Promise<readonly Measurem
   const copied = await ffmpeg('-i', talk, '-map', '0:a', '-c', 'copy', ...pieces)
   const tool = { cpuSeconds: found.cpuSeconds + copied.cpuSeconds, peakMiB: Math.max(found.peakMiB, copied.peakMiB) }
   const name = 'audio-silence: 60-minute recording'
-  return [...figures(name, cut, tool), atMost(`${name}, CPU time`, cut.cpuSeconds, MAX_SILENCE_CPU_S, 's')]
+  return [...measurements(name, cut, tool), atMost(`${name}, CPU time`, cut.cpuSeconds, MAX_SILENCE_CPU_S, 's')]
 }
 
 async function video(executor: Executor, dir: string): Promise<readonly Measurement[]> {
@@ -220,7 +220,11 @@ async function video(executor: Executor, dir: string): Promise<readonly Measurem
   await ffmpeg('-stream_loop', '299', '-i', clip, '-c', 'copy', film)
   const cut = await engine(executor, dir, ['partitioner', 'video-time'], { every: 30 }, [film])
   const pieces = ['-f', 'segment', '-segment_time', '30', '-reset_timestamps', '1', join(dir, 'piece%d.mp4')]
-  return figures('video-time: 10 minutes of MP4 at 4 Mbit/s', cut, await ffmpeg('-i', film, '-c', 'copy', ...pieces))
+  return measurements(
+    'video-time: 10 minutes of MP4 at 4 Mbit/s',
+    cut,
+    await ffmpeg('-i', film, '-c', 'copy', ...pieces)
+  )
 }
 
 /** The shell counts the start of ffmpeg too, as the sandbox does for the engine. */

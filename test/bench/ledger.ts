@@ -17,9 +17,9 @@ const ROUNDS = 7
 
 /** Measures transfer throughput, per-chunk durability cost and recovery time. */
 export async function benchLedger(): Promise<readonly Measurement[]> {
-  const figures: Measurement[] = []
-  for (const group of GROUPS) figures.push(await benchTransfers(group))
-  return [...figures, ...(await benchDurability()), ...(await benchRecovery())]
+  const measurements: Measurement[] = []
+  for (const group of GROUPS) measurements.push(await benchTransfers(group))
+  return [...measurements, ...(await benchDurability()), ...(await benchRecovery())]
 }
 
 /** A store under comparison. */

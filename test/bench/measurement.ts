@@ -7,8 +7,8 @@ export interface Measurement {
   readonly goal: number
 }
 
-export function printMeasurements(figures: readonly Measurement[]): void {
-  for (const { name, value, baseline, ratio, goal } of figures) {
+export function printMeasurements(measurements: readonly Measurement[]): void {
+  for (const { name, value, baseline, ratio, goal } of measurements) {
     console.log(
       `${name}\n    ${value}, baseline ${baseline}: ` +
         `ratio ${ratio.toFixed(2)} (goal ${Number(goal.toFixed(2))}) ${ratio >= goal ? 'reached' : 'not reached'}`

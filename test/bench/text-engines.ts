@@ -30,13 +30,13 @@ export async function benchLogs(dir: string, bytes: number): Promise<readonly Me
   const log = join(dir, 'app.log')
   await pipeline(Readable.from(linesOf(bytes)), createWriteStream(log))
   await pipeline(createReadStream(log), createGzip({ level: 1 }), createWriteStream(`${log}.gz`))
-  const figures: Measurement[] = []
+  const measurements: Measurement[] = []
   for (const path of [log, `${log}.gz`]) {
     const own = await cpuSeconds(async () => await cutByHour(path))
     const script = await cpuSeconds(
       async () => await promisify(execFile)(process.execPath, ['-e', BY_HOUR, path, `${path}-`])
     )
-    figures.push({
+    measurements.push({
       name: `time: a ${path === log ? '' : 'gzipped '}log of ${bytes / 1e6} MB split by hour, within ${MEMORY_MIB} MiB`,
       value: `${own.toFixed(1)} CPU s`,
       baseline: `${script.toFixed(1)} CPU s`,
@@ -44,7 +44,7 @@ export async function benchLogs(dir: string, bytes: number): Promise<readonly Me
       goal: GOAL
     })
   }
-  return figures
+  return measurements
 }
 
 async function cutByHour(path: string): Promise<void> {

@@ -15,9 +15,9 @@ it.each([
     Object.assign(record, { outputs, user: id === 'j-other' ? 'bob' : 'eve' })
   }
   const put = bench.io.blobs.put.bind(bench.io.blobs)
-  let [making, atOnce] = [0, 0]
+  let [making, concurrent] = [0, 0]
   vi.spyOn(bench.io.blobs, 'put').mockImplementation(async (...args) => {
-    atOnce = Math.max(atOnce, ++making)
+    concurrent = Math.max(concurrent, ++making)
     return await put(...args).finally(() => making--)
   })
   const runner = new EffectRunner(bench.io)
@@ -25,6 +25,6 @@ it.each([
   bench.io.state.jobs.delete('j-removed')
   await vi.waitUntil(() => bench.posted.length >= 6)
   await runner.close()
-  expect(atOnce).toBe(max + 1)
+  expect(concurrent).toBe(max + 1)
   expect(bench.posted).toHaveLength(6)
 })

@@ -25,12 +25,12 @@ const JOIN = { endsAt: 1, name: 'laptop', proof: 'p'.repeat(43) }
 
 export function joinsAndSecrets(): Target {
   const samples = [
-    [JOIN_PROTOCOL.question, JOIN],
-    [JOIN_PROTOCOL.answer, { name: 'desk', proof: JOIN.proof }],
-    [JOIN_PROTOCOL.answer, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
-    [APP_SECRETS.question, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
-    [APP_SECRETS.answer, { variables: { TOKEN: 'secret' } }],
-    [APP_SECRETS.answer, { refusal: 'no lease' }]
+    [JOIN_PROTOCOL.request, JOIN],
+    [JOIN_PROTOCOL.response, { name: 'desk', proof: JOIN.proof }],
+    [JOIN_PROTOCOL.response, { proof: JOIN.proof, refusal: 'it has ended', remedy: 'ask for another' }],
+    [APP_SECRETS.request, { jobId: 'j-aaaaaaaaaaaaaaaa' }],
+    [APP_SECRETS.response, { variables: { TOKEN: 'secret' } }],
+    [APP_SECRETS.response, { refusal: 'no lease' }]
   ] as const
   return {
     name: 'joins and secrets',

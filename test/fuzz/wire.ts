@@ -98,7 +98,7 @@ export function dialBackRequests(): Target {
     every: 1,
     feed: dice =>
       accepts(() => {
-        const request = parseMessage(mutateText(dice, { addresses }), DIAL_BACK.question)
+        const request = parseMessage(mutateText(dice, { addresses }), DIAL_BACK.request)
         const { dials } = planDials(request.addresses, '192.0.2.7')
         if (dials.length > 4 || dials.some(dial => !/^\/ip4\/192\.0\.2\.7\/tcp\/[1-9]\d*$/.test(dial)))
           throw new Error(`it would dial ${dials.join(' ')}`)
@@ -123,7 +123,7 @@ export function dialBackResponses(): Target {
     feed: dice =>
       accepts(() => {
         const believed = plausibleResults(
-          parseMessage(dice.chance(0.9) ? mutateText(dice, response) : JSON.stringify(response), DIAL_BACK.answer)
+          parseMessage(dice.chance(0.9) ? mutateText(dice, response) : JSON.stringify(response), DIAL_BACK.response)
             .results,
           claims,
           false
@@ -158,7 +158,7 @@ export async function peerLists(): Promise<Target> {
       return await acceptsAsync(async () => {
         const told = parseMessage(
           dice.chance(0.5) ? mutateText(dice, list) : JSON.stringify(list),
-          PEER_EXCHANGE.answer
+          PEER_EXCHANGE.response
         )
         for (const { id, multiaddrs } of await readPeers(told.records)) {
           if (!id.equals(peerId) || multiaddrs.length !== 1)

@@ -11,7 +11,7 @@ import { completeRecipe } from '../../src/runtime/images/recipes/recipe.ts'
 import { folder } from '../support/folder.ts'
 import { FULL } from '../support/full.ts'
 
-const options = { signal: new AbortController().signal, tell: () => undefined }
+const options = { signal: new AbortController().signal, report: () => undefined }
 
 afterEach(() => {
   vi.unstubAllEnvs()

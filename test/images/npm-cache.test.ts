@@ -14,7 +14,7 @@ test.runIf(process.platform === 'linux')('npm does not use the compile cache in 
   vi.stubEnv('NODE_DISABLE_COMPILE_CACHE', undefined)
   onTestFinished(() => void vi.unstubAllEnvs())
   const { signal } = new AbortController()
-  await installNpm(['plain'], dir, { signal, tell: () => undefined })
+  await installNpm(['plain'], dir, { signal, report: () => undefined })
   await installPart('images', signal)
   expect(readFileSync(join(dir, 'npm.told'), 'utf8')).toBe('1\n1\n')
 })

@@ -42,7 +42,7 @@ it.runIf(process.platform === 'linux')('a Git dependency of an untrusted image r
     registry.close()
   })
   const signal = new AbortController().signal
-  const installing = installNpm(['plain'], await folder(), { signal, tell: () => undefined })
+  const installing = installNpm(['plain'], await folder(), { signal, report: () => undefined })
   await expect(installing).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   expect(existsSync(ran)).toBe(false)
 })
@@ -53,6 +53,6 @@ it.runIf(process.platform === 'linux')('a directory dependency runs no prepare s
   const dir = await folder({
     'package.json': { name: 'helper', version: '1.0.0', scripts: { prepare: `touch ${ran}` } }
   })
-  await installNpm([`helper@${dir}`], await folder(), { signal: new AbortController().signal, tell: () => undefined })
+  await installNpm([`helper@${dir}`], await folder(), { signal: new AbortController().signal, report: () => undefined })
   expect(existsSync(ran)).toBe(false)
 })

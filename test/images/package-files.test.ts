@@ -10,7 +10,7 @@ import { installNpm } from '../../src/runtime/images/recipes/npm.ts'
 import { folder } from '../support/folder.ts'
 
 const FILES = [{ from: 'npm:plain@1.0.0', path: 'package/data.txt', to: 'data.txt' }]
-const OPTIONS = { signal: new AbortController().signal, tell: () => undefined }
+const OPTIONS = { signal: new AbortController().signal, report: () => undefined }
 
 /** Starts a registry with one package containing `text`. Returns its URL. */
 async function registryWith(text: string): Promise<string> {

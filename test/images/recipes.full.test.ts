@@ -17,7 +17,7 @@ describe.runIf(hasPackages)('an image made from packages', () => {
   let dir: string
   const messages: string[] = []
   const builderIn = (cacheDir: string): ImageBuilder =>
-    new ImageBuilder({ cacheDir, signal, tell: text => void messages.push(text) })
+    new ImageBuilder({ cacheDir, signal, report: text => void messages.push(text) })
 
   beforeAll(async () => {
     dir = await folder()

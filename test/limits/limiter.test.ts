@@ -61,7 +61,7 @@ it('moves the charge when a holder changes scope', () => {
 })
 
 it('refills the rate of each scope by the given clock', () => {
-  const rates = new RateLimiter({ perSecond: 1, atOnce: 2 })
+  const rates = new RateLimiter({ perSecond: 1, burst: 2 })
   expect(rates.of('a', 0).take(3, 0)).toBe(1000)
   expect(rates.of('b', 0).tryTake(0)).toBe(true)
   expect([500, 1000].map(now => rates.isExceeded('a', now))).toEqual([true, false])
@@ -98,7 +98,7 @@ it('counts other scopes only up to an equal share of the capacity', () => {
 })
 
 it('caps debt at five minutes unless the rate says otherwise', () => {
-  const rate = { perSecond: 1000, atOnce: 0 }
+  const rate = { perSecond: 1000, burst: 0 }
   expect(new RateLimiter(rate).of('a', 0).take(1e9, 0)).toBe(300_000)
   expect(new RateLimiter({ ...rate, maxDebtMs: Infinity }).of('a', 0).take(1e9, 0)).toBe(1e9)
 })

@@ -27,7 +27,7 @@ describe('an idle executor', () => {
       expectTask: async () => {
         calls.push('expect')
       },
-      setResting: async resting => {
+      setSuspended: async resting => {
         calls.push(resting ? 'rest' : 'ready')
       },
       close: async () => {
@@ -66,12 +66,12 @@ describe('an idle executor', () => {
   })
 
   it('is not woken by a task while explicitly suspended', async () => {
-    await executor.setResting(false)
+    await executor.setSuspended(false)
     expect(calls).toEqual([])
-    await executor.setResting(true)
+    await executor.setSuspended(true)
     await runOnce()
     expect(calls).toEqual(['rest', 'run'])
-    await executor.setResting(false)
+    await executor.setSuspended(false)
     expect(calls).toEqual(['rest', 'run', 'ready'])
     await vi.advanceTimersByTimeAsync(1000)
     expect(calls.at(-1)).toBe('rest')
@@ -79,7 +79,7 @@ describe('an idle executor', () => {
 
   it('forwards capacity changes while awake', async () => {
     await runOnce()
-    await executor.setResting(false)
+    await executor.setSuspended(false)
     expect(calls).toEqual(['ready', 'run', 'ready'])
   })
 
@@ -87,7 +87,7 @@ describe('an idle executor', () => {
     await executor.expectTask('app')
     await vi.advanceTimersByTimeAsync(1000)
     expect(calls).toEqual(['ready', 'expect', 'rest'])
-    await executor.setResting(true)
+    await executor.setSuspended(true)
     await executor.expectTask('app')
     expect(calls).toEqual(['ready', 'expect', 'rest', 'rest'])
   })

@@ -92,8 +92,8 @@ print("end")`
 
   it('reports interpreter startup time, even if cancelled during startup', async () => {
     // No warm interpreter.
-    await executor.setResting?.(true)
-    onTestFinished(async () => await executor.setResting?.(false))
+    await executor.setSuspended?.(true)
+    onTestFinished(async () => await executor.setSuspended?.(false))
     const abort = new AbortController()
     const told: number[] = []
     const ended = executor.run(pythonTask('pass'), {
@@ -347,7 +347,7 @@ describe('an idle executor', () => {
       await executor.selfTest(new AbortController().signal)
       expect(started()).toHaveLength(2)
       lent = 1
-      await executor.setResting?.(false)
+      await executor.setSuspended?.(false)
       await vi.waitFor(() => expect(started()).toHaveLength(1))
     },
     120_000
@@ -357,14 +357,14 @@ describe('an idle executor', () => {
     const executor = await createPythonWasmExecutor({ cacheDir, slots: 1, ready: 2, niceness: () => 7 })
     try {
       await executor.selfTest(new AbortController().signal)
-      await executor.setResting?.(true)
+      await executor.setSuspended?.(true)
       await vi.waitFor(
         () => {
           expect(interpreters()).toEqual([])
         },
         { interval: 20 }
       )
-      await executor.setResting?.(false)
+      await executor.setSuspended?.(false)
       await executor.selfTest(new AbortController().signal)
       await vi.waitFor(
         () => {

@@ -20,7 +20,7 @@ export async function delegateCgroups(name: string, uid: number): Promise<Delega
   const v1 = all.filter(
     ({ isV2, depth, controllers }) => !isV2 && depth === 0 && controllers.some(it => V1_CONTROLLERS.includes(it))
   )
-  const dirs = (v2 === undefined ? v1 : [v2]).map(({ folder }) => join(folder, name))
+  const dirs = (v2 === undefined ? v1 : [v2]).map(({ dir: base }) => join(base, name))
   for (const dir of dirs) {
     await mkdir(join(dir, 'session'), { recursive: true })
     for (const path of ['.', 'cgroup.procs', 'session']) await chown(join(dir, path), uid, uid)

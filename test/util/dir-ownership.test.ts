@@ -116,7 +116,7 @@ it('rejects a network key in a directory that others can write', async () => {
 it("keeps apt's lists private regardless of the umask", async () => {
   const [cacheDir, before] = [await folder(), process.umask(0o002)]
   onTestFinished(() => void process.umask(before))
-  const apt = new Apt({ cacheDir, signal: AbortSignal.abort(), tell: () => undefined })
+  const apt = new Apt({ cacheDir, signal: AbortSignal.abort(), report: () => undefined })
   await expect(apt.unpack(['busybox'], await folder())).rejects.toThrow('aborted')
   expect((await stat(join(cacheDir, 'apt'))).mode & 0o077).toBe(0)
 })

@@ -10,7 +10,7 @@ import { createScratchDirectory } from '../../src/fs/scratch-directory.ts'
 
 describe('backoff', () => {
   it('doubles up to the maximum, with jitter of up to half', () => {
-    const policy = { firstMs: 200, mostMs: 30_000 }
+    const policy = { firstMs: 200, maxMs: 30_000 }
     expect([0, 1, 2, 3, 20, 5000].map(failures => backoff(policy, failures, 0.5))).toEqual([
       200, 200, 400, 800, 30_000, 30_000
     ])

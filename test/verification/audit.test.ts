@@ -10,7 +10,7 @@ import {
 } from '../../src/verification/rules/audit-draw.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
-const RATES = { least: 0.05, most: 0.25 }
+const RATES = { min: 0.05, max: 0.25 }
 
 interface Batch {
   readonly lots: readonly Uint8Array[]

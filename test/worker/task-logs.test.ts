@@ -24,11 +24,11 @@ describe('task log forwarding', () => {
   })
 
   it('flushes the log sequentially before the task completes', async () => {
-    let atOnce = 0
+    let concurrent = 0
     stores.hasCapacity = async () => {
-      const isAlone = ++atOnce === 1
+      const isAlone = ++concurrent === 1
       await new Promise(resolve => setImmediate(resolve))
-      atOnce--
+      concurrent--
       return isAlone
     }
     stores.app = (_, { onLog }) => {

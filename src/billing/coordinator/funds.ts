@@ -43,7 +43,7 @@ function withdrawable(turn: Turn, job: Job): bigint {
   const { user } = job.record
   const left = budgetLeft(turn.state, job)
   const limits = [userFunds(turn.state, user), limitLeft(turn, user) ?? left]
-  return limits.reduce((least, limit) => (limit < least ? limit : least), left)
+  return limits.reduce((min, limit) => (limit < min ? limit : min), left)
 }
 
 /** Budget that is neither spent nor in escrow. */
@@ -92,9 +92,9 @@ export function checkFunds(turn: Turn, job: Job): void {
   if (hasFreeWorkers(state, job) || runsHere(state, job)) return
   const onHand = userFunds(state, record.user)
   const chunk = chunkPrice(needs, workMs(job), 1000)
-  const least = chunk < record.budget ? chunk : record.budget
-  checkLimit(turn, record.user, record.spec.config.budget === undefined ? least : record.budget)
-  if (onHand < least)
+  const min = chunk < record.budget ? chunk : record.budget
+  checkLimit(turn, record.user, record.spec.config.budget === undefined ? min : record.budget)
+  if (onHand < min)
     throw new NightshiftError('NS_E_FUNDS', emptyAccountText(state, record), { remedy: topUpRemedy(state, record) })
   if (record.spec.config.budget === undefined || onHand >= record.budget) return
   throw new NightshiftError(

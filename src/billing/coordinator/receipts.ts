@@ -53,7 +53,7 @@ function issueAll(turn: Turn, worker: string): void {
     turn.write(UNACKED_RECEIPTS.put([worker, issued.receipt.seq], toStored(issued)))
     // Before its handshake, a worker may hold a newer receipt than a restored ledger knows. Conflicting receipts would
     // make it ban this coordinator.
-    if (turn.state.workers.get(worker)?.greetedAt === undefined) continue
+    if (turn.state.workers.get(worker)?.handshakeAt === undefined) continue
     turn.send(worker, { receipt: receiptToWire(issued) })
     noteSent(turn, worker)
   }

@@ -85,8 +85,8 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
-    const isBelieved = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
-    const paidMs = isBelieved ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
+    const isCredible = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
+    const paidMs = isCredible ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
     released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
     delete attempt.mostMs
   }

@@ -52,8 +52,8 @@ function areOfLostLedger({ ahead, adoptsUpTo, adoptedFrom, shown, incarnation }:
 
 function admitHandshake({ state, now }: Turn, worker: string): boolean {
   const view = state.workers.get(worker)
-  if (Math.abs(now - (view?.greetedAt ?? -Infinity)) < MIN_HANDSHAKE_INTERVAL_MS) return false
-  if (view !== undefined) view.greetedAt = now
+  if (Math.abs(now - (view?.handshakeAt ?? -Infinity)) < MIN_HANDSHAKE_INTERVAL_MS) return false
+  if (view !== undefined) view.handshakeAt = now
   return true
 }
 

@@ -33,17 +33,17 @@ const TIMEOUT_MS = 300_000
 
 /** `nightshift app test`: runs a block in the sandbox that workers use, and shows its logs and files. */
 export async function testBlock(dir: string, command: TestCommand): Promise<number> {
-  const folder = await readBlockWithPackages(
+  const blockDir = await readBlockWithPackages(
     dir,
     undefined,
     say,
     async real => await approveBuild(TERMINAL, real, 'packages')
   )
-  await requireApproval(TERMINAL, folder.dir, blockCapabilities(folder.block))
+  await requireApproval(TERMINAL, blockDir.dir, blockCapabilities(blockDir.block))
   const signal = untilInterrupted()
-  const given = await openTestInput(TERMINAL, folder, command, signal)
+  const given = await openTestInput(TERMINAL, blockDir, command, signal)
   try {
-    return await testOn(given, folder, command, signal)
+    return await testOn(given, blockDir, command, signal)
   } finally {
     await given.close()
   }
@@ -51,15 +51,15 @@ export async function testBlock(dir: string, command: TestCommand): Promise<numb
 
 async function testOn(
   { params, allowWasm, timeoutMs, ...given }: TestInput,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   command: TestCommand,
   signal: AbortSignal
 ): Promise<number> {
-  const { manifest } = folder.block
-  const sandbox = await openBlockSandbox(TERMINAL, folder, {
+  const { manifest } = blockDir.block
+  const sandbox = await openBlockSandbox(TERMINAL, blockDir, {
     allowWasm: command.allowWasm === true || allowWasm === true,
     timeoutS: command.timeout ?? (timeoutMs ?? TIMEOUT_MS) / 1000,
-    memoryMiB: command.memory ?? appMemoryMiB(folder.block),
+    memoryMiB: command.memory ?? appMemoryMiB(blockDir.block),
     allowProcessIsolation: command.allowProcessIsolation === true,
     images: importedImagesIfAvailable(command.data, TERMINAL)
   })

@@ -195,18 +195,18 @@ async function validate(noun: Noun, dir: string, command: CommandOptions): Promi
 }
 
 async function readDirectory(noun: Noun, dir: string): Promise<BlockDirectory> {
-  const folder = await readBlockWithPackages(
+  const blockDir = await readBlockWithPackages(
     dir,
     undefined,
     say,
     async real => await approveBuild(TERMINAL, real, 'packages')
   )
-  const { type } = folder.block.manifest
+  const { type } = blockDir.block.manifest
   if (nounOf(type) !== noun)
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${type}"`, {
       remedy: `use "nightshift ${nounOf(type)} …"`
     })
-  return folder
+  return blockDir
 }
 
 function nounOf(kind: BlockKind): Noun {

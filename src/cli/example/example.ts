@@ -70,7 +70,7 @@ async function runExample(name: string, command: RunCommand): Promise<number> {
   const out = command.out ?? (await claimDirectory(`example-${name.replace('/', '-')}`))
   const { exitCode, ranMs, verdict } = await runAndCheck(example, { ...command, out })
   if (verdict === undefined) {
-    if (exitCode === EXIT.done) await sayProblems(out)
+    if (exitCode === EXIT.done) await printProblems(out)
     return exitCode
   }
   const wrong = verdict.checks.filter(({ holds }) => !holds)
@@ -99,7 +99,7 @@ const PROBLEM = '.problem.txt'
 const MAX_LISTED_PROBLEMS = 10
 
 /** Lists rejected inputs, for which the example wrote a problem file instead of a result. */
-async function sayProblems(out: string): Promise<void> {
+async function printProblems(out: string): Promise<void> {
   const found = (await readdir(out, { recursive: true })).filter(path => path.endsWith(PROBLEM)).sort()
   if (found.length > 0) say(`${counted(found.length, 'file')} could not be used:`)
   for (const path of found.slice(0, MAX_LISTED_PROBLEMS)) {

@@ -33,11 +33,11 @@ export async function getJob(id: string, command: GetCommand): Promise<number> {
 
 async function getOutput(client: Nightshift, id: string, command: GetCommand): Promise<number> {
   const job = await client.jobs.get(id)
-  const { out, outputs, logFolder, files, receipt } = await saveJob(TERMINAL, client, job, command.out)
+  const { out, outputs, logDir, files, receipt } = await saveJob(TERMINAL, client, job, command.out)
   printResult(
     command.output,
     { id: job.id, state: job.state, out, files, receipt },
-    `${counted(files.length, 'file')} in ${outputs}, logs in ${logFolder}`,
+    `${counted(files.length, 'file')} in ${outputs}, logs in ${logDir}`,
     `receipt in ${receipt}; check it anywhere with: nightshift receipt verify ${receipt} --outputs ${outputs}`
   )
   if (job.removedAt !== undefined && command.output !== 'json')

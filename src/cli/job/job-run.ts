@@ -9,7 +9,7 @@ import type { PreparedJob } from '../../sdk/jobs/prepare-job.ts'
 import {
   type AwaitedJob,
   printReport,
-  sayNextCommands,
+  printNextCommands,
   summaryOf,
   type WaitCommand,
   waitForResult
@@ -52,7 +52,7 @@ export async function runToEnd(command: RunCommand): Promise<JobEnd> {
     const error = isAborted ? abortedBeforeSubmit(leaving) : caught
     const exitCode = printError(error)
     // The job is still running, and resubmitting it would cost twice.
-    if (waiting !== undefined && !waiting.isLocal) sayNextCommands(waiting.job)
+    if (waiting !== undefined && !waiting.isLocal) printNextCommands(waiting.job)
     if (command.output === 'json')
       printJson({
         ...(waiting === undefined ? { ...NO_JOB, state: isAborted ? 'CANCELLED' : 'REFUSED' } : summaryOf(waiting.job)),
@@ -110,12 +110,12 @@ async function reportAndWait(
   if (command.output !== 'json' && command.isStep !== true) print(`job ${job.id}`)
   if (command.detach === true) {
     if (command.output === 'json') printReport(job)
-    else sayNextCommands(job)
+    else printNextCommands(job)
     return EXIT.done
   }
   const { out = `job-${job.id}/outputs`, ...rest } = command
   const place = locationOf(out) === undefined ? { out } : { sentTo: out }
-  const appDirectory = typeof prepared.app === 'string' ? {} : { appFolder: prepared.app.dir }
+  const appDirectory = typeof prepared.app === 'string' ? {} : { appDir: prepared.app.dir }
   const waiting = { ...destination, ...appDirectory, job, command: { ...rest, ...place } }
   submitted.waiting = waiting
   return await waitForResult(waiting)

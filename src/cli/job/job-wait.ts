@@ -98,7 +98,7 @@ async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob):
   if (output === 'json') printReport(job, out)
   else {
     print(`done: ${counted(files.length, 'file')} in ${out}, ${costText(job)}`)
-    if (receipt === undefined) sayNextCommands(job)
+    if (receipt === undefined) printNextCommands(job)
     else say(`  its receipt: nightshift receipt verify ${receipt} --outputs ${out}`)
   }
   return EXIT.done
@@ -154,6 +154,6 @@ export function summaryOf({ id, state, chunks: { total, done, failed: lost }, co
   return { id, state, chunks: { total, done, failed: lost }, out: null, cost }
 }
 
-export function sayNextCommands({ id }: JobView): void {
+export function printNextCommands({ id }: JobView): void {
   say(`  nightshift job describe ${id}\n  nightshift job logs ${id}\n  nightshift job get ${id}`)
 }

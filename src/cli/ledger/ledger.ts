@@ -51,7 +51,7 @@ async function verify(
 /** The given data directory, or the coordinator's. The node need not be running. */
 function dirOf(data: string | undefined): string {
   return (
-    data ?? localCoordinatorDirs().find(folder => existsSync(join(folder, 'mirror'))) ?? dataDirectory('coordinator')
+    data ?? localCoordinatorDirs().find(dataDir => existsSync(join(dataDir, 'mirror'))) ?? dataDirectory('coordinator')
   )
 }
 
@@ -114,10 +114,10 @@ async function adoptReceipts(command: ConfirmedCommand): Promise<number> {
 }
 
 async function repair(command: ConfirmedCommand): Promise<number> {
-  const folder = dirOf(command.data)
-  const question = `The database in ${folder} is rebuilt from its mirror; the present one is kept beside it. Continue?`
+  const dataDir = dirOf(command.data)
+  const question = `The database in ${dataDir} is rebuilt from its mirror; the present one is kept beside it. Continue?`
   if (!(await confirmed(command, question))) return EXIT.error
-  const { database, archiveFiles } = await repairNodeData(folder, say)
+  const { database, archiveFiles } = await repairNodeData(dataDir, say)
   printResult(
     command.output,
     { ...database, archiveFiles },

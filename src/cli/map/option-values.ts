@@ -46,12 +46,12 @@ const SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_
 const MAX_DAYS = 20
 
 /** Parses `90`, `0.5`, `5m` and `1h30m`. */
-export function secondsFrom(least: number): (text: string) => number {
+export function secondsFrom(min: number): (text: string) => number {
   return text => {
     const parts = text.split(/(?<=[smhd])/).map(part => /^(.+?)([smhd])?$/.exec(part) ?? [])
     const seconds = parts.reduce((sum, [, amount, unit = 's']) => sum + Number(amount) * (SECONDS[unit] ?? NaN), 0)
-    if (seconds >= least && seconds <= MAX_DAYS * 86_400) return seconds
-    throw new InvalidArgumentError(`Write a time from ${least}s to ${MAX_DAYS}d, like 90, 5m or 1h30m.`)
+    if (seconds >= min && seconds <= MAX_DAYS * 86_400) return seconds
+    throw new InvalidArgumentError(`Write a time from ${min}s to ${MAX_DAYS}d, like 90, 5m or 1h30m.`)
   }
 }
 

@@ -78,13 +78,13 @@ export function* coordinatorFaultsOf(seed: number, kills: number): Generator<Pla
   }
 }
 
-function* faults(dice: Prng, kind: PlannedFault['kind']): Generator<PlannedFault, never> {
+function* faults(prng: Prng, kind: PlannedFault['kind']): Generator<PlannedFault, never> {
   for (let range: readonly [number, number] = FIRST_MS; ; range = BETWEEN_MS) {
     yield {
       kind,
-      waitMs: dice.whole(...range),
-      lastsMs: dice.whole(...DURATION_MS[kind]),
-      directions: kind === 'partition' ? dice.pick(PARTITION_DIRECTIONS) : []
+      waitMs: prng.whole(...range),
+      lastsMs: prng.whole(...DURATION_MS[kind]),
+      directions: kind === 'partition' ? prng.pick(PARTITION_DIRECTIONS) : []
     }
   }
 }

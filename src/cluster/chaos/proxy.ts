@@ -44,25 +44,25 @@ interface Connection {
  */
 export class ChaosProxy {
   readonly #server: Server
-  readonly #dice: Prng
+  readonly #prng: Prng
   readonly #connections = new Set<Connection>()
   #target: number
   #conditions: LinkConditions = HEALTHY
   readonly #cut = new Set<Direction>()
   readonly #past = { connections: 0, resets: 0, forth: 0, back: 0, swallowed: 0, peak: 0 }
 
-  private constructor(server: Server, target: number, dice: Prng) {
+  private constructor(server: Server, target: number, prng: Prng) {
     this.#server = server
     this.#target = target
-    this.#dice = dice
+    this.#prng = prng
     server.maxConnections = MAX_CONNECTIONS
     server.on('connection', socket => this.#accept(socket))
   }
 
   /** Listens on a free loopback port and forwards to port `target`. The PRNG drives jitter and resets. */
-  static async open(target: number, dice: Prng): Promise<ChaosProxy> {
+  static async open(target: number, prng: Prng): Promise<ChaosProxy> {
     const server = createServer({ allowHalfOpen: true, noDelay: true })
-    const link = new ChaosProxy(server, target, dice)
+    const link = new ChaosProxy(server, target, prng)
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     return link
@@ -141,8 +141,8 @@ export class ChaosProxy {
         from,
         to,
         conditions: () => this.#conditions[direction],
-        fraction: () => this.#dice.fraction(),
-        swallows: () => this.#cut.has(direction)
+        fraction: () => this.#prng.fraction(),
+        dropsTraffic: () => this.#cut.has(direction)
       })
     const connection: Connection = { near, far, forth: pipe('forth', near, far), back: pipe('back', far, near) }
     this.#connections.add(connection)
@@ -170,7 +170,7 @@ export class ChaosProxy {
     clearTimeout(connection.timer)
     const { resetsPerMinute } = this.#conditions
     if (resetsPerMinute <= 0) return
-    const wait = (-Math.log(1 - this.#dice.fraction()) * MINUTE_MS) / resetsPerMinute
+    const wait = (-Math.log(1 - this.#prng.fraction()) * MINUTE_MS) / resetsPerMinute
     connection.timer = setTimeout(() => this.#reset(connection), wait)
   }
 
@@ -225,7 +225,7 @@ interface PipeInit {
   /** in [0, 1), for jitter */
   readonly fraction: () => number
   /** true while traffic is being dropped */
-  readonly swallows: () => boolean
+  readonly dropsTraffic: () => boolean
 }
 
 /** One direction of a connection: forwards data in order, delayed and rate-limited. */
@@ -262,7 +262,7 @@ class Pipe {
   }
 
   #take(data: Buffer): void {
-    if (this.#init.swallows()) {
+    if (this.#init.dropsTraffic()) {
       this.torn = true
       this.swallowed += data.length
       return
@@ -276,7 +276,7 @@ class Pipe {
   }
 
   #end(): void {
-    if (this.#init.swallows()) {
+    if (this.#init.dropsTraffic()) {
       this.torn = true
       return
     }
@@ -297,7 +297,7 @@ class Pipe {
 
   #pump(): void {
     clearTimeout(this.#timer)
-    const { from, to, swallows } = this.#init
+    const { from, to, dropsTraffic } = this.#init
     for (let next = this.#waiting[0]; next !== undefined && !this.#full; next = this.#waiting[0]) {
       const early = next.due - performance.now()
       if (early > 0) {
@@ -307,7 +307,7 @@ class Pipe {
       this.#waiting.shift()
       const size = next.data?.length ?? 0
       this.#queued -= size
-      if (swallows()) {
+      if (dropsTraffic()) {
         this.torn = true
         this.swallowed += size
       } else if (next.data === undefined) to.end()

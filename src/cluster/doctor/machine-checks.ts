@@ -21,7 +21,7 @@ import os from 'node:os'
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
 const SYNCS = 5
-const FOLDER_REMEDY = 'make it writable for this user, or choose another with --data'
+const DATA_DIR_REMEDY = 'make it writable for this user, or choose another with --data'
 /** A coordinator needs a socket per peer, plus its database files. */
 const MIN_OPEN_FILES = 4096
 /** Above this fraction of the file descriptor limit, connections will soon fail. */
@@ -37,12 +37,16 @@ export async function checkDirectory(dir: string): Promise<readonly Finding[]> {
     )
     const found = writable
       ? note('DATA_FOLDER', `there is no data directory ${dir} yet: a node makes it when it starts`)
-      : broken('DATA_FOLDER', `the data directory ${dir} is not there, and cannot be made in ${nearest}`, FOLDER_REMEDY)
+      : broken(
+          'DATA_FOLDER',
+          `the data directory ${dir} is not there, and cannot be made in ${nearest}`,
+          DATA_DIR_REMEDY
+        )
     return [found, await space(nearest)]
   }
   const syncs = await timeSyncs(dir)
   if (typeof syncs === 'string')
-    return [broken('DATA_FOLDER', `the data directory ${dir} cannot be written: ${syncs}`, FOLDER_REMEDY)]
+    return [broken('DATA_FOLDER', `the data directory ${dir} cannot be written: ${syncs}`, DATA_DIR_REMEDY)]
   return [
     ok('DATA_FOLDER', dir),
     syncs > SLOW_SYNC_MS

@@ -90,7 +90,7 @@ export class Bank implements CoordinatorExtension {
 
 function openAgreement(turn: Turn, worker: string, text: string): SignedNetting | undefined {
   // Verification checks dozens of signatures, so do it only for handshakes that passed the core's rate limit.
-  if (turn.state.workers.get(worker)?.greetedAt !== turn.now) return undefined
+  if (turn.state.workers.get(worker)?.handshakeAt !== turn.now) return undefined
   try {
     const signed = openNetting(text, turn.state.signer)
     return isAgreed(signed) ? signed : undefined

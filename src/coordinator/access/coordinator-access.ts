@@ -70,7 +70,7 @@ export class CoordinatorAccess {
   }
 
   /** Snapshot of the current metrics. */
-  figures(): CoordinatorGauges {
+  gauges(): CoordinatorGauges {
     const { state, clock } = this.#io
     return coordinatorGauges(state, offlineMachines(state, clock.now()).length)
   }
@@ -124,11 +124,11 @@ export class CoordinatorAccess {
   /**
    * Stops or resumes scheduling on a worker.
    * @param end its name, peer id or a unique suffix of the id
-   * @param atOnce reassign its running tasks instead of draining them
+   * @param immediately reassign its running tasks instead of draining them
    */
-  async dismiss(end: string, isDismissed: boolean, atOnce = false): Promise<MachineRecord | undefined> {
+  async dismiss(end: string, isDismissed: boolean, immediately = false): Promise<MachineRecord | undefined> {
     const peer = this.#find(end)
-    await this.#io.request({ kind: 'dismiss', peer, isDismissed, atOnce })
+    await this.#io.request({ kind: 'dismiss', peer, isDismissed, immediately })
     return this.worker(peer)
   }
 

@@ -75,7 +75,7 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
     } catch (error) {
       if (signal.aborted || asNightshiftError(error).code !== 'NS_E_DISK') throw error
       // the job also pauses until disk space is available
-      await io.reserve.room(signal)
+      await io.reserve.waitForSpace(signal)
       return await grantAccess(results)
     }
   }

@@ -143,8 +143,8 @@ export class CommandScheduler {
     const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1)
     if (!isExcused) task.failures++
     const tries = this.#spec.tries ?? (this.#spec.inPlace === true ? 1 : DEFAULT_TRIES)
-    const isHopeless = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
-    if (task.failures < tries && !isHopeless) this.#requeue(task)
+    const isPermanent = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
+    if (task.failures < tries && !isPermanent) this.#requeue(task)
     else this.#finish(task, reported, machine)
   }
 

@@ -215,10 +215,12 @@ export class OutputCollector implements OutputSink {
   /** @throws NS_E_TOO_LARGE for too many directories */
   files(): readonly FileRef[] {
     const dirs = countImpliedDirs([...this.#files.keys()])
-    if (dirs > LIMITS.folders)
-      throw new NightshiftError('NS_E_TOO_LARGE', `the output has ${dirs} directories, ${LIMITS.folders} are allowed`, {
-        remedy: 'run the job again with an assembler that makes fewer, such as "zip"'
-      })
+    if (dirs > LIMITS.directories)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `the output has ${dirs} directories, ${LIMITS.directories} are allowed`,
+        { remedy: 'run the job again with an assembler that makes fewer, such as "zip"' }
+      )
     return [...this.#files.values()].sort((a, b) => (a.path < b.path ? -1 : 1))
   }
 }

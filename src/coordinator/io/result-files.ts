@@ -119,7 +119,7 @@ async function withHostQuota(
     onHeld?.(true)
   }
   while (end === undefined) {
-    await reserve.room(signal)
+    await reserve.waitForSpace(signal)
     if (signal.aborted) return false
     end = await claim()
     if (end !== undefined) onHeld?.(false)
@@ -218,7 +218,7 @@ async function fetchFrom(
     if (!signal.aborted && asNightshiftError(error).code === 'NS_E_DISK' && !(await hasFalseSize(io, missing))) {
       io.log.warn({ why: errorMessage(error) }, 'results are waiting for disk space')
       // retry: the worker is not at fault and must be paid
-      await io.reserve.room(signal)
+      await io.reserve.waitForSpace(signal)
       return await fetchFrom(io, peer, missing, into, signal)
     }
     if (!signal.aborted) {

@@ -122,7 +122,7 @@ export class RevealInbox {
       const { code, message: why } = asNightshiftError(error)
       log.warn({ peer, code, why }, 'a revealed result could not be read')
       // request it again once there is space: the worker must not lose its payment
-      if (code === 'NS_E_DISK') await this.#io.reserve.room()
+      if (code === 'NS_E_DISK') await this.#io.reserve.waitForSpace()
       if (SENDER_ERRORS.includes(code))
         post({ kind: 'message', peer, message: { ...message, reveal: { ...reveal, nonce: new Uint8Array(32) } } })
       else post({ kind: 'reveal-lost', peer, attempt })

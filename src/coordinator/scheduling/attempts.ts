@@ -171,7 +171,7 @@ export function exclude(chunk: Chunk, worker: string): void {
 
 /** Retries of a chunk after failed transfers, per worker or untrusted host. */
 const MAX_TRANSFER_RETRIES = 3
-const TRANSFER_BACKOFF: Backoff = { firstMs: 5_000, mostMs: 300_000 }
+const TRANSFER_BACKOFF: Backoff = { firstMs: 5_000, maxMs: 300_000 }
 
 /** Ends an attempt after a failed transfer. The worker is not at fault and may retry after a backoff. */
 export function retryLater(turn: Turn, found: AttemptContext, to: 'EXPIRED' | 'FAILED', why: Reason): void {

@@ -61,7 +61,7 @@ const lastVouched = new WeakMap<Job, { readonly at: number; readonly ms: number 
  * The longest chunk duration backed by the submitter, an allowlisted worker, or more hosts than can collude. One
  * untrusted host never suffices.
  */
-export function longestVouchedMs(state: CoordinatorState, job: Job, now: number): number {
+export function maxVouchedMs(state: CoordinatorState, job: Job, now: number): number {
   const last = lastVouched.get(job)
   if (last?.at === now) return last.ms
   const all = [...state.workers.values()]

@@ -9,7 +9,7 @@ import { circuitOf, circuitReopensAt, isBanned } from '../../verification/rules/
 import { accuserIn, reputationOf } from '../../verification/trust.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { longestVouchedMs, p90Ms, paceOf } from './estimates.ts'
+import { maxVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { leaseBackoffReason } from './lease-backoff.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
@@ -129,10 +129,7 @@ const MAX_CHUNK_DURATIONS = 10
 function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
   const until = worker.offer?.freeUntil
   if (until === undefined) return []
-  const needed = Math.min(
-    p90Ms(job) * paceOf(state, job, worker),
-    MAX_CHUNK_DURATIONS * longestVouchedMs(state, job, now)
-  )
+  const needed = Math.min(p90Ms(job) * paceOf(state, job, worker), MAX_CHUNK_DURATIONS * maxVouchedMs(state, job, now))
   if (until - now >= needed) return []
   const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`
   return [

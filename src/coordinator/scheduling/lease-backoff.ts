@@ -5,7 +5,7 @@ import type { Turn } from '../turn.ts'
 
 /** Consecutive expiries after which a worker enters backoff for the job. */
 const MAX_CONSECUTIVE_EXPIRIES = 3
-const EXPIRY_BACKOFF: Backoff = { firstMs: 60_000, mostMs: 3_600_000 }
+const EXPIRY_BACKOFF: Backoff = { firstMs: 60_000, maxMs: 3_600_000 }
 
 /**
  * Records an expired or lost lease. All in one turn count as one, since a disconnect or restart loses them together.
@@ -20,7 +20,7 @@ export function recordLeaseExpiry(turn: Turn, job: Job, worker: string, pauses =
 }
 
 /** Shorter backoff for declined leases: the worker may just be busy elsewhere. */
-const DECLINE_BACKOFF: Backoff = { firstMs: 30_000, mostMs: 30_000 }
+const DECLINE_BACKOFF: Backoff = { firstMs: 30_000, maxMs: 30_000 }
 /** Declines within this window count as one. */
 const DECLINE_WINDOW_MS = 1000
 

@@ -34,7 +34,7 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
 /** Penalty for a wrong or unreadable result, which may have taken minutes to check. */
 const WORKER_PENALTY = 60
 /** Charged to the host if the worker cannot cover it. Two wrong results ban a key, so a third means another key. */
-const HOST_PENALTY = { no: UNEARNED.atOnce / 2.5, failed: Infinity } as const
+const HOST_PENALTY = { no: UNEARNED.burst / 2.5, failed: Infinity } as const
 
 /** @returns false if neither worker nor host can cover the penalty; the host then gets no lease for five minutes */
 export function chargeRejectedResult(
@@ -52,7 +52,7 @@ export function chargeRejectedResult(
 
 const QUOTA_EXHAUSTED = reason(
   'LEASES_EXPIRED',
-  `its host took ${UNEARNED.atOnce} leases of this job without a result, or returned results that were ` +
+  `its host took ${UNEARNED.burst} leases of this job without a result, or returned results that were ` +
     `wrong or unreadable: it is limited to one every ${1 / UNEARNED.perSecond} s, and more for each result`
 )
 

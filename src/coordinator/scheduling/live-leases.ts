@@ -123,14 +123,14 @@ export function extendLeaseDeadlines(job: Job, ms: number): void {
     }
 }
 
-/** Stops or resumes scheduling on a worker. Its leases drain, or are recalled if `atOnce`. */
-export function dismiss(turn: Turn, { peer, isDismissed, atOnce = false }: Dismissal): void {
+/** Stops or resumes scheduling on a worker. Its leases drain, or are recalled if `immediately`. */
+export function dismiss(turn: Turn, { peer, isDismissed, immediately = false }: Dismissal): void {
   const { state, now } = turn
   if (isDismissed) state.dismissed.add(peer)
   else state.dismissed.delete(peer)
   turn.write(isDismissed ? DISMISSED.put(peer, { since: now }) : DISMISSED.delete(peer))
   endAwards(state, peer)
-  if (isDismissed && atOnce) recallLeases(turn, peer, DISMISSAL)
+  if (isDismissed && immediately) recallLeases(turn, peer, DISMISSAL)
 }
 
 /** Recalls a worker's running and queued leases. */
@@ -178,7 +178,7 @@ export function recallDelistedWorkers(turn: Turn): void {
 interface Dismissal {
   readonly peer: string
   readonly isDismissed: boolean
-  readonly atOnce?: boolean
+  readonly immediately?: boolean
 }
 
 /** Expires the attempts of silent workers. A late result is fenced off by its epoch. */
@@ -215,6 +215,6 @@ function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boo
   const lateMs = now - since - record.spec.config.taskTimeout * 1000 - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs
-  const longest = Math.max(...[...state.openJobs].map(job => job.record.spec.config.taskTimeout))
-  return lateMs > attempt.ahead * longest * 1000
+  const maxTimeout = Math.max(...[...state.openJobs].map(job => job.record.spec.config.taskTimeout))
+  return lateMs > attempt.ahead * maxTimeout * 1000
 }

@@ -9,7 +9,7 @@ import { attemptPolicy } from '../../verification/attempt-policy.ts'
 // is free for an attacker, and the coordinator reruns such chunks one at a time, if at all.
 
 /** Limits per host. Users are counted separately, since one user's app can make all hosts fail. */
-const MAX_WASTED = { inJob: LIMITS.fruitlessAttemptsPerJob, forUser: LIMITS.fruitlessAttemptsPerUser } as const
+const MAX_WASTED = { inJob: LIMITS.wastedAttemptsPerJob, forUser: LIMITS.wastedAttemptsPerUser } as const
 const WASTED_STATES = ['FAILED', 'DECLINED', 'EXPIRED', 'REJECTED', 'RECALLED'] as const
 /** An unknown host, whose attempts count against every host. */
 const UNKNOWN_HOST = ''

@@ -12,15 +12,15 @@ const MAX_EARLIER_JOBS = 3
 
 /** Learns from earlier jobs of the same app: its chunks tend to be alike. */
 export function learnFromEarlierJobs(state: CoordinatorState, job: Job): void {
-  const alike = [...state.jobs.values()]
+  const similar = [...state.jobs.values()]
     .filter(other => other !== job && other.appClass === job.appClass && other.durations.count > 0)
     .sort((a, b) => b.record.createdAt - a.record.createdAt)
     .slice(0, MAX_EARLIER_JOBS)
   job.earlier = {
-    jobs: alike.length,
+    jobs: similar.length,
     durations: new Median(
       Infinity,
-      alike.flatMap(({ durations }) => durations.values())
+      similar.flatMap(({ durations }) => durations.values())
     )
   }
 }

@@ -47,12 +47,12 @@ export function KeyList({ userId }: { userId: string }) {
   const [made, setMade] = useState<string>()
   const make = async (): Promise<void> => {
     const expiresIn = days === '0' ? {} : { expiresIn: Number(days) * 86_400 }
-    const answer = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, {
+    const response = await act<{ apiKey: string }>('POST', '/v1/auth/api_key', `The key ${name} was created`, {
       name,
       userId,
       ...expiresIn
     })
-    setMade(answer?.apiKey)
+    setMade(response?.apiKey)
     setName('')
   }
   return (

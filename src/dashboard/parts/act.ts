@@ -17,9 +17,9 @@ export async function act<T = object>(
   body?: unknown
 ): Promise<T | undefined> {
   try {
-    const answer = await requestApi<T>(method, path, body)
+    const response = await requestApi<T>(method, path, body)
     showDone(done)
-    return answer ?? ({} as T)
+    return response ?? ({} as T)
   } catch (error) {
     showError(error)
     return undefined

@@ -139,8 +139,8 @@ function drawPoints(
   { size, columns, rows }: Grid,
   colours: readonly string[]
 ): void {
-  const picture = new OffscreenCanvas(columns, rows)
-  const points = picture.getContext('2d')
+  const canvas = new OffscreenCanvas(columns, rows)
+  const points = canvas.getContext('2d')
   if (points === null) return
   const image = points.createImageData(columns, rows)
   const pixels = new Uint32Array(image.data.buffer)
@@ -148,7 +148,7 @@ function drawPoints(
   for (let i = 0; i < steps.length; i++) pixels[i] = values[steps[i] ?? 0] ?? 0
   points.putImageData(image, 0, 0)
   context.imageSmoothingEnabled = false
-  context.drawImage(picture, 0, 0, columns * size, rows * size)
+  context.drawImage(canvas, 0, 0, columns * size, rows * size)
 }
 
 /** Converts `#rrggbb` to a 32-bit ABGR pixel. */

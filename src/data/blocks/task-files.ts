@@ -118,13 +118,13 @@ export function layoutResults(chunks: () => AsyncIterable<ChunkResult>, chunkCou
 
 interface Names {
   readonly writers: ReadonlyMap<string, number>
-  readonly folders: ReadonlySet<string>
+  readonly directories: ReadonlySet<string>
 }
 
 async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
   const writers = new Map<string, number>()
-  const folders = new Set<string>()
-  const [countFile, countFolder] = [listGuard(), listGuard()]
+  const directories = new Set<string>()
+  const [countFile, countDir] = [listGuard(), listGuard()]
   for await (const { files } of chunks) {
     for (const { path } of files) {
       countFile(path)
@@ -132,13 +132,13 @@ async function countNames(chunks: AsyncIterable<ChunkResult>): Promise<Names> {
       // a few deep paths can imply millions of directories
       for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
         const dir = path.slice(0, end)
-        if (folders.has(dir)) break
-        countFolder(dir)
-        folders.add(dir)
+        if (directories.has(dir)) break
+        countDir(dir)
+        directories.add(dir)
       }
     }
   }
-  return { writers, folders }
+  return { writers, directories }
 }
 
 export function tooManyResults(): NightshiftError {
@@ -147,11 +147,11 @@ export function tooManyResults(): NightshiftError {
   })
 }
 
-function place(path: string, chunk: string, { writers, folders }: Names): string {
-  if ((writers.get(path) ?? 0) <= 1 && !folders.has(path)) return path
+function place(path: string, chunk: string, { writers, directories }: Names): string {
+  if ((writers.get(path) ?? 0) <= 1 && !directories.has(path)) return path
   const ext = posix.extname(path)
   const stem = path.slice(0, path.length - ext.length)
-  const free = (candidate: string): boolean => !writers.has(candidate) && !folders.has(candidate)
+  const free = (candidate: string): boolean => !writers.has(candidate) && !directories.has(candidate)
   let placed = `${stem}_${chunk}${ext}`
   for (let n = 1; !free(placed); n++) placed = `${stem}_${chunk}~${n}${ext}`
   return placed

@@ -69,27 +69,28 @@ async function* joined(results: ResultSet, params: Params, signal: AbortSignal, 
   for await (const table of tablesOf(results, params, warn)) {
     first ??= table
     const { delimiter } = first
-    const ending = /\r?\n$|\r$/.exec(asLatin1(first.header.subarray(-2)))?.[0] ?? '\n'
+    const lineEnding = /\r?\n$|\r$/.exec(asLatin1(first.header.subarray(-2)))?.[0] ?? '\n'
     const positions = isUnion ? columns.add(namesOf(table)) : matchColumns(columns, first, table)
     const isAligned =
       positions === undefined ||
       (columns.isInOrder(positions) && (table.delimiter === delimiter || positions.length < 2))
     const pieces = async function* (): AsyncIterable<Buffer> {
       if (table === first && table.hasOnlyHint) yield table.preamble
-      if (table === first) yield isAligned ? table.header : Buffer.from(joinFields(columns.names, delimiter) + ending)
+      if (table === first)
+        yield isAligned ? table.header : Buffer.from(joinFields(columns.names, delimiter) + lineEnding)
       if (isAligned) {
         yield* bodyOf(table, table === first)
         return
       }
       for await (const rows of tableRows(table, warn, asLatin1)) {
-        const lines = rows.map(row => joinFields(columns.arrange(row, positions), delimiter) + ending)
+        const lines = rows.map(row => joinFields(columns.arrange(row, positions), delimiter) + lineEnding)
         yield Buffer.from(lines.join(''), 'latin1')
       }
     }
     for await (const piece of pieces()) {
       signal.throwIfAborted()
       if (piece.length === 0) continue
-      if (lastByte !== undefined && lastByte !== LF && lastByte !== CR) yield Buffer.from(ending)
+      if (lastByte !== undefined && lastByte !== LF && lastByte !== CR) yield Buffer.from(lineEnding)
       yield piece
       lastByte = piece.at(-1)
     }

@@ -80,8 +80,8 @@ function partsOf(bytes: Buffer, isStart: boolean): DocumentPart[] {
     ? (/^(?:\xef\xbb\xbf)?---\r?\n[^]{0,65536}?\n(?:---|\.\.\.)[ \t]*(?:\r?\n|$)/.exec(text)?.[0].length ?? 0)
     : 0
   const lines = [skipped]
-  for (const { index, 0: ending } of text.slice(skipped).matchAll(/\r\n?|\n/g))
-    lines.push(skipped + index + ending.length)
+  for (const { index, 0: lineEnding } of text.slice(skipped).matchAll(/\r\n?|\n/g))
+    lines.push(skipped + index + lineEnding.length)
   const parts: DocumentPart[] = []
   let start = 0
   let level = Infinity

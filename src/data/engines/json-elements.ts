@@ -63,7 +63,7 @@ async function* elements(
   let rest: Buffer = Buffer.alloc(0)
   for await (const piece of withFinalNewline(data)) {
     const spans = finder.write(piece, file).concat(piece === FINAL_NEWLINE ? finder.end(file) : [])
-    if (finder.longestName > MAX_JSON_KEY_LENGTH)
+    if (finder.maxKeyLength > MAX_JSON_KEY_LENGTH)
       throw new NightshiftError(
         'NS_E_INPUT_UNREADABLE',
         `${file} has a name of more than ${MAX_JSON_KEY_LENGTH} characters`,
@@ -157,7 +157,7 @@ class ElementFinder {
   #written = 0
   #tokenAt = 0
   #textLength = 0
-  longestName = 0
+  maxKeyLength = 0
 
   readonly #takesRecords: boolean
   #isEmpty = true
@@ -173,7 +173,7 @@ class ElementFinder {
     this.#tokens.onToken = ({ token, value, offset }) => {
       this.#tokenAt = offset
       if (token === TokenType.STRING) this.#textLength = (value as string).length
-      else if (token === TokenType.COLON) this.longestName = Math.max(this.longestName, this.#textLength)
+      else if (token === TokenType.COLON) this.maxKeyLength = Math.max(this.maxKeyLength, this.#textLength)
       this.#isEmpty = false
       if (takesRecords) this.#nextOfRecord(token, offset)
       else this.#next(token, value, offset)

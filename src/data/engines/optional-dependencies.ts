@@ -56,7 +56,7 @@ export async function installPart(part: EnginePart, signal: AbortSignal): Promis
     })
     if (files !== undefined) await keepOnly(files, name, fresh)
     if (model !== undefined)
-      await new ModelHub({ signal, tell: () => undefined }).fetch(model.name, model.files, join(fresh, 'model'))
+      await new ModelHub({ signal, report: () => undefined }).fetch(model.name, model.files, join(fresh, 'model'))
     await rm(target, { recursive: true, force: true })
     await rename(fresh, target)
     return target
@@ -96,8 +96,8 @@ export async function isPartInstalled(part: EnginePart): Promise<boolean> {
 /** Finds a part's node_modules, in the user's directory or a development checkout. */
 async function packagesOf(part: EnginePart): Promise<string | undefined> {
   const { name } = ENGINE_PARTS[part]
-  for (const folder of [partDir(part), PACKAGE_ROOT]) {
-    const packages = join(folder, 'node_modules')
+  for (const dir of [partDir(part), PACKAGE_ROOT]) {
+    const packages = join(dir, 'node_modules')
     if ((await stat(join(packages, name, 'package.json')).catch(() => undefined)) !== undefined) return packages
   }
   return undefined

@@ -60,7 +60,7 @@ async function read(data: AsyncIterable<Uint8Array>, from: string): Promise<stri
     if (size.values > MAX_VALUES) throw invalidResult(`${from} has more than ${MAX_VALUES} names and values`)
     if (size.deepest > MAX_DEPTH)
       throw invalidResult(`${from} has more than ${MAX_DEPTH} objects or lists within each other`)
-    if (size.longestName > MAX_JSON_KEY_LENGTH)
+    if (size.maxKeyLength > MAX_JSON_KEY_LENGTH)
       throw invalidResult(`${from} has a name of more than ${MAX_JSON_KEY_LENGTH} bytes`)
     parts.push(part)
   }
@@ -74,7 +74,7 @@ const [LIST, LIST_END, OBJECT, OBJECT_END] = [0x5b, 0x5d, 0x7b, 0x7d]
 class JsonSize {
   values = 1
   deepest = 0
-  longestName = 0
+  maxKeyLength = 0
   #depth = 0
   #textLength = 0
   #inText = false
@@ -92,7 +92,7 @@ class JsonSize {
         this.#textLength = 0
       } else if (byte === COLON) {
         this.values++
-        this.longestName = Math.max(this.longestName, this.#textLength)
+        this.maxKeyLength = Math.max(this.maxKeyLength, this.#textLength)
       } else if (byte === COMMA) this.values++
       else if (byte === LIST || byte === OBJECT) {
         this.values++

@@ -64,7 +64,7 @@ export function bucketStore(
   })
 
   async function listFiles(signal: AbortSignal, onLargeListing?: () => Promise<void>): Promise<readonly RemoteFile[]> {
-    const { folder, prefix, matches, maybeFile } = parseKeyPattern(location.path)
+    const { dir, prefix, matches, maybeFile } = parseKeyPattern(location.path)
     const file = maybeFile ? await bucket.find(location.path, signal) : undefined
     if (file !== undefined) return [remoteFile(file, file.key.slice(file.key.lastIndexOf('/') + 1))]
     const files: RemoteFile[] = []
@@ -75,7 +75,7 @@ export function bucketStore(
       for (const object of page) {
         await breaks.yieldIfDue()
         signal.throwIfAborted()
-        const path = object.key.slice(folder.length)
+        const path = object.key.slice(dir.length)
         // a key with a trailing slash is a directory marker
         if (path === '' || path.endsWith('/') || !matches(path)) continue
         files.push(remoteFile(object, path))
@@ -120,7 +120,7 @@ export function bucketStore(
 /** Buckets list by prefix only; the rest of the pattern is matched locally. */
 interface KeyPattern {
   /** base of the relative paths; empty or with a trailing `/` */
-  readonly folder: string
+  readonly dir: string
   /** common prefix of all matching keys */
   readonly prefix: string
   /** tests a path relative to the base */
@@ -133,12 +133,12 @@ interface KeyPattern {
 function parseKeyPattern(path: string): KeyPattern {
   const special = path.search(/[*?[{]/)
   if (special === -1) {
-    const folder = dirPrefix(path)
-    return { folder, prefix: folder, matches: () => true, maybeFile: folder !== path }
+    const dir = dirPrefix(path)
+    return { dir, prefix: dir, matches: () => true, maybeFile: dir !== path }
   }
-  const folder = path.slice(0, path.lastIndexOf('/', special) + 1)
-  const matches = pathPattern(path.slice(folder.length), { hidden: false })
-  return { folder, prefix: path.slice(0, special), matches, maybeFile: !path.includes('*') }
+  const dir = path.slice(0, path.lastIndexOf('/', special) + 1)
+  const matches = pathPattern(path.slice(dir.length), { hidden: false })
+  return { dir, prefix: path.slice(0, special), matches, maybeFile: !path.includes('*') }
 }
 
 /** The key prefix of a directory. */

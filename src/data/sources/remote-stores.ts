@@ -23,7 +23,7 @@ export async function openRemoteStore(location: ResolvedLocation, connections: C
 
 /** Consecutive failures before giving up. */
 const MAX_TRIES = 6
-const RETRY_BACKOFF: Backoff = { firstMs: 250, mostMs: 10_000 }
+const RETRY_BACKOFF: Backoff = { firstMs: 250, maxMs: 10_000 }
 const MAX_RETRY_AFTER_MS = 15 * 60_000
 
 /** Errors carry the response that caused them: as `$response` in the AWS library, else as `response`. */

@@ -237,7 +237,7 @@ export class ControlSession {
   }
 
   #throttle(): Throttle {
-    const rate = new TokenBucket(RATE.perSecond, RATE.atOnce, performance.now())
+    const rate = new TokenBucket(RATE.perSecond, RATE.burst, performance.now())
     return new Throttle((weight, now) => {
       const untrustedWeight = this.#context.untrustedWeight(this.peer)
       // Allowlisted peers do not wait for the debt of untrusted peers on the same host.
@@ -320,7 +320,7 @@ export class Backlogs {
 }
 
 /** Messages per session. A frame adds 20, plus a charge for its size. */
-const RATE = { perSecond: 100_000, atOnce: 200_000 } as const
+const RATE = { perSecond: 100_000, burst: 200_000 } as const
 /** Messages from all untrusted peers of one host. Each can cost tens of microseconds. */
 export const UNTRUSTED_MESSAGE_RATE = LIMITS.untrustedMessageRate
 const FRAME_WEIGHT = 20

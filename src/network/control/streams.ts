@@ -13,7 +13,7 @@ import { type Bans, PeerFault } from '../peer-faults.ts'
 import { toError } from '../stream-io.ts'
 
 export const CONTROL_PROTOCOL = '/nightshift/control/1.0.0'
-const REOPEN: Backoff = { firstMs: 100, mostMs: 5_000 }
+const REOPEN: Backoff = { firstMs: 100, maxMs: 5_000 }
 const OPEN_TIMEOUT_MS = 10_000
 
 interface ControlEvents {
@@ -170,7 +170,7 @@ export class ControlStreams {
         // Without a control stream there is no liveness check, so a man in the middle could blackhole the connection.
         if (toError(error).name !== 'UnsupportedProtocolError') return connection.abort(toError(error))
       }
-      failures = performance.now() - openedAt > REOPEN.mostMs ? 1 : failures + 1
+      failures = performance.now() - openedAt > REOPEN.maxMs ? 1 : failures + 1
       const wait = backoff(REOPEN, failures, this.#init.random.fraction())
       await delay(wait, undefined, { signal: this.#stop.signal }).catch(() => undefined)
     }

@@ -18,10 +18,10 @@ import { toError } from '../stream-io.ts'
 const MAGIC = Buffer.from('nsticket')
 /** Ticket layout: magic, the dialler's public key, its timestamp, and an HMAC under the shared secret. */
 const OFFSET = { key: MAGIC.length, time: MAGIC.length + 32, code: MAGIC.length + 38, end: MAGIC.length + 70 } as const
-const TICKET_RATE = { perSecond: 1, atOnce: 4 } as const
+const TICKET_RATE = { perSecond: 1, burst: 4 } as const
 const REMEMBERED_PEERS = 1024
 /** Limits for connections awaiting a ticket. Tickets arrive immediately, so the oldest can be evicted. */
-const WAITING = { most: Math.min(128, ownOpenFileLimit() / 16), ms: 1000 } as const
+const WAITING = { max: Math.min(128, ownOpenFileLimit() / 16), ms: 1000 } as const
 
 interface PeerState {
   readonly secret: Uint8Array
@@ -69,7 +69,7 @@ export class AdmissionTickets {
     if (secret === undefined) return undefined
     const state = {
       secret,
-      rate: new TokenBucket(TICKET_RATE.perSecond, TICKET_RATE.atOnce, performance.now()),
+      rate: new TokenBucket(TICKET_RATE.perSecond, TICKET_RATE.burst, performance.now()),
       lastMs: 0
     }
     this.#peers.set(peer, state)
@@ -130,7 +130,7 @@ export function guardListener(server: Server, admits: (host: string) => boolean,
     const ip = socket.remoteAddress
     if (ip === undefined) return void socket.destroy()
     if (admits(hostNetwork(plainIp(ip)))) return accept(socket)
-    if (waiting.size >= WAITING.most) refuse(waiting.keys().next().value as Socket)
+    if (waiting.size >= WAITING.max) refuse(waiting.keys().next().value as Socket)
     waiting.set(socket, setTimeout(refuse, WAITING.ms, socket))
     socket.on('error', () => endWait(socket))
     socket.once('data', (first: Buffer) => {

@@ -68,7 +68,7 @@ const REQUEST_RATE = LIMITS.dhtQueryRate
  * Every `ms` spent on a response counts as another request, since attackers can inflate it with thousands of
  * addresses. Capped because this machine may simply be busy.
  */
-const SLOW_RESPONSE = { ms: 10, most: 20 } as const
+const SLOW_RESPONSE = { ms: 10, max: 20 } as const
 
 interface DhtRequest {
   readonly type?: string
@@ -131,7 +131,7 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
         return await rpc.handleMessage(peer, request)
       } finally {
         const end = performance.now()
-        rate.take(Math.min(SLOW_RESPONSE.most, Math.floor((end - start) / SLOW_RESPONSE.ms)), end)
+        rate.take(Math.min(SLOW_RESPONSE.max, Math.floor((end - start) / SLOW_RESPONSE.ms)), end)
       }
     }
     await serve.call(Object.create(rpc, { handleMessage: { value: handleMessage } }), stream, connection)
@@ -156,8 +156,8 @@ function withBounds(dht: KadDHT, { peerStore, connectionManager }: KadDHTCompone
       taken++
       return network.safeDispatchEvent(name, { detail: truncateAddresses(detail, USE_LIMITS.addresses) })
     }
-    const asker: unknown = Object.create(network, { safeDispatchEvent: { value: dispatchPeer } })
-    const response = await ask.call(asker, stream, request, { ...options, limits: DECODE_LIMITS })
+    const querier: unknown = Object.create(network, { safeDispatchEvent: { value: dispatchPeer } })
+    const response = await ask.call(querier, stream, request, { ...options, limits: DECODE_LIMITS })
     const closer = response.closer.slice(0, taken)
     return {
       ...response,

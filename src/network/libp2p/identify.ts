@@ -38,7 +38,7 @@ export function isDhtParticipant({ protocols }: Peer): boolean {
 }
 
 /** Outbound pushes. Each costs milliseconds per peer, and an untrusted relay or DHT peer can trigger them. */
-const OUTBOUND_PUSH_RATE = { perSecond: 1 / 60, atOnce: 8, gatherMs: 1000 } as const
+const OUTBOUND_PUSH_RATE = { perSecond: 1 / 60, burst: 8, gatherMs: 1000 } as const
 
 /** libp2p internals missing from its public types. */
 interface PushInternals {
@@ -51,7 +51,7 @@ export function identifyPushService(local: boolean): (components: IdentifyPushCo
   const changes = new HostRates(LIMITS.identifyPushRate, { local })
   return components => {
     const service = identifyPush()(components) as IdentifyPush & PushInternals
-    const own = new TokenBucket(OUTBOUND_PUSH_RATE.perSecond, OUTBOUND_PUSH_RATE.atOnce, performance.now())
+    const own = new TokenBucket(OUTBOUND_PUSH_RATE.perSecond, OUTBOUND_PUSH_RATE.burst, performance.now())
     let due: NodeJS.Timeout | undefined
     const sendPush = (): void => {
       due = undefined

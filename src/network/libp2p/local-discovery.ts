@@ -12,7 +12,7 @@ import { scopeOf } from '../addresses.ts'
 import { HostRates } from '../limits/host-rates.ts'
 
 /** Global limit, since source addresses can be spoofed. A packet costs about 1 ms, plus 1 ms per `bytes`. */
-const GLOBAL_RATE = { perSecond: 100, atOnce: 400, bytes: 1024 } as const
+const GLOBAL_RATE = { perSecond: 100, burst: 400, bytes: 1024 } as const
 /**
  * Duplicate responses are dropped within this window. 100 nodes send 1000 per second, and the fastest would always
  * exhaust the rate limit.
@@ -55,15 +55,15 @@ function guard(socket: Socket, group = GROUP): void {
   if (process.platform === 'linux')
     Object.assign(socket, { bind: (port: number, _all: unknown, done: () => void) => bind(port, group, done) })
   const packets = new HostRates(LIMITS.mdnsPacketRate)
-  const all = new TokenBucket(GLOBAL_RATE.perSecond, GLOBAL_RATE.atOnce, performance.now())
+  const all = new TokenBucket(GLOBAL_RATE.perSecond, GLOBAL_RATE.burst, performance.now())
   const answeredAt = new BoundedMap<string, number>(DEDUPLICATION.remembered)
   const accepts = (packet: Buffer, { address }: RemoteInfo, now = performance.now()): boolean => {
     if (!isNodeMdnsPacket(packet)) return false
     const key = createHash('sha256').update(address).update(packet).digest('base64')
     if (now - (answeredAt.get(key) ?? -Infinity) < DEDUPLICATION.ms) return false
     if (!packets.of(address, now).tryTake(now) || !all.tryTake(now, 1 + packet.length / GLOBAL_RATE.bytes)) return false
-    const isAnswer = packet.readUInt16BE(4) === 0
-    if (isAnswer) answeredAt.set(key, now)
+    const isResponse = packet.readUInt16BE(4) === 0
+    if (isResponse) answeredAt.set(key, now)
     return isOnLocalNetwork(address)
   }
   const emit = socket.emit.bind(socket) as (name: string | symbol, ...args: unknown[]) => boolean

@@ -26,7 +26,7 @@ const COPIED_BYTES = 56 * 1024
 /** Set in a frame that opens a stream, and in a ping. */
 const SYN = 1
 /** CPU budget per host in microseconds: a quarter of a core, sustained. */
-const CPU_BUDGET = { perSecond: 250_000, atOnce: 500_000 } as const
+const CPU_BUDGET = { perSecond: 250_000, burst: 500_000 } as const
 /**
  * Approximate CPU microseconds per encrypted packet, frame, inbound stream, abnormal window update, and byte that
  * libp2p parses itself. Every 1000 bytes refund one, so that bulk transfers are not throttled.

@@ -18,7 +18,7 @@ interface Host {
   readonly all: TokenBucket
   /** buckets of closed connections, oldest first; shared within a /48 */
   readonly parts: TokenBucket[]
-  readonly site?: Host | undefined
+  readonly subnet?: Host | undefined
   /** open connections */
   open: number
 }
@@ -49,7 +49,7 @@ export class HostRates {
     this.#hosts = new RateLimiter(rate)
     this.#subnets = new RateLimiter({
       perSecond: rate.perSecond * HOSTS_PER_SUBNET,
-      atOnce: rate.atOnce * HOSTS_PER_SUBNET
+      burst: rate.burst * HOSTS_PER_SUBNET
     })
   }
 
@@ -65,15 +65,15 @@ export class HostRates {
   shareAt(address: Multiaddr | undefined): Share {
     const now = performance.now()
     const host = this.#host(address === undefined ? undefined : hostAt(address), now)
-    const { all, parts, site } = host
+    const { all, parts, subnet } = host
     const part = parts.shift() ?? this.#newBucket(now, 1 / SHARES_PER_HOST)
     const count = (change: number): void => {
       host.open += change
-      if (site !== undefined) site.open += change
+      if (subnet !== undefined) subnet.open += change
     }
     // Including known and outbound peers, a host can have 200 connections.
     const crowding = (): number =>
-      Math.max(SHARES_PER_HOST, host.open, (site?.open ?? 0) / HOSTS_PER_SUBNET) / SHARES_PER_HOST
+      Math.max(SHARES_PER_HOST, host.open, (subnet?.open ?? 0) / HOSTS_PER_SUBNET) / SHARES_PER_HOST
     count(1)
     return {
       take: (amount, at) => Math.min(all.take(amount, at), part.take(amount * crowding(), at)),
@@ -87,16 +87,16 @@ export class HostRates {
   #host(name: string | undefined, now: number): Host {
     if (name === undefined || this.#isLocal) return { all: this.#newBucket(now), parts: [], open: 0 }
     const subnetName = widenIpv6Prefix(name)
-    const site = subnetName === name ? undefined : this.#host(subnetName, now)
-    const all = (name.endsWith('/48') ? this.#subnets : this.#hosts).of(name, now, site?.all)
-    const host = this.#connections.get(all) ?? { all, parts: site?.parts ?? [], site, open: 0 }
+    const subnet = subnetName === name ? undefined : this.#host(subnetName, now)
+    const all = (name.endsWith('/48') ? this.#subnets : this.#hosts).of(name, now, subnet?.all)
+    const host = this.#connections.get(all) ?? { all, parts: subnet?.parts ?? [], subnet, open: 0 }
     this.#connections.set(all, host)
     return host
   }
 
   /** @param share multiplier of the per-host rate */
   #newBucket(now: number, share = 1): TokenBucket {
-    return new TokenBucket(this.#rate.perSecond * share, this.#rate.atOnce * share, now)
+    return new TokenBucket(this.#rate.perSecond * share, this.#rate.burst * share, now)
   }
 }
 

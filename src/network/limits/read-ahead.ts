@@ -6,31 +6,31 @@ import { grantedBytes, limitWindow } from '../libp2p/muxer.ts'
 import { StreamReader, unreadBytes } from '../stream-io.ts'
 
 /** Read-ahead bytes per transfer. The minimum is the initial stream window. */
-export const READ_AHEAD = { least: 256 * 1024, most: (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes } as const
+export const READ_AHEAD = { min: 256 * 1024, max: (LIMITS.blobPiecesInFlight + 1) * LIMITS.blobPieceBytes } as const
 /** Unread data is at most three shares: the reader's buffer and two windows. */
 const UNREAD_SHARES = 3
 /** Large enough that a single peer is never throttled. */
-const TOTAL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.most
+const TOTAL_BYTES = BLOB_STREAMS_PER_PEER * READ_AHEAD.max
 
 /** A blob download stream and its remote subnet. */
 export interface Incoming {
   readonly stream: Stream
   readonly reader: StreamReader
-  readonly site: string
+  readonly subnet: string
 }
 
 /**
  * Starts reading a download. The sender can close the stream to escape accounting, so the transfer fails if more than
  * a minimum share's worth is then unread.
  */
-export function incoming(stream: Stream, site: string): Incoming {
-  const reader = new StreamReader(stream, READ_AHEAD.least)
+export function incoming(stream: Stream, subnet: string): Incoming {
+  const reader = new StreamReader(stream, READ_AHEAD.min)
   const discardIfOverLimit = (): void => {
-    if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.least) reader.discard()
+    if (unreadBytes(stream) > UNREAD_SHARES * READ_AHEAD.min) reader.discard()
   }
   // Deferred: the closing frame can carry megabytes, which arrive after the event.
   stream.addEventListener('close', () => queueMicrotask(discardIfOverLimit))
-  return { stream, reader, site }
+  return { stream, reader, subnet }
 }
 
 /**
@@ -41,9 +41,9 @@ export function incoming(stream: Stream, site: string): Incoming {
 export class ReadAheadShares {
   readonly #transfers = new Limiter<Stream>()
 
-  begin({ stream, site }: Incoming): void {
-    this.#transfers.hold(stream, site)
-    SHARES.set(stream, () => TOTAL_BYTES / this.#transfers.activeScopes / this.#transfers.used(site))
+  begin({ stream, subnet }: Incoming): void {
+    this.#transfers.hold(stream, subnet)
+    SHARES.set(stream, () => TOTAL_BYTES / this.#transfers.activeScopes / this.#transfers.used(subnet))
   }
 
   end({ stream }: Incoming): void {
@@ -56,12 +56,12 @@ const SHARES = new WeakMap<Stream, () => number>()
 
 function shareOf(stream: Stream): number | undefined {
   const share = SHARES.get(stream)?.()
-  return share === undefined ? undefined : Math.min(READ_AHEAD.most, Math.max(READ_AHEAD.least, Math.floor(share)))
+  return share === undefined ? undefined : Math.min(READ_AHEAD.max, Math.max(READ_AHEAD.min, Math.floor(share)))
 }
 
 /** Applies a transfer's current share to its buffer and window. */
 export function applyReadAheadShare({ stream, reader }: Incoming): void {
-  reader.highWaterMark = shareOf(stream) ?? READ_AHEAD.least
+  reader.highWaterMark = shareOf(stream) ?? READ_AHEAD.min
   limitWindow(stream, reader.highWaterMark)
 }
 

@@ -13,7 +13,7 @@ const QUERY_DEADLINE_MS = 30_000
 /** peers taken from one query */
 const MAX_FOUND = 16
 /** Search interval, doubling while nothing is found. */
-const SEEK_MS = { first: 2_000, most: 5 * 60_000, satisfied: 10 * 60_000 } as const
+const SEEK_MS = { first: 2_000, max: 5 * 60_000, satisfied: 10 * 60_000 } as const
 /** Republish interval; DHT records expire after two days. */
 const PROVIDE_MS = { alone: 10_000, known: 10 * 60_000 } as const
 
@@ -113,7 +113,7 @@ export class DhtDiscovery {
       }
     } finally {
       log.debug({ found }, 'looked for coordinators in the DHT')
-      this.#seekWaitMs = seeks.satisfied() ? SEEK_MS.satisfied : Math.min(SEEK_MS.most, this.#seekWaitMs * 2)
+      this.#seekWaitMs = seeks.satisfied() ? SEEK_MS.satisfied : Math.min(SEEK_MS.max, this.#seekWaitMs * 2)
       this.#seekIn(this.#seekWaitMs * this.#jitter())
     }
   }

@@ -47,8 +47,8 @@ const Address = Type.String({ maxLength: MAX_ADDRESS_CHARS })
 /** The request lists IP addresses with TCP ports, without a peer id. */
 export const DIAL_BACK = {
   name: '/nightshift/dialback/1.0.0',
-  question: Type.Object({ addresses: Type.Array(Address, { maxItems: MAX_CLAIMS }) }),
-  answer: Type.Object({
+  request: Type.Object({ addresses: Type.Array(Address, { maxItems: MAX_CLAIMS }) }),
+  response: Type.Object({
     results: Type.Array(
       Type.Object({
         address: Address,
@@ -57,14 +57,14 @@ export const DIAL_BACK = {
       { maxItems: MAX_CLAIMS + MAX_PORTS }
     )
   }),
-  questionBytes: 8 * 1024,
-  answerBytes: 8 * 1024,
+  requestBytes: 8 * 1024,
+  responseBytes: 8 * 1024,
   // Addresses are dialled in parallel, for at most 5 s.
-  answerMs: 15_000,
-  atOnce: 2
+  responseTimeoutMs: 15_000,
+  maxStreams: 2
 }
 
-export type DialBackResult = Static<typeof DIAL_BACK.answer>['results'][number]
+export type DialBackResult = Static<typeof DIAL_BACK.response>['results'][number]
 
 interface DialBackServerInit {
   readonly node: Libp2p
@@ -153,7 +153,7 @@ function claimedEndpoint(claim: string): DialAddress | undefined {
 }
 
 /** Request rate and burst, in total and per host. */
-const RATE = { all: [1, 8], perHost: { perSecond: 1 / 20, atOnce: 4 } } as const
+const RATE = { all: [1, 8], perHost: { perSecond: 1 / 20, burst: 4 } } as const
 
 /** Rate-limits dial-backs. A host over its own limit does not consume the shared one. */
 export class DialBackRate {

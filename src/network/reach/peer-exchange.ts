@@ -23,12 +23,12 @@ const RECORD_CHARS = Math.ceil(RECORD_BYTES / 3) * 4
 /** The response lists a peer's connected coordinators as self-signed libp2p peer record envelopes in base64. */
 export const PEER_EXCHANGE = {
   name: '/nightshift/peers/1.0.0',
-  question: Type.Object({}),
-  answer: Type.Object({ records: Type.Array(Type.String({ maxLength: RECORD_CHARS }), { maxItems: MAX_PEERS }) }),
-  questionBytes: 16,
-  answerBytes: MAX_PEERS * (RECORD_CHARS + 8),
-  answerMs: 5_000,
-  atOnce: 2
+  request: Type.Object({}),
+  response: Type.Object({ records: Type.Array(Type.String({ maxLength: RECORD_CHARS }), { maxItems: MAX_PEERS }) }),
+  requestBytes: 16,
+  responseBytes: MAX_PEERS * (RECORD_CHARS + 8),
+  responseTimeoutMs: 5_000,
+  maxStreams: 2
 }
 
 /** Minimum intervals between responses to a peer, and between requests to it. */

@@ -164,8 +164,8 @@ async function findRouters(
   return [...found.values()]
 }
 
-export function locationIn(answer: string, from: string): URL | undefined {
-  const location = /^location: *(\S+)/im.exec(answer)?.[1] ?? ''
+export function locationIn(response: string, from: string): URL | undefined {
+  const location = /^location: *(\S+)/im.exec(response)?.[1] ?? ''
   const url = URL.canParse(location) ? new URL(location) : undefined
   return url?.protocol === 'http:' && url.hostname === from ? url : undefined
 }

@@ -23,9 +23,10 @@ export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Vari
   const threads =
     spec.cores === undefined && (spec.inPlace === true || spec.parallel === 1) ? {} : threadCounts(spec.cores)
   if (isLocal) return { ...threads, ...spec.env }
-  const travels = (name: string): boolean => !MACHINE_VARIABLE.test(name) || spec.forwardEnv?.includes(name) === true
-  const own = Object.entries(process.env as Variables).filter(([name]) => !travels(name))
-  const env = Object.fromEntries([...own, ...Object.entries(spec.env).filter(([name]) => travels(name))])
+  const isForwarded = (name: string): boolean =>
+    !MACHINE_VARIABLE.test(name) || spec.forwardEnv?.includes(name) === true
+  const own = Object.entries(process.env as Variables).filter(([name]) => !isForwarded(name))
+  const env = Object.fromEntries([...own, ...Object.entries(spec.env).filter(([name]) => isForwarded(name))])
   // the project's own programs travel with it, and a shared file system may have the caller's venv
   const inherited = (spec.env['PATH']?.split(':') ?? []).filter(
     path => spec.inPlace === true || !isAbsolute(path) || isWithin(path, [spec.cwd])
@@ -33,7 +34,7 @@ export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Vari
   return {
     ...threads,
     ...env,
-    ...(travels('PATH') ? {} : { PATH: [...inherited, env['PATH'] ?? '/usr/bin:/bin'].join(':') })
+    ...(isForwarded('PATH') ? {} : { PATH: [...inherited, env['PATH'] ?? '/usr/bin:/bin'].join(':') })
   }
 }
 

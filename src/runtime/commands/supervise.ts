@@ -85,7 +85,7 @@ export async function supervise(
       launcher.send(['signal', 'TERM'])
     } else if (polls++ % POLLS_PER_MEMORY_CHECK === 0) launcher.send(['pids'])
   }, POLL_MS)
-  const answer = launcher.ask(['run', cwd, stdin, env.length, ...env, ...argv], {
+  const response = launcher.ask(['run', cwd, stdin, env.length, ...env, ...argv], {
     onOutput: (stream, bytes) => {
       try {
         if (failure?.code !== 'DISK_FULL') limits.onOutput(stream, bytes)
@@ -102,7 +102,7 @@ export async function supervise(
   signal.addEventListener('abort', kill)
   pool.claims.add(memory)
   try {
-    const [status = 0, cpuMs = 0] = (await answer).split(' ').map(Number)
+    const [status = 0, cpuMs = 0] = (await response).split(' ').map(Number)
     signal.throwIfAborted()
     const endedBy = status & 0x7f
     const exit = endedBy === 0 ? { exitCode: status >> 8 } : { exitCode: 128 + endedBy, signal: endedBy }

@@ -178,7 +178,7 @@ const PAUSE_EXIT_TIMEOUT_MS = 1000
 
 /** A running container, measured through cgroup and proc files. */
 class RunningContainer implements Watched {
-  readonly folder: string
+  readonly dir: string
   readonly #container: Docker.Container
   readonly #bounds: RunBounds
   readonly #deleted: DeletedFiles
@@ -194,8 +194,8 @@ class RunningContainer implements Watched {
     this.#container = container
     this.#bounds = bounds
     this.#requestedCores = this.#appliedCores = bounds.madeCores
-    this.folder = bounds.area.path
-    this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
+    this.dir = bounds.area.path
+    this.#deleted = new DeletedFiles(this.dir, bounds.limits.outputBytes)
   }
 
   get cpuMs(): number {

@@ -46,7 +46,7 @@ interface DirectOptions {
 
 interface Start {
   readonly container: ContainerTask
-  readonly folders: TaskDirs & { readonly overlay: AppOverlay }
+  readonly dirs: TaskDirs & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   readonly gpus: readonly GpuDevice[]
   /** see `RunWatch` */
@@ -135,7 +135,7 @@ export class DirectContainers {
     const cachePath = (path: string): string => join(this.#shared.path, relative(this.#options.scratchDir, path))
     const overlay = await planAppOverlay(task, await unpackedAppDir(image.id), io)
     const services = { inputs, apps: this.#apps, areas: this.areas, cachePath }
-    const folders = { ...(await createTaskDirs(task, services, io.signal)), overlay }
+    const dirs = { ...(await createTaskDirs(task, services, io.signal)), overlay }
     const { slots } = this.#options
     try {
       const release = await slots.acquire({ signal: io.signal })
@@ -144,7 +144,7 @@ export class DirectContainers {
         return await this.#options.gpus.withDevices(
           container.gpus,
           io.signal,
-          async gpus => await this.#runFirstThatStarts(image, task, io, { container, folders, gpus })
+          async gpus => await this.#runFirstThatStarts(image, task, io, { container, dirs, gpus })
         )
       } finally {
         release()
@@ -152,7 +152,7 @@ export class DirectContainers {
     } catch (error) {
       return withoutRun(failureOf(error, io.signal))
     } finally {
-      await folders.remove()
+      await dirs.remove()
     }
   }
 
@@ -165,12 +165,12 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, folders, gpus }: Omit<Start, 'command' | 'spentMs'>
+    { container, dirs, gpus }: Omit<Start, 'command' | 'spentMs'>
   ): Promise<TaskOutcome> {
     let why = ''
     let spentMs = 0
     for (const command of entryCommands(task.entrypoint)) {
-      const ran = await this.#start(image, task, io, { container, folders, command, gpus, spentMs })
+      const ran = await this.#start(image, task, io, { container, dirs, command, gpus, spentMs })
       if ('outcome' in ran) return ran.outcome
       why = ran.missing
       spentMs = ran.wallMs
@@ -182,7 +182,7 @@ export class DirectContainers {
     image: ReadyImage,
     task: Task,
     io: TaskIo,
-    { container, folders, command, gpus, spentMs }: Start
+    { container, dirs, command, gpus, spentMs }: Start
   ): Promise<{ outcome: TaskOutcome } | { missing: string; wallMs: number }> {
     const { coresPerSlot, cores, niceness } = this.#options
     const { limits } = task
@@ -191,11 +191,11 @@ export class DirectContainers {
     })
     const hasNetwork = container.network !== 'none'
     const end = await runProgram(
-      async group => await directCommand({ image, folders, command, limits, group, gpus, hasNetwork }),
+      async group => await directCommand({ image, dirs, command, limits, group, gpus, hasNetwork }),
       {
         limits,
         processes: LIMITS.containerProcesses,
-        areas: [folders.area],
+        areas: [dirs.area],
         logs,
         signal: io.signal,
         groups: this.#groups,
@@ -210,7 +210,7 @@ export class DirectContainers {
     )
     const missing = end.exitCode === 1 && logs.kept.stdout === '' ? missingProgram(logs.kept.stderr) : undefined
     if (missing !== undefined) return { missing, wallMs: end.usage.wallMs }
-    return { outcome: await programOutcome(end, { task, io, logs, area: folders.area, scratchDir: this.#shared.path }) }
+    return { outcome: await programOutcome(end, { task, io, logs, area: dirs.area, scratchDir: this.#shared.path }) }
   }
 }
 

@@ -31,7 +31,7 @@ const FILTER = seccompFilter('program')
 
 export interface DirectRun {
   readonly image: ReadyImage
-  readonly folders: Pick<TaskDirs, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
+  readonly dirs: Pick<TaskDirs, 'mounts' | 'env'> & { readonly overlay: AppOverlay }
   readonly command: readonly string[]
   readonly limits: Limits
   readonly group: ControlGroup | undefined
@@ -42,11 +42,11 @@ export interface DirectRun {
 
 /** Builds the command for an engineless container, including every restriction on untrusted apps. */
 export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
-  const { image, folders, command, limits, group, hasNetwork, gpus = [] } = run
+  const { image, dirs, command, limits, group, hasNetwork, gpus = [] } = run
   const memory = limits.memoryMiB * MIB
   const tmp = Math.max(16 * MIB, Math.min(MAX_TMP_BYTES, Math.floor(memory / 2)))
-  const env = { PATH: DEFAULT_PATH, ...image.env, ...folders.env }
-  const mounts = overlayMounts(folders.mounts, folders.overlay)
+  const env = { PATH: DEFAULT_PATH, ...image.env, ...dirs.env }
+  const mounts = overlayMounts(dirs.mounts, dirs.overlay)
   const features = await bubblewrapFeatures()
   const tmpfs = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
   const [file = '', ...args] = [
@@ -66,7 +66,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     ...image.volumes.flatMap(path => tmpfs(path, VOLUME_BYTES)),
     ...tmpfs('/tmp', tmp),
     ...tmpfs('/cache/user', tmp),
-    ...imageAppArgs(image.id, folders.overlay),
+    ...imageAppArgs(image.id, dirs.overlay),
     ...mounts.flatMap(({ host, target, writable }) => [writable ? '--bind' : '--ro-bind', host, target]),
     ...['--remount-ro', '/extra', '--remount-ro', APP_DIR, '--chdir', APP_DIR],
     ...['--args', '5'],

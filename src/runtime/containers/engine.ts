@@ -162,7 +162,7 @@ export async function libpodRequest(
   path: string,
   options?: object
 ): Promise<unknown> {
-  const modem = by.modem as { dial: (request: object, done: (error: Error | null, answer: unknown) => void) => void }
+  const modem = by.modem as { dial: (request: object, done: (error: Error | null, response: unknown) => void) => void }
   const request = { method, path: `/v4.3.0/libpod/${path}`, options, statusCodes: { 200: true, 201: true } }
   return await promisify(modem.dial.bind(modem))(request)
 }

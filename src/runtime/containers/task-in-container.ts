@@ -52,19 +52,19 @@ export async function runInContainer(
   image: ReadyImage,
   container: ContainerTask
 ): Promise<TaskOutcome> {
-  const folders = await createTaskDirs(task, host.workspace, io.signal)
+  const dirs = await createTaskDirs(task, host.workspace, io.signal)
   let run: ContainerRun | undefined
   try {
     const lease = await host.gpus.acquire(container.gpus, io.signal)
     if (lease === undefined) return withoutRun(cancelledFailure())
-    run = new ContainerRun({ host, task, io, image, container, folders, devices: lease.devices })
+    run = new ContainerRun({ host, task, io, image, container, dirs, devices: lease.devices })
     try {
       return await run.run()
     } finally {
       lease.release()
     }
   } finally {
-    if (run?.mayStillRun !== true) await folders.remove()
+    if (run?.mayStillRun !== true) await dirs.remove()
   }
 }
 
@@ -81,7 +81,7 @@ interface RunInput {
   readonly io: TaskIo
   readonly image: ReadyImage
   readonly container: ContainerTask
-  readonly folders: TaskDirs
+  readonly dirs: TaskDirs
   readonly devices: readonly GpuDevice[]
 }
 
@@ -105,21 +105,15 @@ class ContainerRun {
       // TOCTOU: a live container could swap a result directory for a symlink during collection
       if (this.mayStillRun && ended.stopped === undefined)
         return { ...withoutRun(collectorFailure('its container could not be removed')), logs: this.#logs.kept }
-      const { host, task, io, folders } = this.#input
-      return await programOutcome(ended, {
-        task,
-        io,
-        logs: this.#logs,
-        area: folders.area,
-        scratchDir: host.scratchDir
-      })
+      const { host, task, io, dirs } = this.#input
+      return await programOutcome(ended, { task, io, logs: this.#logs, area: dirs.area, scratchDir: host.scratchDir })
     }
     return { ...withoutRun(ended), logs: this.#logs.kept }
   }
 
   /** Creates the container in advance and starts it when a slot is free. */
   async #runToEnd(): Promise<ProgramEnd | Failure> {
-    const { host, task, io, image, container, folders } = this.#input
+    const { host, task, io, image, container, dirs } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
     let releaseSlot: ReleaseReservation | undefined
@@ -142,7 +136,7 @@ class ContainerRun {
           const end = await runContainer(next, {
             engine: workspace.engine.info,
             limits: task.limits,
-            area: folders.area,
+            area: dirs.area,
             usage: workspace.usage,
             sockets: workspace.sockets,
             used: host.used,
@@ -182,8 +176,8 @@ class ContainerRun {
 
   /** Leaves the image's own files in /app visible. They are listed from a container that is never started. */
   async #mounts(): Promise<readonly Mount[]> {
-    const { host, task, io, image, container, folders } = this.#input
-    if (container === SELF_TEST_CONTAINER) return folders.mounts
+    const { host, task, io, image, container, dirs } = this.#input
+    if (container === SELF_TEST_CONTAINER) return dirs.mounts
     const { appDirs, store } = host.workspace
     const listing = await appDirs.get(
       image.id,
@@ -197,11 +191,11 @@ class ContainerRun {
       },
       io.signal
     )
-    return overlayMounts(folders.mounts, await planAppOverlay(task, listing, io))
+    return overlayMounts(dirs.mounts, await planAppOverlay(task, listing, io))
   }
 
   async #create(command: readonly string[], cores: number, taskMounts: readonly Mount[]): Promise<Docker.Container> {
-    const { host, task, image, container, folders, devices } = this.#input
+    const { host, task, image, container, dirs, devices } = this.#input
     const { workspace, labels, init } = host
     if (needsFirewall(container)) await workspace.egress?.prepare()
     const runtime = host.runtime ?? container.runtime
@@ -220,7 +214,7 @@ class ContainerRun {
             volumes: image.volumes,
             imageLabels: image.labels ?? [],
             command,
-            env: folders.env,
+            env: dirs.env,
             mounts,
             user: workspace.user,
             cores,

@@ -26,7 +26,7 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
         const path = own.get(mount.v2 ? '' : controller)
         return path === undefined
           ? []
-          : dirsOf(mount, path).map(async folder => await (mount.v2 ? v2 : v1)(join(root, folder)))
+          : dirsOf(mount, path).map(async dir => await (mount.v2 ? v2 : v1)(join(root, dir)))
       })
     return Math.min(Infinity, ...(await Promise.all(found)))
   }
@@ -45,7 +45,7 @@ export async function cgroupLimits(root = '/'): Promise<CgroupLimits> {
 
 /** A cgroup of this process, or an ancestor. */
 export interface CgroupDirectory {
-  readonly folder: string
+  readonly dir: string
   readonly isV2: boolean
   /** 0 for the process's own cgroup */
   readonly depth: number
@@ -60,13 +60,11 @@ export async function ownCgroups(): Promise<readonly CgroupDirectory[]> {
   const found = mounts.flatMap(mount => {
     const path = own.get(mount.v2 ? '' : (mount.controllers.find(name => own.has(name)) ?? '-'))
     const dirs = path === undefined ? [] : [...dirsOf(mount, path)].reverse()
-    return dirs.map(async (folder, depth) => ({
-      folder,
+    return dirs.map(async (dir, depth) => ({
+      dir,
       depth,
       isV2: mount.v2,
-      controllers: mount.v2
-        ? ((await textOf(join(folder, 'cgroup.subtree_control'))) ?? '').split(' ')
-        : mount.controllers
+      controllers: mount.v2 ? ((await textOf(join(dir, 'cgroup.subtree_control'))) ?? '').split(' ') : mount.controllers
     }))
   })
   return await Promise.all(found)
@@ -81,26 +79,26 @@ interface CgroupMount {
   readonly controllers: readonly string[]
 }
 
-type LimitReader = (folder: string) => Promise<number>
+type LimitReader = (dir: string) => Promise<number>
 
-const quotaV2: LimitReader = async folder => {
-  const [quota, period] = ((await textOf(join(folder, 'cpu.max'))) ?? '').split(/\s+/).map(Number)
+const quotaV2: LimitReader = async dir => {
+  const [quota, period] = ((await textOf(join(dir, 'cpu.max'))) ?? '').split(/\s+/).map(Number)
   return share(quota, period)
 }
 
-const quotaV1: LimitReader = async folder =>
-  share(Number(await textOf(join(folder, 'cpu.cfs_quota_us'))), Number(await textOf(join(folder, 'cpu.cfs_period_us'))))
+const quotaV1: LimitReader = async dir =>
+  share(Number(await textOf(join(dir, 'cpu.cfs_quota_us'))), Number(await textOf(join(dir, 'cpu.cfs_period_us'))))
 
 function share(quota: number | undefined, period: number | undefined): number {
   return quota !== undefined && period !== undefined && quota > 0 && period > 0 ? quota / period : Infinity
 }
 
 function smallest(...names: readonly string[]): LimitReader {
-  return async folder =>
+  return async dir =>
     Math.min(
       ...(await Promise.all(
         names.map(async name => {
-          const bytes = Number((await textOf(join(folder, name))) ?? NaN)
+          const bytes = Number((await textOf(join(dir, name))) ?? NaN)
           return bytes > 0 ? bytes : Infinity
         })
       ))
@@ -109,9 +107,9 @@ function smallest(...names: readonly string[]): LimitReader {
 
 /** The number of CPUs in the first of these files that has one. */
 function cpusIn(...names: readonly string[]): LimitReader {
-  return async folder => {
+  return async dir => {
     for (const name of names) {
-      const count = countCpus((await textOf(join(folder, name))) ?? '')
+      const count = countCpus((await textOf(join(dir, name))) ?? '')
       if (count > 0) return count
     }
     return Infinity

@@ -18,7 +18,7 @@ const BENCHMARK_VERSION = 1
  * only until they have measured chunk times. Rejects on failure or abort.
  */
 export async function measureSpeed(signal: AbortSignal): Promise<number> {
-  const answer = previousRun.then(
+  const response = previousRun.then(
     async () =>
       await run(process.execPath, [builtProgram('hardware/speed-process.js')], {
         signal,
@@ -27,8 +27,8 @@ export async function measureSpeed(signal: AbortSignal): Promise<number> {
         killSignal: 'SIGKILL'
       })
   )
-  previousRun = answer.catch(() => undefined)
-  const { stdout } = await answer
+  previousRun = response.catch(() => undefined)
+  const { stdout } = await response
   return scoreOf(JSON.parse(stdout) as typeof REFERENCE)
 }
 

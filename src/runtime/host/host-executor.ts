@@ -137,7 +137,7 @@ class MachineExecutor implements Executor {
     const programs = [start.program, ...others.filter(found => found !== undefined)]
     const loss = this.#loss()
     if (loss !== undefined) return withoutRun(sandboxFailure(loss))
-    const folders = await createTaskDirs(
+    const dirs = await createTaskDirs(
       task,
       {
         copies: this.isolation !== 'namespaces',
@@ -153,13 +153,13 @@ class MachineExecutor implements Executor {
         return await this.#gpus.withDevices(
           host.gpus,
           io.signal,
-          async gpus => await this.#runIn(folders, tmp, { task, io, host, gpus, programs, args: start.args })
+          async gpus => await this.#runIn(dirs, tmp, { task, io, host, gpus, programs, args: start.args })
         )
       } finally {
         await this.#tmp.release(tmp)
       }
     } finally {
-      await folders.remove()
+      await dirs.remove()
     }
   }
 
@@ -187,7 +187,7 @@ class MachineExecutor implements Executor {
   }
 
   async #runIn(
-    folders: TaskDirs,
+    dirs: TaskDirs,
     tmp: ResultArea,
     { task, io, host, gpus, programs, args }: HostRunInput
   ): Promise<TaskOutcome> {
@@ -199,7 +199,7 @@ class MachineExecutor implements Executor {
         {
           host,
           gpus,
-          folders,
+          dirs,
           tmp: tmp.path,
           settings: join(this.#dir, 'settings'),
           hidden: [...Object.values(directoryEnv()), ...(dataDir === undefined ? [] : [dataDir])],
@@ -213,7 +213,7 @@ class MachineExecutor implements Executor {
     const end = await runProgram(command, {
       limits,
       processes: MAX_PROCESSES,
-      areas: [folders.area, tmp],
+      areas: [dirs.area, tmp],
       logs,
       signal: io.signal,
       groups: this.#groups,
@@ -225,7 +225,7 @@ class MachineExecutor implements Executor {
     })
     return (
       notStarted(end, logs, task.entrypoint) ??
-      (await programOutcome(end, { task, io, logs, area: folders.area, scratchDir: this.#dir }))
+      (await programOutcome(end, { task, io, logs, area: dirs.area, scratchDir: this.#dir }))
     )
   }
 }

@@ -88,7 +88,7 @@ export async function writeSyntheticEtc(dir: string): Promise<void> {
 export interface HostRun {
   readonly host: HostTask
   readonly gpus?: readonly GpuAccess[]
-  readonly folders: Pick<TaskDirs, 'mounts' | 'env'>
+  readonly dirs: Pick<TaskDirs, 'mounts' | 'env'>
   /** mounted at /tmp */
   readonly tmp: string
   /** see `writeSyntheticEtc` */
@@ -112,9 +112,9 @@ export async function hostCommand(run: HostRun, isolation: RunnerIsolation): Pro
 const FILTER = seccompFilter('program')
 
 async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
-  const { host, folders, tmp, settings, programs, args, memoryMiB, gpus = [] } = run
+  const { host, dirs, tmp, settings, programs, args, memoryMiB, gpus = [] } = run
   const [program] = programs
-  const env = { ...environment(programs), ...folders.env }
+  const env = { ...environment(programs), ...dirs.env }
   const needs = programs.flatMap(program => program.needs)
   // a data directory may be next to the program, for example in /opt
   const realPaths = run.hidden.filter(path => existsSync(path)).map(path => realpathSync(path))
@@ -146,11 +146,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...tmpfsArgs(await bubblewrapFeatures(), '/dev/shm', memoryMiB * 512 * 1024),
       ...['--remount-ro', '/dev'],
       ...shownAndHidden,
-      ...folders.mounts.flatMap(({ host: from, target, writable }) => [
-        writable ? '--bind' : '--ro-bind',
-        from,
-        target
-      ]),
+      ...dirs.mounts.flatMap(({ host: from, target, writable }) => [writable ? '--bind' : '--ro-bind', from, target]),
       // files in these tmpfs mounts would use memory that is charged to no process
       ...[...hidden, '/'].flatMap(path => ['--remount-ro', path]),
       ...['--args', '5'],
@@ -164,9 +160,9 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
 }
 
 /** Maps real paths to sandbox paths under a directory whose mount path may contain symlinks. */
-function sandboxPathsUnder(folder: string, realPaths: readonly string[]): readonly string[] {
-  const real = realpathSync(folder)
-  return realPaths.filter(realPath => isWithin(realPath, [real])).map(realPath => folder + realPath.slice(real.length))
+function sandboxPathsUnder(dir: string, realPaths: readonly string[]): readonly string[] {
+  const real = realpathSync(dir)
+  return realPaths.filter(realPath => isWithin(realPath, [real])).map(realPath => dir + realPath.slice(real.length))
 }
 
 /** On many systems /bin and others are symlinks into /usr. */
@@ -176,22 +172,22 @@ function systemDirArgs(path: string): readonly string[] {
 }
 
 function environment(programs: readonly FoundProgram[]): Record<string, string> {
-  const outside = programs.map(({ path }) => dirname(path)).filter(folder => !isWithin(folder, SYSTEM_PROGRAM_DIRS))
-  const inside = (process.env['PATH'] ?? '').split(':').filter(folder => isWithin(folder, SYSTEM_PROGRAM_DIRS))
+  const outside = programs.map(({ path }) => dirname(path)).filter(dir => !isWithin(dir, SYSTEM_PROGRAM_DIRS))
+  const inside = (process.env['PATH'] ?? '').split(':').filter(dir => isWithin(dir, SYSTEM_PROGRAM_DIRS))
   const path = [...new Set([...outside, ...inside, '/usr/local/bin', '/usr/bin', '/bin'])].join(':')
   return { ...Object.fromEntries(programs.flatMap(({ env }) => Object.entries(env))), PATH: path, TMPDIR: '/tmp' }
 }
 
 /** Without namespaces, sandbox paths are translated to host paths. */
-function asProcess({ folders, tmp, programs, args, prefix, gpus = [] }: HostRun): ProgramCommand {
+function asProcess({ dirs, tmp, programs, args, prefix, gpus = [] }: HostRun): ProgramCommand {
   const [program] = programs
   const temporary = ['/tmp', USER_CACHE_DIR].map(target => ({ host: tmp, target, writable: true }))
-  const mounts: readonly Mount[] = [...folders.mounts, ...temporary]
+  const mounts: readonly Mount[] = [...dirs.mounts, ...temporary]
   const onHost = (path: string): string => {
     const mount = mounts.find(({ target }) => isWithin(path, [target]))
     return mount === undefined ? path : mount.host + path.slice(mount.target.length)
   }
-  const env = { ...environment(programs), ...folders.env, ...gpuSelection(gpus, 'all') }
+  const env = { ...environment(programs), ...dirs.env, ...gpuSelection(gpus, 'all') }
   const [file = '', ...rest] = [...prefix, program?.path ?? '', ...args].map(onHost)
   return {
     file,

@@ -282,9 +282,9 @@ const isPrivateResult = ({ address }: LookupAddress): boolean => isInternalNetwo
 const isNeighbour = ({ address }: LookupAddress): boolean => isPublicNeighbour(address)
 
 /** Extracts the bearer token. Undefined if it is not a valid header value. */
-function tokenOf(answer: string): string | undefined {
+function tokenOf(response: string): string | undefined {
   try {
-    const { token, access_token: accessToken } = JSON.parse(answer) as { token?: unknown; access_token?: unknown }
+    const { token, access_token: accessToken } = JSON.parse(response) as { token?: unknown; access_token?: unknown }
     const bearer = token ?? accessToken
     return typeof bearer === 'string' && /^[\x21-\x7e]{1,65536}$/.test(bearer) ? bearer : undefined
   } catch {

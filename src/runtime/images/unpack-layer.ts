@@ -208,12 +208,12 @@ class LayerReader {
       })
     const path = safePath(header.name)
     const name = path.slice(path.lastIndexOf('/') + 1)
-    const folder = path.slice(0, Math.max(0, path.length - name.length - 1))
-    if (name === '.wh..wh..opq') this.entries.push({ kind: 'gone', path: folder, inside: true })
+    const parent = path.slice(0, Math.max(0, path.length - name.length - 1))
+    if (name === '.wh..wh..opq') this.entries.push({ kind: 'gone', path: parent, inside: true })
     else if (name.startsWith('.wh.')) {
       const gone = name.slice(4)
       if (gone !== '' && gone !== '.' && gone !== '..')
-        this.entries.push({ kind: 'gone', path: folder === '' ? gone : `${folder}/${gone}`, inside: false })
+        this.entries.push({ kind: 'gone', path: parent === '' ? gone : `${parent}/${gone}`, inside: false })
     } else if (path !== '') {
       const found = await this.#read(entry, path)
       if (found !== undefined) this.entries.push(found)

@@ -58,7 +58,7 @@ export class ControlGroups {
   static async open(mark = processMark() ?? `${process.pid}-0`): Promise<ControlGroups | undefined> {
     if (process.platform !== 'linux') return undefined
     for (const groups of ControlGroups.candidates(await ownCgroups(), mark)) {
-      for (const base of groups.#bases) await removeStaleGroups(base.folder)
+      for (const base of groups.#bases) await removeStaleGroups(base.dir)
       try {
         const group = await groups.make({ memoryBytes: 64 * 1024 ** 2, cores: 1, processes: 16, niceness: 0 })
         await group.remove()
@@ -85,8 +85,8 @@ export class ControlGroups {
   async make(limits: GroupLimits): Promise<ControlGroup> {
     const name = `${PREFIX}${this.#mark}-${nextGroupId++}`
     const dirs = new Map<string, string>()
-    for (const { folder, controllers } of this.#bases) {
-      const path = join(folder, name)
+    for (const { dir, controllers } of this.#bases) {
+      const path = join(dir, name)
       for (const controller of controllers) dirs.set(controller, path)
     }
     const all = [...new Set(dirs.values())]
@@ -127,15 +127,15 @@ function basesV2(found: readonly CgroupDirectory[]): readonly (readonly CgroupDi
 }
 
 /** Kills the processes of crashed nodes and removes their cgroups. */
-async function removeStaleGroups(folder: string): Promise<void> {
-  const names = await readdir(folder).catch(() => [] as string[])
+async function removeStaleGroups(dir: string): Promise<void> {
+  const names = await readdir(dir).catch(() => [] as string[])
   const left = names.filter(name => {
     const [, mark] = GROUP_NAME.exec(name) ?? []
     return mark !== undefined && !isAlive(mark)
   })
   await Promise.all(
     left.map(async name => {
-      const path = join(folder, name)
+      const path = join(dir, name)
       // a frozen process cannot exit
       await writeFile(join(path, 'freezer.state'), 'THAWED', { flag: 'r+' }).catch(() => undefined)
       const pids = await readFile(join(path, 'cgroup.procs'), 'utf8').catch(() => '')
@@ -246,11 +246,11 @@ class GroupV2 implements ControlGroup {
   readonly #dir: string
   readonly #limitsCpu: boolean
 
-  constructor(folder: string, limitsCpu: boolean) {
+  constructor(dir: string, limitsCpu: boolean) {
     this.#limitsCpu = limitsCpu
-    this.#dir = folder
-    this.joins = [join(folder, 'cgroup.procs')]
-    this.shown = [[folder, '/sys/fs/cgroup']]
+    this.#dir = dir
+    this.joins = [join(dir, 'cgroup.procs')]
+    this.shown = [[dir, '/sys/fs/cgroup']]
   }
 
   async limit({ memoryBytes, cores, processes, niceness }: GroupLimits): Promise<void> {

@@ -220,7 +220,7 @@ const WARM_CHECK_MS = 500
 
 /** A running program, measured by its cgroup or else by polling its process tree. */
 class RunningProgram implements Watched {
-  readonly folder: string
+  readonly dir: string
   readonly #bounds: ProgramBounds
   readonly #group: ControlGroup | undefined
   /** the spawned process */
@@ -233,7 +233,7 @@ class RunningProgram implements Watched {
   /** initially unset, because the limit may have dropped since the cgroup was created */
   #cores: number | undefined
   #checkedAt = -Infinity
-  #ending: Promise<void> | undefined
+  #stopping: Promise<void> | undefined
   /** mark of the sandbox's PID 1 */
   initMark: string | undefined
   cpuMs = 0
@@ -242,9 +242,9 @@ class RunningProgram implements Watched {
     this.#bounds = bounds
     this.#group = group
     this.#root = root
-    this.folder = bounds.areas[0].path
+    this.dir = bounds.areas[0].path
     this.#tree = new ProcessTree(root ?? 0, { isTrusted: bounds.isWarm === true })
-    this.#deleted = new DeletedFiles(this.folder, bounds.limits.outputBytes)
+    this.#deleted = new DeletedFiles(this.dir, bounds.limits.outputBytes)
   }
 
   /** whether `cpuMs` is kept up to date */
@@ -309,7 +309,7 @@ class RunningProgram implements Watched {
    * symlink (TOCTOU) and have host files collected or deleted.
    */
   async killNamespace(): Promise<void> {
-    if (this.initMark !== undefined) await (this.#ending ??= endAllProcesses(this.initMark))
+    if (this.initMark !== undefined) await (this.#stopping ??= endAllProcesses(this.initMark))
   }
 
   /** What the program has used so far. */

@@ -57,7 +57,7 @@ export class InterpreterPool {
   readonly #alive = new Set<RunnerProcess>()
   #failures = 0
   #isClosed = false
-  #isResting = false
+  #isSuspended = false
 
   constructor(command: SandboxCommand, size: () => number, log: (message: string) => void) {
     this.#command = command
@@ -81,9 +81,9 @@ export class InterpreterPool {
   }
 
   /** Kills surplus idle interpreters, or all of them when resting. The next task refills the pool. */
-  setResting(resting: boolean): void {
-    this.#isResting = resting
-    for (const started of this.#ready.splice(resting ? 0 : this.#size()))
+  setSuspended(suspended: boolean): void {
+    this.#isSuspended = suspended
+    for (const started of this.#ready.splice(suspended ? 0 : this.#size()))
       void started.then(
         runner => runner.kill(),
         () => undefined
@@ -102,7 +102,7 @@ export class InterpreterPool {
   }
 
   #refill(size = this.#size()): void {
-    while (!this.#isClosed && !this.#isResting && this.#failures < MAX_FAILURES && this.#ready.length < size)
+    while (!this.#isClosed && !this.#isSuspended && this.#failures < MAX_FAILURES && this.#ready.length < size)
       this.#add()
   }
 

@@ -56,9 +56,9 @@ class PythonExecutor implements Executor {
     ;(await this.#pool).startOne()
   }
 
-  async setResting(resting: boolean): Promise<void> {
+  async setSuspended(suspended: boolean): Promise<void> {
     await this.#pool.then(
-      pool => pool.setResting(resting),
+      pool => pool.setSuspended(suspended),
       () => undefined
     )
   }

@@ -43,13 +43,13 @@ export async function readBlockWithPackages(
   const python = pythonVersion()
   const mark = createHash('sha256').update(`${python}\n${requirements.text}`).digest('hex')
   // resolve symlinks first: one through /proc/self may be harmless for us but point anywhere for pip
-  const folder = join(await realpath(join(dir, 'app')), PYTHON_PACKAGES_DIR)
-  const before = await fileText(join(folder, RECORD)).catch(() => undefined)
+  const packagesDir = join(await realpath(join(dir, 'app')), PYTHON_PACKAGES_DIR)
+  const before = await fileText(join(packagesDir, RECORD)).catch(() => undefined)
   if (before !== undefined && (JSON.parse(before) as Fetched).for === mark) return found
   await requireTrust(dir)
   log(`fetching the packages of ${requirements.path}`)
-  const wheels = await install(requirements, folder, python)
-  await writeFile(join(folder, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
+  const wheels = await install(requirements, packagesDir, python)
+  await writeFile(join(packagesDir, RECORD), JSON.stringify({ for: mark, wheels } satisfies Fetched, undefined, 2))
   return await readBlock(dir, kind)
 }
 
@@ -96,11 +96,11 @@ function packagesIn({ path, text }: { readonly path: string; readonly text: stri
 /** Installs pure-Python wheels only. Note that pip still builds a dependency that a wheel specifies by URL. */
 async function install(
   requirements: { readonly path: string; readonly text: string },
-  folder: string,
+  packagesDir: string,
   python: string
 ): Promise<Fetched['wheels']> {
   const packages = packagesIn(requirements)
-  const [fresh, report, list] = [`${folder}.new`, `${folder}.report`, `${folder}.list`]
+  const [fresh, report, list] = [`${packagesDir}.new`, `${packagesDir}.report`, `${packagesDir}.list`]
   const clear = async (): Promise<void> => {
     for (const path of [fresh, report, list]) await removeTree(path)
   }
@@ -119,8 +119,8 @@ async function install(
       { cwd: '/', timeout: PIP_TIMEOUT_MS, maxBuffer: 16 * 1024 ** 2 }
     )
     const wheels = wheelsOf(JSON.parse(await readFile(report, 'utf8')) as PipReport)
-    await removeTree(folder)
-    await rename(fresh, folder)
+    await removeTree(packagesDir)
+    await rename(fresh, packagesDir)
     return wheels
   } catch (error) {
     throw notFetched(requirements.path, error as Error & { stderr?: string; code?: unknown })

@@ -128,8 +128,8 @@ function isDirectory(node: FsNode): boolean {
 function treeBytes(root: FsNode): number {
   let bytes = 0
   const dirs = [root]
-  for (let folder = dirs.pop(); folder !== undefined; folder = dirs.pop()) {
-    for (const node of Object.values<FsNode>(folder.contents)) {
+  for (let dir = dirs.pop(); dir !== undefined; dir = dirs.pop()) {
+    for (const node of Object.values<FsNode>(dir.contents)) {
       if (isDirectory(node)) dirs.push(node)
       else if ((node.mode & KIND) === REGULAR) bytes += node.usedBytes
     }

@@ -118,7 +118,7 @@ async function inNamespaces(
   runtime: Runtime,
   files: readonly string[]
 ): Promise<SandboxCommand> {
-  const binds = [...runtime.folders, runtime.manifest].flatMap(path => [
+  const binds = [...runtime.dirs, runtime.manifest].flatMap(path => [
     '--ro-bind',
     path,
     ROOT + path.slice(runtime.base.length)
@@ -172,14 +172,14 @@ async function asProcess(options: SandboxOptions, runtime: Runtime, files: reado
   const readable = [runtime.manifest, ...files]
   const node = [
     process.execPath,
-    ...nodeFlags([...runtime.folders.map(path => `${path}/*`), ...readable]),
+    ...nodeFlags([...runtime.dirs.map(path => `${path}/*`), ...readable]),
     ...(options.nodeFlags ?? []),
     runtime.entry,
     ...(options.args ?? []),
     ...files
   ]
   const pdeathsigPrefix = await diesWithParent()
-  const macPrefix = process.platform === 'darwin' ? await macSandbox([...runtime.folders, ...readable]) : []
+  const macPrefix = process.platform === 'darwin' ? await macSandbox([...runtime.dirs, ...readable]) : []
   const [file = process.execPath, ...args] = [...pdeathsigPrefix, ...macPrefix, ...node]
   return { file, args, env: ENVIRONMENT, inNamespaces: false, diesWithParent: pdeathsigPrefix.length > 0 }
 }

@@ -15,7 +15,7 @@ export type RunnerKind = 'python-runner' | 'wasm-runner'
 export interface Runtime {
   /** common ancestor of the paths below */
   readonly base: string
-  readonly folders: readonly string[]
+  readonly dirs: readonly string[]
   readonly entry: string
   /** the package.json that says the built files are ES modules */
   readonly manifest: string
@@ -75,7 +75,7 @@ function partsOf(kind: RunnerKind): readonly Part[] {
 function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runtime {
   return {
     base,
-    folders: parts.map(({ to }) => join(base, to)),
+    dirs: parts.map(({ to }) => join(base, to)),
     entry: join(base, 'runner', `${kind}.js`),
     manifest: join(base, 'package.json'),
     loss: new RootedDir(base).ownerChangeCheck()
@@ -85,8 +85,8 @@ function runtimeIn(base: string, kind: RunnerKind, parts: readonly Part[]): Runt
 function installedRuntime(kind: RunnerKind, parts: readonly Part[]): Runtime {
   const entry = installedEntry(kind)
   const manifest = join(PACKAGE_ROOT, 'package.json')
-  const folders = parts.map(({ from }) => from)
-  return { base: commonAncestor([manifest, ...folders]), folders, entry, manifest }
+  const dirs = parts.map(({ from }) => from)
+  return { base: commonAncestor([manifest, ...dirs]), dirs, entry, manifest }
 }
 
 const PREFIX = 'runtime-'

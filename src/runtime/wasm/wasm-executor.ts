@@ -92,8 +92,8 @@ class WasmExecutor implements Executor {
   }
 
   /** Stops idle runners. They restart on demand. */
-  async setResting(resting: boolean): Promise<void> {
-    if (!resting) return this.#trimIdle()
+  async setSuspended(suspended: boolean): Promise<void> {
+    if (!suspended) return this.#trimIdle()
     await Promise.all(
       [...this.#processes].filter(process => process.load === 0).map(async process => await process.close())
     )

@@ -38,13 +38,13 @@ export const BUILD_CAPABILITIES = {
 
 /** All capabilities that an app directory declares, independent of command and coordinator. */
 export async function declaredCapabilities(dir: string): Promise<readonly Capability[]> {
-  const folder = await readBlock(dir).catch(() => undefined)
-  if (folder === undefined) return []
+  const blockDir = await readBlock(dir).catch(() => undefined)
+  if (blockDir === undefined) return []
   return [
     ...(existsSync(join(dir, 'image.json')) ? [BUILD_CAPABILITIES.image] : []),
     ...(existsSync(join(dir, 'requirements.txt')) ? [BUILD_CAPABILITIES.packages] : []),
-    ...blockCapabilities(folder.block),
-    ...templateCapabilities(join(dir, 'template.json'), { ...folder.template, app: undefined })
+    ...blockCapabilities(blockDir.block),
+    ...templateCapabilities(join(dir, 'template.json'), { ...blockDir.template, app: undefined })
   ]
 }
 
@@ -142,8 +142,8 @@ export async function sharingCapabilities(
 }
 
 /** Pushing a block under a name that the user's jobs and templates may already use. */
-export async function blockReplacement(client: ApiClient, folder: BlockDirectory): Promise<readonly Capability[]> {
-  const { block, template } = folder
+export async function blockReplacement(client: ApiClient, blockDir: BlockDirectory): Promise<readonly Capability[]> {
+  const { block, template } = blockDir
   const route = `/v1/dev/blocks/${encodeURIComponent(block.manifest.name)}`
   const earlier = await client.get<RegisteredBlock>(route).catch((error: unknown) => {
     if (asNightshiftError(error).code !== 'NS_E_BLOCK_UNKNOWN') throw error

@@ -37,10 +37,10 @@ async function buildFileMatcher(part: string): Promise<(file: string) => boolean
 }
 
 /** Returns a predicate for files below a directory that Nightshift loads without a prompt. Takes real paths. */
-export async function protectedFileMatcher(folder: string): Promise<(file: string) => Promise<boolean>> {
+export async function protectedFileMatcher(dir: string): Promise<(file: string) => Promise<boolean>> {
   const allowlisted = allowlistedPaths()
   const parts = new Map<string, (file: string) => boolean>()
-  for (const part of await approvedPathsAround(folder)) parts.set(part, await buildFileMatcher(part))
+  for (const part of await approvedPathsAround(dir)) parts.set(part, await buildFileMatcher(part))
   // Includes the directories of nodes that have not run yet.
   const dirs = [
     configDirectory(),
@@ -64,7 +64,7 @@ export async function protectedFileMatcher(folder: string): Promise<(file: strin
     return (
       [...parts.values()].some(isRun => isRun(file)) ||
       own.some(path => mayContain(path, file)) ||
-      isInNodeDirectory(dirname(file), folder)
+      isInNodeDirectory(dirname(file), dir)
     )
   }
 }

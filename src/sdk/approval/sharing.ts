@@ -15,23 +15,23 @@ import { sharingCapabilities } from './capabilities.ts'
 export async function approveSharing(
   frontend: Frontend,
   client: ApiClient,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   signal?: AbortSignal
 ): Promise<void> {
   const isOwn = async (name: string) => await isPrivateImage(frontend, client, name, signal)
-  await requireApproval(frontend, folder.dir, async () => await sharingCapabilities(client, folder.block, isOwn))
+  await requireApproval(frontend, blockDir.dir, async () => await sharingCapabilities(client, blockDir.block, isOwn))
 }
 
 /** Obtains approval, then returns the block filtered for this coordinator. */
 export async function blockToSend(
   frontend: Frontend,
   client: ApiClient,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   { hidden, trust }: Pick<SendOptions, 'hidden' | 'trust'>,
   signal?: AbortSignal
 ): Promise<BlockDirectory> {
-  await approveSharing(frontend, client, folder, signal)
-  return await sendableBlock(client, folder, { frontend, hidden, trust })
+  await approveSharing(frontend, client, blockDir, signal)
+  return await sendableBlock(client, blockDir, { frontend, hidden, trust })
 }
 
 /** Whether the name resolves to a non-public image. Only a pull shows which image jobs would get. */

@@ -73,9 +73,9 @@ export class ApiClient {
     return new ResponseBudget(this.isElsewhere ? maxBytes : Infinity)
   }
 
-  /** @param room a larger budget, or one shared by responses that are retained together */
-  async get<T>(path: string, room = this.room()): Promise<T> {
-    return await readJson<T>(await this.#request('GET', path), room)
+  /** @param budget a larger budget, or one shared by responses that are retained together */
+  async get<T>(path: string, budget = this.room()): Promise<T> {
+    return await readJson<T>(await this.#request('GET', path), budget)
   }
 
   async delete(path: string): Promise<void> {
@@ -139,10 +139,10 @@ export class ApiClient {
     const parser = createParser({
       onEvent: (event: EventSourceMessage) => views.push(parseResponse<JobView>(event.data))
     })
-    const room = this.room()
-    for await (const text of textOf(response, room, signal)) {
+    const budget = this.room()
+    for await (const text of textOf(response, budget, signal)) {
       parser.feed(text)
-      if (views.length > 0) room.clear()
+      if (views.length > 0) budget.clear()
       yield* views.splice(0)
     }
   }
@@ -258,9 +258,9 @@ async function* tagReadErrors(data: AsyncIterable<Uint8Array>): AsyncGenerator<U
   }
 }
 
-async function readJson<T>(response: IncomingMessage, room: ResponseBudget): Promise<T> {
+async function readJson<T>(response: IncomingMessage, budget: ResponseBudget): Promise<T> {
   let text = ''
-  for await (const part of textOf(response, room)) text += part
+  for await (const part of textOf(response, budget)) text += part
   return parseResponse<T>(text)
 }
 
@@ -283,18 +283,26 @@ function unexpectedResponse(what: string): NightshiftError {
   })
 }
 
-async function* linesOf(response: IncomingMessage, room: ResponseBudget, signal?: AbortSignal): AsyncGenerator<string> {
-  for await (const line of linesIn(textOf(response, room, signal))) {
-    room.clear()
+async function* linesOf(
+  response: IncomingMessage,
+  budget: ResponseBudget,
+  signal?: AbortSignal
+): AsyncGenerator<string> {
+  for await (const line of linesIn(textOf(response, budget, signal))) {
+    budget.clear()
     if (line !== '') yield line
   }
 }
 
-async function* textOf(response: IncomingMessage, room: ResponseBudget, signal?: AbortSignal): AsyncGenerator<string> {
+async function* textOf(
+  response: IncomingMessage,
+  budget: ResponseBudget,
+  signal?: AbortSignal
+): AsyncGenerator<string> {
   const decoder = new TextDecoder()
   for await (const part of bodyOf(response, signal)) {
     const text = decoder.decode(part, { stream: true })
-    room.take(text)
+    budget.take(text)
     yield text
   }
 }

@@ -37,14 +37,14 @@ export async function connect(at?: Address): Promise<Nightshift> {
 /** @param dataDir restricts the search to the local coordinator with this data directory */
 export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
   const dirs = dataDir === undefined ? localCoordinatorDirs() : [dataDir]
-  const all = await Promise.all(dirs.map(async folder => ({ folder, endpoint: await readEndpoint(folder) })))
-  const found = all.flatMap(({ folder, endpoint }) => (endpoint === undefined ? [] : [{ folder, endpoint }]))
+  const all = await Promise.all(dirs.map(async dir => ({ dir, endpoint: await readEndpoint(dir) })))
+  const found = all.flatMap(({ dir, endpoint }) => (endpoint === undefined ? [] : [{ dir, endpoint }]))
   // The stale endpoint of a killed coordinator must not shadow a running one.
   const one = found.find(({ endpoint }) => !hasStopped(endpoint)) ?? found[0]
   if (one !== undefined)
     return new Nightshift(
-      { ...one.endpoint, dataDir: resolve(one.folder) },
-      { reconnect: async () => await reconnectLocal(one.folder) }
+      { ...one.endpoint, dataDir: resolve(one.dir) },
+      { reconnect: async () => await reconnectLocal(one.dir) }
     )
   const login = dataDir === undefined ? await readLogin() : undefined
   if (login !== undefined) return new Nightshift(login)
@@ -60,9 +60,9 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
 }
 
 /** Reconnects after a restart, which changes the token. */
-async function reconnectLocal(folder: string): Promise<Nightshift> {
-  if (existsSync(folder)) return await findCoordinator(folder)
-  throw new NightshiftError('NS_E_JOB_UNKNOWN', `${folder} was removed, and the coordinator's jobs with it`, {
+async function reconnectLocal(dir: string): Promise<Nightshift> {
+  if (existsSync(dir)) return await findCoordinator(dir)
+  throw new NightshiftError('NS_E_JOB_UNKNOWN', `${dir} was removed, and the coordinator's jobs with it`, {
     remedy: 'submit the job to another coordinator'
   })
 }
@@ -94,7 +94,7 @@ export async function connectWorker(dataDir = dataDirectory('worker')): Promise<
 
 /** Whether the user has a local coordinator running. */
 export async function hasLocalCoordinator(): Promise<boolean> {
-  for (const folder of localCoordinatorDirs()) if ((await readEndpoint(folder)) !== undefined) return true
+  for (const dir of localCoordinatorDirs()) if ((await readEndpoint(dir)) !== undefined) return true
   return false
 }
 

@@ -72,12 +72,12 @@ export class Jobs {
     readonly JobView[]
   > {
     const found: JobView[] = []
-    const room = this.#client.room(LIST_BUDGET_BYTES)
+    const budget = this.#client.room(LIST_BUDGET_BYTES)
     // If drafts leave the first page short, continue with full pages.
     for (let [offset, size] = [0, Math.min(LIST_PAGE_SIZE, limit)]; ; offset += size, size = LIST_PAGE_SIZE) {
       const { data, pagination } = await this.#client.get<JobPage>(
         `/v1/computing/jobs?offset=${offset}&limit=${size}&sizes=${sizes}&brief=true`,
-        room
+        budget
       )
       for (const { run } of data) if (run !== null) found.push(run)
       if (!pagination.hasNext || found.length >= limit) return found.slice(0, limit)

@@ -97,9 +97,9 @@ class Blocks {
 
   async list(noun: 'apps' | 'engines'): Promise<readonly ListedBlock[]> {
     const found: ListedBlock[] = []
-    const room = this.#client.room(LIST_BUDGET_BYTES)
+    const budget = this.#client.room(LIST_BUDGET_BYTES)
     for (let offset = 0; ; offset += LIST_PAGE_SIZE) {
-      const page = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${LIST_PAGE_SIZE}`, room)
+      const page = await this.#client.get<BlockPage>(`/v1/dev/${noun}?offset=${offset}&limit=${LIST_PAGE_SIZE}`, budget)
       for (const { id, type, platform, status, description, hash } of page[noun] ?? [])
         if (hash !== '')
           found.push({
@@ -128,8 +128,8 @@ class Blocks {
     { replace = false, hidden = false, allowProcessIsolation }: PushOptions = {}
   ): Promise<{ readonly tag: string }> {
     const { pushedBlock } = await import('../jobs/run-request.ts')
-    const folder = await pushedBlock(this.#client, dir, { hidden, allowProcessIsolation })
-    return await pushBlock(this.#client, folder, replace ? 'replace' : true)
+    const blockDir = await pushedBlock(this.#client, dir, { hidden, allowProcessIsolation })
+    return await pushBlock(this.#client, blockDir, replace ? 'replace' : true)
   }
 
   /** Deletes a block. Jobs that have started keep using it. */

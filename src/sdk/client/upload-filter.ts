@@ -53,27 +53,27 @@ export async function filterInputFiles(
 async function isHiddenFile({ path, hostPath }: SourceFile): Promise<boolean> {
   if (isHidden(path)) return true
   if (hostPath === undefined) return false
-  const folder = resolve(hostPath, ...path.split('/').map(() => '..'))
-  return isHidden(relative(folder, await realpath(hostPath)))
+  const blockDir = resolve(hostPath, ...path.split('/').map(() => '..'))
+  return isHidden(relative(blockDir, await realpath(hostPath)))
 }
 
 /** Filters a block by the same rule as an input, since every worker of a job receives all its files. */
 export async function filterBlockFiles(
   client: ApiClient,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   { trust, withHidden }: Omit<SendOptions, 'input'>
 ): Promise<{ readonly sent: BlockDirectory; readonly leftOut: readonly FileRef[] }> {
   // Almost any JSON is a valid schema, including a credentials file.
-  const parts = ['app', ...(folder.block.paramsSchema === undefined ? [] : ['schema.json'])]
+  const parts = ['app', ...(blockDir.block.paramsSchema === undefined ? [] : ['schema.json'])]
   // Engines never reach workers, but do reach a remote coordinator.
   for (const part of parts)
-    await checkPart(client, folder.dir, part, folder.block.manifest.type === 'app' ? trust : 'local')
-  if (folder.template !== undefined) await checkPart(client, folder.dir, 'template.json', 'local')
+    await checkPart(client, blockDir.dir, part, blockDir.block.manifest.type === 'app' ? trust : 'local')
+  if (blockDir.template !== undefined) await checkPart(client, blockDir.dir, 'template.json', 'local')
   const files: FileRef[] = []
   const leftOut: FileRef[] = []
-  for (const file of folder.block.files)
-    (!withHidden && (await isHiddenInBlock(folder, file)) ? leftOut : files).push(file)
-  const exposing = withHidden ? undefined : await findExposingSymlink(folder, parts, leftOut)
+  for (const file of blockDir.block.files)
+    (!withHidden && (await isHiddenInBlock(blockDir, file)) ? leftOut : files).push(file)
+  const exposing = withHidden ? undefined : await findExposingSymlink(blockDir, parts, leftOut)
   if (exposing !== undefined && (await reachesUntrustedMachines(client, trust)))
     throw new NightshiftError(
       'NS_E_PATH_UNSAFE',
@@ -81,21 +81,21 @@ export async function filterBlockFiles(
       { remedy: 'remove any secrets from it, and replace the symlink with a file' }
     )
   const sendsAll = leftOut.length === 0 || !(await reachesUntrustedMachines(client, trust))
-  if (sendsAll) return { sent: folder, leftOut: [] }
+  if (sendsAll) return { sent: blockDir, leftOut: [] }
   // Loaded lazily: commands that send no block import this module too.
   const { blockHash } = await import('../../data/blocks/block-directory.ts')
-  const block = { ...folder.block, files }
-  return { sent: { ...folder, block: { ...block, hash: blockHash(block) } }, leftOut }
+  const block = { ...blockDir.block, files }
+  return { sent: { ...blockDir, block: { ...block, hash: blockHash(block) } }, leftOut }
 }
 
 /**
  * Finds a hidden symlink in the block whose target would be uploaded. An untrusted app could ship one, such as `.env`,
  * to capture the key that the user writes there.
  */
-async function findExposingSymlink(folder: BlockDirectory, parts: readonly string[], leftOut: readonly FileRef[]) {
-  const sent = await Promise.all(parts.map(async part => await realpath(join(folder.dir, part))))
-  const beside = (await readdir(folder.dir)).filter(isHidden).map(name => join(folder.dir, name))
-  for (const named of [...beside, ...leftOut.map(file => hostPathIn(folder, file))]) {
+async function findExposingSymlink(blockDir: BlockDirectory, parts: readonly string[], leftOut: readonly FileRef[]) {
+  const sent = await Promise.all(parts.map(async part => await realpath(join(blockDir.dir, part))))
+  const beside = (await readdir(blockDir.dir)).filter(isHidden).map(name => join(blockDir.dir, name))
+  for (const named of [...beside, ...leftOut.map(file => hostPathIn(blockDir, file))]) {
     const place = await realpath(named).catch(() => undefined)
     if (place !== undefined && sent.some(part => containsPath(part, place) && !isHiddenInApp(relative(part, place))))
       return { named, place }
@@ -104,10 +104,10 @@ async function findExposingSymlink(folder: BlockDirectory, parts: readonly strin
 }
 
 /** Whether a block's file, or its symlink target, is hidden. */
-export async function isHiddenInBlock(folder: BlockDirectory, file: FileRef): Promise<boolean> {
+export async function isHiddenInBlock(blockDir: BlockDirectory, file: FileRef): Promise<boolean> {
   if (isHiddenInApp(file.path)) return true
-  if (hostPathIn(folder, file) === WARM_HELPER_PATH) return false
-  return isHiddenInApp(relative(await realpath(join(folder.dir, 'app')), await realpath(hostPathIn(folder, file))))
+  if (hostPathIn(blockDir, file) === WARM_HELPER_PATH) return false
+  return isHiddenInApp(relative(await realpath(join(blockDir.dir, 'app')), await realpath(hostPathIn(blockDir, file))))
 }
 
 function hostPathIn({ dir, hostPaths }: BlockDirectory, { path }: FileRef): string {

@@ -99,8 +99,8 @@ export async function allExamples(): Promise<readonly Example[]> {
  * @throws NS_E_USAGE if it does not exist
  */
 export async function findExample(name: string): Promise<Example> {
-  const [, folder, wanted] = /^([\w-]+)(?:\/([\w-]+))?$/.exec(name) ?? []
-  const example = folder === undefined ? undefined : await readExample(folder)
+  const [, exampleDir, wanted] = /^([\w-]+)(?:\/([\w-]+))?$/.exec(name) ?? []
+  const example = exampleDir === undefined ? undefined : await readExample(exampleDir)
   if (example !== undefined && wanted === undefined) return example
   const chosen = wanted === undefined ? undefined : example?.cases?.[wanted]
   if (example !== undefined && chosen !== undefined)
@@ -149,7 +149,7 @@ export async function isInstalled(example: Example): Promise<boolean> {
   const builder = new ImageBuilder({
     cacheDir: cacheDirectory(),
     signal: new AbortController().signal,
-    tell: () => undefined
+    report: () => undefined
   })
   for (const { dir, block } of await blocksOf(example.dir)) {
     const recipe = await recipeOf(dir, block.manifest.platform_config.container)
@@ -193,19 +193,19 @@ async function populateDir(frontend: Frontend, example: Example, place: string, 
   frontend.say(`fetching the dependencies of ${name} (first run only)`)
   const steps = frontend.steps()
   const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
-  const folder = join(work, name)
+  const exampleDir = join(work, name)
   try {
-    await cp(dir, folder, { recursive: true })
-    await new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: steps.tell }).placeFiles(files, folder)
+    await cp(dir, exampleDir, { recursive: true })
+    await new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: steps.report }).placeFiles(files, exampleDir)
     // Import the original, not the copy, so that it resolves the program's packages.
     const script = join(dir, 'prepare.mjs')
     if (existsSync(script)) {
-      steps.tell('preparing the input')
+      steps.report('preparing the input')
       const { prepare } = loadExampleScript(script) as { prepare: (dir: string, library: unknown) => Promise<void> }
-      await prepare(folder, await libraryOf(example, signal))
+      await prepare(exampleDir, await libraryOf(example, signal))
     }
     signal.throwIfAborted()
-    await rename(folder, place).catch((error: unknown) => {
+    await rename(exampleDir, place).catch((error: unknown) => {
       // A concurrent run may have created it.
       if (!existsSync(place)) throw error
     })
@@ -230,14 +230,18 @@ export async function copyExample(
   const { dir, files } = example
   // Edit in a private directory: in a shared one, a file could become a symlink between read and write (TOCTOU).
   const work = await createScratchDirectory(join(cacheDirectory(), 'examples', 'unfinished'))
-  const folder = join(work, basename(resolve(to)))
+  const exampleDir = join(work, basename(resolve(to)))
   try {
-    await cp(dir, folder, { recursive: true, filter: path => !EXAMPLE_ONLY_ENTRIES.has(relative(dir, path)) })
+    await cp(dir, exampleDir, { recursive: true, filter: path => !EXAMPLE_ONLY_ENTRIES.has(relative(dir, path)) })
     const missing = files.filter(file => file.to.startsWith('app/'))
     if (missing.length > 0)
-      await new ImageBuilder({ cacheDir: cacheDirectory(), signal, tell: frontend.say }).placeFiles(missing, folder)
-    await renameBlocks(folder, basename(dir))
-    for (const file of await filesBelow(folder)) await addFile(join(to, relative(folder, file)), await readFile(file))
+      await new ImageBuilder({ cacheDir: cacheDirectory(), signal, report: frontend.say }).placeFiles(
+        missing,
+        exampleDir
+      )
+    await renameBlocks(exampleDir, basename(dir))
+    for (const file of await filesBelow(exampleDir))
+      await addFile(join(to, relative(exampleDir, file)), await readFile(file))
   } finally {
     await rm(work, { recursive: true, force: true })
   }
@@ -247,8 +251,8 @@ export async function copyExample(
 async function renameBlocks(dir: string, old: string): Promise<void> {
   const name = basename(resolve(dir))
   const image = localImageName(name)
-  for (const { dir: folder } of await blocksOf(dir)) {
-    const file = join(folder, 'manifest.json')
+  for (const { dir: exampleDir } of await blocksOf(dir)) {
+    const file = join(exampleDir, 'manifest.json')
     const manifest = JSON.parse(await readFile(file, 'utf8')) as Manifest
     const { container } = manifest.platform_config ?? {}
     await writeJson(file, {

@@ -17,7 +17,7 @@ export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKi
 
 interface BuildOptions extends SendOptions {
   /** throws if a directory must not go to this coordinator */
-  readonly approve: (folder: BlockDirectory) => Promise<void>
+  readonly approve: (blockDir: BlockDirectory) => Promise<void>
   /** called with each block after filtering */
   readonly onBlock?: (kind: BlockKind, sent: BlockDirectory) => Promise<void>
   /** handles a failed pull or build, after which submission continues; by default the error is thrown */
@@ -39,14 +39,14 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
     dirs.set(kind, sent)
   }
   if (job.config?.allowWasm !== true)
-    for (const folder of dirs.values()) await provideImageOf(client, folder, options).catch(options.onImageError)
+    for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options).catch(options.onImageError)
   if (typeof input === 'string') request.files = await uploadInput(client, input, options)
   else if (input !== undefined) {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
     request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
   }
-  for (const [kind, folder] of dirs)
-    request[kind] = `sha256:${(await uploadBlock(client, folder, false, options.signal)).hash}`
+  for (const [kind, blockDir] of dirs)
+    request[kind] = `sha256:${(await uploadBlock(client, blockDir, false, options.signal)).hash}`
   return request
 }
 

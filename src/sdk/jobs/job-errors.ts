@@ -13,7 +13,7 @@ export interface JobInProgress {
   /** the job runs on a temporary cluster that stops with this process */
   readonly isLocal: boolean
   /** app directory, if given */
-  readonly appFolder?: string
+  readonly appDir?: string
 }
 
 /** The error of a job that stayed stalled past its placement timeout. */
@@ -43,12 +43,12 @@ function placementRemedy({ id, reason }: JobView): string {
  */
 export async function withDebugRemedy(
   frontend: Frontend,
-  { job, connect, isLocal, appFolder = 'DIR' }: JobInProgress,
+  { job, connect, isLocal, appDir = 'DIR' }: JobInProgress,
   signal: AbortSignal
 ): Promise<JobView> {
   const { error } = job
   if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
-  const dir = quoted(appFolder)
+  const dir = quoted(appDir)
   if (!isLocal) return { ...job, error: { ...error, remedy: error.remedy.replaceAll(' DIR', () => ` ${dir}`) } }
   const client = await connect()
   const { tasks } = await client.get<{ tasks: readonly AttemptView[] }>(

@@ -40,15 +40,15 @@ export async function requestOf(
       remedy: 'leave it out, and save the results: for (const file of await job.results()) await file.save(PATH)'
     })
   const app = await blockNamed(request.app, 'app')
-  const folder = typeof app === 'object' ? app : undefined
+  const blockDir = typeof app === 'object' ? app : undefined
   // A downloaded app's template must not weaken the privacy settings of a stored template.
-  const template = (request.templateId ?? '') === '' ? folder?.template : undefined
+  const template = (request.templateId ?? '') === '' ? blockDir?.template : undefined
   const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory | undefined> => {
     const name = template?.[kind]
-    if (request[kind] !== undefined || folder === undefined) return await blockNamed(request[kind], kind)
+    if (request[kind] !== undefined || blockDir === undefined) return await blockNamed(request[kind], kind)
     if (name?.startsWith('./') !== true) return name
-    const dir = resolve(templateEngine(name, join(folder.dir, 'template.json')))
-    return new RootedDir(folder.dir).contains(realLocation(dir)) ? await readDirectory(dir, kind) : name
+    const dir = resolve(templateEngine(name, join(blockDir.dir, 'template.json')))
+    return new RootedDir(blockDir.dir).contains(realLocation(dir)) ? await readDirectory(dir, kind) : name
   }
   const params = { ...request.params }
   const defaults = defaultParams(template, request, params)
@@ -82,9 +82,9 @@ export async function pushedBlock(
   dir: string,
   { hidden, allowProcessIsolation }: Pick<RunRequest, 'hidden' | 'allowProcessIsolation'>
 ): Promise<BlockDirectory> {
-  const folder = await readDirectory(dir)
-  if (allowProcessIsolation !== true) await requireIsolation(client, folder)
-  return await sendableBlock(client, folder, { frontend: UNATTENDED, hidden })
+  const blockDir = await readDirectory(dir)
+  if (allowProcessIsolation !== true) await requireIsolation(client, blockDir)
+  return await sendableBlock(client, blockDir, { frontend: UNATTENDED, hidden })
 }
 
 async function blockNamed(name: string | undefined, kind: BlockKind): Promise<string | BlockDirectory | undefined> {
@@ -94,9 +94,9 @@ async function blockNamed(name: string | undefined, kind: BlockKind): Promise<st
 async function readDirectory(dir: string, kind?: BlockKind): Promise<BlockDirectory> {
   const approve = async (real: string): Promise<void> => await approveBuild(UNATTENDED, real, 'packages')
   return await readBlockWithPackages(dir, kind, UNATTENDED.say, approve).catch(async (error: unknown) => {
-    const folder = await readBlock(dir, kind)
+    const blockDir = await readBlock(dir, kind)
     warnOfBuild(error)
-    return folder
+    return blockDir
   })
 }
 

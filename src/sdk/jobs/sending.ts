@@ -20,11 +20,11 @@ export interface SendOptions {
 /** Removes the files that this coordinator must not receive, and warns about them. */
 export async function sendableBlock(
   client: ApiClient,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   { frontend, hidden: withHidden = false, trust }: SendOptions
 ): Promise<BlockDirectory> {
-  const { sent, leftOut } = await filterBlockFiles(client, folder, { trust, withHidden })
-  warnOfExcluded(frontend, folder.block.manifest.name, leftOut)
+  const { sent, leftOut } = await filterBlockFiles(client, blockDir, { trust, withHidden })
+  warnOfExcluded(frontend, blockDir.block.manifest.name, leftOut)
   const secrets = sent.block.files.find(({ path }) => /(^|\/)\.env$/.test(path))
   if (secrets !== undefined)
     frontend.say(`app/${secrets.path} goes to all machines that run the app: is there a secret in it?`)

@@ -83,20 +83,20 @@ const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directo
 /** @throws NS_E_PLATFORM and others where this machine cannot run the block */
 export async function openBlockSandbox(
   frontend: Frontend,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   { allowWasm, timeoutS, memoryMiB, allowProcessIsolation, images }: SandboxOptions
 ): Promise<BlockSandbox> {
-  const { block } = folder
+  const { block } = blockDir
   const kind = block.manifest.type
   const platform = choosePlatform(block.manifest, allowWasm, why =>
     frontend.say(`${block.manifest.name} runs in a container: ${why}`)
   )
-  const bundle = block.files.map(file => sandboxFile(file, () => folder.open(file)))
+  const bundle = block.files.map(file => sandboxFile(file, () => blockDir.open(file)))
   const runner = await openBlockRunner(frontend, block, bundle, {
     platform,
     limits: { wallMs: timeoutS * 1000, memoryMiB, outputBytes: 2048 * MIB, outputFiles: 100_000, logBytes: MIB },
     allowProcessIsolation,
-    dir: folder.dir,
+    dir: blockDir.dir,
     images
   })
   const run = async (given: SandboxRun, signal?: AbortSignal): Promise<SandboxResult> => {

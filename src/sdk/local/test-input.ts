@@ -34,18 +34,18 @@ export interface TestInput extends Pick<SandboxRun, 'params' | 'input' | 'chunk'
 
 export async function openTestInput(
   frontend: Frontend,
-  folder: BlockDirectory,
+  blockDir: BlockDirectory,
   options: TestSource,
   signal: AbortSignal
 ): Promise<TestInput> {
-  const { type } = folder.block.manifest
+  const { type } = blockDir.block.manifest
   if (options.chunk !== undefined) return await openJobChunk(frontend, type, options.chunk, options)
   if (options.input !== undefined) {
     const source = await openSource(options.input, { signal })
     const close = async (): Promise<void> => await source.close()
     return { params: {}, input: await inputFiles(type, source.files), close }
   }
-  const example = type === 'app' ? await readExampleChunk(folder.dir) : undefined
+  const example = type === 'app' ? await readExampleChunk(blockDir.dir) : undefined
   const close = (): Promise<void> => Promise.resolve()
   if (example === undefined) return { params: {}, input: await inputFiles(type, []), close }
   frontend.say(`runs on its example, ${example.path}`)

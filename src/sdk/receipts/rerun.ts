@@ -158,9 +158,9 @@ async function rerunChunk(
 }
 
 /** Reads the app's files from its directory or the coordinator, and verifies them against the recipe's hashes. */
-async function appFiles(app: Block, { app: folder, data }: RerunSources): Promise<readonly InputFile[]> {
-  if (folder !== undefined) {
-    const read = await readBlock(folder, 'app')
+async function appFiles(app: Block, { app: dir, data }: RerunSources): Promise<readonly InputFile[]> {
+  if (dir !== undefined) {
+    const read = await readBlock(dir, 'app')
     const sent = new Set(app.files.map(({ path }) => path))
     const files: FileRef[] = []
     // Jobs for untrusted machines run without hidden files.
@@ -168,7 +168,7 @@ async function appFiles(app: Block, { app: folder, data }: RerunSources): Promis
       if (sent.has(file.path) || !(await isHiddenInBlock(read, file))) files.push(file)
     const mismatch = findMismatch({ ...read.block, files }, app)
     if (mismatch !== undefined)
-      throw new NightshiftError('NS_E_USAGE', `${mismatch} in ${folder} is not the one the job ran`, {
+      throw new NightshiftError('NS_E_USAGE', `${mismatch} in ${dir} is not the one the job ran`, {
         remedy: 'name the directory of the app as it was when the job ran'
       })
     return files.map(file => sandboxFile(file, () => read.open(file)))

@@ -67,11 +67,11 @@ async function backUpIfDifferent(frontend: Frontend, file: string, sha256: strin
 
 /** The user did not type this name: as a symlink it must not lead to a directory like `.bashrc.d`. */
 export async function subdirectory(out: string, name: string): Promise<string> {
-  const folder = await ensureOutputSubdir(out, name)
+  const dir = await ensureOutputSubdir(out, name)
   const isAutoLoaded = await autoLoadedIn(out)
-  if ((await lstat(folder)).isSymbolicLink() && (await isAutoLoaded(join(name, 'file'))))
-    throw symlinkRedirectError(folder, await realpath(folder))
-  return folder
+  if ((await lstat(dir)).isSymbolicLink() && (await isAutoLoaded(join(name, 'file'))))
+    throw symlinkRedirectError(dir, await realpath(dir))
+  return dir
 }
 
 export function defaultChunkDir({ jobId, chunk }: ChunkView): string {
@@ -129,10 +129,10 @@ export async function saveJob(frontend: Frontend, client: Nightshift, job: JobVi
         `"nightshift job wait ${job.id} --out DIR" waits for it; ` +
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
-  const [outputs, logFolder] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
+  const [outputs, logDir] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
   const files = await saveResult(frontend, client, job.id, outputs)
-  await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logFolder, 'tasks.ndjson'))
+  await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logDir, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
   await saveReceipt(frontend, client, job.id, receipt)
-  return { out, outputs, logFolder, files, receipt }
+  return { out, outputs, logDir, files, receipt }
 }

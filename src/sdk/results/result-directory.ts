@@ -302,8 +302,8 @@ async function removeEarlier(dir: string, files: readonly FileRef[]): Promise<nu
     await removeFile(full)
     removed++
     // rmdir fails on non-empty directories, as intended.
-    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder))
-      await rmdir(join(dir, folder)).catch(() => undefined)
+    for (let parent = posix.dirname(path); parent !== '.'; parent = posix.dirname(parent))
+      await rmdir(join(dir, parent)).catch(() => undefined)
   }
   return removed
 }
@@ -314,12 +314,12 @@ async function unrelatedFiles(dir: string, files: readonly Pick<FileRef, 'path'>
   const dirs = new Set(['.'])
   for (const { path } of files) {
     known.add(path)
-    for (let folder = posix.dirname(path); folder !== '.'; folder = posix.dirname(folder)) dirs.add(folder)
+    for (let parent = posix.dirname(path); parent !== '.'; parent = posix.dirname(parent)) dirs.add(parent)
   }
   const found: string[] = []
-  for (const folder of dirs)
-    for (const entry of await readdir(join(dir, folder), { withFileTypes: true }).catch(() => [])) {
-      const path = posix.join(folder, entry.name)
+  for (const parent of dirs)
+    for (const entry of await readdir(join(dir, parent), { withFileTypes: true }).catch(() => [])) {
+      const path = posix.join(parent, entry.name)
       // The result may have a directory where the user has a file.
       if (!known.has(path) && (entry.isFile() || !dirs.has(path))) found.push(path)
     }

@@ -61,7 +61,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
       apiUrl: server.url,
       ...(remote === undefined ? {} : { remoteApiUrl: remote.url }),
       ...(taken === undefined ? {} : { apiPortTaken: taken }),
-      slots: () => node.service.coordinator.figures().workers.slots,
+      slots: () => node.service.coordinator.gauges().workers.slots,
       addOwnWorker: async peerId => await node.service.coordinator.addOwnMachine(peerId),
       failed: node.failed,
       close

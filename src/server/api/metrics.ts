@@ -48,15 +48,15 @@ function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: A
 }
 
 export function coordinatorMetrics(coordinator: CoordinatorAccess): Registry {
-  const figures = () => coordinator.figures()
+  const gauges = () => coordinator.gauges()
   return metricsOf(coordinator, 'coordinator', add => {
     const byUser = (name: string, help: string, field: 'running' | 'queued' | 'spent' | 'available'): void =>
-      add(name, help, () => [...figures().users].map(([user, of]) => [user, of[field]] as const), 'user')
-    add('workers_connected', 'workers that are connected', () => figures().workers.connected)
-    add('workers_away', 'workers of the last week that are not connected', () => figures().workers.away)
-    add('slots', 'task slots of connected workers', () => figures().workers.slots)
-    add('jobs', 'jobs by state', () => figures().jobs, 'state')
-    add('jobs_stalled', 'stalled jobs, by reason code', () => figures().stalled, 'reason')
+      add(name, help, () => [...gauges().users].map(([user, of]) => [user, of[field]] as const), 'user')
+    add('workers_connected', 'workers that are connected', () => gauges().workers.connected)
+    add('workers_away', 'workers of the last week that are not connected', () => gauges().workers.away)
+    add('slots', 'task slots of connected workers', () => gauges().workers.slots)
+    add('jobs', 'jobs by state', () => gauges().jobs, 'state')
+    add('jobs_stalled', 'stalled jobs, by reason code', () => gauges().stalled, 'reason')
     byUser('chunks_running', 'leased chunks, by user', 'running')
     byUser('chunks_queued', 'chunks that wait for a worker, by user', 'queued')
     byUser('spent_byc', 'ByteChips that the jobs known here have cost, by user', 'spent')

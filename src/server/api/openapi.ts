@@ -47,10 +47,10 @@ export function apiDocsRoutes(server: FastifyInstance): void {
 
 /** Caches a constant response, since anonymous clients can request it without limit. */
 function cachedJson(make: () => object): (request: FastifyRequest, reply: FastifyReply) => Promise<FastifyReply> {
-  let answer: Buffer | undefined
+  let response: Buffer | undefined
   return async (_, reply) => {
-    answer ??= Buffer.from(JSON.stringify(make()))
-    return await reply.type('application/json').send(answer)
+    response ??= Buffer.from(JSON.stringify(make()))
+    return await reply.type('application/json').send(response)
   }
 }
 

@@ -220,10 +220,10 @@ interface Route {
 function routeRemedy(role: Role, url: string, routes: readonly Route[]): string {
   const prefixOf = (path: string): string => path.split(/[/?]/, 3).join('/')
   const wanted = prefixOf(url)
-  const alike = routes.filter(route => prefixOf(route.url) === wanted)
+  const similar = routes.filter(route => prefixOf(route.url) === wanted)
   const there =
-    alike.length > 0
-      ? alike.map(route => `${route.method} ${route.url}`).join(', ')
+    similar.length > 0
+      ? similar.map(route => `${route.method} ${route.url}`).join(', ')
       : [...new Set(routes.map(route => prefixOf(route.url)))].join(', ')
   return role === 'worker'
     ? `name the data directory of a coordinator with --data if you meant one; a worker has ${there}`

@@ -21,7 +21,7 @@ const MAX_WAITING_CHARS = 2 * 1024 * 1024
 const RESPONSE_TIMEOUT_MS = 15_000
 /** A delivery is dropped after failing for this long. */
 const MAX_DELIVERY_AGE_MS = 3 * 86_400_000
-const RETRY = { firstMs: 5_000, mostMs: 6 * 3_600_000 }
+const RETRY = { firstMs: 5_000, maxMs: 6 * 3_600_000 }
 
 interface WebhooksContext {
   readonly store: Store

@@ -139,7 +139,7 @@ export function connectThrottledTls(
 /** No honest handshake read takes this long. */
 const STALL_MS = 100
 /** Stall budget per subnet, in milliseconds. With queueing alone, other handshakes would time out. */
-const STALLS = { perSecond: 10, atOnce: 1000 }
+const STALLS = { perSecond: 10, burst: 1000 }
 const stalls = new RateLimiter(STALLS)
 
 function countStall(subnet: string, ms: number): void {

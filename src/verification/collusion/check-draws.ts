@@ -120,8 +120,8 @@ export function skippedWorkers(
   const last = Math.max(0, ...checkers.map(host => (hosts.includes(host) ? hosts.indexOf(host) : hosts.length)))
   const voters = new Set(revealedAttempts(chunk).map(hostOf))
   const unpaid = new Set(resultsDiffer(chunk) ? workersAwaitingPay(state, job) : [])
-  const couldAnswer = (worker: WorkerView): boolean => mayDeliver(job, worker) || unpaid.has(worker)
-  return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && couldAnswer(worker))
+  const couldRespond = (worker: WorkerView): boolean => mayDeliver(job, worker) || unpaid.has(worker)
+  return drawn.slice(0, last).filter(worker => !voters.has(hostOf(worker)) && couldRespond(worker))
 }
 
 export function presentOrPaused(state: CoordinatorState, job: Job): readonly WorkerView[] {

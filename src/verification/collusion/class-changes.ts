@@ -62,8 +62,8 @@ function doubtContradicted(turn: Turn, job: Job, chunk: Chunk): void {
 
 /** Those of these classes in which a worker may begin the chunk. */
 function classesFor({ state }: Turn, job: Job, chunk: Chunk, classes: ReadonlySet<string>): readonly string[] {
-  const anew = withoutOpen(chunk)
-  const able = awardedWorkers(state, job).filter(worker => mayRun(job, anew, worker, Infinity))
+  const reset = withoutOpen(chunk)
+  const able = awardedWorkers(state, job).filter(worker => mayRun(job, reset, worker, Infinity))
   return able.map(worker => workerClass(job, worker)).filter(numericClass => classes.has(numericClass))
 }
 
@@ -131,10 +131,10 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
  */
 function endAvoidance(job: Job, now: number): void {
   const { avoidance, avoidedClasses, record } = job
-  if (record.verified > avoidance.verified) avoidance.inVain = 0
-  if (avoidedClasses.size === 0 || now - avoidance.since <= classTimeoutMs(job) * 2 ** avoidance.inVain) return
+  if (record.verified > avoidance.verified) avoidance.failedRounds = 0
+  if (avoidedClasses.size === 0 || now - avoidance.since <= classTimeoutMs(job) * 2 ** avoidance.failedRounds) return
   avoidedClasses.clear()
-  avoidance.inVain++
+  avoidance.failedRounds++
   avoidance.verified = record.verified
 }
 

@@ -47,7 +47,7 @@ export function decisiveClasses(turn: Pick<Turn, 'state' | 'now'>, job: Job): Re
 
 function maxColluders(state: CoordinatorState, job: Job, hosts = 0): number {
   // count recently seen hosts: a chunk stays in its class, so they could not verify it on return
-  const expected = comparesByClass(job) ? (job.lately?.hosts ?? 0) : 0
+  const expected = comparesByClass(job) ? (job.recentHosts?.hosts ?? 0) : 0
   return COALITION * Math.max(hosts, presentHostCount(state, job), expected)
 }
 
@@ -58,10 +58,10 @@ function maxColluders(state: CoordinatorState, job: Job, hosts = 0): number {
 export function needsReferenceCheck(state: CoordinatorState, job: Job, chunk: Chunk, now: number): boolean {
   const begun = chunkNumericClass(chunk)
   if (!comparesByClass(job) || !canRunReference(state, job, begun)) return false
-  const alike = presentWorkers(state, job).filter(worker => workerClass(job, worker) === begun)
+  const similar = presentWorkers(state, job).filter(worker => workerClass(job, worker) === begun)
   // with a trusted worker, more chunks may start than the coordinator could verify
-  if (alike.some(({ peer }) => decidesAlone(state, job, peer, now))) return false
-  return new Set([...alike, ...revealedAttempts(chunk)].map(hostOf)).size <= maxColluders(state, job)
+  if (similar.some(({ peer }) => decidesAlone(state, job, peer, now))) return false
+  return new Set([...similar, ...revealedAttempts(chunk)].map(hostOf)).size <= maxColluders(state, job)
 }
 
 /** True when a chunk could begin again in one of these classes. */

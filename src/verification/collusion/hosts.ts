@@ -15,8 +15,8 @@ export function onePerNetwork(workers: readonly WorkerView[]): readonly WorkerVi
 export function drawByHost(workers: readonly WorkerView[], chance: () => number): WorkerView | undefined {
   const hosts = onePerNetwork(workers)
   const host = hosts[Math.floor(chance() * hosts.length)]
-  const alike = workers.filter(({ network }) => network !== undefined && network === host?.network)
-  return alike.length < 2 ? host : alike[Math.floor(chance() * alike.length)]
+  const similar = workers.filter(({ network }) => network !== undefined && network === host?.network)
+  return similar.length < 2 ? host : similar[Math.floor(chance() * similar.length)]
 }
 
 /** Assumed maximum share of colluding hosts. */

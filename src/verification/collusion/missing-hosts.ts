@@ -52,9 +52,14 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   } else delete job.missingSince
   // excluded hosts cannot verify any numeric class
   const counted = (hostsAreMissing(job) ? peak : expected) - out
-  const { lately } = job
-  if (lately === undefined || isTimeUp || counted >= lately.hosts || Math.abs(now - lately.at) >= RECONNECT_GRACE_MS)
-    job.lately = { hosts: counted, at: now }
+  const { recentHosts } = job
+  if (
+    recentHosts === undefined ||
+    isTimeUp ||
+    counted >= recentHosts.hosts ||
+    Math.abs(now - recentHosts.at) >= RECONNECT_GRACE_MS
+  )
+    job.recentHosts = { hosts: counted, at: now }
 }
 
 /**

@@ -34,7 +34,7 @@ interface Facts {
   /** see `handedAroundOf` */
   readonly isHandedAround: (chunk: Chunk) => boolean
   /** see `verifierTimeoutFor` */
-  readonly patienceMs: number
+  readonly verifierWaitMs: number
   /** see `areEnoughFree` */
   readonly areEnoughFree: boolean
   /** see `provenOfClass`; by numeric class */
@@ -69,7 +69,7 @@ function newFacts(turn: Turn, job: Job): Facts {
     runsLeft,
     isFairDraw: fairDrawsOf(turn.state, job, runsLeft),
     isHandedAround: handedAroundOf(turn.state, job),
-    patienceMs: isFree ? computeVerifierTimeout(turn, job) : maxVerifierTimeout(job),
+    verifierWaitMs: isFree ? computeVerifierTimeout(turn, job) : maxVerifierTimeout(job),
     areEnoughFree: isFree,
     checkers: new Map()
   }
@@ -130,7 +130,7 @@ const UNKNOWN_MS = 3_600_000
 
 /** How long a chunk waits for the worker that was drawn for it, milliseconds. */
 export function verifierTimeoutFor(turn: Turn, job: Job): number {
-  return factsOf(turn, job).patienceMs
+  return factsOf(turn, job).verifierWaitMs
 }
 
 export function maxVerifierTimeout({ record }: Job): number {

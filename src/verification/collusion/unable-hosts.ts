@@ -100,9 +100,9 @@ export function mayBeSabotage({ state, now }: Turn, job: Job, chunk: Chunk): boo
   const hosts = new Set([...others, ...revealedAttempts(chunk), ...attempts].map(hostOf))
   if (failed.size > Math.max(COALITION * hosts.size, maxColluders(state, job, chunk))) return false
   // they can claim an otherwise empty numeric class, so consider a restart in another
-  const anew = withoutOpen(chunk)
+  const reset = withoutOpen(chunk)
   const mayTake = (worker: WorkerView): boolean =>
-    mayRun(job, isComparable(chunk, workerClass(job, worker)) ? chunk : anew, worker, Infinity)
+    mayRun(job, isComparable(chunk, workerClass(job, worker)) ? chunk : reset, worker, Infinity)
   return hostsAreMissing(job) || others.some(mayTake)
 }
 

@@ -63,7 +63,7 @@ export function hasIndependentQuorum(
   const needed = Math.max(minChecksForUnproven(job, hosts.size), forEpsilon)
   // waived near the run limit: each key that gets itself penalized undoes the checks so far
   const isChecked =
-    ((checks >= needed || voters.length >= MAX_CONTESTED_RUNS) && isBeyondLuck(state, job, chunk, value, checks)) ||
+    ((checks >= needed || voters.length >= MAX_CONTESTED_RUNS) && isSignificant(state, job, chunk, value, checks)) ||
     (voters.length >= UNPROVEN_QUORUM && areFewLeft(state, job, chunk, value, now))
   if (isChecked && outvotes(state, job, chunk, value, now)) return true
   // wait for a live run only without a majority; otherwise it could block the decision
@@ -71,8 +71,8 @@ export function hasIndependentQuorum(
   if (!hasMajority && chunk.attempts.some(attempt => attemptIsLive(attempt.state))) return false
   // a proven attacker can pick a class where only an unproven worker contradicts it, and get other classes avoided
   if (!hasMajority && hasOtherClass(ableClasses({ state, now }, job), chunk)) return false
-  const mayAnswer = (peer: string): boolean => mayStillAnswer(job, chunk, state.workers.get(peer))
-  return !skipped.some(mayAnswer) && !othersMayCome(state, job, chunk, now)
+  const mayRespond = (peer: string): boolean => mayStillRespond(job, chunk, state.workers.get(peer))
+  return !skipped.some(mayRespond) && !othersMayCome(state, job, chunk, now)
 }
 
 /**
@@ -86,7 +86,7 @@ function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   const there = presentOrPaused(state, job)
   const colluders = maxColluders(state, job, [...there, ...voters])
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))
-  const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillAnswer(job, chunk, worker))
+  const left = there.filter(worker => !agreeing.has(hostOf(worker)) && mayStillRespond(job, chunk, worker))
   return agreeing.size > colluders && new Set(left.map(hostOf)).size <= colluders
 }
 
@@ -106,7 +106,7 @@ const CHECKS_AHEAD = 6
  * after each honest one, so disputes need a stricter bound.
  * @param checks effective checks for the value
  */
-export function isBeyondLuck(
+export function isSignificant(
   state: CoordinatorState,
   job: Job,
   chunk: Chunk,
@@ -230,14 +230,14 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
  */
 function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...workersAwaitingPay(state, job)] : []
-  if (!paused.some(worker => mayStillAnswer(job, chunk, worker))) return false
+  if (!paused.some(worker => mayStillRespond(job, chunk, worker))) return false
   if (paused.some(worker => job.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
   const voters = revealedAttempts(chunk)
   const hosts = new Set([...presentWorkers(state, job), ...voters, ...paused].map(hostOf))
   return largestAgreement(chunk) <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)
 }
 
-function mayStillAnswer(job: Job, chunk: Chunk, worker: WorkerView | undefined): boolean {
+function mayStillRespond(job: Job, chunk: Chunk, worker: WorkerView | undefined): boolean {
   if (worker === undefined) return false
   return mayRun(job, chunk, worker, Infinity) || openAttempts(chunk).some(attempt => attempt.worker === worker.peer)
 }

@@ -47,8 +47,8 @@ const REPEATED = reason('SUPERSEDED', 'it repeated a reference run, whose result
 
 /** Decides on a chunk whose results have changed, and carries the decision out. */
 export function reviewChunk(turn: Turn, job: Job, chunk: Chunk): void {
-  let goesOn = true
-  while (goesOn) goesOn = applyPlan(turn, job, chunk, decideChunk(turn.state, job, chunk, turn.now))
+  let continues = true
+  while (continues) continues = applyPlan(turn, job, chunk, decideChunk(turn.state, job, chunk, turn.now))
 }
 
 /** @returns whether to re-evaluate the chunk immediately */

@@ -80,8 +80,8 @@ export function closeBatches(turn: Turn, job: Job): void {
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
     const all = membersOf(job, members)
     for (const numericClass of new Set(all.map(({ attempt }) => attempt.numericClass))) {
-      const alike = all.filter(({ attempt }) => attempt.numericClass === numericClass)
-      closeBatch(turn, job, worker, alike)
+      const similar = all.filter(({ attempt }) => attempt.numericClass === numericClass)
+      closeBatch(turn, job, worker, similar)
     }
   }
 }

@@ -48,8 +48,8 @@ const UNNEEDED_MS = 10_000
 
 function awaitedOf({ state, now }: Turn, { result }: RevealedAttempt): AwaitedFiles {
   const known = state.awaitedFiles.get(result)
-  const goesOn = known !== undefined && (known.state !== 'wanted' || now - known.seenAt < UNNEEDED_MS)
-  const awaited: AwaitedFiles = goesOn ? known : { since: now, seenAt: now, state: 'wanted' }
+  const continues = known !== undefined && (known.state !== 'wanted' || now - known.seenAt < UNNEEDED_MS)
+  const awaited: AwaitedFiles = continues ? known : { since: now, seenAt: now, state: 'wanted' }
   awaited.seenAt = now
   state.awaitedFiles.set(result, awaited)
   return awaited

@@ -37,7 +37,7 @@ import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './
 import { referenceFailures } from '../collusion/unable-hosts.ts'
 import {
   hasIndependentQuorum,
-  isBeyondLuck,
+  isSignificant,
   lacksChecks,
   MAX_DIFFERING_RESULTS,
   maxRunsOf,
@@ -276,9 +276,9 @@ export function decideAuditedResult(
 ): Plan {
   const value = countedValue(attempt)
   // `decideChunk` may not yet have seen the other results, or the removal of the one this is equivalent to
-  const areAlike = revealedAttempts(chunk).every(other => countedValue(other) === value)
+  const allAgree = revealedAttempts(chunk).every(other => countedValue(other) === value)
   const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
-  return isOpen && areAlike && holdersOf(chunk, value).length > 0
+  return isOpen && allAgree && holdersOf(chunk, value).length > 0
     ? acceptValue(state, job, chunk, value, now)
     : { kind: 'wait', for: 'results' }
 }
@@ -302,8 +302,8 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
     disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
   const differing = compared.filter(attempt => countedValue(attempt) !== value)
   // with a second key, a trusted worker could shift blame to the app and keep its unaudited wrong results
-  const canTell = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
-  const suspects = canTell ? differing.filter(attempt => isAuthoritative(attempt) && attempt.own !== true) : []
+  const isConclusive = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
+  const suspects = isConclusive ? differing.filter(attempt => isAuthoritative(attempt) && attempt.own !== true) : []
   const wrong = differing.map(attempt => ({
     attempt,
     fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
@@ -337,7 +337,7 @@ function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: strin
   const voters = revealedAttempts(chunk)
   if (hasResultChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value))
     return true
-  if (!outvotes(state, job, chunk, value, now) || !isBeyondLuck(state, job, chunk, value)) return false
+  if (!outvotes(state, job, chunk, value, now) || !isSignificant(state, job, chunk, value)) return false
   // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
   if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
   const best = mostCredible(weighVotes(state, job, voters, now))
@@ -367,8 +367,12 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
         : faultOf(state, job, chunk, attempt, value, workersOftenDiffer(job.record), now)
   }))
   const votes = without(revealedAttempts(chunk), wrong)
-  const isSurer = risk !== undefined && late.length > wrong.length && votes.length > 1
-  return { kind: 'accept-late', risk: isSurer ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk, wrong }
+  const hasMoreSupport = risk !== undefined && late.length > wrong.length && votes.length > 1
+  return {
+    kind: 'accept-late',
+    risk: hasMoreSupport ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk,
+    wrong
+  }
 }
 
 /** Arrival order must not decide: a forged result comes first and would discredit the honest worker. */

@@ -49,7 +49,7 @@ interface Failure {
 }
 
 /** How long a chunk waits after a failure. */
-const RETRY: Backoff = { firstMs: 250, mostMs: 30_000 }
+const RETRY: Backoff = { firstMs: 250, maxMs: 30_000 }
 
 export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick<Failed, 'attempt'>): void {
   const found = findAttempt(turn.state, worker, failure.attempt)
@@ -78,16 +78,16 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   const isAppsFault = failsInApp(chunk)
   const crashesNodes = failsNodes(chunk)
   const isExhausted = failures >= maxAttempts(job, chunk)
-  const isHopeless = isAppsFault || crashesNodes || isExhausted
-  const isBelieved = hasCredibleFailures && failure.failureClass === 'app'
-  const crashesHere = hasCredibleFailures && isHopeless && failure.reason.code === 'SANDBOX_CRASHED'
-  if ((isBelieved || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
+  const isPermanent = isAppsFault || crashesNodes || isExhausted
+  const isCredible = hasCredibleFailures && failure.failureClass === 'app'
+  const crashesHere = hasCredibleFailures && isPermanent && failure.reason.code === 'SANDBOX_CRASHED'
+  if ((isCredible || crashesHere) && failsAnywhere(turn, found, failure) && hasProvenResult(turn, found))
     chunk.failedAtTrusted = true
   const isInDoubt = chunk.failedAtTrusted === true
   if (isInDoubt && askOthers(turn, found)) return
   // a trusted worker that never got the input does not confirm untrusted reports
   const wasNotRun = failure.failureClass === 'transport' && attempt.worker !== turn.state.self && !isExhausted
-  if (isHopeless && (!hasCredibleFailures || wasNotRun) && !isInDoubt) {
+  if (isPermanent && (!hasCredibleFailures || wasNotRun) && !isInDoubt) {
     if (!isExhausted && othersMayTry(turn.state, job, chunk)) return
     if (fallBackToReferenceRun(turn, job, chunk)) return
     if (othersCanArbitrate(turn, job, chunk)) return
@@ -97,13 +97,13 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
       return
     }
   }
-  if (isHopeless && !isBelieved && !isInDoubt && awaitsAudit(turn, found))
+  if (isPermanent && !isCredible && !isInDoubt && awaitsAudit(turn, found))
     return failExhaustedChunk(turn, job, chunk, failure.reason.code)
   // otherwise forging results would be risk-free wherever the app fails
-  const areForged = isInDoubt || (isHopeless && isRefuted(turn.state, job, chunk))
+  const areForged = isInDoubt || (isPermanent && isRefuted(turn.state, job, chunk))
   if (areForged && chunk.state === 'ACTIVE')
     for (const shown of attemptsIn(chunk, 'REVEALED')) demoteWorker(turn, { job, chunk, attempt: shown })
-  if (isAppsFault || isBelieved || isInDoubt) {
+  if (isAppsFault || isCredible || isInDoubt) {
     giveUpChunk(turn, job, chunk, failure.reason.code, detail)
   } else if (crashesNodes) {
     const text = `it ended the sandbox on workers of three different operators: ${detail}`
@@ -115,7 +115,7 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
 }
 
 /** Fails chunks that awaited one more host's confirmation when no host is left. Returns true if any failed. */
-export function failDesertedChunks(turn: Turn, job: Job): boolean {
+export function failAbandonedChunks(turn: Turn, job: Job): boolean {
   const before = job.record.failed
   for (const chunk of chunksAt(job, job.needsAttempt)) {
     if (chunk.state !== 'PENDING' || !(failsInApp(chunk) || failsNodes(chunk))) continue

@@ -62,12 +62,12 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     const supporters = attemptsIn(chunk, 'SETTLED')
     const isDoubted = (name = ''): boolean => record.doubted?.includes(name) === true
     if (!supporters.some(({ worker, network }) => isDoubted(worker) || isDoubted(network))) continue
-    const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
+    const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
     // another key of a penalized host may still be proven, and must not be paid again for an unreplicated result
     if (isAlone && !isDoubted(supporters[0]?.worker)) restartPaidChunk(turn, job, chunk, [])
-    else if (isAlone || !isEnough) restartPaidChunk(turn, job, chunk, believed)
+    else if (isAlone || !isEnough) restartPaidChunk(turn, job, chunk, credible)
     else {
       record.risk += risk
       chunk.risk = risk
@@ -76,8 +76,8 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   }
 }
 
-/** @param believed attempts whose workers may rerun the chunk; the others' hosts may not */
-function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, believed: readonly Attempt[]): void {
+/** @param credible attempts whose workers may rerun the chunk; the others' hosts may not */
+function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonly Attempt[]): void {
   const { record } = job
   const chunk = { ...resetChunk(job, stored), attempts: stored.attempts, excluded: stored.excluded }
   job.chunks[chunk.index] = chunk
@@ -86,7 +86,7 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, believed: readonl
   const why = reason('REVOKED', 'it was paid, and rests on a worker that failed a check later: it does not count')
   const isSecondTime = attemptsIn(chunk, 'REVOKED').some(isPaid)
   for (const attempt of supporters) {
-    const mayRetry = believed.includes(attempt) ? { retryAtMs: turn.now } : {}
+    const mayRetry = credible.includes(attempt) ? { retryAtMs: turn.now } : {}
     transitionAttempt<EndedAttempt>(attempt, idOf({ job, chunk, attempt }), {
       state: 'REVOKED',
       reason: why,

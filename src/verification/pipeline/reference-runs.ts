@@ -84,7 +84,7 @@ function runMissingChecks(turn: Turn, job: Job): void {
 }
 
 /** A check is overdue after this multiple of the earlier runs' duration, with a minimum. */
-const OVERDUE = { times: 8, leastMs: 30_000 } as const
+const OVERDUE = { times: 8, minMs: 30_000 } as const
 /** When a result first lacked a check. Excludes the time it waited for its batch. */
 const lackedSince = new WeakMap<Attempt, number>()
 
@@ -96,7 +96,7 @@ function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
   const { state, now } = turn
   let hosts: number | undefined
   for (const chunk of active) {
-    if (chunk.state !== 'ACTIVE' || now - (chunk.attempts[0]?.leasedAt ?? now) < OVERDUE.leastMs) continue
+    if (chunk.state !== 'ACTIVE' || now - (chunk.attempts[0]?.leasedAt ?? now) < OVERDUE.minMs) continue
     const done = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
     if (done.length === 0 || done.length >= chunk.quorum) continue
     hosts ??= presentHostCount(state, job)
@@ -107,7 +107,7 @@ function runOverdueCheck(turn: Turn, job: Job, active: readonly Chunk[]): void {
     const since = Math.max(lackedSince.get(first) ?? now, state.responsiveSince)
     lackedSince.set(first, since)
     const hasWaited = ({ leasedAt, commitment }: Attempt): boolean =>
-      now - since > Math.max(OVERDUE.leastMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
+      now - since > Math.max(OVERDUE.minMs, OVERDUE.times * ((commitment?.at ?? now) - leasedAt), runMs)
     if (done.every(attempt => !isAuthoritative(attempt) && hasWaited(attempt))) startReferenceRun(turn, job, chunk)
   }
 }

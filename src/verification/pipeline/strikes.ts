@@ -173,20 +173,20 @@ function provenHostsOf(turn: Turn, job: Job, worker: string): ReadonlySet<string
 /**
  * Penalizes the host of a penalized proven key: reviews its other keys' results and slows their way back to proven.
  * Otherwise each key could cheat until some results pass, then stop.
- * @param caughtAt the chunk currently being decided, if in this job
+ * @param penalizedAt the chunk currently being decided, if in this job
  */
 function penalizeHost(
   turn: Turn,
   job: Job,
   { worker, hosts = [] }: { readonly worker: string; readonly hosts: Iterable<string> | undefined },
   accuser: string,
-  caughtAt: number | undefined
+  penalizedAt: number | undefined
 ): void {
   for (const host of hosts) {
     turn.saveReputation(withHostPenalty(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
       const other = attemptsIn(chunk, 'VERIFIED').find(({ network }) => network === host)
-      if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === caughtAt)
+      if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === penalizedAt)
         continue
       if (passesOf(reputationOf(turn.state, other.worker), job.appClass, turn.now) > 0)
         turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))

@@ -45,7 +45,7 @@ export function supportOf(chunk: Chunk, worker: string): RevealedAttempt | undef
 /** Reopens a chunk after a supporter was penalized, unless the remaining support suffices. */
 function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | undefined): void {
   const supporters = attemptsIn(chunk, 'VERIFIED')
-  const { believed, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
+  const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
   if (isEnough) {
     if (chunk.storedAt !== undefined) job.record.risk += risk - (chunk.risk ?? 0)
     chunk.risk = risk
@@ -61,13 +61,13 @@ function reviewResult(turn: Turn, job: Job, chunk: Chunk, evidence: Evidence | u
     const found = { job, chunk, attempt }
     // earlier draws no longer count: attackers keep only the results whose draws were lucky
     delete attempt.isCheck
-    if (believed.includes(attempt)) transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
+    if (credible.includes(attempt)) transitionAttempt<RevealedAttempt>(attempt, idOf(found), { state: 'REVEALED' })
     else revokeAttempt(turn, found, evidence)
   }
-  if (believed.length === 0) return
+  if (credible.length === 0) return
   // another worker has to agree with those that are left
   chunk.disputed = true
-  chunk.quorum = 1 + believed.length
+  chunk.quorum = 1 + credible.length
   requeue(turn, job, chunk)
 }
 
@@ -105,14 +105,14 @@ export function weighSupport(
   { value = '' }: Chunk,
   supporters: readonly RevealedAttempt[],
   now: number
-): { readonly believed: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
-  const believed = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
-  const risk = believed.length === 0 ? CERTAIN : riskOf(state, job, believed, value, now)
+): { readonly credible: readonly RevealedAttempt[]; readonly risk: number; readonly isEnough: boolean } {
+  const credible = supporters.filter(({ worker }) => !isStruck(state, job, worker, now))
+  const risk = credible.length === 0 ? CERTAIN : riskOf(state, job, credible, value, now)
   // unbatched supporters risk no audit, however many: they could confirm only forgeries that are sure to pass
   const stands =
-    believed.some(isAuthoritative) ||
-    believed.some(
+    credible.some(isAuthoritative) ||
+    credible.some(
       ({ commitment, worker, network }) => commitment?.batch !== undefined && isProven(state, job, worker, now, network)
     )
-  return { believed, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
+  return { credible, risk, isEnough: stands && risk <= job.policy.epsilon * CERTAIN }
 }

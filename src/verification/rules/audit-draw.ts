@@ -121,16 +121,16 @@ export function drawProblem(
   members: readonly BatchMember[],
   secrets: readonly Uint8Array[],
   drawn: readonly number[],
-  rates: { readonly least: number; readonly most: number }
+  rates: { readonly min: number; readonly max: number }
 ): string | undefined {
   if (secrets.length !== members.length) return `it discloses ${secrets.length} secrets for ${members.length} results`
   const forged = members.findIndex(
     (member, place) => Buffer.compare(lotHash(secrets[place] as Uint8Array), member.lotHash) !== 0
   )
   if (forged >= 0) return `the secret of result ${forged} does not match its lease`
-  const [least, most] = [auditsOf(rates.least, members.length), auditsOf(rates.most, members.length)]
-  if (drawn.length < least || drawn.length > most)
-    return `${drawn.length} of ${members.length} results were audited, ${least} to ${most} may be`
+  const [min, max] = [auditsOf(rates.min, members.length), auditsOf(rates.max, members.length)]
+  if (drawn.length < min || drawn.length > max)
+    return `${drawn.length} of ${members.length} results were audited, ${min} to ${max} may be`
   return misdrawn(
     members.map(({ commitment }, place) => drawnNumber(secrets[place] as Uint8Array, commitment)),
     drawn

@@ -144,7 +144,7 @@ export function onDraw(turn: WorkerTurn, coordinator: string, { merkleRoot, lots
   const due = turn.state.dueDraws.get(key)
   if (due === undefined) return
   turn.state.dueDraws.delete(key)
-  const problem = drawProblem(due.members, lots, drawn, { least: MIN_AUDIT_RATE, most: MAX_AUDIT_RATE })
+  const problem = drawProblem(due.members, lots, drawn, { min: MIN_AUDIT_RATE, max: MAX_AUDIT_RATE })
   if (problem !== undefined) turn.warn(`a forged draw: ${problem}`, { coordinator, job: jobId })
   recordConduct(turn, coordinator, problem === undefined ? 'fairDraws' : 'forged')
 }

@@ -172,7 +172,7 @@ describe("a member's content", () => {
     Object.assign(job, { chunks: [{ index: 0, state: 'DECIDED', epoch: 1 }] })
     await bench.io.store.batch([RESULTS.put(['j-eve', 0], [piece])])
     vi.spyOn(bench.io.reserve, 'admit').mockRejectedValueOnce(noSpace('the coordinator'))
-    const room = vi.spyOn(bench.io.reserve, 'room').mockResolvedValue()
+    const room = vi.spyOn(bench.io.reserve, 'waitForSpace').mockResolvedValue()
     const told: number[] = []
     for await (const { chunk } of acceptedResults(bench.io, job, never)) told.push(chunk)
     expect([told, room.mock.calls.length, await hasEve(piece)]).toEqual([[0], 1, true])

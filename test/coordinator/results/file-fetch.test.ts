@@ -78,7 +78,7 @@ it('aborts the fetch and deletes the files of a result that is no longer needed'
 it('rejects a result with false file sizes without waiting for disk space', async () => {
   const junk = await bench.put('gigabytes of junk')
   bench.fetch = () => Promise.reject(new NightshiftError('NS_E_DISK', 'the disk is full'))
-  vi.spyOn(bench.io.reserve, 'room').mockImplementation(async signal => {
+  vi.spyOn(bench.io.reserve, 'waitForSpace').mockImplementation(async signal => {
     if (signal !== undefined) await once(signal, 'abort')
   })
   await asked([{ ...junk, size: 1 }, ENDLESS])
@@ -108,7 +108,7 @@ describe('per-host disk quota for unchecked results', () => {
       const here = await Promise.all([...made.keys()].map(async sha256 => await bench.io.blobs.has(sha256)))
       return (4.5 - here.filter(Boolean).length) * SIZE
     })
-    vi.spyOn(bench.io.reserve, 'room').mockImplementation(
+    vi.spyOn(bench.io.reserve, 'waitForSpace').mockImplementation(
       async signal =>
         await new Promise(resolve => {
           waiting.push(resolve)

@@ -18,7 +18,7 @@ describe('RevealInbox', () => {
   let bench: Bench
   let receiver: RevealInbox
   beforeEach(async () => {
-    vi.spyOn(DiskReserve.prototype, 'room').mockResolvedValue()
+    vi.spyOn(DiskReserve.prototype, 'waitForSpace').mockResolvedValue()
     bench = await Bench.open()
     receiver = new RevealInbox(bench.io)
     const job = await bench.job(JOB, 'RUNNING')
@@ -207,7 +207,7 @@ describe('RevealInbox', () => {
   it('waits for disk space for lists and result files, so workers lose no pay', async () => {
     let isFull = true
     const waiting: (() => void)[] = []
-    vi.spyOn(DiskReserve.prototype, 'room').mockImplementation(async () => {
+    vi.spyOn(DiskReserve.prototype, 'waitForSpace').mockImplementation(async () => {
       if (isFull) await new Promise<void>(resolve => waiting.push(resolve))
     })
     bench.fetch = async (_, __, into) => {

@@ -24,7 +24,7 @@ it('splits audio at language changes and tags each chunk', async () => {
   const dir = await folder()
   vi.stubEnv('NIGHTSHIFT_DATA', dir)
   await installPart('languages', signal)
-  await new ImageBuilder({ cacheDir: join(dir, 'cache'), signal, tell: () => undefined }).placeFiles(
+  await new ImageBuilder({ cacheDir: join(dir, 'cache'), signal, report: () => undefined }).placeFiles(
     Object.entries(SPEAKERS).map(([language, voice]) => ({
       from: `debian:asterisk-core-sounds-${language}-wav`,
       path: `usr/share/asterisk/sounds/${voice}/demo-congrats.wav`,

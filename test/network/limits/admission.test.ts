@@ -55,21 +55,21 @@ describe('token bucket', () => {
 
 describe('the per-host rate limit', () => {
   it('is shared by all addresses of an IPv6 /64', () => {
-    const rates = new HostRates({ perSecond: 10, atOnce: 10 })
+    const rates = new HostRates({ perSecond: 10, burst: 10 })
     const admits = (ip: string): boolean => rates.of(hostAt(multiaddr(`/ip6/${ip}/tcp/4001`)), 0).tryTake(0)
     expect(Array.from({ length: 100 }, (_, i) => admits(`2001:db8::${i + 1}`)).filter(Boolean)).toHaveLength(10)
     expect(admits('2001:db8:0:1::1')).toBe(true)
   })
 
   it('is four times as high for a whole /48', () => {
-    const rates = new HostRates({ perSecond: 10, atOnce: 10 })
+    const rates = new HostRates({ perSecond: 10, burst: 10 })
     const admits = (ip: string): boolean => rates.of(hostAt(multiaddr(`/ip6/${ip}/tcp/4001`)), 0).tryTake(0)
     expect(Array.from({ length: 100 }, (_, i) => admits(`2001:db8:0:${i}::1`)).filter(Boolean)).toHaveLength(40)
     expect(admits('2001:db8:1::1')).toBe(true)
   })
 
   it('applies per relay to relayed peers', () => {
-    const rates = new HostRates({ perSecond: 10, atOnce: 10 })
+    const rates = new HostRates({ perSecond: 10, burst: 10 })
     const admits = (relay: string): boolean =>
       rates.of(hostAt(multiaddr(`/ip4/${relay}/tcp/4001/p2p/${RELAY}/p2p-circuit`)), 0).tryTake(0)
     expect(Array.from({ length: 20 }, () => admits('192.0.2.1')).filter(Boolean)).toHaveLength(10)
@@ -77,7 +77,7 @@ describe('the per-host rate limit', () => {
   })
 
   it('delays heavy connections but not light ones', () => {
-    const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
+    const rates = new HostRates({ perSecond: 3200, burst: 3200 })
     const connect = (port: number): Share => rates.shareAt(multiaddr(`/ip4/192.0.2.7/tcp/${port}`))
     const [heavy, light] = [connect(1), connect(2)]
     const now = performance.now()
@@ -93,7 +93,7 @@ describe('the per-host rate limit', () => {
   })
 
   it('does not grow with the number of connections', () => {
-    const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
+    const rates = new HostRates({ perSecond: 3200, burst: 3200 })
     const shares = Array.from({ length: 128 }, (_, port) => rates.shareAt(multiaddr(`/ip4/192.0.2.7/tcp/${port}`)))
     const now = performance.now()
     rates.of('192.0.2.7', now).take(32_000, now)

@@ -99,7 +99,7 @@ it('discards data in the frame that resets a transfer', async () => {
     yamuxOf(stranger).maConn.send(Buffer.concat([head, Buffer.alloc(bytes)]))
     await until(() => unreadBytes(stream) !== before)
   }
-  await send(READ_AHEAD.least)
+  await send(READ_AHEAD.min)
   // Leave a byte buffered, or the stream would accept no more data after the reset.
   await send(1)
   await send(3 * MIB, RESET)
@@ -115,7 +115,7 @@ it('does not carry a large window over to a transfer with a small share', async 
   // A window grows only if it is consumed within a few round trips.
   const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
   await fetch(b.blobs.put).finally(() => clock.mockRestore())
-  const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)
+  const share = vi.spyOn(READ_AHEAD as { max: number }, 'max', 'get').mockReturnValue(READ_AHEAD.min)
   onTestFinished(() => share.mockRestore())
 
   const before = b.transport.traffic()
@@ -123,7 +123,7 @@ it('does not carry a large window over to a transfer with a small share', async 
   await fetch(async (data, options) => {
     async function* heldUp(): AsyncGenerator<Uint8Array> {
       for await (const part of data as AsyncIterable<Uint8Array>) {
-        if (received === 0) received = (await settledTraffic(b, before + READ_AHEAD.least)) - before
+        if (received === 0) received = (await settledTraffic(b, before + READ_AHEAD.min)) - before
         yield part
       }
     }

@@ -25,7 +25,7 @@ async function runUpDebt(node: TestNode): Promise<void> {
 
 describe('an attacker that shares a relay or proxy address', () => {
   it('leaves at most five minutes of rate-limit debt', () => {
-    const rates = new HostRates({ perSecond: 3200, atOnce: 3200 })
+    const rates = new HostRates({ perSecond: 3200, burst: 3200 })
     const address = multiaddr('/ip4/192.0.2.7/tcp/4001')
     const [share, now] = [rates.shareAt(address), performance.now()]
     share.take(1e9, now)

@@ -57,7 +57,7 @@ it('counts read-ahead beyond a reduced share against the unread budget', async (
   const put: BlobStore['put'] = async data => {
     await (data as AsyncIterable<Uint8Array>)[Symbol.asyncIterator]().next()
     await until(() => worker.transport.traffic() > 4096 * KIB)
-    const share = vi.spyOn(READ_AHEAD as { most: number }, 'most', 'get').mockReturnValue(READ_AHEAD.least)
+    const share = vi.spyOn(READ_AHEAD as { max: number }, 'max', 'get').mockReturnValue(READ_AHEAD.min)
     onTestFinished(() => share.mockRestore())
     await until(() => worker.downs.length > 0, 9000)
     return ref

@@ -26,7 +26,7 @@ async function orphan(): Promise<{ readonly left: ChildProcess; readonly ended: 
 }
 
 it('limits memory and processes where systemd does not delegate the cpu controller', async () => {
-  const base = { folder: await folder(), isV2: true, depth: 1, controllers: ['memory', 'pids'] }
+  const base = { dir: await folder(), isV2: true, depth: 1, controllers: ['memory', 'pids'] }
   const [delegated] = ControlGroups.candidates([base], '1-1')
   expect(delegated?.limitsCpu).toBe(false)
   const group = await delegated?.make(LIMITS)

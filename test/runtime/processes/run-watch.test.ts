@@ -8,12 +8,12 @@ import { MIB, scratch } from '../support/tasks.ts'
 const LIMITS: Limits = { wallMs: 60_000, memoryMiB: 64, outputBytes: MIB, outputFiles: 10, logBytes: 1024 }
 
 /** Watches a program whose checks and control calls never resolve. */
-function watched(folder: string, signal: AbortSignal, gate?: RunGate): { watch: RunWatch; kill: Watched['kill'] } {
+function watched(dir: string, signal: AbortSignal, gate?: RunGate): { watch: RunWatch; kill: Watched['kill'] } {
   const kill = vi.fn()
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const never = async (): Promise<undefined> => await promise
   onTestFinished(() => resolve(undefined))
-  const program = { folder, check: never, limitCores: never, setPaused: never, kill }
+  const program = { dir, check: never, limitCores: never, setPaused: never, kill }
   const watch = new RunWatch({ limits: LIMITS, signal, gate }, program)
   onTestFinished(() => watch.end())
   return { watch, kill }
@@ -30,7 +30,7 @@ test('kills a program even while pausing it hangs', async () => {
 
 test('kills a program that keeps computing while paused, but lets system calls finish', async () => {
   const limitCores = vi.fn(() => Promise.resolve(undefined))
-  const program = { folder: tmpdir(), check: limitCores, limitCores, setPaused: limitCores, kill() {}, cpuMs: 60_000 }
+  const program = { dir: tmpdir(), check: limitCores, limitCores, setPaused: limitCores, kill() {}, cpuMs: 60_000 }
   const gate = { isOpen: false, onChange: () => () => undefined }
   const watch = new RunWatch({ limits: LIMITS, signal: new AbortController().signal, gate }, program)
   onTestFinished(() => watch.end())
@@ -60,7 +60,7 @@ test('limits concurrent scans so they cannot exhaust the thread pool', async () 
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const check = vi.fn(async () => await promise)
   const bounds = { limits: LIMITS, signal: new AbortController().signal, gate: undefined }
-  const program = { folder: tmpdir(), check, limitCores: () => promise, setPaused: check, kill: () => undefined }
+  const program = { dir: tmpdir(), check, limitCores: () => promise, setPaused: check, kill: () => undefined }
   const watches = Array.from({ length: 4 }, () => new RunWatch(bounds, program))
   onTestFinished(() => {
     for (const watch of watches) watch.end()

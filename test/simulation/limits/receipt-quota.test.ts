@@ -55,8 +55,8 @@ describe('per-host quota for unacknowledged receipts', () => {
     const net = new SimulatedNetwork(1)
     const msUntilRefilled = (): number => {
       const bucket = net.coordinator.receiptMemory.of(HOST, net.now)
-      const waitMs = bucket.take(LIMITS.receiptByteRate.atOnce, net.now)
-      bucket.take(-LIMITS.receiptByteRate.atOnce, net.now)
+      const waitMs = bucket.take(LIMITS.receiptByteRate.burst, net.now)
+      bucket.take(-LIMITS.receiptByteRate.burst, net.now)
       return waitMs
     }
     net.addWorker('w', { taskMs: 100, slots: 1, network: HOST, asksForPay: true })

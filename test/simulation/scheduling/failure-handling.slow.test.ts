@@ -137,7 +137,7 @@ describe('failure handling', () => {
   })
 
   it('uses capped exponential backoff with jitter', () => {
-    const policy = { firstMs: 100, mostMs: 1000 }
+    const policy = { firstMs: 100, maxMs: 1000 }
     expect([1, 2, 3, 4, 5, 60].map(failures => backoff(policy, failures, 0.5))).toEqual([
       100, 200, 400, 800, 1000, 1000
     ])

@@ -22,7 +22,7 @@ interface Target {
    * Aggregates a cell's seeds, because one batch that passes its audits by chance is several percent of a small job.
    */
   readonly together?: true
-  readonly most: number
+  readonly max: number
   readonly show: (figure: number) => string
 }
 
@@ -41,42 +41,42 @@ const TARGETS: readonly Target[] = [
     of: ({ share }) => share <= 0.3,
     figure: ({ outcome }) => outcome.wrong / outcome.chunks,
     together: true,
-    most: 0.01,
+    max: 0.01,
     show: percent
   },
   {
     name: `executions per chunk, honest, over ${HONEST_CHUNKS} chunks each: at most 1.20`,
     of: cell => cell.share === 0 && !cell.proven && cell.chunksEach >= HONEST_CHUNKS,
     figure: executions,
-    most: 1.2,
+    max: 1.2,
     show: times
   },
   {
     name: 'executions per chunk once all are proven: at most 1.10',
     of: ({ proven }) => proven,
     figure: executions,
-    most: 1.1,
+    max: 1.1,
     show: times
   },
   {
     name: 'honest workers banned, with one hardware error in 10,000 chunks: none',
     of: () => true,
     figure: ({ outcome }) => outcome.honestBanned,
-    most: 0,
+    max: 0,
     show: count
   },
   {
     name: 'copiers and such as never show a result that were paid: none',
     of: () => true,
     figure: ({ outcome }) => Number(outcome.paidForNothing),
-    most: 0,
+    max: 0,
     show: figure => (figure === 0 ? 'none' : `${figure} units`)
   },
   {
     name: 'jobs that did not end: none',
     of: () => true,
     figure: ({ outcome }) => (outcome.state === 'COMPLETED' ? 0 : 1),
-    most: 0,
+    max: 0,
     show: count
   }
 ]
@@ -104,7 +104,7 @@ function aggregateSeeds(runs: readonly Run[]): readonly Run[] {
 
 /** Evaluates each target on its runs. Targets without runs are omitted. */
 export function judge(runs: readonly Run[]): readonly Verdict[] {
-  return TARGETS.flatMap(({ name, of, figure, together, most, show }) => {
+  return TARGETS.flatMap(({ name, of, figure, together, max, show }) => {
     const chosen = runs.filter(({ cell }) => of(cell))
     const about = together === true ? aggregateSeeds(chosen) : chosen
     const worst = about.reduce<Run | undefined>(
@@ -118,7 +118,7 @@ export function judge(runs: readonly Run[]): readonly Verdict[] {
       {
         target: name,
         worst: `${show(seen)} (${nameOf(worst.cell)}, seed ${worst.outcome.seed}${together === true && runs.filter(({ cell }) => nameOf(cell) === nameOf(worst.cell)).length > 1 ? ' and others' : ''})`,
-        passed: seen <= most
+        passed: seen <= max
       }
     ]
   })

@@ -35,7 +35,7 @@ it('a dismissed worker finishes its tasks and gets no more until readmitted', ()
 
 it('a worker dismissed while its bid is pending gets no award', () => {
   const net = networkInMidJob()
-  net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
+  net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, immediately: true })
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
   const bid = { worker: 'laptop', price: 1n, slots: 1, validUntil: Infinity }
@@ -47,7 +47,7 @@ it('a worker dismissed while its bid is pending gets no award', () => {
 
 it('immediate dismissal reassigns running tasks', () => {
   const net = networkInMidJob()
-  net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, atOnce: true })
+  net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true, immediately: true })
   expect(runningOn(net, 'laptop')).toBe(0)
   net.run(600_000)
   expect(net.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', disputes: 0 })

@@ -68,7 +68,7 @@ describe('worker reports', () => {
     const network = new SimulatedNetwork(41)
     network.submit(simulatedJob(ID, { replicas: 1 }), 7)
     network.quiet(30_000)
-    const access = { figures: () => coordinatorGauges(network.coordinator, 0) } as CoordinatorAccess
+    const access = { gauges: () => coordinatorGauges(network.coordinator, 0) } as CoordinatorAccess
     const lines = (await coordinatorMetrics(access).metrics()).split('\n')
     for (const line of ['workers_connected 0', 'jobs_stalled{reason="NO_WORKERS"} 1', 'chunks_queued{user="local"} 7'])
       expect(lines).toContain(`nightshift_coordinator_${line}`)

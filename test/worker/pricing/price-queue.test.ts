@@ -62,7 +62,7 @@ describe('PriceQueue', () => {
         queue.markDone(`c${round}/j/${round}`)
         return started
       }).length
-    expect([askedAt(0), askedAt(1000)]).toEqual([PRICE_SCRIPT_RATE.atOnce, PRICE_SCRIPT_RATE.perSecond])
+    expect([askedAt(0), askedAt(1000)]).toEqual([PRICE_SCRIPT_RATE.burst, PRICE_SCRIPT_RATE.perSecond])
   })
 
   it('never lets one coordinator exceed its share while another waits', () => {

@@ -24,7 +24,7 @@ const CONTROLS = [
 export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: number) => void }) {
   const [zoom, setZoom] = useState<TimeWindow>()
   const whole = useProfile<JobTimeline>(job, 'timeline', {}).data
-  const answer = useProfile<JobTimeline>(job, 'timeline', zoom ?? {})
+  const response = useProfile<JobTimeline>(job, 'timeline', zoom ?? {})
   const move = (shift: number, scale: number): void => {
     if (whole === undefined) return
     const { from, to } = zoom ?? whole
@@ -35,12 +35,12 @@ export function Timeline({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
   }
   if (whole?.machines.length === 0) return <Empty title="No attempts to show" />
   return (
-    <QueryView of={answer}>
+    <QueryView of={response}>
       {({ machines, omittedMachines, ...window }) => {
         const isDense = machines.some(({ runs }) => runs.length === 0)
         const peak = Math.max(1, ...machines.map(({ concurrency }) => Math.max(...concurrency)))
         return (
-          <div aria-busy={answer.isPlaceholderData}>
+          <div aria-busy={response.isPlaceholderData}>
             <Group justify="space-between" mb="md">
               {isDense ? (
                 <MutedText>Attempts running at once, up to {short(peak)}. Click a track to zoom in.</MutedText>

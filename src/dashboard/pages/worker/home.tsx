@@ -156,7 +156,7 @@ const cores = (value: number): string => `${short(value)} ${value === 1 ? 'core'
 interface Measure {
   readonly name: string
   readonly used: number
-  readonly most: number
+  readonly max: number
   readonly text: string
 }
 
@@ -169,13 +169,13 @@ function ResourceUsage({ status: { allowance, seen, rules } }: { status: WorkerS
     {
       name: 'CPU',
       used: seen.ownCores ?? 0,
-      most: allowance.cores,
+      max: allowance.cores,
       text: `${seen.ownCores === undefined ? '' : `${short(seen.ownCores)} of `}${cores(allowance.cores)} allowed`
     },
     {
       name: 'Memory',
       used: usedBytes ?? 0,
-      most: allowance.memoryMiB * 1024 ** 2,
+      max: allowance.memoryMiB * 1024 ** 2,
       text: `${usedBytes === undefined ? '' : `${bytes(usedBytes)} of `}${memory(allowance.memoryMiB)} allowed`
     },
     ...(rules === undefined
@@ -184,20 +184,20 @@ function ResourceUsage({ status: { allowance, seen, rules } }: { status: WorkerS
           {
             name: 'Disk',
             used: seen.diskBytes,
-            most: rules.diskGib * gib,
+            max: rules.diskGib * gib,
             text: `${bytes(seen.diskBytes)} of ${bytes(rules.diskGib * gib)} allowed`
           }
         ]),
     {
       name: 'Traffic',
       used: seen.trafficBytes,
-      most: limit === undefined ? 0 : limit * gib,
+      max: limit === undefined ? 0 : limit * gib,
       text: `${bytes(seen.trafficBytes)}${limit === undefined ? ', no limit' : ` of ${bytes(limit * gib)} allowed`}`
     }
   ]
   return (
     <div className="measures">
-      {measures.map(({ name, used, most, text }) => (
+      {measures.map(({ name, used, max, text }) => (
         <div key={name}>
           <Group justify="space-between" mb={6}>
             <Text size="sm" fw={550}>
@@ -211,10 +211,10 @@ function ResourceUsage({ status: { allowance, seen, rules } }: { status: WorkerS
             aria-label={name}
             aria-valuemin={0}
             aria-valuemax={100}
-            aria-valuenow={most === 0 ? 0 : Math.min(100, Math.round((used / most) * 100))}
+            aria-valuenow={max === 0 ? 0 : Math.min(100, Math.round((used / max) * 100))}
             aria-valuetext={text}
           >
-            <span style={{ width: `${most === 0 ? 0 : Math.min(100, (used / most) * 100)}%` }} />
+            <span style={{ width: `${max === 0 ? 0 : Math.min(100, (used / max) * 100)}%` }} />
           </div>
         </div>
       ))}

@@ -144,9 +144,9 @@ function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1 }: S
     if (cr < at) cr = find('\r', at)
     if (lf < at) lf = find('\n', at)
     // a CR in the last byte may be half of a CRLF, and is left for later
-    const ending = cr + 1 < lf ? cr : lf
-    if (ending === length || ends.length === maxRecords) return ends
-    if (quote > ending) ends.push((at = ending + 1))
+    const lineEnding = cr + 1 < lf ? cr : lf
+    if (lineEnding === length || ends.length === maxRecords) return ends
+    if (quote > lineEnding) ends.push((at = lineEnding + 1))
     else if (quote > start && !endsField(bytes[quote - 1], separator)) at = quote + 1
     else at = quotedField(text, quote, separator).end
   }

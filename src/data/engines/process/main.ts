@@ -115,17 +115,17 @@ async function assemble(name: string, chunkCount: number, params: Params): Promi
  * engine may be stuck in a regex. The signal tells the node the cause.
  */
 const WATCHDOG_SOURCE = `
-const { node, maxBytes, mostMs, beats } = require('node:worker_threads').workerData
+const { node, maxBytes, maxMs, beats } = require('node:worker_threads').workerData
 let silentMs = 0
 setInterval(() => {
   silentMs = Atomics.exchange(beats, 0, 0) === 0 ? silentMs + 100 : 0
   if (process.ppid !== node || process.memoryUsage.rss() > maxBytes) process.kill(process.pid, 'SIGKILL')
-  if (silentMs > mostMs) process.kill(process.pid, 'SIGALRM')
+  if (silentMs > maxMs) process.kill(process.pid, 'SIGALRM')
 }, 100)`
 
-const [node, maxBytes, mostMs] = process.argv.slice(2).map(Number)
+const [node, maxBytes, maxMs] = process.argv.slice(2).map(Number)
 const beats = new Int32Array(new SharedArrayBuffer(4))
-new Worker(WATCHDOG_SOURCE, { eval: true, execArgv: [], workerData: { node, maxBytes, mostMs, beats } }).unref()
+new Worker(WATCHDOG_SOURCE, { eval: true, execArgv: [], workerData: { node, maxBytes, maxMs, beats } }).unref()
 setInterval(() => Atomics.store(beats, 0, 1), 100)
 
 process.on('message', message => channel.receive(message as EngineRpcMessage))

@@ -19,7 +19,7 @@ interface AptOptions {
   /** holds private package indexes; the system's are never modified */
   readonly cacheDir: string
   readonly signal: AbortSignal
-  readonly tell: BuildProgressReporter
+  readonly report: BuildProgressReporter
 }
 
 /** Packages that only matter when maintainer scripts run. */
@@ -60,7 +60,7 @@ export class Apt {
       await get()
     }
     const files = (await readdir(debs)).sort()
-    this.#options.tell(`unpacking ${files.length} Debian packages`)
+    this.#options.report(`unpacking ${files.length} Debian packages`)
     for (const name of files)
       await runOrThrow('dpkg-deb', ['-x', join(debs, name), root], {
         signal: this.#options.signal,
@@ -95,12 +95,12 @@ export class Apt {
   }
 
   async #download(packages: readonly DebianPackage[], dir: string): Promise<void> {
-    const { signal, tell } = this.#options
+    const { signal, report } = this.#options
     const total = totalSize(packages)
     const text = `getting ${packages.length} Debian packages`
-    tell(text, { done: 0, total })
+    report(text, { done: 0, total })
     const timer = setInterval(() => {
-      void dirBytes(dir).then(done => tell(text, { done, total }))
+      void dirBytes(dir).then(done => report(text, { done, total }))
     }, 1000)
     try {
       await runOrThrow(
@@ -119,8 +119,8 @@ export class Apt {
 
   /** Fetches private package indexes: a fresh machine has none, and updating the system's needs root. */
   async #updateIndexes(): Promise<void> {
-    const { cacheDir, signal, tell } = this.#options
-    tell('reading the lists of Debian packages')
+    const { cacheDir, signal, report } = this.#options
+    report('reading the lists of Debian packages')
     const dir = join(cacheDir, 'apt')
     await mkdir(join(dir, 'lists', 'partial'), { recursive: true })
     await mkdir(join(dir, 'archives', 'partial'), { recursive: true })

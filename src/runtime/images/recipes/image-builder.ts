@@ -25,7 +25,7 @@ interface BuilderOptions {
   /** disposable cache, shared by all of a user's commands */
   readonly cacheDir: string
   readonly signal: AbortSignal
-  readonly tell: BuildProgressReporter
+  readonly report: BuildProgressReporter
 }
 
 export interface BuiltImage {
@@ -182,11 +182,11 @@ export class ImageBuilder {
     { dir, run, python }: { readonly dir: string; readonly run: string; readonly python?: string },
     root: string
   ): Promise<void> {
-    const { signal, tell } = this.#options
+    const { signal, report } = this.#options
     const own = await this.#ownPython()
     const packages = `${root}.script`
     if (python !== undefined) await own.install(join(dir, python), packages, this.#options)
-    tell(`running ${run}`)
+    report(`running ${run}`)
     await own.run([join(dir, run)], { signal, what: `running ${run}`, cwd: root, packages })
   }
 
@@ -253,12 +253,12 @@ export class ImageBuilder {
 }
 
 /** Packs a directory reproducibly. */
-async function packLayer(root: string, file: string, { signal, tell }: BuilderOptions): Promise<Layer> {
+async function packLayer(root: string, file: string, { signal, report }: BuilderOptions): Promise<Layer> {
   const total = Number.parseInt(await runOrThrow('du', ['-sb', root], { signal, what: 'measuring a layer' }))
   let done = 0
   const progress = (): void => {
     // the archive is a little larger than the files in it
-    tell('packing', { done: Math.min(done, total), total })
+    report('packing', { done: Math.min(done, total), total })
   }
   progress()
   const timer = setInterval(progress, 1000)

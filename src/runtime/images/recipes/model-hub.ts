@@ -44,10 +44,10 @@ export class ModelHub {
   readonly #report: BuildProgressReporter
   #dispatcher: Promise<Dispatcher> | undefined
 
-  constructor({ signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }) {
+  constructor({ signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }) {
     this.#url = (process.env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/+$/, '')
     this.#signal = signal
-    this.#report = tell
+    this.#report = report
   }
 
   /**

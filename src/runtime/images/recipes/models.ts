@@ -21,7 +21,7 @@ export async function placeModel(
   { name, files, folder }: ModelPart,
   dir: string,
   root: string,
-  options: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
+  options: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
 ): Promise<void> {
   const [model = ''] = name.split('@')
   const target = join(root, MODELS, model)

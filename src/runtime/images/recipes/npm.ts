@@ -14,9 +14,9 @@ const WITHOUT_SHELL = { npm_config_script_shell: '/bin/true', npm_config_install
 export async function installNpm(
   packages: readonly string[],
   root: string,
-  { signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
+  { signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
 ): Promise<void> {
-  tell(`getting ${packages.join(', ')}`)
+  report(`getting ${packages.join(', ')}`)
   await runOrThrow('npm', ['install', '--no-audit', '--no-fund', '--ignore-scripts', '--prefix', root, ...packages], {
     signal,
     env: { ...WITHOUT_GIT, ...WITHOUT_SHELL },

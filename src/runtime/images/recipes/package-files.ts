@@ -16,7 +16,7 @@ interface Sources {
   /** called only for files from PyPI */
   readonly python: () => Promise<RootPython>
   readonly signal: AbortSignal
-  readonly tell: BuildProgressReporter
+  readonly report: BuildProgressReporter
 }
 
 /**
@@ -30,14 +30,14 @@ export async function placePackageFiles(
   sources: Sources
 ): Promise<void> {
   for (const [i, from] of [...new Set(files.map(file => file.from))].entries()) {
-    sources.tell(`getting ${from.slice(from.indexOf(':') + 1)}`)
+    sources.report(`getting ${from.slice(from.indexOf(':') + 1)}`)
     const dir = resolve(work, String(i))
     await fetchPackage(from, dir, sources)
     for (const file of files.filter(file => file.from === from)) await place(file, dir, target, sources.signal)
   }
 }
 
-async function fetchPackage(from: string, dir: string, { apt, python, signal, tell }: Sources): Promise<void> {
+async function fetchPackage(from: string, dir: string, { apt, python, signal, report }: Sources): Promise<void> {
   const [kind = '', name = ''] = [from.slice(0, from.indexOf(':')), from.slice(from.indexOf(':') + 1)]
   await mkdir(dir, { recursive: true })
   if (kind === 'debian') {
@@ -58,7 +58,7 @@ async function fetchPackage(from: string, dir: string, { apt, python, signal, te
     return
   }
   const file = await (await python()).download(name, packed, signal, kind === 'pypi-source')
-  tell(`unpacking ${name}`)
+  report(`unpacking ${name}`)
   if (file.endsWith('.whl') || file.endsWith('.zip'))
     await (await python()).run(['-m', 'zipfile', '-e', file, dir], { signal, what: `unpacking ${name}` })
   else await unpackArchive(file, dir, signal)

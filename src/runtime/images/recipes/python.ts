@@ -62,18 +62,18 @@ export class RootPython {
   async install(
     requirements: string,
     target: string,
-    { signal, tell }: { readonly signal: AbortSignal; readonly tell: BuildProgressReporter }
+    { signal, report }: { readonly signal: AbortSignal; readonly report: BuildProgressReporter }
   ): Promise<void> {
     const site = join(target, SITE)
     await mkdir(site, { recursive: true })
-    tell('getting Python packages')
+    report('getting Python packages')
     await this.run(['-m', 'pip', 'install', '--no-compile', '--prefer-binary', '--target', site, '-r', requirements], {
       signal,
       what: 'installing Python packages',
       remedy: 'correct the requirements; a package without a wheel for this Python may need a compiler',
       onLine: line => {
         const [, file, size] = /^ *Downloading (\S+).* \(([\d.]+ \wB)\)/.exec(line) ?? []
-        if (file !== undefined) tell(`getting ${file.split('/').at(-1) ?? file}, ${size ?? ''}`)
+        if (file !== undefined) report(`getting ${file.split('/').at(-1) ?? file}, ${size ?? ''}`)
       }
     })
     await moveScripts(join(site, 'bin'), join(target, 'usr/local/bin'))

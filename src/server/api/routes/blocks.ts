@@ -147,11 +147,11 @@ async function rejectIfApprovalNeeded(
   { catalog, coordinator }: Pick<Service, 'catalog' | 'coordinator'>,
   user: User,
   manifest: Manifest,
-  folder: string
+  dirName: string
 ): Promise<void> {
   const { name, type, platform, platform_config: config } = manifest
   const asksFor = permissionsRequestedBy({ manifest })
-  const isTaken = name !== folder && (await catalog.list(user)).some(({ block }) => block.manifest.name === name)
+  const isTaken = name !== dirName && (await catalog.list(user)).some(({ block }) => block.manifest.name === name)
   const isOpen = !coordinator.status().isPrivate
   const risks = [
     isTaken && `has the name of ${name}, and could run in its place`,
@@ -219,14 +219,14 @@ function kindRoutes(
     async ({ user, keyId, body }, reply) => {
       const gone = clientDisconnectSignal(reply)
       const push = async (dir: string): Promise<string> => {
-        const folder = await readBlock(dir)
+        const blockDir = await readBlock(dir)
         if (body.untrustedFolder !== undefined)
-          await rejectIfApprovalNeeded({ catalog, coordinator }, user, folder.block.manifest, body.untrustedFolder)
-        const block = await withFilesStored(content, user, folder, gone)
+          await rejectIfApprovalNeeded({ catalog, coordinator }, user, blockDir.block.manifest, body.untrustedFolder)
+        const block = await withFilesStored(content, user, blockDir, gone)
         const wanted = { ...block, register: true, replace: true }
         const pushed = await catalog.push(user, wanted, people.accessCheck({ user, keyId }))
-        if (folder.template !== undefined)
-          await templates.setBundled(user.id, folder.template, folder.block.manifest.name)
+        if (blockDir.template !== undefined)
+          await templates.setBundled(user.id, blockDir.template, blockDir.block.manifest.name)
         return pushed.tag
       }
       const tag = await withBlockArchive(Buffer.from(body.data, 'base64'), push, gone)
@@ -298,11 +298,11 @@ function kindRoutes(
         yield* blockArchive((await find(user, tag)).block, file => content.read(file.sha256))
       })
       const engineStatus = active ? 'active' : 'inactive'
-      const answer =
+      const response =
         kind === 'apps'
           ? jsonWith(DONE, 'data', archive)
           : jsonWith({ engineId: tag, engineTag: tag, engineLink: '', engineStatus }, 'engineData', archive)
-      return await reply.type('application/json').send(Readable.from(answer, { objectMode: false }))
+      return await reply.type('application/json').send(Readable.from(response, { objectMode: false }))
     }
   )
 }

@@ -16,7 +16,7 @@ const Dismissal = Type.Object(
   },
   { additionalProperties: false }
 )
-const JoinCodeAnswer = Type.Object({
+const JoinCodeResponse = Type.Object({
   code: Type.String(),
   /** milliseconds since the epoch */
   endsAt: Type.Integer()
@@ -71,7 +71,7 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes }: Servic
       schema: {
         summary: 'Make a code with which machines join as yours: "nightshift join CODE"',
         body: JoinCodeRequest,
-        response: JoinCodeAnswer
+        response: JoinCodeResponse
       }
     },
     async ({ body }) => joinCodes.create(body.lifeMs ?? JOIN_CODE_MS)

@@ -70,8 +70,8 @@ export class CommandService {
   async create(given: CommandJobSpec): Promise<CreatedCommandJob> {
     const [spec, { machines, unsupported }] = await Promise.all([resolveDirectories(given), this.capacity()])
     const workers = this.#workers()
-    const mayAnswer = workers.filter(({ isOwn }) => isOwn).length > unsupported.length
-    if (machines.length === 0 && workers.length > 0 && !mayAnswer) {
+    const mayRespond = workers.filter(({ isOwn }) => isOwn).length > unsupported.length
+    if (machines.length === 0 && workers.length > 0 && !mayRespond) {
       const reasons = unsupported.map(({ name, reason }) => `${name}: ${reason}`).join('; ')
       throw new NightshiftError(
         'NS_E_PLATFORM',

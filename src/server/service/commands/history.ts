@@ -169,7 +169,7 @@ export class CommandHistory {
   }
 
   #track(record: CommandJobRecord): JobRecorder {
-    let [savedAt, told] = [Date.now(), '']
+    let [savedAt, reported] = [Date.now(), '']
     const recorder: JobRecorder = new JobRecorder(record, this.#io.logs, () => {
       if (record.state !== 'RUNNING' || (recorder.attempts.length > 0 && Date.now() - savedAt > SAVE_INTERVAL_MS)) {
         savedAt = Date.now()
@@ -177,8 +177,8 @@ export class CommandHistory {
       }
       const { state, reason, chunks } = recorder.view()
       const news = JSON.stringify([state, reason, chunks])
-      if (news !== told) this.#io.changes.notify(record.id)
-      told = news
+      if (news !== reported) this.#io.changes.notify(record.id)
+      reported = news
     })
     this.#jobs.set(record.id, recorder)
     return recorder
