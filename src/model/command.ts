@@ -47,6 +47,17 @@ export const CommandJobSpecSchema = Type.Object(
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
     /** text in `argv` that is replaced by the slot number */
     slotToken: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
+    /** each slot keeps one process of `argv`, and the job's tasks are requests to it */
+    persistent: Type.Optional(
+      Type.Object(
+        {
+          argv: Type.Array(Text, { minItems: 1 }),
+          /** source directories outside `cwd` that other machines get too; missing ones are skipped */
+          paths: Type.Optional(Type.Array(AbsolutePath, { maxItems: LIMITS.writableDirectories }))
+        },
+        closed
+      )
+    ),
     /** send `output` events while commands run */
     liveOutput: Type.Optional(Type.Boolean())
   },
@@ -81,7 +92,33 @@ export const CommandSchema = Type.Object(
   },
   closed
 )
-export type CommandSpec = Static<typeof CommandSchema>
+
+/** The SHA-256 of a value that several requests share. */
+export const ValueHash = Type.String({ pattern: '^[0-9a-f]{64}$' })
+
+/** A task of a persistent job: a batch of calls, opaque to nodes. */
+export const ProcessRequestSchema = Type.Object(
+  {
+    seq: Count,
+    /** base64 */
+    data: Type.String(),
+    /** those that the process may ask for */
+    values: Type.Optional(Type.Array(ValueHash))
+  },
+  closed
+)
+export type ProcessRequest = Static<typeof ProcessRequestSchema>
+
+/** In a persistent job, `request` takes the place of `argv`. */
+export type CommandSpec = Static<typeof CommandSchema> & { readonly request?: ProcessRequest }
+
+/** What a persistent process on another machine found at a path that it used. */
+export interface PathAccess {
+  readonly path: string
+  readonly state: 'missing' | 'present' | 'listed'
+  /** size and modification time, for a path outside the snapshot */
+  readonly version?: string | undefined
+}
 
 /** Base64 `data`, or a byte range of a blob. The small files of one result share a blob; a large one has its own. */
 export type ContentRef =
@@ -113,7 +150,17 @@ export type PathChange = { readonly path: string } & (
 
 /** Why Nightshift ended a command, or could not run it. */
 export interface CommandFailure {
-  readonly code: 'TIMEOUT' | 'MEMORY_EXCEEDED' | 'DISK_FULL' | 'INPUT_UNAVAILABLE' | 'SANDBOX_CRASHED' | 'WORKER_LOST'
+  readonly code:
+    | 'TIMEOUT'
+    | 'MEMORY_EXCEEDED'
+    | 'DISK_FULL'
+    | 'INPUT_UNAVAILABLE'
+    | 'SANDBOX_CRASHED'
+    | 'WORKER_LOST'
+    // only in persistent jobs
+    | 'START_FAILED'
+    | 'PROCESS_EXITED'
+    | 'NEEDS_CALLER'
   readonly message: string
   readonly remedy: string
 }
@@ -144,6 +191,12 @@ export interface CommandResult {
   readonly notes?: readonly string[]
   /** the first paths that it left in its private temporary directory */
   readonly discarded?: readonly string[]
+  /** of a persistent process: a frame for each call that it completed */
+  readonly replies?: ContentRef | undefined
+  /** of a persistent process: one of the replies is this error */
+  readonly error?: string | undefined
+  /** for the coordinator; clients do not get it */
+  readonly accesses?: readonly PathAccess[] | undefined
 }
 
 /** What a command used, and the limits that applied to it. */

@@ -20,6 +20,8 @@ export const LIMITS = {
   snapshotBytes: 1024 ** 3,
   /** Project files, without inputs | job | The project is not sent to other machines */
   snapshotPaths: 100_000,
+  /** Project files that change while it runs | Python executor | Calls run on the caller's machine only */
+  withdrawnFiles: 1000,
   /** Changed paths | command | The command fails */
   changedPaths: 500_000,
   /** Output returned by the SDK's `map` | command | `NS_E_TOO_LARGE` */

@@ -40,6 +40,8 @@ export interface WorkerOffer {
   readonly isSuspended: boolean
   /** its owner's rules allow no GPU work at the moment */
   readonly withholdsGpus?: boolean
+  /** absent from releases that would ignore `spec.persistent` */
+  readonly runsPersistent?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** why it never takes commands */

@@ -17,6 +17,8 @@ export interface CommandTask {
   failedOn?: Map<JobMachine, string>
   /** the failure to report if no attempt succeeds */
   held?: { readonly result: CommandResult; readonly rank: number }
+  /** a request that went wrong on another machine */
+  needsCaller?: boolean
   /** how many queues and machines have it */
   copies: number
   isDone: boolean
@@ -107,11 +109,12 @@ export function queueDepth({ slots, meanMs }: JobMachine, spec: CommandJobSpec):
 
 /** A command that has failed goes to a machine that has not tried it, the caller's first. */
 export function isEligibleFor(
-  { command, failedOn }: CommandTask,
+  { command, failedOn, needsCaller }: CommandTask,
   machine: JobMachine,
   active: readonly JobMachine[]
 ): boolean {
   if (machine.assigned.has(command.seq)) return false
+  if (needsCaller === true) return machine.isLocal
   if (failedOn === undefined) return true
   const untried = active.filter(other => !failedOn.has(other))
   const candidates = untried.length > 0 ? untried : active

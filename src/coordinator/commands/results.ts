@@ -1,6 +1,7 @@
 import type { CommandFailure, CommandResult, ContentRef } from '../../model/command.ts'
 
-const MISSING = /No such file or directory|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
+const MISSING =
+  /No such file or directory|Too many levels of symbolic links|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
 const MAX_ERROR_CHARS = 300
 
 /** Empty for a blob. */
@@ -22,13 +23,18 @@ export function withRemoteHint(result: CommandResult): CommandResult {
   return { ...result, notes: [...(result.notes ?? []), hint] }
 }
 
-export function describeFailure({ failure, exitCode, stderr }: CommandResult): string {
+export function describeFailure({ failure, error, exitCode, stderr }: CommandResult): string {
   const lastLine = inlineText(stderr).trim().split('\n').at(-1)?.slice(0, MAX_ERROR_CHARS) ?? ''
-  return failure?.message ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`
+  return failure?.message ?? error ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`
 }
 
-export function contentsOf({ stdout, stderr, changes }: CommandResult): ContentRef[] {
-  return [stdout, stderr, ...changes.flatMap(change => ('content' in change ? change.content : []))]
+export function contentsOf({ stdout, stderr, replies, changes }: CommandResult): ContentRef[] {
+  return [
+    stdout,
+    stderr,
+    ...(replies === undefined ? [] : [replies]),
+    ...changes.flatMap(change => ('content' in change ? change.content : []))
+  ]
 }
 
 /** The result of a command that did not run, or whose outcome is unknown. */
@@ -54,5 +60,19 @@ export function transferFailure(why: string): CommandFailure {
     code: 'INPUT_UNAVAILABLE',
     message: `its files could not be sent: ${why}`,
     remedy: 'check that they exist and are readable'
+  }
+}
+
+/** Whether a request went wrong in a way that the machine it ran on could explain. */
+export function isSuspectReply(result: CommandResult): boolean {
+  return result.exitCode !== 0 || result.error !== undefined || missedSomething(result)
+}
+
+/** @param why completes "a call ..." */
+export function needsCallerFailure(why: string): CommandFailure {
+  return {
+    code: 'NEEDS_CALLER',
+    message: `a call ${why}`,
+    remedy: 'pass data as arguments and return values, or start a worker on this machine with "nightshift up"'
   }
 }

@@ -1,7 +1,8 @@
 import type { CommandSpec, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
-import { describeFailure, resultOfFailure, missedSomething } from './results.ts'
+import { describeFailure, resultOfFailure, isSuspectReply, missedSomething } from './results.ts'
+import { SeqSet } from './seq-set.ts'
 
 const DEFAULT_TRIES = 2
 /** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
@@ -10,6 +11,8 @@ const MAX_CONTRADICTIONS = 2
 const MAX_SUSPENDED_MS = 60_000
 /** A command that still waits for its files after this time moves to an idle slot of the caller's machine. */
 const MAX_START_DELAY_MS = 2000
+/** How long requests wait for a worker on the caller's machine, which may be restarting. */
+const MAX_CALLER_ABSENCE_MS = 15_000
 /** Weight of the latest run time in a machine's mean. */
 const SMOOTHING = 0.2
 /** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
@@ -32,7 +35,7 @@ export class CommandScheduler {
   /** the earliest time of the next start */
   nextStartAt = 0
   readonly #spec: CommandJobSpec
-  readonly #known = new Set<number>()
+  readonly #known = new SeqSet()
   /** a queue as two stacks */
   #incoming: CommandTask[] = []
   #fresh: CommandTask[] = []
@@ -41,6 +44,7 @@ export class CommandScheduler {
   #effects: SchedulerEffect[] = []
   #unfinished = 0
   #isDraining = false
+  #callerSeenAt: number | undefined
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
@@ -84,6 +88,18 @@ export class CommandScheduler {
     for (const machine of this.machines) this.#recall(machine, [...machine.assigned.keys()])
   }
 
+  /** Drops or kills these commands. They get no result. */
+  cancel(seqs: readonly number[]): void {
+    if (seqs.length === 0) return
+    const unwanted = new Set(seqs)
+    const assigned = this.machines.flatMap(machine => [...machine.assigned.values()])
+    for (const task of [...this.#incoming, ...this.#fresh, ...this.#requeued, ...assigned])
+      if (!task.isDone && unwanted.has(task.command.seq)) this.#finish(task, undefined)
+    this.#incoming = this.#incoming.filter(({ isDone }) => !isDone)
+    this.#fresh = this.#fresh.filter(({ isDone }) => !isDone)
+    this.#requeued = this.#requeued.filter(({ isDone }) => !isDone)
+  }
+
   join(peer: string, offer: WorkerOffer, now: number): JobMachine {
     const machine = new JobMachine(peer, offer, now)
     this.machines.push(machine)
@@ -106,10 +122,11 @@ export class CommandScheduler {
   leave(machine: JobMachine, now: number): void {
     machine.state = 'gone'
     for (const [seq, task] of machine.assigned) {
+      machine.assigned.delete(seq)
       if (this.#spec.inPlace === true) this.#finish(task, resultOfFailure(seq, machine.offer.name, LOST_IN_PLACE, now))
       else this.#requeue(task)
     }
-    for (const held of [machine.assigned, machine.slots, machine.revoked]) held.clear()
+    for (const held of [machine.slots, machine.revoked]) held.clear()
   }
 
   returned(machine: JobMachine, seqs: readonly number[]): void {
@@ -130,6 +147,7 @@ export class CommandScheduler {
     if (task === undefined || task.isDone) return void this.#effects.push({ kind: 'discard', result })
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
+    if (this.#spec.persistent !== undefined) return this.#takeReply(machine, task, result)
     const isExcused = this.#isMachineAtFault(machine, task, result)
     // a failure on the caller's machine stands against a success for which something was missing
     const isDoubtful = !machine.isLocal && missedSomething(result)
@@ -152,6 +170,7 @@ export class CommandScheduler {
   plan(now: number, mayStart: boolean): readonly SchedulerEffect[] {
     this.#assignSlots(now)
     const { active } = this
+    if (this.#spec.persistent !== undefined) this.#giveUpOnCaller(now)
     if (mayStart && !this.#isDraining) {
       this.#duplicateSuspended(active, now)
       this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
@@ -161,6 +180,31 @@ export class CommandScheduler {
       this.#recallStalled(active, now)
     }
     return this.#effects.splice(0)
+  }
+
+  /** What happens on the caller's machine is final, as in a process pool. Elsewhere only a clean run counts. */
+  #takeReply(machine: JobMachine, task: CommandTask, result: CommandResult): void {
+    const isSuspect = isSuspectReply(result)
+    machine[isSuspect ? 'failed' : 'succeeded']++
+    if (!isSuspect && task.failedOn !== undefined) this.#contradict(task.failedOn, machine)
+    if (!isSuspect || machine.isLocal || this.#spec.placement === 'remote') return this.#finish(task, result, machine)
+    task.failedOn = new Map([[machine, describeFailure(result)]])
+    task.needsCaller = true
+    this.#hold(task, result, 0)
+    this.#requeue(task)
+  }
+
+  /** Reports another machine's errors if the caller's cannot confirm them. What only it can do waits out a pause. */
+  #giveUpOnCaller(now: number): void {
+    const local = this.machines.filter(({ isLocal, state }) => isLocal && state === 'ready')
+    if (this.#callerSeenAt === undefined || local.some(({ slots }) => slots.size > 0)) this.#callerSeenAt = now
+    if (now - this.#callerSeenAt < MAX_CALLER_ABSENCE_MS) return
+    for (const task of this.#requeued) {
+      const result = task.held?.result
+      if (result !== undefined && (local.length === 0 || result.failure?.code !== 'NEEDS_CALLER'))
+        this.#finish(task, result)
+    }
+    this.#requeued = this.#requeued.filter(({ isDone }) => !isDone)
   }
 
   /** Such an attempt does not count as a try, provided that a better machine is left. */
@@ -198,8 +242,7 @@ export class CommandScheduler {
       this.#effects.push({ kind: 'discard', result: task.held.result })
     if (result !== undefined) this.#effects.push({ kind: 'deliver', result: { ...result, attempts: task.attempts } })
     if (this.#spec.lockstep === true) from?.unacknowledged.add(seq)
-    if (task.copies <= 1) return
-    this.#requeued = this.#requeued.filter(other => other !== task)
+    if (task.copies > 1) this.#requeued = this.#requeued.filter(other => other !== task)
     for (const machine of this.machines) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
   }
 

@@ -1,9 +1,13 @@
 import { createReadStream } from 'node:fs'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
 import type { MemoryPool } from '../../runtime/commands/memory.ts'
+import { Replies } from '../../runtime/commands/persistent/frames.ts'
+import { PersistentSlot } from '../../runtime/commands/persistent/persistent-slot.ts'
 import { ResultContent } from '../../runtime/commands/result-content.ts'
-import { type CommandAttempt, Slot, type SlotContext } from '../../runtime/commands/slot.ts'
+import { type CommandAttempt, Slot } from '../../runtime/commands/slot.ts'
+import type { SlotContext } from '../../runtime/commands/slot-view.ts'
 import type { SourcedEntry } from '../../runtime/commands/staging-area.ts'
 import { machineFailure } from '../../runtime/commands/supervise.ts'
 import { readStdin } from '../../runtime/commands/tree.ts'
@@ -63,7 +67,7 @@ interface Task {
 /** A job's slot and its current command. */
 interface Lane {
   readonly number: number
-  readonly slot: Slot
+  readonly slot: Slot | PersistentSlot
   abort: AbortController
   task?: Task | undefined
   working?: Promise<void> | undefined
@@ -102,12 +106,12 @@ export class CommandQueue {
   }
 
   handle(message: SchedulingMessage): void {
-    const { context, downloads } = this.#parts
+    const { host, context, downloads } = this.#parts
     switch (message.type) {
       case 'grant':
         this.#lanes.set(message.slot, {
           number: message.slot,
-          slot: new Slot(context),
+          slot: context.spec.persistent === undefined ? new Slot(context) : new PersistentSlot(context, host.gpus),
           abort: new AbortController(),
           isRevoked: false
         })
@@ -116,8 +120,11 @@ export class CommandQueue {
         for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
         break
       case 'run': {
-        const { entries, stdinKey = [], attempt } = message.assignment
-        const lease = entries === undefined ? undefined : downloads.lease(fileKeys(entries).concat(stdinKey))
+        const { command, entries, stdinKey = [], attempt } = message.assignment
+        const lease =
+          entries === undefined
+            ? undefined
+            : downloads.lease(fileKeys(entries).concat(stdinKey, command.request?.values ?? []))
         this.#waiting.push({ assignment: message.assignment, lease, attempt })
         break
       }
@@ -179,7 +186,7 @@ export class CommandQueue {
           await sendBlob(to, blob, createReadStream(content.pathOf(blob)), () => lane.abort.signal.aborted)
       to.send(
         { type: 'result', result, busyMs: performance.now() - begunAt },
-        { canWait: this.#waiting.length > this.#lanes.size }
+        { canWait: lane.slot instanceof Slot && this.#waiting.length > this.#lanes.size }
       )
     }
     task.lease?.release()
@@ -188,11 +195,10 @@ export class CommandQueue {
 
   /** Undefined if the command goes back to the coordinator. */
   async #run(lane: Lane, task: Task, content: ResultContent): Promise<CommandResult | undefined> {
-    const {
-      host,
-      context: { spec, env: jobEnv }
-    } = this.#parts
-    const { seq } = task.assignment.command
+    const { host, blobDir, context } = this.#parts
+    const { spec, env: jobEnv } = context
+    const { seq, request } = task.assignment.command
+    const { slot } = lane
     const machine = host.state.config.name ?? ''
     const fetched = task.lease && (await unlessAborted(task.lease.files, lane.abort.signal))
     if (lane.abort.signal.aborted) return undefined
@@ -201,6 +207,9 @@ export class CommandQueue {
     const invocation = this.#invocation(lane, task, fetched?.paths)
     const isLimit = spec.memoryMiB !== undefined
     const hasGpus = (spec.gpus ?? 0) > 0
+    const valuePath = (hash: string): string | undefined =>
+      blobDir === undefined ? fetched?.paths.get(hash) : join(blobDir, hash)
+    let replies = new Replies(content)
     for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
       const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
       // when parallelism exceeds the machine's slots, each command takes a fraction of one
@@ -208,7 +217,7 @@ export class CommandQueue {
       const memoryMiB = Math.min(totalMiB, wantedMiB ?? Math.floor((totalMiB * slots) / tasks))
       // an in-place command cannot be retried with more memory
       const reservedMiB = isLimit
-        ? Math.max(MIN_APP_MEMORY_MIB, memoryMiB)
+        ? Math.max(slot instanceof Slot ? MIN_APP_MEMORY_MIB : 0, memoryMiB)
         : spec.inPlace === true
           ? Infinity
           : memoryMiB
@@ -221,20 +230,28 @@ export class CommandQueue {
       let gpus: GpuLease | undefined
       try {
         await waitForGate(gate, signal)
-        if (hasGpus) {
+        if (hasGpus && (slot instanceof Slot || !slot.holdsGpus)) {
           // after admission, as for app tasks: the opposite order could deadlock with them
           gpus = await host.gpus.acquire(spec.gpus, signal, jobEnv)
           await waitForGate(gate, signal)
         }
+        if (gpus !== undefined && slot instanceof PersistentSlot) {
+          slot.adoptGpus(gpus)
+          gpus = undefined
+        }
         const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
+        const attempt = { signal, ...invocation, env, content, gate, memory, pool: host.memory }
         task.startedAt = Date.now()
-        const outcome = await lane.slot.run({ signal, ...invocation, env, content, gate, memory, pool: host.memory })
+        const outcome = await slot.run(attempt, { data: request?.data ?? '', valuePath, replies })
         if (outcome !== 'rerun') {
           if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
             return { seq, ...outcome, machine, slot: lane.number, attempts: task.attempt }
           wantedMiB = Math.ceil(2 * memory.usedMiB)
         }
+        // calls that have completed in the real directory are not repeated
+        if (replies.count > 0 && context.viewKind === 'in-place') continue
         content.discard()
+        replies = new Replies(content)
       } catch (error) {
         content.discard()
         const canRunAgain = spec.inPlace !== true || task.startedAt === undefined

@@ -84,6 +84,7 @@ export class CommandWorker implements CommandServer {
         memoryMiB,
         isSuspended: suspended,
         withholdsGpus: !gpus,
+        runsPersistent: true,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
         ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
       }

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { commandEnvironment, jobDirectories } from '../../runtime/commands/environment.ts'
-import type { ViewKind } from '../../runtime/commands/slot.ts'
+import type { ViewKind } from '../../runtime/commands/slot-view.ts'
 import { StagingArea } from '../../runtime/commands/staging-area.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -88,12 +88,12 @@ export class WorkerJob {
       ...jobDirectories(spec, env, [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])]),
       imported: [],
       snapshot,
-      network: spec.network === true,
+      network: spec.network ?? spec.persistent !== undefined,
       seesCommits: spec.lockstep === true,
       niceness: host.state.owner.rules?.nice ?? 0
     }
     const notify = (message: string): void => to.send({ type: 'notice', message })
-    const viewKind = this.#bestView()
+    const viewKind = this.#bestView(isLocal)
     if (viewKind === 'unsandboxed-copy')
       notify(
         'there is no sandbox, so commands can use the network, and a write to an absolute path takes effect at once'
@@ -112,8 +112,8 @@ export class WorkerJob {
     return this.#host.gpus.devices(commandEnvironment(this.#spec, isLocal)).length
   }
 
-  #bestView(): ViewKind {
-    if (this.#spec.inPlace === true) return 'in-place'
+  #bestView(isLocal: boolean): ViewKind {
+    if (this.#spec.inPlace === true || (isLocal && this.#spec.persistent !== undefined)) return 'in-place'
     if (this.#host.isolation !== 'namespaces') return 'unsandboxed-copy'
     return this.#host.forcedView.includes('copy') ? 'copy' : 'overlay'
   }

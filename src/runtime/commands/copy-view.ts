@@ -46,7 +46,7 @@ export class CopyView implements View {
     this.#compared = isSandboxed ? layout.recorded : ['/']
     this.cwd = isSandboxed ? layout.cwd : this.#copy.dir + layout.cwd
     for (const path of this.#mountPoints) mkdirSync(this.#copy.dir + path, { recursive: true })
-    this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout.niceness)
+    this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout)
   }
 
   async reset({ paths, entries }: CommandInputs): Promise<void> {

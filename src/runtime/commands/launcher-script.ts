@@ -11,13 +11,15 @@ my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LGETXATTR) = map { $_ + 0 } @ARGV;
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
 my ($child, $killed, $reaps);
+# A persistent process inherits descriptor 3 for its requests, and answers through a pipe on 4.
+my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
 
 sub names { opendir(my $dir, $_[0]) or return; grep { $_ ne '.' && $_ ne '..' } readdir $dir }
 sub slurp { open(my $file, '<', $_[0]) or return ''; local $/; scalar <$file> }
 
 # The worker's database leaves its descriptors open across exec.
-for my $fd (grep { $_ > 2 } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
+for my $fd (grep { $_ > ($is_persistent ? 3 : 2) } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
 
 # When memory runs out, the kernel should end a command rather than the user's other programs.
 if (open my $score, '>', '/proc/self/oom_score_adj') { print $score 500 }
@@ -79,6 +81,26 @@ sub remove {
 
 sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
 
+sub read_if_ready {
+  my ($pipes, $name, $ready) = @_;
+  return '' if !$pipes->{$name} || !vec $ready, fileno $pipes->{$name}, 1;
+  my $size = sysread $pipes->{$name}, my $bytes, 65536;
+  delete $pipes->{$name} if defined $size && !$size;
+  $size ? $bytes : '';
+}
+
+# Output that was written before a frame is passed on before it, so that it counts for the right request.
+sub forward {
+  my ($pipes, $ready) = @_;
+  my $frames = read_if_ready($pipes, 'f', $ready);
+  while (length $frames) {
+    vec($ready, fileno $_, 1) = 1 for values %$pipes;
+    last if select($ready, undef, undef, 0) >= 0;
+  }
+  for my $name (qw(o e)) { my $bytes = read_if_ready($pipes, $name, $ready); reply($name, $bytes) if length $bytes }
+  reply('f', $frames) if length $frames;
+}
+
 sub run {
   my ($cwd, $stdin, $variables, @argv) = @_;
   my @env = splice @argv, 0, $variables;
@@ -86,11 +108,14 @@ sub run {
   set_env(@env);
   open(my $in, '<', $stdin) or die "cannot open $stdin: $!\n";
   pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
+  my ($frames, $child_frames);
+  pipe($frames, $child_frames) or die "pipe: $!\n" if $is_persistent;
   my $cpu_before = children_cpu_ms();
   $child = fork // die "fork: $!\n";
   if (!$child) {
     setpgrp;
     open STDIN, '<&', $in; open STDOUT, '>&', $child_out; open STDERR, '>&', $child_err;
+    if ($frames) { require POSIX; POSIX::dup2(fileno $child_frames, 4) }
     chdir $cwd or print(STDERR "$cwd: $!\n"), exit 126;
     { exec { $argv[0] } @argv }
     my $missing = $! == $ENOENT;
@@ -99,6 +124,7 @@ sub run {
   }
   close $child_out; close $child_err;
   my %pipes = (o => $out, e => $err);
+  if ($frames) { close $child_frames; $pipes{f} = $frames }
   my ($status, $lingers);
   my $pause = 0.001;
   $killed = 0;
@@ -108,10 +134,7 @@ sub run {
     # A child that exits just before select does not interrupt it, hence the short pauses at the end.
     my $count = select $ready, undef, undef, %pipes || $pause > 0.1 ? 0.1 : ($pause *= 2);
     if ($count > 0) {
-      for my $name (grep { vec $ready, fileno $pipes{$_}, 1 } keys %pipes) {
-        my $size = sysread $pipes{$name}, my $bytes, 65536;
-        if ($size) { reply($name, $bytes) } elsif (defined $size) { delete $pipes{$name} }
-      }
+      forward(\%pipes, $ready);
       serve() if vec $ready, 0, 1;
     }
     my $pid;
@@ -122,7 +145,7 @@ sub run {
     reply('b', '') if $count == 0 && !$lingers++;
   }
   $child = 0;
-  reply('r', join ' ', $status, children_cpu_ms() - $cpu_before);
+  reply('x', join ' ', $status, children_cpu_ms() - $cpu_before);
 }
 
 my %requests = (

@@ -1,6 +1,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
+import type { Duplex } from 'node:stream'
 import type { LogStream } from '../../model/task.ts'
 import { encodeOsString } from '../../util/os-string.ts'
 import { signalProcess, reniceProcess } from '../processes.ts'
@@ -40,28 +41,46 @@ type Query =
 
 export interface RunListener {
   readonly onOutput: (stream: LogStream, bytes: Buffer) => void
+  /** what a persistent process writes to descriptor 4 */
+  readonly onFrames?: ((bytes: Buffer) => void) | undefined
   /** the answer to `pids` */
   readonly onPids: (pids: readonly number[]) => void
   /** the command has exited, and background processes remain */
   readonly onBackground: () => void
 }
 
+export interface LauncherOptions {
+  readonly niceness: number
+  /** it runs a single process, which takes requests */
+  readonly isPersistent?: boolean
+}
+
 /** Client for one launcher process. A failed request terminates the process. */
 export class Launcher {
+  /** descriptor 3 of a persistent process */
+  readonly requests: Duplex | undefined
   readonly #child: ChildProcessWithoutNullStreams
   readonly #closed: Promise<void>
   #unread: Buffer = Buffer.alloc(0)
-  #pendingReply: Omit<PromiseWithResolvers<string>, 'promise'> | undefined
+  readonly #pending: Partial<Record<'run' | 'other', Omit<PromiseWithResolvers<string>, 'promise'>>> = {}
   #listener: RunListener | undefined
   #pids: readonly number[] = []
   #error: Error | undefined
 
   /** @param sandbox the command line that it runs under, if any */
-  constructor(sandbox: readonly string[], cwd: string, niceness: number) {
+  constructor(sandbox: readonly string[], cwd: string, { niceness, isPersistent = false }: LauncherOptions) {
     const perl = [findPerl() ?? 'perl', '-e', 'eval $ENV{LAUNCHER}; die $@', ...(SYSCALLS ?? []).map(String)]
     const [file = '', ...args] = [...sandbox, ...perl]
-    const env = { PATH: process.env['PATH'] ?? '', LAUNCHER: LAUNCHER_SCRIPT }
-    this.#child = spawn(file, args, { cwd, env, detached: true })
+    const env = { PATH: process.env['PATH'] ?? '', LAUNCHER: LAUNCHER_SCRIPT, PERSISTENT: isPersistent ? '1' : '' }
+    this.#child = spawn(file, args, {
+      cwd,
+      env,
+      detached: true,
+      stdio: Array<'pipe'>(isPersistent ? 4 : 3).fill('pipe')
+    })
+    this.requests = this.#child.stdio[3] as Duplex | undefined
+    this.requests?.on('error', () => undefined)
+    this.#child.once('exit', () => this.requests?.destroy())
     let stderr = ''
     this.#child.on('error', error => (stderr += error.message))
     reniceProcess(this.#child.pid, niceness)
@@ -73,7 +92,7 @@ export class Launcher {
         // a launcher that was killed could not end its command
         if (code !== 0) for (const pid of this.#pids) signalProcess(pid, 'SIGKILL')
         this.#error = new Error(stderr.trim() || `the launcher ended with ${signal ?? `exit code ${code}`}`)
-        this.#pendingReply?.reject(this.#error)
+        for (const { reject } of Object.values(this.#pending)) reject(this.#error)
         resolve()
       })
     })
@@ -83,12 +102,13 @@ export class Launcher {
     this.#write(request)
   }
 
-  /** One at a time. Rejects if this or an earlier request failed. */
+  /** One `run` and one other at a time. Rejects if this or an earlier request failed. */
   async ask(question: Query, listener?: RunListener): Promise<string> {
     if (this.#error !== undefined) throw this.#error
-    this.#listener = listener
+    const kind = question[0] === 'run' ? 'run' : 'other'
+    if (kind === 'run') this.#listener = listener
     this.#write(question)
-    return await new Promise((resolve, reject) => (this.#pendingReply = { resolve, reject }))
+    return await new Promise((resolve, reject) => (this.#pending[kind] = { resolve, reject }))
   }
 
   async close(): Promise<void> {
@@ -120,13 +140,15 @@ export class Launcher {
 
   #handle(type: string, payload: Buffer): void {
     if (type === 'o' || type === 'e') this.#listener?.onOutput(type === 'o' ? 'stdout' : 'stderr', payload)
+    else if (type === 'f') this.#listener?.onFrames?.(payload)
+    else if (type === 'r') this.#pending.other?.resolve(payload.toString())
     else if (type === 'b') this.#listener?.onBackground()
     else if (type === 'p') {
       this.#pids = (payload.toString().match(/\d+/g) ?? []).map(Number)
       this.#listener?.onPids(this.#pids)
     } else {
       this.#pids = []
-      this.#pendingReply?.resolve(payload.toString())
+      this.#pending.run?.resolve(payload.toString())
     }
   }
 }

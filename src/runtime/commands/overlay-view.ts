@@ -56,7 +56,7 @@ export class OverlayView implements View {
       ...(layout.snapshot === undefined ? [] : bind(layout.snapshot.dir, 'snapshot')),
       ...overlays.flatMap(({ id, target, showsReal }) => (showsReal ? bind(target, `${id}/real`) : []))
     ]
-    this.launcher = new Launcher(sandbox, dir, layout.niceness)
+    this.launcher = new Launcher(sandbox, dir, layout)
     this.launcher.send(['unshare'])
     // one lower layer may not contain another, unless it is wrapped in a file system of its own
     for (const { id, target, showsReal } of overlays) {

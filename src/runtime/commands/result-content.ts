@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { appendFileSync, createReadStream, createWriteStream, readFileSync, type Stats } from 'node:fs'
+import { appendFileSync, createReadStream, createWriteStream, readFileSync, type Stats, truncateSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -83,6 +83,13 @@ export class OutputCapture {
       this.#pieces = [...this.#pieces.slice(-15), bytes]
     }
     this.size += bytes.length
+  }
+
+  truncate(size: number): void {
+    if (size === this.size) return
+    this.size = size
+    if (this.#blob === undefined) this.#pieces = [Buffer.concat(this.#pieces, size)]
+    else truncateSync(this.#content.pathOf(this.#blob), size)
   }
 
   /** All of a short stream, the end of a long one. */

@@ -7,6 +7,7 @@ import { measureMemoryMiB, type MemoryClaim, type MemoryPool } from './memory.ts
 const POLL_MS = 100
 /** `ps` is expensive. */
 const POLLS_PER_MEMORY_CHECK = process.platform === 'linux' ? 2 : 20
+const POLLS_PER_IDLE_MEMORY_CHECK = 20
 /** From SIGTERM to SIGKILL. */
 const TERMINATION_GRACE_MS = 400
 export const BACKGROUND_GRACE_MS = 10_000
@@ -20,6 +21,9 @@ export interface Supervision {
   readonly memory: MemoryClaim
   readonly pool: MemoryPool
   readonly onOutput: (stream: LogStream, bytes: Buffer) => void
+  readonly onFrames?: (bytes: Buffer) => void
+  /** a persistent process without a request, whose memory is sampled less often */
+  readonly isIdle?: () => boolean
 }
 
 export interface Exit {
@@ -32,7 +36,7 @@ export interface Exit {
   readonly notes: readonly string[]
 }
 
-interface Invocation {
+export interface SupervisedCommand {
   readonly cwd: string
   readonly stdin: string
   readonly env: readonly string[]
@@ -42,7 +46,7 @@ interface Invocation {
 /** Runs one command and enforces its limits. Time does not count while the gate is closed. */
 export async function supervise(
   launcher: Launcher,
-  { cwd, stdin, env, argv }: Invocation,
+  { cwd, stdin, env, argv }: SupervisedCommand,
   limits: Supervision
 ): Promise<Exit> {
   const { signal, gate, timeoutMs, backgroundMs, memory, pool } = limits
@@ -83,7 +87,8 @@ export async function supervise(
       failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs / 1000} s`, remedy: 'raise --timeout' }
       killAtMs = elapsedMs() + TERMINATION_GRACE_MS
       launcher.send(['signal', 'TERM'])
-    } else if (polls++ % POLLS_PER_MEMORY_CHECK === 0) launcher.send(['pids'])
+    } else if (polls++ % (limits.isIdle?.() === true ? POLLS_PER_IDLE_MEMORY_CHECK : POLLS_PER_MEMORY_CHECK) === 0)
+      launcher.send(['pids'])
   }, POLL_MS)
   const response = launcher.ask(['run', cwd, stdin, env.length, ...env, ...argv], {
     onOutput: (stream, bytes) => {
@@ -94,6 +99,7 @@ export async function supervise(
         kill()
       }
     },
+    onFrames: limits.onFrames,
     onPids: pids => void checkMemory(pids),
     onBackground: () => (killAtMs = Math.min(killAtMs, elapsedMs() + backgroundMs))
   })

@@ -10,6 +10,7 @@ import {
   unlinkSync
 } from 'node:fs'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
+import { tryStat } from '../../fs/entries.ts'
 import type { StdinPart } from '../../model/command.ts'
 import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { decodeOsString, osPath } from '../../util/os-string.ts'
@@ -20,7 +21,19 @@ import { isWithin } from '../host/machine-programs.ts'
 const MAX_SYMLINK_DEPTH = 40
 const MAX_ENTRIES = 200_000
 /** Machine-specific, so never transferred. */
-const SYSTEM_DIRECTORIES = ['/usr', '/bin', '/sbin', '/lib', '/lib64', '/etc', '/dev', '/proc', '/sys', '/nix', '/snap']
+export const MACHINE_DIRECTORIES = [
+  '/usr',
+  '/bin',
+  '/sbin',
+  '/lib',
+  '/lib64',
+  '/etc',
+  '/dev',
+  '/proc',
+  '/sys',
+  '/nix',
+  '/snap'
+]
 
 export function lstatIfExists(path: string): Stats | undefined {
   try {
@@ -75,6 +88,12 @@ export function isVirtualEnv(directory: string): boolean {
   return ['pyvenv.cfg', 'conda-meta'].some(name => lstatIfExists(join(directory, name)) !== undefined)
 }
 
+/** Equal on two machines for a file that they share or have synchronized. */
+export function portableVersion(path: string): string | undefined {
+  const stats = tryStat(path)
+  return stats && `${stats.size}:${stats.mtimeMs}`
+}
+
 /** Undefined for a missing path, a device, a socket or a FIFO. */
 export function entryAt(path: string, stats = lstatIfExists(path)): SnapshotEntry | undefined {
   if (stats === undefined) return undefined
@@ -99,7 +118,7 @@ export function listEntries(
   options: { readonly cwd: string; readonly hidden: readonly string[]; readonly isRecursive: boolean }
 ): SnapshotEntry[] {
   const { cwd, hidden, isRecursive } = options
-  const excluded = [...SYSTEM_DIRECTORIES, ...hidden].filter(directory => !isWithin(cwd, [directory]))
+  const excluded = [...MACHINE_DIRECTORIES, ...hidden].filter(directory => !isWithin(cwd, [directory]))
   const entries = new Map<string, SnapshotEntry>()
   const expanded = new Set<string>()
   const add = (path: string): SnapshotEntry | undefined => {

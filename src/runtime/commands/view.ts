@@ -1,9 +1,9 @@
 import type { ChangeSet } from './change-set.ts'
-import type { Launcher } from './launcher.ts'
+import type { Launcher, LauncherOptions } from './launcher.ts'
 import type { SourcedEntry, StagingArea } from './staging-area.ts'
 
 /** The directories of a job on one machine, as real paths. Everything else is read-only. */
-export interface ViewLayout {
+export interface ViewLayout extends LauncherOptions {
   readonly cwd: string
   /** changes here are recorded; none contains another */
   readonly recorded: readonly string[]
@@ -20,7 +20,6 @@ export interface ViewLayout {
   readonly network: boolean
   /** each command must see what the client has committed before it starts */
   readonly seesCommits: boolean
-  readonly niceness: number
 }
 
 export interface CommandInputs {

@@ -53,6 +53,11 @@ export class GpuPool {
     return [...this.#waiters].some(({ env }) => env !== undefined)
   }
 
+  /** Whether a task of this or another node waits for a device. */
+  get isContended(): boolean {
+    return this.#waiters.size > 0 || this.#locks.claimedByOthers().has(WAITING)
+  }
+
   /** Updates the device list. Existing leases stay valid. */
   replace(gpus: readonly Gpu[]): void {
     this.#devices = gpus.flatMap(({ model, access }) => (access === undefined ? [] : { ...access, model }))

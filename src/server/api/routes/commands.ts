@@ -1,13 +1,14 @@
 import { open } from 'node:fs/promises'
 import { Type } from '@sinclair/typebox'
-import { CommandJobSpecSchema, CommandSchema } from '../../../model/command.ts'
+import { CommandJobSpecSchema, CommandSchema, ProcessRequestSchema, ValueHash } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { Choice, Count } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
+import type { SharedValues } from '../../service/commands/persistent/shared-values.ts'
 import { OWNER } from '../../service/users.ts'
 import type { Service } from '../../service/service.ts'
 import { sendStreaming } from '../streaming-response.ts'
-import { clientDisconnectSignal } from '../server.ts'
+import { clientDisconnectSignal, streamRequestBodies } from '../server.ts'
 import { ById, type Routes, streams } from './common-schemas.ts'
 
 const Batch = Type.Object({
@@ -23,6 +24,14 @@ const Snapshot = Type.Object({
 })
 const Acknowledgement = Type.Object({ seqs: Type.Array(Count) })
 const Cancellation = Type.Object({ running: Type.Optional(Choice(['kill', 'finish'])) })
+const RequestBatch = Type.Object({
+  requests: Type.Optional(Type.Array(ProcessRequestSchema, { maxItems: LIMITS.commandBatch })),
+  ack: Type.Optional(Type.Array(Count, { description: 'results to release' })),
+  cancel: Type.Optional(Type.Array(Count, { description: 'requests to drop or kill' })),
+  release: Type.Optional(Type.Array(ValueHash, { description: 'values that no unfinished request names' })),
+  close: Batch.properties.close
+})
+const ByValue = Type.Object({ ...ById.properties, hash: ValueHash })
 const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^[0-9a-f-]{36}$' }) })
 
 /** Command jobs. They reach the owner's real files, so they need the token from the coordinator's data directory. */
@@ -57,6 +66,46 @@ export function commandRoutes(server: Routes, { commands }: Service): void {
       return {}
     }
   )
+  const valuesOf = (id: string): SharedValues => {
+    const { persistent } = commands.job(id)
+    if (persistent !== undefined) return persistent.values
+    throw new NightshiftError('NS_E_USAGE', `job ${id} takes commands, not requests or values`, {
+      remedy: 'create a job with "persistent" in its spec'
+    })
+  }
+  server.post(
+    '/commands/:id/requests',
+    { bodyLimit, schema: { summary: 'Add or cancel requests of a persistent job', params: ById, body: RequestBatch } },
+    async ({ params, body: { requests = [], ack = [], cancel = [], release = [], close = false } }) => {
+      const [job, values] = [commands.job(params.id), valuesOf(params.id)]
+      job.submit(
+        requests.map(request => ({ seq: request.seq, argv: [], request })),
+        close
+      )
+      job.acknowledge(ack)
+      job.cancelTasks(cancel)
+      values.release(release)
+      return {}
+    }
+  )
+  server.register(async (scope: Routes) => {
+    streamRequestBodies(scope)
+    scope.put(
+      '/commands/:id/values/:hash',
+      {
+        bodyLimit: LIMITS.inputBytes,
+        schema: {
+          summary: 'Store a value that requests share',
+          consumes: ['application/octet-stream'],
+          params: ByValue
+        }
+      },
+      async ({ params, raw }) => {
+        await valuesOf(params.id).store(params.hash, raw)
+        return {}
+      }
+    )
+  })
   server.get(
     '/commands/:id/events',
     {

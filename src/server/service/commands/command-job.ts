@@ -4,16 +4,11 @@ import { basename, join } from 'node:path'
 import { type JobMachine, offerForJob } from '../../../coordinator/commands/placement.ts'
 import { resultOfFailure, transferFailure, withRemoteHint } from '../../../coordinator/commands/results.ts'
 import { CommandScheduler, type SchedulerEffect } from '../../../coordinator/commands/scheduler.ts'
+import { machineSummaries, slotStatus } from '../../../coordinator/commands/status.ts'
 import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
 import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
-import type {
-  CommandSpec,
-  CommandEvent,
-  CommandJobSpec,
-  CommandResult,
-  MachineSummary
-} from '../../../model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../../../model/command.ts'
 import { errorMessage, errorView, NightshiftError } from '../../../model/errors.ts'
 import {
   type BlobPart,
@@ -28,11 +23,14 @@ import {
 } from '../../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
 import type { JobRecorder } from './job-recorder.ts'
+import { PersistentJob } from './persistent/persistent-job.ts'
 import { ProjectFiles } from './project-files.ts'
 import type { WorkerLinks } from './worker-links.ts'
 
 /** How long an in-place job waits for other machines to look for their nonce files. */
 const MAX_PROBE_MS = 1000
+/** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
+const RECONNECTION_SECONDS = 15
 
 type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
@@ -43,6 +41,8 @@ interface Member {
   nonce?: string
   /** files go out one after the other */
   uploads: Promise<void>
+  /** messages behind a request that waits for the snapshot to be checked */
+  outbox?: Promise<void>
 }
 
 /** One running command job: connects its scheduler to workers, the caller's files and the client. */
@@ -50,6 +50,7 @@ export class RunningCommandJob {
   readonly spec: CommandJobSpec
   readonly origin: JobOrigin
   readonly events = new EventQueue()
+  readonly persistent: PersistentJob | undefined
   /** a job of higher priority has commands waiting */
   isOutranked = false
   readonly #scheduler: CommandScheduler
@@ -71,7 +72,9 @@ export class RunningCommandJob {
     this.#links = links
     this.#recorder = recorder
     this.#scheduler = new CommandScheduler(spec)
-    this.#files = new ProjectFiles(spec.cwd, hiddenDirectories([origin.dataDir], [spec.cwd]))
+    const hidden = hiddenDirectories([origin.dataDir], [spec.cwd])
+    this.#files = new ProjectFiles(spec.cwd, hidden)
+    this.persistent = spec.persistent && new PersistentJob(spec, origin.blobDir, hidden, this.#files)
   }
 
   get hasEnded(): boolean {
@@ -89,6 +92,7 @@ export class RunningCommandJob {
       throw new NightshiftError('NS_E_JOB_STATE', `job ${this.#recorder.record.id} takes no more commands`, {
         remedy: 'create a new job'
       })
+    this.persistent?.admit(commands.filter(({ seq }) => !this.#scheduler.has(seq)))
     this.#scheduler.submit(commands)
     this.#recorder.record.total = this.#scheduler.total
     if (close && this.#phase === 'open') this.#phase = 'closed'
@@ -109,7 +113,12 @@ export class RunningCommandJob {
   }
 
   setSnapshot({ paths = [], refused }: { readonly paths?: readonly string[]; readonly refused?: string }): void {
-    this.#snapshot ??= refused ?? this.#files.offer([...paths, ...(this.spec.writable ?? [])], false)
+    if (this.#snapshot === undefined && this.persistent === undefined)
+      this.#useSnapshot(refused ?? this.#files.offer([...paths, ...(this.spec.writable ?? [])], false))
+  }
+
+  #useSnapshot(snapshot: readonly SnapshotEntry[] | string): void {
+    this.#snapshot = snapshot
     for (const member of this.#members.values()) if (member.wantsSnapshot === true) this.#prepareRemote(member)
     this.#planSoon()
   }
@@ -121,10 +130,15 @@ export class RunningCommandJob {
     this.#planSoon()
   }
 
-  cancel(): void {
+  cancelTasks(seqs: readonly number[]): void {
+    this.#scheduler.cancel(seqs)
+    this.#planSoon()
+  }
+
+  cancel(error?: EndEvent['error']): void {
     if (this.hasEnded) return
     for (const effect of this.#scheduler.plan(Date.now(), false)) this.#apply(effect)
-    this.#end('CANCELLED')
+    this.#end('CANCELLED', error)
   }
 
   blobPath(name: string): string {
@@ -147,12 +161,11 @@ export class RunningCommandJob {
       if (known !== undefined) known.machine.offer = offer
       else {
         const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
-        this.#members.set(channel, {
-          machine: this.#scheduler.join(peer, offer, Date.now()),
-          to,
-          uploads: Promise.resolve()
-        })
-        to.send({ type: 'open', spec: this.spec, origin: this.origin })
+        const member = { machine: this.#scheduler.join(peer, offer, Date.now()), to, uploads: Promise.resolve() }
+        this.#members.set(channel, member)
+        if (this.persistent !== undefined && offer.runsPersistent !== true)
+          this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
+        else to.send({ type: 'open', spec: this.spec, origin: this.origin })
       }
     }
     this.#planSoon()
@@ -161,20 +174,8 @@ export class RunningCommandJob {
   reportStatus(): void {
     if (this.hasEnded) return
     const machines = [...this.#members.values()].map(({ machine }) => machine)
-    const slots = machines.reduce(
-      (sum, machine) => sum + machine.slots.size + (machine.offer.slots > 0 ? machine.revoked.size : 0),
-      0
-    )
-    const reasons = machines.map(
-      ({ offer, dropped }) => `${offer.name}: ${dropped ?? offer.reason ?? 'excluded by the job'}`
-    )
-    const isStarting = machines.some(
-      ({ state, offer, dropped }) => state !== 'refused' && dropped === undefined && offer.slots > 0
-    )
-    const waiting =
-      slots > 0 || isStarting
-        ? undefined
-        : reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"'
+    const { slots, waiting } = slotStatus(machines)
+    this.#announceDropped()
     this.#recorder.progress(machines, waiting)
     this.events.push({
       type: 'status',
@@ -224,6 +225,13 @@ export class RunningCommandJob {
     this.#planSoon()
   }
 
+  /** A persistent job may stay open for days, so its client does not wait for the summary. */
+  #announceDropped(): void {
+    if (this.persistent === undefined) return
+    for (const { name, dropped } of machineSummaries(this.#scheduler.machines, this.#links.unsupported))
+      if (dropped !== undefined) this.events.push({ type: 'notice', message: `${name} was left out: ${dropped}` })
+  }
+
   #prepareRemote(member: Member): void {
     const { placement, inPlace, cwd } = this.spec
     member.wantsSnapshot = false
@@ -241,7 +249,8 @@ export class RunningCommandJob {
     else if (this.#snapshot !== undefined) member.to.send({ type: 'snapshot', entries: this.#snapshot })
     else {
       member.wantsSnapshot = true
-      this.events.push({ type: 'snapshot-wanted' })
+      if (this.persistent === undefined) this.events.push({ type: 'snapshot-wanted' })
+      else void this.persistent.listSnapshot().then(snapshot => this.#useSnapshot(snapshot))
     }
   }
 
@@ -278,14 +287,12 @@ export class RunningCommandJob {
     const [broken] =
       this.#brokenBlobs.size === 0 ? [] : blobsOf(sent).flatMap(name => this.#brokenBlobs.get(name) ?? [])
     if (broken !== undefined) this.#removeBlobs(blobsOf(sent))
-    const result =
+    let result =
       broken === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(broken), Date.now())
+    if (!machine.isLocal && this.spec.inPlace !== true && machine.assigned.get(sent.seq)?.isDone === false)
+      result = { ...(this.persistent?.settle(result) ?? withRemoteHint(result)), usedSnapshot: true }
     this.#recorder.attempt(machine.peer, result)
-    this.#scheduler.result(
-      machine,
-      machine.isLocal || this.spec.inPlace === true ? result : { ...withRemoteHint(result), usedSnapshot: true },
-      busyMs
-    )
+    this.#scheduler.result(machine, result, busyMs)
   }
 
   #planSoon(): void {
@@ -309,9 +316,12 @@ export class RunningCommandJob {
     if (scheduler.nextStartAt > now)
       this.#delay = setTimeout(() => this.#planSoon(), Math.min(scheduler.nextStartAt - now, 1000))
     if (this.#planning !== undefined) return
+    // the client of a persistent job has dealt with each failure
+    const hasFailed = this.#recorder.record.failed > 0 && this.persistent === undefined
     if (this.#phase !== 'open' && scheduler.unfinished === 0)
-      this.#end(this.#phase === 'draining' ? 'CANCELLED' : this.#recorder.record.failed > 0 ? 'FAILED' : 'COMPLETED')
+      this.#end(this.#phase === 'draining' ? 'CANCELLED' : hasFailed ? 'FAILED' : 'COMPLETED')
     else if (scheduler.machines.length > 0 && scheduler.machines.every(({ state }) => state === 'refused')) {
+      if (this.persistent !== undefined && process.uptime() < RECONNECTION_SECONDS) return
       const reasons = scheduler.machines.map(
         ({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`
       )
@@ -338,10 +348,16 @@ export class RunningCommandJob {
       return this.events.push({ type: 'result', result: effect.result })
     }
     const { machine, message } = effect
-    const to = [...this.#members.values()].find(member => member.machine === machine)?.to
-    if (message.type !== 'run' || machine.isLocal) return to?.send(message)
+    const member = [...this.#members.values()].find(other => other.machine === machine)
+    if (member === undefined) return
+    const { to } = member
+    if (this.persistent !== undefined && !machine.isLocal) {
+      member.outbox = Promise.all([this.persistent.forRemote(message), member.outbox]).then(([next]) => to.send(next))
+      return
+    }
+    if (message.type !== 'run' || machine.isLocal) return to.send(message)
     try {
-      to?.send({ type: 'run', assignment: this.#files.attach(message.assignment, this.spec.inPlace !== true) })
+      to.send({ type: 'run', assignment: this.#files.attach(message.assignment, this.spec.inPlace !== true) })
     } catch (error) {
       const failure = transferFailure(errorMessage(error))
       this.#takeResult(
@@ -360,15 +376,8 @@ export class RunningCommandJob {
     this.#members.clear()
     for (const { to } of members) to.send({ type: 'close' })
     for (const member of members) this.#removeNonce(member)
-    const machines: MachineSummary[] = [
-      ...this.#scheduler.machines.map(({ offer: { name }, succeeded, failed, dropped }) => ({
-        name,
-        succeeded,
-        failed,
-        ...(dropped === undefined ? {} : { dropped })
-      })),
-      ...this.#links.unsupported.map(({ name, reason }) => ({ name, succeeded: 0, failed: 0, dropped: reason }))
-    ]
+    this.#announceDropped()
+    const machines = machineSummaries(this.#scheduler.machines, this.#links.unsupported)
     const end: EndEvent = { type: 'end', state, machines, ...(error === undefined ? {} : { error }) }
     this.#recorder.end(end)
     this.events.push(end)

@@ -9,6 +9,7 @@ import { shortPeer } from '../../../model/labels.ts'
 import { commandScratch } from '../../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
+import { checkPersistentSpec } from './persistent/persistent-job.ts'
 import { resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
 
@@ -19,6 +20,11 @@ const READER_TIMEOUT_MS = 5000
 const FIRST_READER_TIMEOUT_MS = 30_000
 /** Unacknowledged results of an ended job are kept for this long after the last request. */
 const RETENTION_MS = 600_000
+const EXPIRED = {
+  code: 'NS_E_JOB_TIMEOUT',
+  message: 'the job expired because its client was gone',
+  remedy: 'submit the remaining calls as a new job'
+}
 
 interface LiveJob {
   readonly job: RunningCommandJob
@@ -68,6 +74,7 @@ export class CommandService {
 
   /** @throws NS_E_PLATFORM if the commands have to be submitted as an ordinary job */
   async create(given: CommandJobSpec): Promise<CreatedCommandJob> {
+    checkPersistentSpec(given)
     const [spec, { machines, unsupported }] = await Promise.all([resolveDirectories(given), this.capacity()])
     const workers = this.#workers()
     const mayRespond = workers.filter(({ isOwn }) => isOwn).length > unsupported.length
@@ -138,7 +145,7 @@ export class CommandService {
     for (const [id, live] of this.#jobs) {
       const { job } = live
       if (job.events.hasReader) Object.assign(live, { cancelAt: now + READER_TIMEOUT_MS, usedAt: now })
-      else if (now > live.cancelAt) job.cancel()
+      else if (now > live.cancelAt) job.cancel(job.spec.persistent && EXPIRED)
       job.isOutranked = (job.spec.priority ?? 0) < topPriority
       job.syncWorkers()
       job.reportStatus()

@@ -27,6 +27,10 @@ export async function resolveDirectories(
     throw new NightshiftError('NS_E_PLATFORM', `the coordinator does not see the directory ${spec.cwd}`, {
       remedy: 'submit from the machine and user that run the coordinator'
     })
+  if (spec.persistent !== undefined) {
+    const sources = await Promise.all([...(spec.persistent.paths ?? []), ...(spec.writable ?? [])].map(realDirectory))
+    return { ...spec, cwd, cwdInode, writable: sources.filter(path => path !== undefined) }
+  }
   const writable: string[] = []
   for (const path of spec.writable ?? []) {
     const real = await realDirectory(path)
@@ -76,6 +80,14 @@ export class ProjectFiles {
     const entries = listEntries(paths, { ...this.#scope, isRecursive })
     for (const entry of entries) if (entry.kind === 'file') this.#paths.set(entry.key, entry.path)
     return entries
+  }
+
+  share(key: string, path: string): void {
+    this.#paths.set(key, path)
+  }
+
+  unshare(key: string): void {
+    this.#paths.delete(key)
   }
 
   /** An assignment as another machine needs it. */

@@ -1,0 +1,90 @@
+import { basename, join, resolve } from 'node:path'
+import { describeFailure, isSuspectReply, needsCallerFailure } from '../../../../coordinator/commands/results.ts'
+import type { CommandJobSpec, CommandResult, CommandSpec } from '../../../../model/command.ts'
+import { errorMessage, NightshiftError } from '../../../../model/errors.ts'
+import { LIMITS } from '../../../../model/limits.ts'
+import type { SchedulingMessage, SnapshotEntry } from '../../../../protocol/commands.ts'
+import { removeEntry } from '../../../../runtime/commands/tree.ts'
+import { blobsOf } from '../event-queue.ts'
+import type { ProjectFiles } from '../project-files.ts'
+import { LiveSnapshot } from './live-snapshot.ts'
+import { createNewFiles } from './new-files.ts'
+import { SharedValues } from './shared-values.ts'
+
+const COMMAND_ONLY_FIELDS = ['inPlace', 'lockstep', 'tries', 'timeoutMs', 'slotToken'] as const
+
+/** @throws NS_E_USAGE */
+export function checkPersistentSpec(spec: CommandJobSpec): void {
+  const field = spec.persistent && COMMAND_ONLY_FIELDS.find(name => spec[name] !== undefined)
+  if (field !== undefined)
+    throw new NightshiftError('NS_E_USAGE', `a persistent job cannot have "${field}"`, { remedy: 'leave it out' })
+}
+
+/** The files of a persistent job: what other machines get, and whether their results hold for the caller's. */
+export class PersistentJob {
+  readonly values: SharedValues
+  readonly #cwd: string
+  readonly #blobDir: string
+  readonly #files: ProjectFiles
+  readonly #snapshot: LiveSnapshot
+  #listing: Promise<readonly SnapshotEntry[] | string> | undefined
+
+  constructor({ cwd, writable = [] }: CommandJobSpec, blobDir: string, hidden: readonly string[], files: ProjectFiles) {
+    this.values = new SharedValues(blobDir, files)
+    this.#cwd = cwd
+    this.#blobDir = blobDir
+    this.#files = files
+    this.#snapshot = new LiveSnapshot([cwd, ...writable], hidden)
+  }
+
+  /** @throws NS_E_USAGE, NS_E_BLOB_MISSING */
+  admit(commands: readonly CommandSpec[]): void {
+    for (const { seq, request } of commands) {
+      if (request === undefined)
+        throw new NightshiftError('NS_E_USAGE', 'a persistent job takes requests, not commands', {
+          remedy: 'post them to /commands/ID/requests'
+        })
+      const missing = request.values?.find(hash => !this.values.has(hash))
+      if (missing !== undefined)
+        throw new NightshiftError('NS_E_BLOB_MISSING', `request ${seq} names the unknown value ${missing}`, {
+          remedy: 'upload it to /commands/ID/values/HASH first'
+        })
+      this.#snapshot.invalidate()
+    }
+  }
+
+  /** Resolves with the reason if there can be none. */
+  async listSnapshot(): Promise<readonly SnapshotEntry[] | string> {
+    this.#listing ??= this.#snapshot.list().then(entries => {
+      for (const entry of entries) if (entry.kind === 'file') this.#files.share(entry.key, entry.path)
+      return entries
+    }, errorMessage)
+    return await this.#listing
+  }
+
+  async forRemote(message: SchedulingMessage): Promise<SchedulingMessage> {
+    if (message.type !== 'run') return message
+    return { type: 'run', assignment: { ...message.assignment, entries: await this.#snapshot.withdrawn() } }
+  }
+
+  /** Brings back the new files of another machine's result, or replaces its replies by a failure. */
+  settle(sent: CommandResult): CommandResult {
+    const why = this.#whyInvalid(sent) ?? createNewFiles(sent.changes, this.#cwd, this.#blobDir)
+    const failed = why === undefined ? {} : { exitCode: 1, failure: needsCallerFailure(why), replies: undefined }
+    const result = { ...sent, ...failed, changes: [], accesses: undefined }
+    const kept = blobsOf(result)
+    for (const blob of blobsOf(sent)) if (!kept.includes(blob)) removeEntry(join(this.#blobDir, basename(blob)))
+    return result
+  }
+
+  #whyInvalid(result: CommandResult): string | undefined {
+    const { machine, failure, replies, changes, accesses = [], discarded = [] } = result
+    if (this.#snapshot.isOutdated) return `ran on ${machine} after ${LIMITS.withdrawnFiles} project files had changed`
+    if (discarded[0] !== undefined) return `left ${discarded[0]} on ${machine}`
+    const path = this.#snapshot.findDifference(accesses, new Set(changes.map(({ path }) => resolve(this.#cwd, path))))
+    if (path !== undefined) return `used ${path}, which differs on ${machine} (ignored, changed or outside the project)`
+    // a process that died has not reported the files of its earlier calls
+    const hasUnsettledFiles = failure === undefined ? changes.length > 0 : (replies?.size ?? 0) > 0
+    return hasUnsettledFiles && isSuspectReply(result) ? `failed on ${machine}: ${describeFailure(result)}` : undefined
+  }
+}

@@ -1,0 +1,59 @@
+import { createHash, randomUUID } from 'node:crypto'
+import { rename, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { DiskReserve } from '../../../../fs/disk-reserve.ts'
+import { NightshiftError } from '../../../../model/errors.ts'
+import { removeEntry } from '../../../../runtime/commands/tree.ts'
+import type { ProjectFiles } from '../project-files.ts'
+
+/** Values that a job's requests name by hash. The caller's worker reads them in place; others fetch and cache them. */
+export class SharedValues {
+  readonly #dir: string
+  readonly #files: ProjectFiles
+  readonly #reserve: DiskReserve
+  readonly #hashes = new Set<string>()
+
+  constructor(dir: string, files: ProjectFiles) {
+    this.#dir = dir
+    this.#files = files
+    this.#reserve = new DiskReserve(dir)
+  }
+
+  has(hash: string): boolean {
+    return this.#hashes.has(hash)
+  }
+
+  /** @throws NS_E_BLOB_CORRUPT, NS_E_DISK */
+  async store(hash: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+    const [partial, path] = [join(this.#dir, randomUUID()), join(this.#dir, hash)]
+    try {
+      await writeFile(partial, this.#verified(hash, data))
+      await rename(partial, path)
+    } finally {
+      removeEntry(partial)
+    }
+    this.#hashes.add(hash)
+    this.#files.share(hash, path)
+  }
+
+  release(hashes: readonly string[]): void {
+    for (const hash of hashes) {
+      if (!this.#hashes.delete(hash)) continue
+      this.#files.unshare(hash)
+      removeEntry(join(this.#dir, hash))
+    }
+  }
+
+  async *#verified(hash: string, data: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    const digest = createHash('sha256')
+    for await (const bytes of data) {
+      await this.#reserve.admit(bytes.length)
+      digest.update(bytes)
+      yield bytes
+    }
+    if (digest.digest('hex') !== hash)
+      throw new NightshiftError('NS_E_BLOB_CORRUPT', `the value does not have the hash ${hash}`, {
+        remedy: 'upload it under the SHA-256 of its bytes'
+      })
+  }
+}
