@@ -195,6 +195,8 @@ export interface CommandResult {
   readonly replies?: ContentRef | undefined
   /** of a persistent process: one of the replies is this error */
   readonly error?: string | undefined
+  /** identifies the persistent process */
+  readonly processId?: string
   /** for the coordinator; clients do not get it */
   readonly accesses?: readonly PathAccess[] | undefined
 }
@@ -229,6 +231,8 @@ export type CommandEvent =
       readonly offset: number
       readonly data: string
     }
+  /** a request will end with the call after these `count`. Replies of other machines come only with the result */
+  | { readonly type: 'partial'; readonly seq: number; readonly count: number; readonly replies?: ContentRef }
   /** another machine could help once the client has listed the project's files */
   | { readonly type: 'snapshot-wanted' }
   /** `waiting` says why nothing runs */

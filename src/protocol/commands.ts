@@ -30,6 +30,10 @@ export interface Assignment {
   readonly entries?: readonly SnapshotEntry[]
   /** for another machine: the key of its standard input */
   readonly stdinKey?: string
+  /** the client has taken back the request's later calls */
+  readonly maxCalls?: number | undefined
+  /** persistent processes that must get no more requests */
+  readonly retired?: readonly string[]
 }
 
 export interface WorkerOffer {
@@ -84,7 +88,7 @@ export type WorkerJobMessage =
   | { readonly type: 'fetch'; readonly keys: readonly string[] }
   /** `busyMs` includes the transfer of its files */
   | { readonly type: 'result'; readonly result: CommandResult; readonly busyMs: number }
-  | Extract<CommandEvent, { type: 'output' | 'notice' }>
+  | Extract<CommandEvent, { type: 'output' | 'notice' | 'partial' }>
   | BlobPart
 
 export type CoordinatorMessage = CoordinatorJobMessage & { readonly jobId: string }

@@ -18,6 +18,11 @@ export const shell = (...lines: readonly string[]): CommandSpec[] =>
 export const text = (content: ContentRef | undefined): string =>
   content !== undefined && 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
 
+export const printed = (events: readonly CommandEvent[]): string[] =>
+  events.flatMap(event => (event.type === 'output' ? atob(event.data).trim() : []))
+export const processState = async (pid: string | undefined): Promise<string> =>
+  /State:\t([^Z])/.exec(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''))?.[1] ?? 'gone'
+
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects. */
@@ -89,7 +94,7 @@ export async function startCluster() {
     const add = async (more: readonly CommandSpec[]): Promise<void> => {
       await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true })
     }
-    return { id, events, add, done: read() }
+    return { id, blobDir, events, add, done: read() }
   }
 
   return {

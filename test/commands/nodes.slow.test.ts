@@ -4,9 +4,9 @@ import { mkdir, readdir, readFile, readlink, symlink, writeFile } from 'node:fs/
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import type { CommandEvent, CommandJobSpec } from '../../src/model/command.ts'
+import type { CommandJobSpec } from '../../src/model/command.ts'
 import { Api } from '../support/nodes.ts'
-import { type Cluster, ROUTES, shell, startCluster, text } from './cluster.ts'
+import { type Cluster, printed, processState, ROUTES, shell, startCluster, text } from './cluster.ts'
 import { applyResult, createFixture, LINES, NAMED, runInShell, SNAPSHOT } from './shell-oracle.ts'
 
 const PATIENT = { timeout: 60_000 }
@@ -18,11 +18,6 @@ beforeAll(async () => {
   await vi.waitUntil(async () => (await cluster.api.call('GET', `${ROUTES}/capacity`)).machines.length === 2, PATIENT)
 })
 afterAll(async () => await cluster.stop())
-
-const printed = (events: readonly CommandEvent[]): string[] =>
-  events.flatMap(event => (event.type === 'output' ? atob(event.data).trim() : []))
-const processState = async (pid: string | undefined): Promise<string> =>
-  /State:\t([^Z])/.exec(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''))?.[1] ?? 'gone'
 
 /** Submits once both machines have their slots. */
 async function startOnBoth(spec: Partial<CommandJobSpec>, line: string, count: number) {

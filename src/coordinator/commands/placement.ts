@@ -19,6 +19,8 @@ export interface CommandTask {
   held?: { readonly result: CommandResult; readonly rank: number }
   /** a request that went wrong on another machine */
   needsCaller?: boolean
+  /** see `Assignment` */
+  maxCalls?: number
   /** how many queues and machines have it */
   copies: number
   isDone: boolean

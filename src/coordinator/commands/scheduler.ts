@@ -138,6 +138,12 @@ export class CommandScheduler {
     }
   }
 
+  /** Keeps later attempts of a request from running calls that the client has resubmitted. */
+  shorten(machine: JobMachine, seq: number, maxCalls: number): void {
+    const task = machine.assigned.get(seq)
+    if (task !== undefined) task.maxCalls = Math.min(maxCalls, task.maxCalls ?? Infinity)
+  }
+
   acknowledge(seq: number): void {
     for (const machine of this.machines) machine.unacknowledged.delete(seq)
   }
@@ -293,7 +299,10 @@ export class CommandScheduler {
         if (task === undefined) break
         machine.assigned.set(task.command.seq, task)
         task.assignedAt = now
-        this.#send(machine, { type: 'run', assignment: { command: task.command, attempt: ++task.attempts } })
+        this.#send(machine, {
+          type: 'run',
+          assignment: { command: task.command, attempt: ++task.attempts, maxCalls: task.maxCalls }
+        })
         if (this.#spec.delayMs !== undefined) this.nextStartAt = now + this.#spec.delayMs
       }
     }

@@ -121,6 +121,11 @@ export class JobLogs {
     }
   }
 
+  /** Frees the counter of an attempt that will print no more. */
+  attemptEnded({ jobId, chunk, epoch }: AttemptId): void {
+    this.#attemptChars.get(jobId)?.delete(`${chunk}/${epoch}`)
+  }
+
   /** Frees a finished job's counters. Its log stays. */
   ended(jobId: string): void {
     this.#attemptChars.delete(jobId)

@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
 import type { MemoryPool } from '../../runtime/commands/memory.ts'
 import { Replies } from '../../runtime/commands/persistent/frames.ts'
+import type { CallBatch } from '../../runtime/commands/persistent/persistent-process.ts'
 import { PersistentSlot } from '../../runtime/commands/persistent/persistent-slot.ts'
 import { ResultContent } from '../../runtime/commands/result-content.ts'
 import { type CommandAttempt, Slot } from '../../runtime/commands/slot.ts'
@@ -62,6 +63,8 @@ interface Task {
   readonly lease: FileLease | undefined
   attempt: number
   startedAt?: number
+  /** set by an earlier attempt on this worker */
+  maxCalls?: number
 }
 
 /** A job's slot and its current command. */
@@ -195,9 +198,9 @@ export class CommandQueue {
 
   /** Undefined if the command goes back to the coordinator. */
   async #run(lane: Lane, task: Task, content: ResultContent): Promise<CommandResult | undefined> {
-    const { host, blobDir, context } = this.#parts
+    const { host, context } = this.#parts
     const { spec, env: jobEnv } = context
-    const { seq, request } = task.assignment.command
+    const { seq } = task.assignment.command
     const { slot } = lane
     const machine = host.state.config.name ?? ''
     const fetched = task.lease && (await unlessAborted(task.lease.files, lane.abort.signal))
@@ -207,8 +210,6 @@ export class CommandQueue {
     const invocation = this.#invocation(lane, task, fetched?.paths)
     const isLimit = spec.memoryMiB !== undefined
     const hasGpus = (spec.gpus ?? 0) > 0
-    const valuePath = (hash: string): string | undefined =>
-      blobDir === undefined ? fetched?.paths.get(hash) : join(blobDir, hash)
     let replies = new Replies(content)
     for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
       const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
@@ -242,7 +243,7 @@ export class CommandQueue {
         const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
         const attempt = { signal, ...invocation, env, content, gate, memory, pool: host.memory }
         task.startedAt = Date.now()
-        const outcome = await slot.run(attempt, { data: request?.data ?? '', valuePath, replies })
+        const outcome = await slot.run(attempt, this.#batch(task, replies, fetched?.paths))
         if (outcome !== 'rerun') {
           if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
             return { seq, ...outcome, machine, slot: lane.number, attempts: task.attempt }
@@ -261,6 +262,23 @@ export class CommandQueue {
       } finally {
         gpus?.release()
         leave()
+      }
+    }
+  }
+
+  #batch(task: Task, replies: Replies, paths?: ReadonlyMap<string, string>): CallBatch {
+    const { to, blobDir } = this.#parts
+    const { command, maxCalls, retired } = task.assignment
+    return {
+      data: command.request?.data ?? '',
+      replies,
+      retired,
+      maxCalls: task.maxCalls ?? maxCalls,
+      valuePath: hash => (blobDir === undefined ? paths?.get(hash) : join(blobDir, hash)),
+      onPartial: () => {
+        task.maxCalls = replies.count + 1
+        const early = blobDir === undefined ? {} : { replies: replies.complete() }
+        to.send({ type: 'partial', seq: command.seq, count: replies.count, ...early })
       }
     }
   }

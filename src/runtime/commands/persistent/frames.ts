@@ -5,7 +5,7 @@ import { OutputCapture, type ResultContent } from '../result-content.ts'
 // A frame is a letter, a 64-bit length and a payload. docs/command-jobs.md describes the exchange.
 
 const HEADER_BYTES = 9
-const CONTROL_TYPES = ['S', 'V', 'E']
+const CONTROL_TYPES = ['S', 'V', 'P', 'E']
 
 export function frameHeader(type: 'T' | 'V', size: number): Buffer {
   const header = Buffer.alloc(HEADER_BYTES, type)

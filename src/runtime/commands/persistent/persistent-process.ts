@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { createReadStream, statSync } from 'node:fs'
 import { constants } from 'node:os'
 import type { CommandFailure, PathAccess } from '../../../model/command.ts'
@@ -10,6 +11,7 @@ import { frameHeader, ProcessFrameParser, type Replies } from './frames.ts'
 
 /** From the end of its requests to SIGKILL. */
 const EXIT_GRACE_MS = 2000
+const ALL_CALLS = 2 ** 32 - 1
 const READ_BYTES = 1024 * 1024
 /** Without a request a process reserves nothing, so it ends when the worker's memory runs out. */
 const IDLE_CLAIM = { reservedMiB: 0, isLimit: false }
@@ -20,6 +22,11 @@ export interface CallBatch {
   readonly valuePath: (hash: string) => string | undefined
   /** the process skips the calls that already have one */
   readonly replies: Replies
+  readonly maxCalls?: number | undefined
+  /** ids of processes that may not run it */
+  readonly retired?: readonly string[] | undefined
+  /** the process will stop after its current call */
+  readonly onPartial?: () => void
 }
 
 type Limits = Pick<Supervision, 'signal' | 'gate' | 'memory' | 'onOutput'>
@@ -32,6 +39,7 @@ export interface BatchEnd extends Pick<Exit, 'exitCode' | 'signal' | 'failure'> 
 
 /** A process that answers one request at a time, under that request's limits. */
 export class PersistentProcess {
+  readonly id = randomUUID()
   readonly #launcher: Launcher
   readonly #pool: MemoryPool
   readonly #claim = { ...IDLE_CLAIM, usedMiB: 0 }
@@ -86,9 +94,10 @@ export class PersistentProcess {
     signal.addEventListener('abort', kill)
     const unsubscribe = gate.onChange(() => this.#gate.set(gate.isOpen))
     this.#gate.set(gate.isOpen)
-    const [skip, data] = [Buffer.alloc(4), Buffer.from(batch.data, 'base64')]
-    skip.writeUInt32BE(batch.replies.count)
-    this.#launcher.requests?.write(Buffer.concat([frameHeader('T', skip.length + data.length), skip, data]))
+    const [range, data] = [Buffer.alloc(8), Buffer.from(batch.data, 'base64')]
+    range.writeUInt32BE(batch.replies.count)
+    range.writeUInt32BE(batch.maxCalls ?? ALL_CALLS, 4)
+    this.#launcher.requests?.write(Buffer.concat([frameHeader('T', range.length + data.length), range, data]))
     const end = await ending.promise
     this.#current = undefined
     memory.usedMiB = this.#claim.usedMiB
@@ -109,6 +118,7 @@ export class PersistentProcess {
 
   #handle(type: string, payload: string): void {
     if (type === 'S') this.#hasStarted = true
+    else if (type === 'P') this.#current?.batch.onPartial?.()
     else if (type === 'V') this.#sendValue(payload).catch((error: unknown) => this.#killer.abort(error))
     else {
       const { error, paths } = JSON.parse(payload || '{}') as Partial<BatchEnd>

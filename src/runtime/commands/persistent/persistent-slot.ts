@@ -75,7 +75,10 @@ export class PersistentSlot {
   async #run(attempt: CommandAttempt, batch: CallBatch): Promise<AttemptOutcome> {
     const { content, inputs, signal, gate, memory } = attempt
     const warm = this.#warm
-    const isUsable = warm?.process.isAlive === true && warm.entryCount >= inputs.entries.length
+    const isUsable =
+      warm?.process.isAlive === true &&
+      warm.entryCount >= inputs.entries.length &&
+      batch.retired?.includes(warm.process.id) !== true
     const { process, view } = isUsable ? warm : await this.#start(attempt)
     const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
     const [startedAt, begunAt] = [Date.now(), performance.now()]
@@ -94,6 +97,7 @@ export class PersistentSlot {
     return {
       startedAt,
       wallMs,
+      processId: process.id,
       stdout: output.stdout.content,
       stderr: output.stderr.content,
       replies: batch.replies.complete(),

@@ -219,6 +219,9 @@ export class RunningCommandJob {
         return this.#writeBlob(message, payload)
       case 'notice':
         return this.events.push({ type: 'notice', message: `${machine.offer.name}: ${message.message}` })
+      case 'partial':
+        this.#scheduler.shorten(machine, message.seq, message.count + 1)
+        return this.events.push(message)
       case 'output':
         return this.events.push(message)
     }
@@ -289,8 +292,9 @@ export class RunningCommandJob {
     if (broken !== undefined) this.#removeBlobs(blobsOf(sent))
     let result =
       broken === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(broken), Date.now())
-    if (!machine.isLocal && this.spec.inPlace !== true && machine.assigned.get(sent.seq)?.isDone === false)
-      result = { ...(this.persistent?.settle(result) ?? withRemoteHint(result)), usedSnapshot: true }
+    const isWanted = machine.assigned.get(sent.seq)?.isDone === false
+    if (!machine.isLocal && this.spec.inPlace !== true)
+      result = { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
     this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(machine, result, busyMs)
   }

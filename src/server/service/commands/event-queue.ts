@@ -40,7 +40,7 @@ export class EventQueue {
     } else if (line === this.#status || this.#announcements.has(line)) return
     else if (event.type === 'status') this.#status = line
     else if (event.type === 'end') this.#end = line
-    else if (event.type !== 'output') this.#announcements.add(line)
+    else if (event.type !== 'output' && event.type !== 'partial') this.#announcements.add(line)
     if (this.#reader === undefined) return
     this.#reader.unsent += line
     this.#reader.wake?.()

@@ -66,6 +66,7 @@ export class JobRecorder {
           inlineText(result[stream]) || `[${size} bytes, not logged]\n`
         )
     }
+    this.#logs.attemptEnded({ jobId: this.record.id, ...id })
   }
 
   finished(result: CommandResult): void {

@@ -27,6 +27,8 @@ export class PersistentJob {
   readonly #blobDir: string
   readonly #files: ProjectFiles
   readonly #snapshot: LiveSnapshot
+  /** by slot: its latest process that saw other files than the caller has, and may have cached them */
+  readonly #tainted = new Map<number, { readonly processId: string; readonly why: string }>()
   #listing: Promise<readonly SnapshotEntry[] | string> | undefined
 
   constructor({ cwd, writable = [] }: CommandJobSpec, blobDir: string, hidden: readonly string[], files: ProjectFiles) {
@@ -64,12 +66,15 @@ export class PersistentJob {
 
   async forRemote(message: SchedulingMessage): Promise<SchedulingMessage> {
     if (message.type !== 'run') return message
-    return { type: 'run', assignment: { ...message.assignment, entries: await this.#snapshot.withdrawn() } }
+    const retired = [...this.#tainted.values()].map(({ processId }) => processId)
+    return { type: 'run', assignment: { ...message.assignment, retired, entries: await this.#snapshot.withdrawn() } }
   }
 
   /** Brings back the new files of another machine's result, or replaces its replies by a failure. */
-  settle(sent: CommandResult): CommandResult {
-    const why = this.#whyInvalid(sent) ?? createNewFiles(sent.changes, this.#cwd, this.#blobDir)
+  settle(sent: CommandResult, isWanted: boolean): CommandResult {
+    const why = this.#whyInvalid(sent) ?? createNewFiles(isWanted ? sent.changes : [], this.#cwd, this.#blobDir)
+    if (why !== undefined && sent.processId !== undefined)
+      this.#tainted.set(sent.slot, { processId: sent.processId, why })
     const failed = why === undefined ? {} : { exitCode: 1, failure: needsCallerFailure(why), replies: undefined }
     const result = { ...sent, ...failed, changes: [], accesses: undefined }
     const kept = blobsOf(result)
@@ -79,6 +84,8 @@ export class PersistentJob {
 
   #whyInvalid(result: CommandResult): string | undefined {
     const { machine, failure, replies, changes, accesses = [], discarded = [] } = result
+    const tainted = this.#tainted.get(result.slot)
+    if (tainted !== undefined && tainted.processId === result.processId) return tainted.why
     if (this.#snapshot.isOutdated) return `ran on ${machine} after ${LIMITS.withdrawnFiles} project files had changed`
     if (discarded[0] !== undefined) return `left ${discarded[0]} on ${machine}`
     const path = this.#snapshot.findDifference(accesses, new Set(changes.map(({ path }) => resolve(this.#cwd, path))))

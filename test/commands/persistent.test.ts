@@ -1,0 +1,160 @@
+import fc from 'fast-check'
+import { expect, it, onTestFinished } from 'vitest'
+import { resultOfFailure, needsCallerFailure } from '../../src/coordinator/commands/results.ts'
+import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
+import { SeqSet } from '../../src/coordinator/commands/seq-set.ts'
+import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
+import type { CoordinatorMessage } from '../../src/protocol/commands.ts'
+import { jobDirectories } from '../../src/runtime/commands/environment.ts'
+import { MemoryPool } from '../../src/runtime/commands/memory.ts'
+import { ProcessFrameParser, Replies } from '../../src/runtime/commands/persistent/frames.ts'
+import { PersistentSlot } from '../../src/runtime/commands/persistent/persistent-slot.ts'
+import { ResultContent } from '../../src/runtime/commands/result-content.ts'
+import type { ViewKind } from '../../src/runtime/commands/slot-view.ts'
+import { GpuPool } from '../../src/runtime/gpus/pool.ts'
+import { RunningCommandJob } from '../../src/server/service/commands/command-job.ts'
+import { JobRecorder } from '../../src/server/service/commands/job-recorder.ts'
+import { WorkerLinks } from '../../src/server/service/commands/worker-links.ts'
+import { folder } from '../support/folder.ts'
+import { gpuAccess } from '../support/gpus.ts'
+import { text } from './cluster.ts'
+import { PERL_RUNNER, replyTexts } from './perl-runner.ts'
+
+const SPEC = { name: 'test', cwd: '/', env: { PATH: '/usr/bin:/bin' }, persistent: PERL_RUNNER }
+const OFFER = { name: 'desktop', slots: 1, memoryMiB: 512, isSuspended: false }
+const { signal } = new AbortController()
+
+it('remembers sequence numbers as a Set does', () => {
+  const property = fc.property(fc.array(fc.nat(8), { maxLength: 30, size: 'max' }), seqs => {
+    const [set, oracle] = [new SeqSet(), new Set<number>()]
+    for (const seq of seqs) {
+      expect(set.has(seq)).toBe(oracle.has(seq))
+      set.add(seq)
+      expect(set.size).toBe(oracle.add(seq).size)
+    }
+  })
+  fc.assert(property, { seed: 1 })
+})
+
+it('keeps exactly the complete replies, however the stream is split or cut off', () => {
+  const property = fc.property(
+    fc.array(fc.string()),
+    fc.integer({ min: 1, max: 30 }),
+    fc.nat(80),
+    (texts, step, end) => {
+      const frames = texts.map(reply => `R\0\0\0\0\0\0\0${String.fromCharCode(reply.length)}${reply}`)
+      const stream = Buffer.from(frames.join('').slice(0, end))
+      const replies = new Replies(new ResultContent('/unused'))
+      const parser = new ProcessFrameParser({
+        onReply: (...part) => replies.write(...part),
+        onControl: type => expect.fail(type)
+      })
+      for (let at = 0; at < stream.length; at += step) parser.push(stream.subarray(at, at + step))
+      const whole = frames.filter((_, i) => frames.slice(0, i + 1).join('').length <= end)
+      expect([replies.count, text(replies.complete())]).toEqual([whole.length, whole.join('')])
+    }
+  )
+  fc.assert(property, { seed: 1 })
+})
+
+it.each([true, false])("waits a while for a worker on the caller's machine (it comes: %s)", comes => {
+  const scheduler = new CommandScheduler(SPEC)
+  const remote = scheduler.join('remote', OFFER, 0)
+  scheduler.ready(remote, false)
+  scheduler.submit([{ seq: 1, argv: [] }])
+  scheduler.plan(0, true)
+  scheduler.result(remote, resultOfFailure(1, 'desktop', needsCallerFailure('wrote'), 0), 1)
+  expect(scheduler.plan(10_000, true)).toEqual([])
+  if (comes) scheduler.ready(scheduler.join('local', OFFER, 0), true)
+  expect(scheduler.plan(20_000, true).at(-1)).toMatchObject(
+    comes ? { machine: { peer: 'local' }, message: { type: 'run' } } : { kind: 'deliver' }
+  )
+})
+
+it('does not open the job on a worker that would ignore "persistent"', async () => {
+  const [dir, sent] = [await folder(), [] as CoordinatorMessage[]]
+  const links = new WorkerLinks(
+    {
+      workers: () => [{ peer: 'old', name: 'desktop', isOwn: true, isDismissed: false, connectedAt: 0 }],
+      dial: async () => ({
+        send: message => void sent.push(message),
+        receive: async handle => await new Promise(() => handle({ type: 'offer', offer: OFFER }, new Uint8Array())),
+        drained: async () => undefined,
+        close: () => undefined
+      })
+    },
+    { onChange: () => undefined, onMessage: () => undefined }
+  )
+  await links.refresh()
+  const counts = { priority: 0, createdAt: 0, total: 0, succeeded: 0, failed: 0, attempts: 0 }
+  const recorder = new JobRecorder(
+    { id: 'job', name: 'test', state: 'RUNNING', warnings: [], ...counts },
+    new JobLogs(dir, () => undefined),
+    () => undefined
+  )
+  const job = new RunningCommandJob(
+    SPEC,
+    { host: '', uid: 0, cwdInode: '', dataDir: dir, blobDir: dir },
+    links,
+    recorder
+  )
+  job.syncWorkers()
+  job.cancel()
+  expect(sent.filter(({ type }) => type !== 'close')).toEqual([])
+  expect(recorder.record.warnings).toEqual([expect.stringMatching(/desktop.*upgrade/)])
+})
+
+async function openSlot(viewKind: ViewKind) {
+  const [spec, dir] = [{ ...SPEC, cwd: await folder() }, await folder()]
+  const layout = {
+    ...jobDirectories(spec, spec.env, [dir]),
+    imported: [],
+    snapshot: undefined,
+    network: true,
+    seesCommits: false,
+    niceness: 0
+  }
+  const gpus = new GpuPool([{ model: 'T4', vramMiB: 0, access: gpuAccess(3) }], await folder())
+  const slot = new PersistentSlot(
+    { spec, env: spec.env, layout, dir, viewKind, notify: message => expect.fail(message) },
+    gpus
+  )
+  onTestFinished(async () => await slot.close())
+  const call = async (line: string) => {
+    const content = new ResultContent(dir)
+    const { replies, changes } = await slot.run(
+      {
+        argv: [],
+        env: {},
+        stdin: undefined,
+        inputs: { paths: [], entries: [] },
+        content,
+        signal,
+        gate: { isOpen: true, onChange: () => () => undefined },
+        memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
+        pool: new MemoryPool(() => 512),
+        onOutput: () => undefined
+      },
+      { data: btoa(line), valuePath: () => undefined, replies: new Replies(content) }
+    )
+    return [...replyTexts(Buffer.from(text(replies))), ...changes.map(({ path }) => path)]
+  }
+  return { slot, gpus, call }
+}
+
+it.each(['copy', 'unsandboxed-copy'] as const)('stays warm in the view "%s" until a call writes', async kind => {
+  const { call } = await openSlot(kind)
+  expect(await call('++$n')).toEqual(['1'])
+  expect(await call('append("new", 1); ++$n')).toEqual(['2', 'new'])
+  expect(await call('slurp("new")')).toEqual(['none'])
+})
+
+it('keeps its GPU between requests, and ends the idle process before another task gets it', async () => {
+  const { slot, gpus, call } = await openSlot('in-place')
+  slot.adoptGpus((await gpus.acquire(1, signal))!)
+  const [pid] = await call('$$')
+  expect(await call('"$$ $ENV{CUDA_VISIBLE_DEVICES}"')).toEqual([`${pid} 3`])
+  const lease = await gpus.acquire(1, signal)
+  lease?.release()
+  expect(() => process.kill(Number(pid), 0)).toThrow('ESRCH')
+})
