@@ -22,7 +22,9 @@ async function open(spec: Partial<CommandJobSpec>) {
   const cwd = spec.cwd ?? (await cluster.project())
   const job = await cluster.start({ persistent: PERL_RUNNER, liveOutput: true, cwd, ...spec }, [], { close: false })
   const route = `${ROUTES}/${job.id}`
-  onTestFinished(async () => void (await Promise.all([cluster.api.call('POST', `${route}/cancel`, {}), job.done])))
+  onTestFinished(async () => {
+    await Promise.all([cluster.api.call('POST', `${route}/cancel`, {}), job.done])
+  })
   if (spec.placement === undefined)
     await vi.waitUntil(() => job.events.some(event => event.type === 'status' && event.slots === 4), PATIENT)
   const post = async (body: object) =>

@@ -19,7 +19,8 @@ sub names { opendir(my $dir, $_[0]) or return; grep { $_ ne '.' && $_ ne '..' } 
 sub slurp { open(my $file, '<', $_[0]) or return ''; local $/; scalar <$file> }
 
 # The worker's database leaves its descriptors open across exec.
-for my $fd (grep { $_ > ($is_persistent ? 3 : 2) } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
+my $last_fd = $is_persistent ? 3 : 2;
+for my $fd (grep { $_ > $last_fd } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
 
 # When memory runs out, the kernel should end a command rather than the user's other programs.
 if (open my $score, '>', '/proc/self/oom_score_adj') { print $score 500 }
