@@ -22,7 +22,8 @@ const [first, ...rest] = process.argv.slice(2)
 if (first === undefined || first === 'native') await (await import('./native/main.ts')).benchNative(rest)
 if (first === undefined || first === 'map') await (await import('./map.ts')).benchMap(rest)
 if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
-if (first !== 'native' && first !== 'map') {
+if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
+if (first !== 'native' && first !== 'map' && first !== 'python') {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }

@@ -1,0 +1,85 @@
+"""Prints one measurement of python.ts as JSON: calls SYSTEM, search BACKEND or stream COUNT."""
+
+import contextlib
+import json
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from typing import Any
+
+CALLS = {"dask": 1000, "ray": 5000, "pool": 10_000, "nightshift": 10_000}
+ROUND_TRIPS = 300
+WINDOW = 20_000
+
+Run = Callable[[int], list[int]]
+
+
+def identity(i: int) -> int:
+    return i
+
+
+@contextlib.contextmanager
+def started(system: str) -> Iterator[Run]:
+    """Yields a function that submits calls one by one to two processes, and then waits for them all."""
+    if system == "ray":
+        import ray
+
+        with (
+            tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch,
+            ray.init(num_cpus=2, include_dashboard=False, logging_level="ERROR", _temp_dir=scratch),
+        ):
+            remote = ray.remote(identity)
+            yield lambda count: ray.get([remote.remote(i) for i in range(count)])
+    elif system == "dask":
+        from distributed import Client
+
+        with Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None) as client:
+            yield lambda count: client.gather([client.submit(identity, i, pure=False) for i in range(count)])
+    else:
+        import nightshift
+
+        with ProcessPoolExecutor(2) if system == "pool" else nightshift.Executor(2) as pool:
+            yield lambda count: [future.result() for future in [pool.submit(identity, i) for i in range(count)]]
+
+
+def seconds_of(run: Run, count: int) -> float:
+    start = time.perf_counter()
+    assert run(count) == list(range(count))
+    return time.perf_counter() - start
+
+
+def calls(system: str) -> dict[str, Any]:
+    with started(system) as run:
+        run(500)
+        per_second = CALLS[system] / min(seconds_of(run, CALLS[system]) for _ in range(2))
+        round_trip = statistics.median(seconds_of(run, 1) for _ in range(ROUND_TRIPS))
+    return {"perSecond": per_second, "roundTripMs": 1000 * round_trip}
+
+
+def stream(count: str) -> dict[str, Any]:
+    """One job, with a bounded number of futures in the client."""
+    with started("nightshift") as run:
+        return {"seconds": sum(seconds_of(run, WINDOW) for _ in range(int(count) // WINDOW))}
+
+
+def search(backend: str) -> dict[str, Any]:
+    """The time includes starting the worker processes."""
+    import joblib
+    import nightshift.joblib  # noqa: F401
+    from sklearn.datasets import load_digits
+    from sklearn.model_selection import GridSearchCV
+    from sklearn.svm import SVC
+
+    grid = GridSearchCV(SVC(), {"C": [0.3, 1, 3, 10], "gamma": [0.001, 0.002, 0.004, 0.008]}, n_jobs=-1, refit=False)
+    data = load_digits(return_X_y=True)
+    start = time.perf_counter()
+    with joblib.parallel_config(backend=backend):
+        grid.fit(*data)
+    return {"seconds": time.perf_counter() - start, "scores": grid.cv_results_["mean_test_score"].tolist()}
+
+
+if __name__ == "__main__":
+    print(json.dumps({"calls": calls, "stream": stream, "search": search}[sys.argv[1]](sys.argv[2])))

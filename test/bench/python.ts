@@ -1,0 +1,104 @@
+import { deepStrictEqual } from 'node:assert'
+import { spawnSync } from 'node:child_process'
+import { cp, readFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import buildWhenChanged from '../support/build.ts'
+import { UserMachines } from '../support/user-machines.ts'
+import { type Measurement, printMeasurements } from './measurement.ts'
+
+/** An unprivileged user must be able to run it. */
+const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
+const WITH_PYTHON = `PATH=${dirname(PYTHON)}:$PATH`
+const RAY_ON_LOOPBACK = 'RAY_USAGE_STATS_ENABLED=0 RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0'
+const PACKAGES = ['cloudpickle', 'urllib3', 'ray', 'distributed', 'sklearn']
+const FIND_PACKAGES = 'import sys, importlib.util as util; assert all(map(util.find_spec, sys.argv[1:]))'
+const PARTS = { calls, search, memory, machines: secondMachine }
+
+type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds', number> & { readonly scores?: readonly number[] }
+
+/** Compares the Python executor with Ray, Dask and joblib, without root and with the nodes up. */
+export async function benchPython(wanted: readonly string[]): Promise<void> {
+  if (spawnSync(PYTHON, ['-c', FIND_PACKAGES, ...PACKAGES]).status !== 0)
+    return console.log(`Python: not measured; set NIGHTSHIFT_BENCH_PYTHON to a Python with ${PACKAGES.join(', ')}`)
+  buildWhenChanged()
+  const machines = await UserMachines.make()
+  // the nodes are daemons, which a signal to this process does not reach
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void machines.kill())
+  try {
+    // without this file Ray queries cloud metadata addresses, even with usage statistics off
+    await machines.output('mkdir work; echo {} >ray_bootstrap_config.yaml')
+    await cp(new URL('python-calls.py', import.meta.url), machines.path('work/bench.py'))
+    await cp(new URL('../../python/src/nightshift', import.meta.url), machines.path('work/nightshift'), {
+      recursive: true
+    })
+    for (const [name, part] of Object.entries(PARTS)) {
+      if (wanted.length > 0 && !wanted.includes(name)) continue
+      await machines.up(part === secondMachine ? 'taskset -c 0' : '')
+      printMeasurements(await part(machines))
+      await machines.output('nightshift down')
+    }
+  } finally {
+    await machines.close()
+  }
+}
+
+async function measure(machines: UserMachines, args: string, prefix = ''): Promise<Figures> {
+  const script = `${RAY_ON_LOOPBACK} ${prefix} ${PYTHON} bench.py ${args}`
+  const { code, stdout, stderr } = await machines.run(script, { cwd: 'work' })
+  if (code !== 0) throw new Error(`${args} failed: ${stderr}`)
+  const figures = JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Figures
+  console.error(`${stderr}${args}: ${JSON.stringify({ ...figures, scores: undefined })}`)
+  return figures
+}
+
+async function calls(machines: UserMachines): Promise<Measurement[]> {
+  const of = async (system: string): Promise<Figures> => await measure(machines, `calls ${system}`)
+  const [pool, ray, dask, own] = [await of('pool'), await of('ray'), await of('dask'), await of('nightshift')]
+  return [
+    {
+      name: 'no-op calls, each with its own submit',
+      value: `${own.perSecond.toFixed(0)}/s`,
+      baseline: `Ray ${ray.perSecond.toFixed(0)}/s (process pool ${pool.perSecond.toFixed(0)}/s)`,
+      ratio: own.perSecond / ray.perSecond,
+      goal: 3
+    },
+    {
+      name: 'median round trip',
+      value: `${own.roundTripMs.toFixed(2)} ms`,
+      baseline: `Dask ${dask.roundTripMs.toFixed(2)} ms (Ray ${ray.roundTripMs.toFixed(2)} ms)`,
+      ratio: dask.roundTripMs / own.roundTripMs,
+      goal: 1
+    }
+  ]
+}
+
+function speedup(name: string, own: Figures, loky: Figures, goal: number): Measurement {
+  deepStrictEqual(own.scores, loky.scores)
+  const [value, baseline] = [`${own.seconds.toFixed(1)} s`, `joblib's default ${loky.seconds.toFixed(1)} s`]
+  return { name, value, baseline, ratio: loky.seconds / own.seconds, goal }
+}
+
+async function search(machines: UserMachines): Promise<Measurement[]> {
+  const loky = await measure(machines, 'search loky')
+  return [speedup('grid search on one machine', await measure(machines, 'search nightshift'), loky, 1 / 1.1)]
+}
+
+/** Each machine has one core, and the first also runs the client and the coordinator. */
+async function secondMachine(machines: UserMachines): Promise<Measurement[]> {
+  await machines.joinDesktop(`${WITH_PYTHON} taskset -c 1`)
+  const loky = await measure(machines, 'search loky', 'taskset -c 0')
+  return [
+    speedup('grid search on two machines', await measure(machines, 'search nightshift', 'taskset -c 0'), loky, 1.8)
+  ]
+}
+
+async function memory(machines: UserMachines): Promise<Measurement[]> {
+  const [pid] = await machines.pids('coordinator')
+  const peakMiB = async (count: number): Promise<number> => {
+    await measure(machines, `stream ${count}`)
+    return Number(/VmHWM:\s*(\d+)/.exec(await readFile(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024
+  }
+  const [few, many] = [await peakMiB(100_000), await peakMiB(1_000_000)]
+  const [value, baseline] = [`${many.toFixed(0)} MiB`, `${few.toFixed(0)} MiB with 100,000`]
+  return [{ name: 'peak coordinator memory with 1,000,000 calls', value, baseline, ratio: few / many, goal: 0.9 }]
+}
