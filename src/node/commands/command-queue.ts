@@ -25,6 +25,7 @@ import {
   type SnapshotEntry,
   type WorkerJobMessage
 } from '../../protocol/commands.ts'
+import { abortable } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { type Admission, waitForGate } from '../../worker/owner/admission.ts'
 import type { WorkerState } from '../../worker/state.ts'
@@ -203,7 +204,7 @@ export class CommandQueue {
     const { seq } = task.assignment.command
     const { slot } = lane
     const machine = host.state.config.name ?? ''
-    const fetched = task.lease && (await unlessAborted(task.lease.files, lane.abort.signal))
+    const fetched = task.lease && (await abortable(task.lease.files, lane.abort.signal).catch(() => undefined))
     if (lane.abort.signal.aborted) return undefined
     if (fetched?.errors[0] !== undefined)
       return resultOfFailure(seq, machine, transferFailure(fetched.errors[0]), Date.now())
@@ -311,11 +312,4 @@ export class CommandQueue {
       }
     }
   }
-}
-
-async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
-  const aborted = Promise.withResolvers<undefined>()
-  const onAbort = (): void => aborted.resolve(undefined)
-  signal.addEventListener('abort', onAbort)
-  return await Promise.race([promise, aborted.promise]).finally(() => signal.removeEventListener('abort', onAbort))
 }
