@@ -1,6 +1,7 @@
 """The package's exceptions."""
 
 from concurrent.futures import BrokenExecutor
+from pickle import PicklingError
 
 
 class NightshiftError(Exception):
@@ -18,3 +19,18 @@ class NightshiftError(Exception):
 
 class BrokenExecutorError(NightshiftError, BrokenExecutor):
     """The executor cannot run any more calls."""
+
+
+class SerializationError(NightshiftError, PicklingError):
+    """A call, or its result or exception, cannot be pickled or unpickled."""
+
+    @classmethod
+    def of(cls, action: str, cause: BaseException) -> "SerializationError":
+        remedy = "pass and return plain data; create locks, files and connections in the call or an initializer"
+        error = cls("NS_E_USAGE", f"cannot {action}: {type(cause).__name__}: {cause}", remedy)
+        error.__cause__ = cause
+        return error
+
+
+class RemoteTraceback(Exception):
+    """The `__cause__` of an exception that a call raised."""

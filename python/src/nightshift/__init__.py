@@ -1,0 +1,22 @@
+"""Runs Python functions on all your machines."""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from ._errors import BrokenExecutorError, NightshiftError, SerializationError
+
+__all__ = ["BrokenExecutorError", "Executor", "NightshiftError", "SerializationError"]
+
+if TYPE_CHECKING:
+    from ._executor import Executor
+else:
+    # Workers import this package too, and start twice as fast without the HTTP client.
+    _LAZY = {"Executor": "._executor"}
+
+    def __getattr__(name: str) -> object:
+        if name not in _LAZY:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(_LAZY[name], __name__), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -1,0 +1,127 @@
+"""A worker's first code. It needs only the standard library, and imports the rest from the caller's sources."""
+
+import os
+import pickle
+import struct
+import sys
+from collections.abc import Sequence
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import spec_from_file_location
+from types import CodeType
+
+FRAME_HEADER = struct.Struct(">cQ")
+REQUEST_FD, REPLY_FD = 3, 4
+MAX_CACHED_BYTES = 128 * 1024**2
+SOURCE_VARIABLE = "_NIGHTSHIFT_BOOTSTRAP"
+COMMAND = (
+    "import os, sys; sys.path[:] = filter(None, sys.path); "
+    f"exec(os.environ['{SOURCE_VARIABLE}'] + 'main()', {{'__name__': 'nightshift_worker'}})"
+)
+
+Sources = dict[str, tuple[str, bytes]]
+"""Path and text by module name."""
+Parts = list[bytes | str]
+"""A pickled call: bytes, and digests of values."""
+Task = tuple[str, bytes, Parts | None, list[Parts]]
+"""The digest of the sources, the process state, the initializer and the calls."""
+
+
+class Channel:
+    """The frames of docs/command-jobs.md."""
+
+    def __init__(self) -> None:
+        self._input = os.fdopen(REQUEST_FD, "rb")
+        self._output = os.fdopen(REPLY_FD, "wb")
+        self._cache: dict[str, bytes] = {}
+        self._launch = os.getcwd(), dict(os.environ)
+        for fd in (REQUEST_FD, REPLY_FD):
+            os.set_inheritable(fd, False)
+
+    def send(self, kind: bytes, *parts: bytes) -> None:
+        self._output.writelines((FRAME_HEADER.pack(kind, sum(map(len, parts))), *parts))
+        self._output.flush()
+
+    def next_task(self) -> Task:
+        payload = self._receive()
+        sources, state, initializer, calls = pickle.loads(payload[4:])
+        return sources, state, initializer, calls[int.from_bytes(payload[:4], "big") :]
+
+    def fetch(self, digest: str) -> bytes:
+        """Caches bytes, not objects: a call may change its arguments."""
+        data = self._cache.pop(digest, None)
+        if data is None:
+            self.send(b"V", digest.encode())
+            data = self._receive()
+            if len(data) > MAX_CACHED_BYTES:
+                return data
+            while sum(map(len, self._cache.values())) + len(data) > MAX_CACHED_BYTES:
+                del self._cache[next(iter(self._cache))]
+        self._cache[digest] = data
+        return data
+
+    def restart(self) -> None:
+        """Returns the task unanswered, and replaces this interpreter by a fresh one."""
+        self.send(b"E")
+        for fd in (REQUEST_FD, REPLY_FD):
+            os.set_inheritable(fd, True)
+        cwd, env = self._launch
+        os.chdir(cwd)
+        flags = sys.orig_argv[1 : sys.orig_argv.index("-c")]
+        os.execve(sys.executable, [sys.executable, *flags, "-c", COMMAND, "restarted"], env)
+
+    def _receive(self) -> bytes:
+        header = self._input.read(FRAME_HEADER.size)
+        if len(header) < FRAME_HEADER.size:
+            sys.exit()
+        return self._input.read(FRAME_HEADER.unpack(header)[1])
+
+
+class SourceFinder:
+    """Imports the caller's version of a module, even if its file is missing or was edited since."""
+
+    def __init__(self, sources: Sources) -> None:
+        self.sources = sources
+        self.root = os.getcwd()
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        if name not in self.sources:
+            return None
+        origin, source = self.sources[name]
+        origin = os.path.join(self.root, origin)
+        # A copy at another path has the package's data files and compiled modules.
+        copy = None if os.path.exists(origin) else PathFinder.find_spec(name, path)
+        if copy and copy.origin and os.path.basename(copy.origin) == os.path.basename(origin):
+            origin = copy.origin
+        return spec_from_file_location(name, origin, loader=_SourceLoader(name, origin, source))
+
+
+class _SourceLoader(SourceFileLoader):
+    def __init__(self, name: str, path: str, source: bytes) -> None:
+        super().__init__(name, path)
+        self._source = source
+
+    def get_data(self, path: str) -> bytes:
+        return self._source if path == self.path else super().get_data(path)
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        try:
+            is_unchanged = super().get_data(self.path) == self._source
+        except OSError:
+            is_unchanged = False
+        return super().get_code(fullname) if is_unchanged else self.source_to_code(self._source, self.path)
+
+
+def main() -> None:
+    channel = Channel()
+    del os.environ[SOURCE_VARIABLE]
+    if "restarted" not in sys.argv:
+        channel.send(b"S")
+    task = channel.next_task()
+    finder = SourceFinder(pickle.loads(channel.fetch(task[0])))
+    sys.meta_path.insert(0, finder)
+    from nightshift._runner import Runner
+
+    runner = Runner(channel, finder, task[0])
+    while True:
+        runner.run(task)
+        task = channel.next_task()

@@ -1,0 +1,127 @@
+"""The concurrent.futures interface."""
+
+import concurrent.futures
+import operator
+import os
+import re
+import weakref
+from collections.abc import Callable, Iterable
+from types import TracebackType
+from typing import Any, Literal, ParamSpec, TypeVar
+
+from . import _runner
+from ._dispatcher import Dispatcher
+from ._endpoint import find_local
+from ._errors import NightshiftError, SerializationError
+from ._output import Progress
+from ._pickling import dump_call
+
+MAX_WORKERS = 512
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Executor(concurrent.futures.Executor):
+    """Runs calls on all your machines, through the coordinator that `nightshift up` started on this one.
+
+    Args:
+        max_workers: Calls at a time on all machines together. Default: one per slot.
+        initializer: Called with `initargs` in each interpreter, before its first call.
+        cores: CPU cores per call.
+        memory: Reservation and limit per call, in bytes or as in "2G".
+        gpus: GPUs that each call has to itself.
+        placement: "local" for only this machine, "remote" for only the others.
+        progress: True to report on standard error, or a function of the finished and submitted counts.
+        data_dir: The coordinator's data directory, if it is not the default.
+    """
+
+    def __init__(
+        self,
+        max_workers: int | None = None,
+        *,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
+        cores: float | None = None,
+        memory: int | str | None = None,
+        gpus: int | None = None,
+        placement: Literal["local", "remote"] | None = None,
+        progress: bool | Callable[[int, int], object] = False,
+        data_dir: str | os.PathLike[str] | None = None,
+    ) -> None:
+        if max_workers is not None and not 0 < max_workers <= MAX_WORKERS:
+            raise ValueError(f"max_workers must be greater than 0 and at most {MAX_WORKERS}")
+        if cores is not None and not cores > 0:
+            raise ValueError("cores must be greater than 0")
+        if gpus is not None and gpus < 0:
+            raise ValueError("gpus must not be negative")
+        if placement not in (None, "local", "remote"):
+            raise ValueError('placement must be "local" or "remote"')
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
+        if _runner.is_worker:
+            raise NightshiftError(
+                "NS_E_USAGE",
+                "a call cannot create an executor, because it could wait forever for the slot that it holds",
+                "use a thread or process pool inside calls, and create no executor while a module is imported",
+            )
+        options = {
+            "parallel": None if max_workers is None else operator.index(max_workers),
+            "cores": None if cores is None else float(cores),
+            "memoryMiB": None if memory is None else _mebibytes(memory),
+            "gpus": None if gpus is None else operator.index(gpus),
+            "placement": placement,
+        }
+        try:
+            setup = None if initializer is None else dump_call((initializer, tuple(initargs), {}))
+        except Exception as error:
+            raise SerializationError.of("pickle the initializer or its arguments", error) from error
+        self._progress = Progress(progress if callable(progress) else None) if progress else None
+        given = {name: value for name, value in options.items() if value is not None}
+        self._dispatcher = Dispatcher(find_local(data_dir), given, setup)
+        weakref.finalize(self, self._dispatcher.close)
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[T]:
+        """Schedules `fn(*args, **kwargs)`, with copies of the function and its arguments as they are now."""
+        self._dispatcher.wait_for_space()
+        future = self._dispatcher.submit((fn, args, kwargs))
+        if self._progress is not None:
+            self._progress.on_submit()
+            future.add_done_callback(self._progress.on_done)
+        return future
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        self._dispatcher.close(cancel_queued=cancel_futures)
+        if wait:
+            self._dispatcher.join()
+
+    def kill_workers(self) -> None:
+        """Shuts down at once. Waiting calls are cancelled, and running ones fail with BrokenExecutorError."""
+        self._dispatcher.terminate()
+        self._dispatcher.join()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        # Unlike the children of a process pool, workers do not get the terminal's SIGINT.
+        if isinstance(error, KeyboardInterrupt):
+            self.kill_workers()
+        self.shutdown()
+
+    # Dask and other libraries read these attributes of the standard executors.
+
+    @property
+    def _max_workers(self) -> int:
+        return self._dispatcher.concurrency
+
+    @property
+    def _broken(self) -> bool:
+        return self._dispatcher.broken is not None
+
+
+def _mebibytes(memory: int | str) -> float:
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([KMGT])I?)?B?", str(memory).strip().upper())
+    size: float = float(match[1]) * 1024.0 ** ("BKMGT".index(match[2] or "B") - 2) if match else 0
+    if size < 1:
+        raise ValueError(f'memory must be at least 1 MiB, in bytes or as in "2G", not {memory!r}')
+    return size

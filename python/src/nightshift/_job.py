@@ -1,0 +1,123 @@
+"""One persistent command job on the coordinator: see docs/command-jobs.md."""
+
+import base64
+import contextlib
+import json
+import os
+import socket
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from ._bootstrap import FRAME_HEADER
+from ._endpoint import Endpoint
+from ._errors import NightshiftError
+from ._http import Http
+from ._values import Value
+
+ROUTE = "/v1/computing/commands"
+MAX_STORED_BYTES = 1024**3
+MAX_STORED_VALUES = 1024
+MAX_UNACKNOWLEDGED = 64
+
+
+def count_slots(endpoint: Endpoint) -> int:
+    with contextlib.closing(Http(endpoint)) as http:
+        return sum(machine["slots"] for machine in http.json("GET", f"{ROUTE}/capacity")["machines"])
+
+
+class CommandJob:
+    """Collects changes, and sends them in one request."""
+
+    def __init__(self, endpoint: Endpoint, spec: Mapping[str, Any]) -> None:
+        self._http = Http(endpoint)
+        created = self._http.json("POST", ROUTE, {"spec": spec})
+        self.id: str = created["id"]
+        self._blob_dir: str = created["blobDir"]
+        self._stream = self._http.open("GET", f"{ROUTE}/{self.id}/events")
+        self._socket = socket.socket(fileno=os.dup(self._stream.fileno()))
+        self._last_seq = 0
+        self._stored: dict[str, int] = {}
+        """Sizes of uploaded values, least recently used first."""
+        self._values_by_seq: dict[int, set[Value]] = {}
+        self._changes: dict[str, list[Any]] = {}
+        self._is_flush_due = False
+
+    def events(self) -> Iterator[dict[str, Any]]:
+        return map(json.loads, self._http.lines(self._stream))
+
+    def add(self, data: bytes, values: set[Value]) -> int:
+        seq = self._last_seq = self._last_seq + 1
+        self._values_by_seq[seq] = values
+        digests = [value.digest for value in values]
+        self._change("requests", {"seq": seq, "data": base64.b64encode(data).decode(), "values": digests})
+        return seq
+
+    def cancel(self, seq: int) -> None:
+        del self._values_by_seq[seq]
+        self._change("cancel", seq)
+
+    def acknowledge(self, seq: int) -> None:
+        """Usually waits for the next request, which halves the requests of calls that are made one by one."""
+        self._values_by_seq.pop(seq, None)
+        self._changes.setdefault("ack", []).append(seq)
+        self._is_flush_due |= len(self._changes["ack"]) >= MAX_UNACKNOWLEDGED
+
+    def flush(self, *, close: bool = False) -> None:
+        if self._is_flush_due or close:
+            self._store_values()
+            self._http.json("POST", f"{ROUTE}/{self.id}/requests", {**self._changes, "close": close})
+            self._changes, self._is_flush_due = {}, False
+
+    def read(self, content: Mapping[str, Any]) -> bytes:
+        if "data" in content:
+            return base64.b64decode(content["data"])
+        self._is_flush_due = True  # Large unacknowledged results hold up the job.
+        try:
+            with open(os.path.join(self._blob_dir, content["blob"]), "rb") as file:
+                file.seek(content["offset"])
+                return file.read(content["size"])
+        except OSError:
+            # A restart removes the blobs, and then this request says so.
+            blob = b"".join(self._http.chunks(self._http.open("GET", f"{ROUTE}/{self.id}/blobs/{content['blob']}")))
+            return blob[content["offset"] :][: content["size"]]
+
+    def replies(self, result: Mapping[str, Any]) -> list[memoryview]:
+        rest = memoryview(self.read(result["replies"]) if "replies" in result else b"")
+        replies = []
+        while rest:
+            end = FRAME_HEADER.size + FRAME_HEADER.unpack_from(rest)[1]
+            replies.append(rest[FRAME_HEADER.size : end])
+            rest = rest[end:]
+        return replies
+
+    def close(self) -> None:
+        """Kills what still runs, and ends `events`."""
+        with contextlib.suppress(NightshiftError):
+            self._http.json("POST", f"{ROUTE}/{self.id}/cancel", {})
+        with self._socket, contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._http.close()
+
+    def disown(self) -> None:
+        """The job lives as long as its event stream, so a forked child must not keep that open."""
+        self._socket.close()
+        with open(os.devnull, "rb") as null, contextlib.suppress(OSError, ValueError, AttributeError):
+            os.dup2(null.fileno(), self._stream.fileno(), inheritable=False)
+
+    def _change(self, kind: str, item: object) -> None:
+        self._changes.setdefault(kind, []).append(item)
+        self._is_flush_due = True
+
+    def _store_values(self) -> None:
+        needed = {value.digest: value.data for values in self._values_by_seq.values() for value in values}
+        for digest, data in needed.items():
+            if self._stored.pop(digest, None) is None:
+                headers = {"content-type": "application/octet-stream"}
+                self._http.read_json(self._http.open("PUT", f"{ROUTE}/{self.id}/values/{digest}", data, headers))
+            self._stored[digest] = len(data)
+        while len(self._stored) > len(needed) and (
+            len(self._stored) > MAX_STORED_VALUES or sum(self._stored.values()) > MAX_STORED_BYTES
+        ):
+            oldest = next(iter(self._stored))
+            del self._stored[oldest]
+            self._change("release", oldest)

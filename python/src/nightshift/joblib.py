@@ -1,0 +1,103 @@
+"""Importing this module registers the joblib backend "nightshift"."""
+
+import os
+import sys
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+from joblib import register_parallel_backend
+from joblib._memmapping_reducer import _get_backing_memmap, _reduce_memmap_backed
+from joblib._parallel_backends import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
+
+from . import _runner
+from ._endpoint import find_local
+from ._executor import MAX_WORKERS, Executor
+from ._job import count_slots
+from ._pickling import dump_call
+
+__all__ = ["NightshiftBackend"]
+
+_EXECUTOR_OPTIONS = {"initializer", "initargs", "cores", "memory", "gpus", "placement", "data_dir"}
+_last_used: tuple[object, Executor] | None = None
+
+
+class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
+    """Takes the keyword arguments of `Executor`, except `progress`."""
+
+    default_n_jobs = -1
+    supports_retrieve_callback = True
+    supports_inner_max_num_threads = True
+
+    def __init__(
+        self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any
+    ) -> None:
+        if unknown := options.keys() - _EXECUTOR_OPTIONS:
+            raise TypeError(f"unknown options {sorted(unknown)}; the backend takes {sorted(_EXECUTOR_OPTIONS)}")
+        super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
+        self._options = options
+        self._unfinished: set[Future[Any]] = set()
+
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
+        if n_jobs == 0:
+            raise ValueError("n_jobs == 0 in Parallel has no meaning")
+        if _runner.is_worker:
+            return 1
+        n_jobs = n_jobs or self.default_n_jobs
+        if n_jobs > 0:
+            return min(n_jobs, MAX_WORKERS)
+        # With one job, joblib would run everything in this process.
+        return max(count_slots(find_local(self._options.get("data_dir"))) + 1 + n_jobs, 2 if n_jobs == -1 else 1)
+
+    def configure(self, n_jobs: int | None = 1, parallel: Any = None, **options: Any) -> int:
+        count = self.effective_n_jobs(n_jobs)
+        if count == 1:
+            raise FallbackToBackend(SequentialBackend(nesting_level=self.nesting_level))
+        defaults = {"max_workers": None if n_jobs in (None, -1) else count, "cores": self.inner_max_num_threads}
+        given = {name: value for name, value in options.items() if name in _EXECUTOR_OPTIONS}
+        self._executor = _warm_executor(defaults | self._options | given)
+        self.parallel = parallel
+        return count
+
+    def submit(self, func: Any, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
+        future = self._executor._dispatcher.submit((func, (), {}), like=func.items[0], reducer=_reduce_memmap)
+        self._unfinished.add(future)
+        future.add_done_callback(self._unfinished.discard)
+        if callback is not None:
+            future.add_done_callback(callback)
+        return future
+
+    apply_async = submit  # Its name before joblib 1.5
+
+    def retrieve_result_callback(self, future: Future[Any]) -> Any:
+        return future.result()
+
+    def abort_everything(self, ensure_ready: bool = True) -> None:
+        self._executor._dispatcher.abort(self._unfinished.copy())
+
+    def terminate(self) -> None:
+        self.reset_batch_stats()
+
+
+def _warm_executor(options: dict[str, Any]) -> Executor:
+    """Reuses the last executor and its interpreters. One that is replaced shuts down once no backend refers to it."""
+    global _last_used
+    endpoint = find_local(options.get("data_dir"))
+    key = os.getpid(), os.getcwd(), endpoint.data_dir, dump_call((dict, (), options)).parts
+    last = _last_used
+    if last is None or last[0] != key or last[1]._broken:
+        last = _last_used = key, Executor(**options)
+    return last[1]
+
+
+def _reduce_memmap(obj: object) -> Any:
+    """As with joblib's default backend, a memory map stays one, so that calls can write their results to it."""
+    numpy = sys.modules.get("numpy")
+    if numpy is None or type(obj) not in (numpy.ndarray, numpy.memmap):
+        return NotImplemented
+    backing = _get_backing_memmap(obj)
+    is_shared = isinstance(backing, numpy.memmap) and backing.filename is not None and backing.mode != "c"
+    return _reduce_memmap_backed(obj, backing) if is_shared else NotImplemented
+
+
+register_parallel_backend("nightshift", NightshiftBackend)
