@@ -50,7 +50,7 @@ class Caller:
             _, _, sources = self._modules = self._scan_modules()
         # Decoding os.environ would cost more than the rest of a submit.
         env = dict(getattr(os.environ, "_data", os.environ))
-        now = os.getcwd(), list(sys.path), list(sys.argv), env, sys.getrecursionlimit()
+        now = os.getcwd(), list(sys.path), list(sys.argv), env, sys.getrecursionlimit(), len(sys.modules)
         known, state = self._state
         if now != known:
             _, state = self._state = now, pickle.dumps(self._process_state())
@@ -76,6 +76,7 @@ class Caller:
 
     def _process_state(self) -> ProcessState:
         env, main = dict(os.environ), vars(sys.modules["__main__"])
+        has_managers = "multiprocessing.managers" in sys.modules
         return ProcessState(
             cwd=portable_path(os.getcwd(), self._root),
             path=[path if is_installed(path) else portable_path(path, self._root) for path in _search_path()],
@@ -83,6 +84,7 @@ class Caller:
             env={name: env.get(name) for name in env | self._env if env.get(name) != self._env.get(name)},
             main={name: main[name] for name in ("__file__", "__package__") if name in main},
             recursion_limit=sys.getrecursionlimit(),
+            authkey=bytes(sys.modules["multiprocessing"].current_process().authkey) if has_managers else None,
         )
 
     def _scan_modules(self) -> tuple[int, list[_Source], Value]:

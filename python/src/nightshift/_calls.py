@@ -28,6 +28,7 @@ class Call:
     pickled: PickledCall
     context: Context
     function_name: str
+    runs_alone: bool = False
 
     def resolve(self, reply: memoryview, machine: str) -> None:
         if reply[:1] != RETURNED:
@@ -106,7 +107,7 @@ class CallQueue:
         while self._calls and len(batch) < limit:
             call = self._calls[0]
             parts = set(call.pickled.parts) - seen
-            seconds += self._seconds.get(call.function_name, TARGET_BATCH_S)
+            seconds += TARGET_BATCH_S if call.runs_alone else self._seconds.get(call.function_name, TARGET_BATCH_S)
             size += sum(len(part if isinstance(part, bytes) else part.data) for part in parts) if batch else 0
             if batch and (seconds > TARGET_BATCH_S or size > MAX_BATCH_BYTES or call.context != batch[0].context):
                 break

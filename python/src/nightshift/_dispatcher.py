@@ -31,7 +31,7 @@ from ._runner import INITIALIZER_FAILED, MAX_BATCH_S
 BATCHES_PER_SLOT = 2
 RECONNECT_INTERVAL_S = 0.5
 WAITING_NOTICE_S = 5
-JOB_LOST_CODES = {"NS_E_NO_COORDINATOR", "NS_E_JOB_STATE", "NS_E_JOB_UNKNOWN", "NS_E_TIMEOUT"}
+JOB_LOST_CODES = {"NS_E_NO_COORDINATOR", "NS_E_JOB_STATE", "NS_E_JOB_UNKNOWN", "NS_E_JOB_TIMEOUT"}
 
 logger = logging.getLogger("nightshift")
 _running: set["Dispatcher"] = set()
@@ -245,7 +245,11 @@ class Dispatcher:
             error = NightshiftError(failure["code"], message, failure["remedy"])
             if error.code == "START_FAILED":
                 raise error
-            unanswered[0].fail(error)
+            if error.code == "NEEDS_CALLER" and len(unanswered) > 1:  # Any of them may be the cause.
+                for call in unanswered:
+                    call.runs_alone = True
+            else:
+                unanswered[0].fail(error)
         del self._batches[result["seq"]]
         self._queue.put_back(unanswered)
 

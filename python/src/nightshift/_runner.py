@@ -40,6 +40,8 @@ class ProcessState(NamedTuple):
     """Only what has changed since the executor was created."""
     main: dict[str, str]
     recursion_limit: int
+    authkey: bytes | None
+    """Lets the proxies of a multiprocessing.Manager connect."""
 
 
 class Runner:
@@ -54,6 +56,8 @@ class Runner:
         self._own_path = list(sys.path)
         self._pid = os.getpid()
         self._files = FileAccessLog(finder.root) if os.environ.get("NIGHTSHIFT_REMOTE") == "1" else None
+        if self._files:  # The rest of the home directory is read-only there.
+            os.environ.setdefault("MPLCONFIGDIR", os.path.expanduser("~/.cache/matplotlib"))
         self._is_initialized = False
         self._initializer_classes: dict[int, type] = {}
         self._initializer_variables: list[tuple[object, str]] = []
@@ -186,6 +190,8 @@ class Runner:
             path[first:] = self._own_path + [entry for entry in path[first:] if not is_installed(entry)]
         sys.path[:], sys.argv[:] = path, state.argv
         sys.setrecursionlimit(state.recursion_limit)
+        if state.authkey is not None:
+            importlib.import_module("multiprocessing").current_process().authkey = state.authkey
         vars(sys.modules["__main__"]).update(state.main)
         for name, value in (self._replaced_env | state.env).items():
             self._replaced_env.setdefault(name, os.environ.pop(name, None))

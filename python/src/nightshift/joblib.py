@@ -1,5 +1,6 @@
 """Importing this module registers the joblib backend "nightshift"."""
 
+import mmap
 import os
 import sys
 from collections.abc import Callable
@@ -7,7 +8,6 @@ from concurrent.futures import Future
 from typing import Any
 
 from joblib import register_parallel_backend
-from joblib._memmapping_reducer import _get_backing_memmap, _reduce_memmap_backed
 from joblib._parallel_backends import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
 from . import _runner
@@ -90,14 +90,25 @@ def _warm_executor(options: dict[str, Any]) -> Executor:
     return last[1]
 
 
-def _reduce_memmap(obj: object) -> Any:
+def _reduce_memmap(obj: Any) -> Any:
     """As with joblib's default backend, a memory map stays one, so that calls can write their results to it."""
     numpy = sys.modules.get("numpy")
     if numpy is None or type(obj) not in (numpy.ndarray, numpy.memmap):
         return NotImplemented
-    backing = _get_backing_memmap(obj)
-    is_shared = isinstance(backing, numpy.memmap) and backing.filename is not None and backing.mode != "c"
-    return _reduce_memmap_backed(obj, backing) if is_shared else NotImplemented
+    whole = obj
+    while isinstance(whole.base, numpy.ndarray):
+        whole = whole.base
+    is_shared = isinstance(whole, numpy.memmap) and isinstance(whole.base, mmap.mmap) and whole.mode != "c"
+    if not is_shared or not os.path.exists(whole.filename or ""):
+        return NotImplemented
+    offset = whole.offset + obj.ctypes.data - whole.ctypes.data
+    mode = "r+" if obj.flags.writeable else "r"
+    return _open_memmap, (type(obj), whole.filename, mode, obj.shape, obj.dtype, offset, obj.strides)
+
+
+def _open_memmap(kind: type, path: str, mode: str, shape: Any, dtype: Any, offset: int, strides: Any) -> Any:
+    numpy = sys.modules["numpy"]
+    return numpy.ndarray(shape, dtype, numpy.memmap(path, mode=mode), offset, strides).view(kind)
 
 
 register_parallel_backend("nightshift", NightshiftBackend)

@@ -1,0 +1,35 @@
+"""Run these tests with scripts/test-python, which gives them a home directory of their own."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support import Machine
+
+import nightshift
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if os.environ.get("NIGHTSHIFT_TEST_FULL"):
+        return
+    tiers = ["full"] if os.environ.get("NIGHTSHIFT_TEST_SLOW") else ["slow", "full"]
+    deselected = [item for item in items if any(map(item.get_closest_marker, tiers))]
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = [item for item in items if item not in deselected]
+
+
+@pytest.fixture(scope="session")
+def cluster() -> Iterator[Machine]:
+    assert Path.home().parent.name.startswith("nightshift-test-"), "use scripts/test-python: these tests kill nodes"
+    laptop = Machine(Path.home())
+    laptop.cli("up", "--name", "laptop")
+    yield laptop
+    laptop.cli("down")
+
+
+@pytest.fixture(scope="module")
+def pool(cluster: Machine) -> Iterator[nightshift.Executor]:
+    executor = nightshift.Executor(2)
+    yield executor
+    executor.kill_workers()

@@ -1,0 +1,55 @@
+"""CPython's tests for every executor, from the installed `test` package (Debian: libpython3.11-testsuite)."""
+
+import unittest
+from collections.abc import Iterator
+from importlib import import_module
+from typing import Any
+
+import pytest
+from support import Machine
+
+import nightshift
+
+MODULE_BY_MIXIN = {
+    "ExecutorTest": "executor",
+    "WaitTests": "test_wait",
+    "AsCompletedTests": "test_as_completed",
+    "ExecutorShutdownTest": "test_shutdown",
+    "InitializerMixin": "test_init",
+    "FailingInitializerMixin": "test_init",
+}
+# These race calls against sleeps, and so need an idle machine.
+TIMED = {
+    "test_cancel_futures",
+    "test_first_completed",
+    "test_first_completed_some_already_completed",
+    "test_first_exception",
+    "test_first_exception_one_already_failed",
+    "test_first_exception_some_already_complete",
+    "test_map_timeout",
+    "test_timeout",
+    "test_zero_timeout",
+}
+
+
+def module_of(name: str) -> Any:
+    suite = import_module("test.test_concurrent_futures")
+    # It became a package in 3.11.6.
+    return import_module(f"{suite.__name__}.{name}") if hasattr(suite, "__path__") else suite
+
+
+def cases() -> Iterator[Any]:
+    for mixin, module in MODULE_BY_MIXIN.items():
+        for name in unittest.defaultTestLoader.getTestCaseNames(getattr(module_of(module), mixin)):
+            yield pytest.param(mixin, name, marks=pytest.mark.full if name in TIMED else pytest.mark.slow)
+
+
+@pytest.mark.parametrize(("mixin", "name"), list(cases()))
+def test_cpython(cluster: Machine, monkeypatch: pytest.MonkeyPatch, mixin: str, name: str) -> None:
+    def run_python(flag: str, code: str) -> Any:
+        code = code.replace("from concurrent.futures import Executor", "from nightshift import Executor")
+        return import_module("test.support.script_helper").assert_python_ok(flag, code)
+
+    monkeypatch.setattr(module_of("test_shutdown"), "assert_python_ok", run_python)
+    bases = getattr(module_of(MODULE_BY_MIXIN[mixin]), mixin), module_of("util").ExecutorMixin, unittest.TestCase
+    type(mixin, bases, {"executor_type": nightshift.Executor, "worker_count": 3})(name).debug()

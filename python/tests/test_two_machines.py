@@ -1,0 +1,78 @@
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import cloudpickle
+import pytest
+from support import Machine, output_of, run_script, start_script, write
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def desktop(cluster: Machine) -> Iterator[Machine]:
+    """Sees neither the laptop's home directory, where nightshift is installed, nor cloudpickle."""
+    hidden = ["--tmpfs", str(cluster.home), "--tmpfs", os.path.realpath(cloudpickle.__path__[0])]
+    sandbox = "bwrap --dev-bind / / --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop"
+    machine = Machine(cluster.home.with_name("desktop"), sandbox.split() + hidden)
+    machine.home.mkdir()
+    machine.cli("join", cluster.json("join", "--new")["code"], "--name", "desktop")
+    yield machine
+    machine.cli("down")
+
+
+def test_another_machine_gets_the_project_and_never_a_wrong_view_of_it(desktop: Machine, tmp_path: Path) -> None:
+    write(tmp_path / "library/src/shapes/__init__.py", "def area(): from .lazy import SIDE; return SIDE**2")
+    write(tmp_path / "library/src/shapes/lazy.py", "SIDE = 3")
+    write(tmp_path / "project/scripts/helper.py", "import nightshift\ndef read(): return open('data.txt').read()")
+    write(tmp_path / "project/data.txt", "data")
+    write(tmp_path / "outside.txt", "")
+    script = """
+        import glob, os, pathlib, shutil, sys, nightshift
+        sys.path.append("../library/src")
+        import helper, shapes
+        with nightshift.Executor(1, placement="remote") as pool:
+            print(*pool.submit(lambda: (pathlib.Path.home().name, helper.read(), shapes.area())).result())
+            print(open(pool.submit(shutil.copy2, "data.txt", "copy.txt").result()).read())
+            print(repr(pool.submit(lambda: {}[1]).exception()))
+            print(pool.submit(os.path.exists, "../outside.txt").exception().code)
+            print(pool.submit(glob.glob, "../*.txt").exception().code)
+        """
+    output = run_script(tmp_path / "project", script, "scripts/run.py")
+    assert output == "desktop data 9\ndata\nKeyError(1)\nNEEDS_CALLER\nNEEDS_CALLER\n"
+
+
+def test_a_grid_search_survives_a_killed_worker_and_coordinator(
+    cluster: Machine, desktop: Machine, tmp_path: Path
+) -> None:
+    # Fits on the laptop wait in the scorer, so the search cannot finish before the nodes are killed.
+    text = """
+        import os, pathlib, time, joblib, nightshift.joblib
+        from sklearn.datasets import load_iris
+        from sklearn.model_selection import GridSearchCV
+        from sklearn.svm import SVC
+
+        def score(model, X, y):
+            machine = pathlib.Path.home().name
+            print(machine)
+            while machine == "laptop" and not os.path.exists("../killed"): time.sleep(0.1)
+            return {"score": model.score(X, y), "on_desktop": machine == "desktop"}
+
+        def search():
+            grid = {"C": [0.01, 0.1, 1, 10, 100], "gamma": [0.001, 0.01, 0.1, 1, 10]}
+            return GridSearchCV(SVC(), grid, scoring=score, refit=False).fit(*load_iris(return_X_y=True)).cv_results_
+
+        with joblib.parallel_config(backend="nightshift"):
+            spread = search()
+        print(spread["mean_test_on_desktop"].any(), list(spread["mean_test_score"]) == list(search()["mean_test_score"]))
+        """
+    script = start_script(tmp_path / "project", text)
+    assert script.stdout is not None
+    fits = ""
+    while fits.count("desktop") < 60 or "laptop" not in fits:
+        fits += script.stdout.readline() or pytest.fail(output_of(script))
+    desktop.kill("worker")
+    cluster.kill("coordinator")
+    cluster.cli("up")
+    (tmp_path / "killed").touch()
+    assert output_of(script).endswith("True True\n")
