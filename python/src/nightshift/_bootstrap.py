@@ -10,6 +10,7 @@ from importlib.util import spec_from_file_location
 from types import CodeType
 
 FRAME_HEADER = struct.Struct(">cQ")
+TASK_HEADER = struct.Struct(">II")
 REQUEST_FD, REPLY_FD = 3, 4
 MAX_CACHED_BYTES = 128 * 1024**2
 SOURCE_VARIABLE = "_NIGHTSHIFT_BOOTSTRAP"
@@ -43,8 +44,9 @@ class Channel:
 
     def next_task(self) -> Task:
         payload = self._receive()
-        sources, state, initializer, calls = pickle.loads(payload[4:])
-        return sources, state, initializer, calls[int.from_bytes(payload[:4], "big") :]
+        start, end = TASK_HEADER.unpack_from(payload)
+        sources, state, initializer, calls = pickle.loads(payload[TASK_HEADER.size :])
+        return sources, state, initializer, calls[start:end]
 
     def fetch(self, digest: str) -> bytes:
         """Caches bytes, not objects: a call may change its arguments."""

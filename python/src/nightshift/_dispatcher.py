@@ -218,7 +218,8 @@ class Dispatcher:
                 self._queue.record_duration(calls[count : count + 1], MAX_BATCH_S)
                 self._queue.put_back(calls[count + 1 :])
                 del calls[count + 1 :]
-                self._resolve(calls, job.replies(event), "this machine")
+                with contextlib.suppress(NightshiftError):  # The blob may be gone; the result has these replies too.
+                    self._resolve(calls, job.replies(event), "this machine")
             case {"type": "output", "seq": seq, "attempt": attempt, "data": data} if seq in self._batches:
                 self._batches[seq].output.show(attempt, event["stream"], event["offset"], base64.b64decode(data))
             case {"type": "status", "slots": slots}:

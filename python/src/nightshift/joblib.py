@@ -3,9 +3,10 @@
 import mmap
 import os
 import sys
-from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from joblib import register_parallel_backend
 from joblib._parallel_backends import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
@@ -20,6 +21,7 @@ __all__ = ["NightshiftBackend"]
 
 _EXECUTOR_OPTIONS = {"initializer", "initargs", "cores", "memory", "gpus", "placement", "data_dir"}
 _last_used: tuple[object, Executor] | None = None
+_callback_threads: WeakKeyDictionary[Any, ThreadPoolExecutor] = WeakKeyDictionary()
 
 
 class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -36,7 +38,8 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             raise TypeError(f"unknown options {sorted(unknown)}; the backend takes {sorted(_EXECUTOR_OPTIONS)}")
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._options = options
-        self._unfinished: set[Future[Any]] = set()
+        self._loops: dict[Future[Any], Any] = {}
+        """The Parallel object of each unfinished batch. Those within one parallel_config share the backend."""
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -59,12 +62,10 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         self.parallel = parallel
         return count
 
-    def submit(self, func: Any, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
+    def submit(self, func: Any, callback: Any) -> Future[Any]:
         future = self._executor._dispatcher.submit((func, (), {}), like=func.items[0], reducer=_reduce_memmap)
-        self._unfinished.add(future)
-        future.add_done_callback(self._unfinished.discard)
-        if callback is not None:
-            future.add_done_callback(callback)
+        self._loops[future] = callback.parallel
+        future.add_done_callback(partial(self._on_done, callback))
         return future
 
     apply_async = submit  # Its name before joblib 1.5
@@ -73,10 +74,18 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         return future.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
-        self._executor._dispatcher.abort(self._unfinished.copy())
+        self._executor._dispatcher.abort({future for future, loop in self._loops.copy().items() if loop._aborting})
 
     def terminate(self) -> None:
         self.reset_batch_stats()
+
+    def _on_done(self, callback: Any, future: Future[Any]) -> None:
+        # The callback advances the loop's input, which may block, even on the results of another loop.
+        thread = _callback_threads.setdefault(self._loops.pop(future), ThreadPoolExecutor(1, "nightshift-joblib"))
+        try:
+            thread.submit(future.add_done_callback, callback)
+        except RuntimeError:  # The main thread has ended.
+            callback(future)
 
 
 def _warm_executor(options: dict[str, Any]) -> Executor:
