@@ -82,7 +82,7 @@ def test_exceptions_keep_their_type_fields_and_traceback(pool: Executor) -> None
     error = pool.submit(refuse).exception()
     assert isinstance(error, Refused)
     assert (error.errno, error.strerror, error.status) == (13, "Ann refused", 403)
-    assert "in refuse" in str(error.__cause__)
+    assert 'raise Refused("Ann", status=403)' in str(error.__cause__)
     assert isinstance(pool.submit(json.loads, "{").exception(), json.JSONDecodeError)
     assert repr(pool.submit(sys.exit, 3).exception()) == "SystemExit(3)"
 
@@ -191,6 +191,16 @@ def test_calls_follow_the_directory_and_environment(pool: Executor, tmp_path: Pa
         changed = [pool.submit(look) for _ in range(4)]
     assert {pool.submit(look).result() for _ in range(4)} == {look()}
     assert {future.result() for future in changed} == {(str(tmp_path), "7")}
+
+
+def test_warns_once_of_a_module_global_that_calls_miss(
+    pool: Executor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(tmp_path / "tuning.py", "SCALE = 1  # metres\nNAME = 'a'\nFAST = False\nif NAME: FAST = True")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr("tuning.SCALE", 3)
+    assert list(pool.map(lambda _: __import__("tuning").SCALE, range(2))) == [1, 1]
+    assert [record.args for record in caplog.records if "tuning" in record.message] == [("tuning", "SCALE", 1)]
 
 
 def test_asyncio(pool: Executor) -> None:

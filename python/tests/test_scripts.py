@@ -115,10 +115,11 @@ def test_calls_end_with_their_caller(tmp_path: Path, ending: str, signum: int) -
         "future = pool.submit(time.sleep, 3600)",
         "while not future.running(): time.sleep(0.01)",
         "def ready(): print(pid, flush=True)",
+        "def sleep(): [time.sleep(1) for _ in range(200)]",
     ]
-    with start_script(tmp_path, "\n".join([*lines, ending])) as script:
-        assert script.stdout is not None
-        pid = int(script.stdout.readline())
-        script.send_signal(signum)
-        assert script.wait() == -signum
-        until(lambda: not is_running(pid))
+    script = start_script(tmp_path, "\n".join([*lines, ending]))
+    assert script.stdout is not None
+    pid = int(script.stdout.readline())
+    script.send_signal(signum)
+    assert script.wait() == -signum
+    until(lambda: not is_running(pid))

@@ -64,7 +64,8 @@ def test_a_grid_search_survives_a_killed_worker_and_coordinator(
 
         with joblib.parallel_config(backend="nightshift"):
             spread = search()
-        print(spread["mean_test_on_desktop"].any(), list(spread["mean_test_score"]) == list(search()["mean_test_score"]))
+        is_same = spread["mean_test_score"] == search()["mean_test_score"]
+        print(spread["mean_test_on_desktop"].any(), is_same.all())
         """
     script = start_script(tmp_path / "project", text)
     assert script.stdout is not None

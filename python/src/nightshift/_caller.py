@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from . import _bootstrap
 from ._file_access import is_installed, portable_path
 from ._runner import ProcessState
+from ._settings import ModuleSettings
 from ._values import Value, value_of
 
 SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
@@ -25,6 +26,7 @@ class _Source(NamedTuple):
     path: str
     modified: int
     text: bytes
+    settings: ModuleSettings
 
     def is_current(self) -> bool:
         """Editing a file does not change the imported module, unless IPython patches it in place."""
@@ -55,6 +57,10 @@ class Caller:
         if now != known:
             _, state = self._state = now, pickle.dumps(self._process_state())
         return Context(sources, state)
+
+    def warn_of_changed_settings(self) -> None:
+        for source in self._modules[1]:
+            source.settings.warn_of_changes()
 
     def job_spec(self) -> dict[str, Any]:
         flags = ["-u", *["-O"] * sys.flags.optimize, *(f"-W{option}" for option in sys.warnoptions)]
@@ -106,9 +112,11 @@ def _source_of(name: str, module: object) -> _Source | None:
         path = os.path.abspath(str(spec.origin))
         try:
             with open(path, "rb") as file:
-                _sources[name] = _Source(spec, path, _modified(path), file.read())
+                modified, text = _modified(path), file.read()
         except OSError:
             return None
+        settings = ModuleSettings(object.__getattribute__(module, "__dict__"), text)
+        _sources[name] = _Source(spec, path, modified, text, settings)
     return _sources[name]
 
 

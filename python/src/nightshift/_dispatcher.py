@@ -201,6 +201,8 @@ class Dispatcher:
 
     def _send(self, job: CommandJob, calls: list[Call]) -> None:
         (sources, state), initializer = calls[0].context, self._initializer
+        if initializer is None:
+            self._caller.warn_of_changed_settings()
         data = pickle.dumps((sources, state, initializer and initializer.parts, [call.pickled.parts for call in calls]))
         values = {sources}.union(initializer.values if initializer else (), *(call.pickled.values for call in calls))
         self._batches[job.add(data, values)] = _Batch(calls)

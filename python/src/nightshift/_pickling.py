@@ -2,13 +2,14 @@
 
 import functools
 import io
+import marshal
 import pickle
 import sys
 import weakref
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from importlib import import_module
-from types import BuiltinMethodType, FunctionType, MethodType
+from types import BuiltinMethodType, CodeType, FunctionType, MethodType
 from typing import Any
 
 import cloudpickle
@@ -96,6 +97,8 @@ class _PartReader(io.RawIOBase):
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reducer_override(self, obj: Any) -> Any:
         kind = type(obj)
+        if kind is CodeType:  # cloudpickle drops the file name, which tracebacks need.
+            return marshal.loads, (marshal.dumps(obj),)
         if kind is MethodType or kind is BuiltinMethodType:
             # After `from random import random`, each call would get a copy of one state and draw the same numbers.
             for module, generator in _GLOBAL_GENERATORS:

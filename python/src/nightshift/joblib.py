@@ -63,7 +63,7 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         return count
 
     def submit(self, func: Any, callback: Any) -> Future[Any]:
-        future = self._executor._dispatcher.submit((func, (), {}), like=func.items[0], reducer=_reduce_memmap)
+        future = self._executor._dispatcher.submit((_run_batch, (func,), {}), like=func.items[0], reducer=_reduce_memmap)
         self._loops[future] = callback.parallel
         future.add_done_callback(partial(self._on_done, callback))
         return future
@@ -86,6 +86,11 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             thread.submit(future.add_done_callback, callback)
         except RuntimeError:  # The main thread has ended.
             callback(future)
+
+
+def _run_batch(batch: Any) -> Any:
+    """Makes the worker import this module, so that a nested loop may name the backend."""
+    return batch()
 
 
 def _warm_executor(options: dict[str, Any]) -> Executor:
