@@ -52,6 +52,18 @@ def test_arrays_of_any_layout_make_the_round_trip(pool: Executor) -> None:
         assert numpy.array_equal(result, array + 1)
 
 
+def test_many_distinct_arguments_of_medium_size(pool: Executor) -> None:
+    pages = [bytes([number]) * 30_000 for number in range(100)]
+    assert list(pool.map(max, pages, pages[::-1])) == list(map(max, pages, pages[::-1]))
+    assert pool.submit(lambda *parts: parts, *pages).result() == tuple(pages)
+
+
+@pytest.mark.full
+def test_a_value_is_sent_again_after_its_release(pool: Executor) -> None:
+    numbers = [*range(1100), 0]
+    assert list(pool.map(len, (bytes(70_000 + number) for number in numbers))) == [70_000 + n for n in numbers]
+
+
 def test_a_repeated_argument_travels_once(pool: Executor, monkeypatch: pytest.MonkeyPatch) -> None:
     import http.client
 

@@ -113,7 +113,7 @@ def test_calls_end_with_their_caller(tmp_path: Path, ending: str, signum: int) -
         "pool = nightshift.Executor(1)",
         "pid = pool.submit(os.getpid).result()",
         "future = pool.submit(time.sleep, 3600)",
-        "while not future.running(): time.sleep(0.01)",
+        "while not future.running(): time.sleep(0.5)",
         "def ready(): print(pid, flush=True)",
         "def sleep(): [time.sleep(1) for _ in range(200)]",
     ]

@@ -45,15 +45,15 @@ class Channel:
     def next_task(self) -> Task:
         payload = self._receive()
         start, end = TASK_HEADER.unpack_from(payload)
-        sources, state, initializer, calls = pickle.loads(payload[TASK_HEADER.size :])
+        task = pickle.loads(payload[TASK_HEADER.size :])
+        sources, state, initializer, calls = pickle.loads(self._request(task)) if isinstance(task, str) else task
         return sources, state, initializer, calls[start:end]
 
     def fetch(self, digest: str) -> bytes:
         """Caches bytes, not objects: a call may change its arguments."""
         data = self._cache.pop(digest, None)
         if data is None:
-            self.send(b"V", digest.encode())
-            data = self._receive()
+            data = self._request(digest)
             if len(data) > MAX_CACHED_BYTES:
                 return data
             while sum(map(len, self._cache.values())) + len(data) > MAX_CACHED_BYTES:
@@ -70,6 +70,10 @@ class Channel:
         os.chdir(cwd)
         flags = sys.orig_argv[1 : sys.orig_argv.index("-c")]
         os.execve(sys.executable, [sys.executable, *flags, "-c", COMMAND, "restarted"], env)
+
+    def _request(self, digest: str) -> bytes:
+        self.send(b"V", digest.encode())
+        return self._receive()
 
     def _receive(self) -> bytes:
         header = self._input.read(FRAME_HEADER.size)

@@ -27,8 +27,11 @@ from ._job import CommandJob, count_slots
 from ._output import BatchOutput
 from ._pickling import Invocation, PickledCall, Reducer, dump_call
 from ._runner import INITIALIZER_FAILED, MAX_BATCH_S
+from ._values import Value
 
 BATCHES_PER_SLOT = 2
+MAX_INLINE_BYTES = 128 * 1024
+"""A larger batch is cheaper as a value than as base64 in JSON."""
 RECONNECT_INTERVAL_S = 0.5
 WAITING_NOTICE_S = 5
 JOB_LOST_CODES = {"NS_E_NO_COORDINATOR", "NS_E_JOB_STATE", "NS_E_JOB_UNKNOWN", "NS_E_JOB_TIMEOUT"}
@@ -187,17 +190,24 @@ class Dispatcher:
         if self._cancels_queued:
             self._queue.cancel_all()
         self._queue.drop_cancelled()
-        if self._job is None and self._queue:
-            self._job = CommandJob(find_local(self._data_dir), {**self._caller.job_spec(), **self._options})
-            self._jobs_to_read.put(self._job)
-            self._notices.clear()
-        if self._job is None or self._has_ended:
+        if self._has_ended:
             return
         while self._queue and len(self._batches) < BATCHES_PER_SLOT * self.concurrency:
             if calls := self._queue.take_batch(BATCHES_PER_SLOT * self.concurrency):
-                self._send(self._job, calls)
-        self._has_ended = self._is_drained()
-        self._job.flush(close=self._has_ended)
+                try:
+                    self._send(self._job or self._create_job(), calls)
+                except BaseException:
+                    self._queue.put_back(calls)
+                    raise
+        if self._job is not None:
+            self._has_ended = self._is_drained()
+            self._job.flush(close=self._has_ended)
+
+    def _create_job(self) -> CommandJob:
+        self._job = CommandJob(find_local(self._data_dir), {**self._caller.job_spec(), **self._options})
+        self._jobs_to_read.put(self._job)
+        self._notices.clear()
+        return self._job
 
     def _send(self, job: CommandJob, calls: list[Call]) -> None:
         (sources, state), initializer = calls[0].context, self._initializer
@@ -205,6 +215,9 @@ class Dispatcher:
             self._caller.warn_of_changed_settings()
         data = pickle.dumps((sources, state, initializer and initializer.parts, [call.pickled.parts for call in calls]))
         values = {sources}.union(initializer.values if initializer else (), *(call.pickled.values for call in calls))
+        if len(data) > MAX_INLINE_BYTES:
+            values.add(task := Value(data))
+            data = pickle.dumps(task)
         self._batches[job.add(data, values)] = _Batch(calls)
 
     def _on_event(self, job: CommandJob, event: dict[str, Any]) -> None:

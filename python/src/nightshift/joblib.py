@@ -38,8 +38,9 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             raise TypeError(f"unknown options {sorted(unknown)}; the backend takes {sorted(_EXECUTOR_OPTIONS)}")
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
         self._options = options
-        self._loops: dict[Future[Any], Any] = {}
-        """The Parallel object of each unfinished batch. Those within one parallel_config share the backend."""
+        self._executor: Executor | None = None
+        self._loops: dict[Future[Any], tuple[Any, Executor]] = {}
+        """The Parallel object and executor of each unfinished batch. Loops in one parallel_config share the backend."""
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -58,13 +59,15 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             raise FallbackToBackend(SequentialBackend(nesting_level=self.nesting_level))
         defaults = {"max_workers": None if n_jobs in (None, -1) else count, "cores": self.inner_max_num_threads}
         given = {name: value for name, value in options.items() if name in _EXECUTOR_OPTIONS}
-        self._executor = _warm_executor(defaults | self._options | given)
+        self._configured = defaults | self._options | given
+        self._executor = _warm_executor(self._configured)
         self.parallel = parallel
         return count
 
     def submit(self, func: Any, callback: Any) -> Future[Any]:
-        future = self._executor._dispatcher.submit((_run_batch, (func,), {}), like=func.items[0], reducer=_reduce_memmap)
-        self._loops[future] = callback.parallel
+        executor = self._executor = self._executor or _warm_executor(self._configured)
+        future = executor._dispatcher.submit((_run_batch, (func,), {}), like=func.items[0], reducer=_reduce_memmap)
+        self._loops[future] = callback.parallel, executor
         future.add_done_callback(partial(self._on_done, callback))
         return future
 
@@ -74,14 +77,17 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         return future.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
-        self._executor._dispatcher.abort({future for future, loop in self._loops.copy().items() if loop._aborting})
+        aborted = {future: executor for future, (loop, executor) in self._loops.copy().items() if loop._aborting}
+        for executor in set(aborted.values()):
+            executor._dispatcher.abort(set(aborted))
 
     def terminate(self) -> None:
+        self._executor = None
         self.reset_batch_stats()
 
     def _on_done(self, callback: Any, future: Future[Any]) -> None:
         # The callback advances the loop's input, which may block, even on the results of another loop.
-        thread = _callback_threads.setdefault(self._loops.pop(future), ThreadPoolExecutor(1, "nightshift-joblib"))
+        thread = _callback_threads.setdefault(self._loops.pop(future)[0], ThreadPoolExecutor(1, "nightshift-joblib"))
         try:
             thread.submit(future.add_done_callback, callback)
         except RuntimeError:  # The main thread has ended.
