@@ -9,6 +9,9 @@ from support import Machine
 
 import nightshift
 
+if not os.environ.get("NIGHTSHIFT_TEST_SLOW") and not os.environ.get("NIGHTSHIFT_TEST_FULL"):
+    collect_ignore_glob = ["test_*_suite.py"]
+
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if os.environ.get("NIGHTSHIFT_TEST_FULL"):
