@@ -22,7 +22,9 @@ MAX_UNACKNOWLEDGED = 64
 
 def count_slots(endpoint: Endpoint) -> int:
     with contextlib.closing(Http(endpoint)) as http:
-        return sum(machine["slots"] for machine in http.json("GET", f"{ROUTE}/capacity")["machines"])
+        capacity = http.json("GET", f"{ROUTE}/capacity")
+    # A worker pool grows only if calls wait for the slots that it could have.
+    return int(max(sum(machine["slots"] for machine in capacity["machines"]), capacity.get("poolSlots", 0)))
 
 
 class CommandJob:
