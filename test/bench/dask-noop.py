@@ -10,7 +10,9 @@ def nothing(i):
 def main():
     from distributed import Client, LocalCluster
     tasks = int(sys.argv[1])
-    with LocalCluster(n_workers=2, threads_per_worker=1, processes=True, dashboard_address=None, silence_logs=50) as cluster:
+    with LocalCluster(
+        n_workers=2, threads_per_worker=1, processes=True, host="127.0.0.1", dashboard_address=None, silence_logs=50
+    ) as cluster:
         with Client(cluster) as client:
             client.gather(client.map(nothing, range(500), pure=False))
             best = 0.0

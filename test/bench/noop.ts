@@ -1,11 +1,16 @@
 import { execFile } from 'node:child_process'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import type { Measurement } from './measurement.ts'
+import { prepareOfflineRay } from './offline-ray.ts'
 import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chunks.ts'
 
 const run = promisify(execFile)
 
+const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const NOOP_CHUNKS = 5000
 /** Other schedulers, with our target throughput as a multiple of theirs. */
 export const NOOP_PEERS = [
@@ -16,16 +21,17 @@ export const NOOP_PEERS = [
 /** Another scheduler's tasks per second, or undefined if it is not installed. */
 export async function peerNoops(script: string): Promise<number | undefined> {
   const path = fileURLToPath(new URL(script, import.meta.url))
-  for (const python of [process.env['PYTHON'], '/usr/bin/python3', 'python3']) {
-    if (python === undefined) continue
-    try {
-      const { stdout } = await run(python, [path, String(NOOP_CHUNKS)], { timeout: 300_000 })
-      return Number(stdout.trim().split('\n').at(-1))
-    } catch {
-      // not installed for this interpreter
-    }
+  const home = await mkdtemp(join(tmpdir(), 'peer-'))
+  try {
+    const offline = await prepareOfflineRay(home)
+    const { stdout } = await run('env', [...offline, PYTHON, path, String(NOOP_CHUNKS)], { timeout: 300_000 })
+    return Number(stdout.trim().split('\n').at(-1))
+  } catch (error) {
+    if (String(error).includes('ModuleNotFoundError')) return undefined
+    throw error
+  } finally {
+    await rm(home, { recursive: true, force: true })
   }
-  return undefined
 }
 
 /** Best of two jobs, after a warm-up. */

@@ -5,11 +5,11 @@ import { dirname } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
 import { type Measurement, printMeasurements } from './measurement.ts'
+import { prepareOfflineRay } from './offline-ray.ts'
 
 /** An unprivileged user must be able to run it. */
 const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const WITH_PYTHON = `PATH=${dirname(PYTHON)}:$PATH`
-const RAY_ON_LOOPBACK = 'RAY_USAGE_STATS_ENABLED=0 RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0'
 const PACKAGES = ['cloudpickle', 'urllib3', 'ray', 'distributed', 'sklearn']
 const FIND_PACKAGES = 'import sys, importlib.util as util; assert all(map(util.find_spec, sys.argv[1:]))'
 const PARTS = { calls, search, memory, machines: secondMachine }
@@ -25,8 +25,7 @@ export async function benchPython(wanted: readonly string[]): Promise<void> {
   // the nodes are daemons, which a signal to this process does not reach
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void machines.kill())
   try {
-    // without this file Ray queries cloud metadata addresses, even with usage statistics off
-    await machines.output('mkdir work; echo {} >ray_bootstrap_config.yaml')
+    await machines.output('mkdir work')
     await cp(new URL('python-calls.py', import.meta.url), machines.path('work/bench.py'))
     await cp(new URL('../../python/src/nightshift', import.meta.url), machines.path('work/nightshift'), {
       recursive: true
@@ -43,7 +42,8 @@ export async function benchPython(wanted: readonly string[]): Promise<void> {
 }
 
 async function measure(machines: UserMachines, args: string, prefix = ''): Promise<Figures> {
-  const script = `${RAY_ON_LOOPBACK} ${prefix} ${PYTHON} bench.py ${args}`
+  const offline = await prepareOfflineRay(machines.path('.'))
+  const script = `${offline.join(' ')} ${prefix} ${PYTHON} bench.py ${args}`
   const { code, stdout, stderr } = await machines.run(script, { cwd: 'work' })
   if (code !== 0) throw new Error(`${args} failed: ${stderr}`)
   const figures = JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Figures

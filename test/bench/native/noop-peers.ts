@@ -12,7 +12,7 @@ export async function compareNoops(): Promise<readonly Line[]> {
       lines.push({
         what,
         goal: `at least ${goal}`,
-        why: `${name} is not installed; "pip install" brings it, and PYTHON names an interpreter that has it`
+        why: `${name} is not installed; set NIGHTSHIFT_BENCH_PYTHON to a Python that has it`
       })
     else
       lines.push(
