@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process'
-import type { Command } from 'commander'
+import { type Command, InvalidArgumentError } from 'commander'
 import {
   joinWith,
   newJoinCode,
@@ -9,13 +9,15 @@ import {
   localWorkerStatus
 } from '../cluster/own-machine.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { hostPortToMultiaddr, isJoinToken, readJoinCredential } from '../network/join-token.ts'
 import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { readSecret } from './user-input.ts'
-import { type Run, parseDurationOption, withOutput } from './options.ts'
-import { type CommandOptions, EXIT, printResult, say } from './output.ts'
+import type { EphemeralFlags } from './join-ephemeral.ts'
+import { numberIn, type Run, parseDurationOption, withOutput } from './options.ts'
+import { EXIT, printResult, say } from './output.ts'
 import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
-import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
+import { allowProcessIsolationOption, decideUnsandboxed } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -24,12 +26,33 @@ export function define(command: Command, run: Run): void {
     .option('--foreground', 'run in the foreground')
     .option('--new', 'on the first machine: print another code')
     .option('--expires <time>', 'with --new: lifetime of the code, like 10m or 7d; default 1h', parseDurationOption)
+    .option('--token-file <file>', 'read the join token or code from a file')
+    .option('--address <host:port>', "the coordinator's address; default: those in the token or code", parseAddress)
+    .option('--ephemeral', 'run a disposable worker in the foreground, with temporary data')
+    .option('--idle-timeout <time>', 'with --ephemeral: exit after this long without a task', parseDurationOption)
+    .option('--lifetime <time>', 'with --ephemeral: exit within this time', parseDurationOption)
+    .option(
+      '--coordinator-timeout <time>',
+      'with --ephemeral: exit after this long without the coordinator; default 5m',
+      parseDurationOption
+    )
+    .option('--cores <n>', 'with --ephemeral: use fewer cores than allocated', numberIn(0.1, 4096))
+    .option('--memory <gib>', 'with --ephemeral: use less memory than allocated', numberIn(0.0625, 100_000))
     .addOption(allowProcessIsolationOption())
     .action(run(join))
 }
 
-interface JoinCommand extends CommandOptions, SandboxFlags {
-  readonly name?: string
+function parseAddress(text: string): string {
+  const address = hostPortToMultiaddr(text)
+  if (address === undefined) throw new InvalidArgumentError('It must be an address like head.example.org:4001.')
+  return address
+}
+
+interface JoinCommand extends EphemeralFlags {
+  readonly tokenFile?: string
+  /** a multiaddr */
+  readonly address?: string
+  readonly ephemeral?: boolean
   readonly foreground?: boolean
   readonly new?: boolean
   /** milliseconds */
@@ -38,8 +61,16 @@ interface JoinCommand extends CommandOptions, SandboxFlags {
 
 async function join(given: string | undefined, command: JoinCommand): Promise<number> {
   // Hide the code from other local users' process listings. Passing "-" avoids even the brief exposure.
-  process.title = 'nightshift join'
-  const code = given === '-' ? await readSecret('join code') : given
+  // Slurm's proctrack/linuxproc cannot signal a process with a space in its name.
+  process.title = command.ephemeral === true ? 'nightshift-join' : 'nightshift join'
+  const { tokenFile, address } = command
+  const code = given === '-' || tokenFile !== undefined ? await readSecret('join code', tokenFile) : given
+  checkUsage(given, code, command)
+  if (command.ephemeral === true) {
+    const credential = readJoinCredential(code ?? '')
+    const { joinEphemeral } = await import('./join-ephemeral.ts')
+    return await joinEphemeral(address === undefined ? credential : { ...credential, addresses: [address] }, command)
+  }
   if (command.new === true) {
     const made = await newJoinCode(command.expires)
     printResult(command.output, made, ...nextMachineLines(made))
@@ -56,7 +87,7 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   let coordinator = place?.kind === 'joined' ? place.coordinator : ''
   if (code !== undefined) {
     say('joining …')
-    coordinator = (await joinWith(code, name)).name
+    coordinator = (await joinWith(code, name, address)).name
     say(`this machine belongs to ${coordinator} now`)
   }
   await setUnsandboxed(isUnsandboxed)
@@ -65,6 +96,25 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   const status = await localWorkerStatus()
   printResult(output, { joined: coordinator, worker: status }, workerLine(status), ...lifecycleHints('worker'))
   return EXIT.done
+}
+
+function checkUsage(argument: string | undefined, code: string | undefined, command: JoinCommand): void {
+  const { ephemeral = false, idleTimeout, lifetime, coordinatorTimeout, cores, memory } = command
+  const usage = (message: string, remedy: string) => new NightshiftError('NS_E_USAGE', message, { remedy })
+  if (isJoinToken(argument ?? ''))
+    throw usage(
+      'other users can read a join token in an argument list',
+      'pass it with --token-file FILE or "-" and stdin'
+    )
+  if (ephemeral && code === undefined)
+    throw usage(
+      '--ephemeral needs a join token',
+      'save one from "nightshift join-token create NAME"; add --token-file FILE'
+    )
+  if (!ephemeral && isJoinToken(code ?? ''))
+    throw usage('join tokens are for ephemeral workers', 'add --ephemeral, or use a code from "nightshift join --new"')
+  if (!ephemeral && (idleTimeout ?? lifetime ?? coordinatorTimeout ?? cores ?? memory) !== undefined)
+    throw usage('timeouts, --lifetime, --cores and --memory are for ephemeral workers', 'add --ephemeral')
 }
 
 /** Runs the worker as a child process that never sees the join code. Ctrl-C reaches both. */

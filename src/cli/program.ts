@@ -17,6 +17,7 @@ interface CommandModule {
 const COMMANDS: Readonly<Record<string, readonly [description: string, load: () => Promise<CommandModule>]>> = {
   up: ['start a cluster on this machine and print a join code', async () => await import('./up.ts')],
   join: ['add this machine to a cluster with a join code', async () => await import('./join.ts')],
+  'join-token': ['manage the credentials of ephemeral workers', async () => await import('./access/join-token.ts')],
   down: ['stop the nodes started by "up" or "join"', async () => await import('./down.ts')],
   open: ['open the dashboard in a browser', async () => await import('./open.ts')],
   map: ['run a command for each file, line or value, on all machines', async () => await import('./map/map.ts')],

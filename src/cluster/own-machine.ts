@@ -166,8 +166,8 @@ async function changeRules(workerDir: string, change: (settings: OwnerSettings) 
  * Joins the coordinator that issued a code. Configures the worker but does not start it.
  * @throws NS_E_JOIN if the code is rejected or this machine belongs to another coordinator
  */
-export async function joinWith(text: string, name?: string): Promise<Joined> {
-  const code = readJoinCode(text)
+export async function joinWith(text: string, name?: string, address?: string): Promise<Joined> {
+  const code = { ...readJoinCode(text), ...(address === undefined ? {} : { addresses: [address] }) }
   const workerDir = dataDirectory('worker')
   const before = await readOwnCluster(workerDir)
   if (before?.beside !== undefined)

@@ -58,7 +58,8 @@ import { onReferenceDone, startReferenceRuns } from '../verification/pipeline/re
 import { onResultsChecked, startResultChecks } from '../verification/pipeline/result-checks.ts'
 import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../verification/pipeline/reveal-requests.ts'
 import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
-import { onOffer, onWorkerDown, onWorkerUp, setOwnMachine } from './workers.ts'
+import { expireEphemeralWorkers, onPeerDisconnected } from './ephemeral.ts'
+import { onOffer, onWorkerUp, setOwnMachine } from './workers.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -81,7 +82,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       if (event.role === 'worker') onWorkerUp(turn, event.peer, event.network)
       break
     case 'peer-down':
-      onWorkerDown(turn, event.peer)
+      onPeerDisconnected(turn, event.peer)
       break
     case 'message':
       handleMessage(turn, event.peer, event.message)
@@ -308,6 +309,7 @@ function handleTick(turn: Turn): void {
   // skip idle channels: every key ever paid has one, and an untrusted peer can use a new key per result
   for (const { payee, owed } of state.channels.values()) if (owed.length > 0) turn.receiptsDue.add(payee)
   turn.sendDelayed(state.delayed.overdue(now))
+  expireEphemeralWorkers(turn, tickGapMs)
 }
 
 function failIfTimedOut(turn: Turn, job: Job): boolean {

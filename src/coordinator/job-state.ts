@@ -311,6 +311,8 @@ export interface Job {
   readonly drawnVerifiers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
   /** numeric classes that failed to decide a chunk, oldest first */
   readonly avoidedClasses: Set<string>
+  /** by chunk: its longest run that the end of a worker's lifetime cut off */
+  cutOffMs?: Map<number, number>
   /** time of the last addition, number of fruitless resets, and verified chunks at that time */
   readonly avoidance: { since: number; failedRounds: number; verified: number }
   /** by active chunk, if results compare within a numeric class */

@@ -160,6 +160,8 @@ export interface CoordinatorState {
   fullUntil?: number
   /** own workers: trusted and free of charge */
   readonly ownMachines: Set<string>
+  /** workers that are forgotten when they leave, with the id of their join token */
+  readonly ephemeral: Map<string, { readonly token?: string }>
   /** workers on which the operator has stopped scheduling */
   readonly dismissed: Set<string>
   /** machines that have made an offer, least recently seen first */

@@ -134,6 +134,8 @@ export const BATCHES = stored('batch').collection<StoredBatch>()
 export const REPUTATIONS = stored('reputation').collection<WorkerReputation>()
 /** own workers, by peer */
 export const OWN_MACHINES = stored('own').collection<{ readonly since: number }>()
+/** by peer */
+export const EPHEMERAL_WORKERS = stored('ephemeral').collection<{ readonly token?: string }>()
 /** dismissed workers, by peer */
 export const DISMISSED = stored('dismissed').collection<{ readonly since: number }>()
 /** the user who may spend a worker's earnings, by worker */

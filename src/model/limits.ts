@@ -182,6 +182,12 @@ export const LIMITS = {
   users: 10_000,
   /** Valid API keys | user | `NS_E_TOO_LARGE` */
   apiKeys: 1000,
+  /** Join tokens that are not revoked | coordinator | `NS_E_TOO_LARGE` */
+  joinTokens: 1000,
+  /** Ephemeral workers, connected or not | coordinator | `NS_E_JOIN` */
+  ephemeralWorkers: 20_000,
+  /** Absence of an ephemeral worker without leases | worker | Removed from the machine list */
+  ephemeralAbsenceMs: 60_000,
   /** Secrets | user | `NS_E_TOO_LARGE` */
   secrets: 100,
   /** Size without the secret key; a lookup reads all of a user's secrets | secret | `NS_E_TOO_LARGE` */

@@ -8,8 +8,10 @@ import { NightshiftError } from '../model/errors.ts'
 export interface JoinCode {
   /** where the coordinator listens, most useful first */
   readonly addresses: readonly string[]
-  /** expiry, in epoch seconds */
+  /** expiry, in epoch seconds; 0 for a join token */
   readonly endsAt: number
+  /** set for a join token, see join-token.ts */
+  readonly tokenId?: string
   /** proves that the coordinator issued the code */
   readonly secret: Uint8Array
   /** 32-byte key of a private network; absent for a public one */

@@ -26,6 +26,8 @@ export const JOIN_PROTOCOL = {
     endsAt: Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 }),
     /** the joining machine's name */
     name: Type.String({ maxLength: 200 }),
+    tokenId: Type.Optional(Type.String({ maxLength: 64 })),
+    ephemeral: Type.Optional(Type.Boolean()),
     proof: Proof
   }),
   response: Type.Union([
@@ -41,17 +43,19 @@ export const JOIN_PROTOCOL = {
   maxStreams: 1
 }
 
+export type JoinRequest = Omit<Static<typeof JOIN_PROTOCOL.request>, 'proof'>
+
 /** The coordinator's side of the join protocol. */
 export interface JoinHandler {
-  /** the secret of codes with this expiry */
-  readonly secretFor: (endsAt: number) => Uint8Array
+  /** the secret of codes with this expiry, or of a join token if it is known */
+  readonly secretFor: (endsAt: number, tokenId?: string) => Uint8Array | undefined
   /** this machine's name */
   readonly name: string
   /**
    * Registers a machine with a valid proof as an own worker.
    * @throws NightshiftError, which is sent to the machine
    */
-  readonly accept: (peer: string, request: { readonly endsAt: number; readonly name: string }) => Promise<void>
+  readonly accept: (peer: string, request: JoinRequest) => Promise<void>
 }
 
 /** Proves knowledge of the secret without sending it. Bound to both peer ids, so it cannot be replayed to others. */
@@ -74,15 +78,15 @@ export async function serveJoins(node: Libp2p, joins: () => JoinHandler | undefi
 
 async function handleJoin(
   peer: string,
-  { endsAt, name, proof }: Static<typeof JOIN_PROTOCOL.request>,
+  { proof, ...request }: Static<typeof JOIN_PROTOCOL.request>,
   joins: JoinHandler,
   self: string
 ): Promise<Static<typeof JOIN_PROTOCOL.response>> {
-  const secret = joins.secretFor(endsAt)
-  if (!constantTimeEquals(proof, proofOf(secret, 'machine', peer, self))) return null
+  const secret = joins.secretFor(request.endsAt, request.tokenId)
+  if (secret === undefined || !constantTimeEquals(proof, proofOf(secret, 'machine', peer, self))) return null
   const own = proofOf(secret, 'coordinator', self, peer)
   try {
-    await joins.accept(peer, { endsAt, name })
+    await joins.accept(peer, request)
     return { proof: own, name: joins.name }
   } catch (error) {
     if (!(error instanceof NightshiftError) || error.code !== 'NS_E_JOIN') throw error
@@ -97,14 +101,19 @@ export interface Joined {
   readonly name: string
 }
 
+export interface JoinOptions {
+  readonly identity: Identity
+  readonly name: string
+  readonly ephemeral?: boolean
+  readonly signal: AbortSignal
+}
+
 /**
  * Joins the coordinator that issued a code, using the identity of this machine's future worker.
  * @throws NS_E_JOIN if the code is rejected; NS_E_UNREACHABLE if no coordinator responds
  */
-export async function joinCoordinator(
-  code: JoinCode,
-  { identity, name, signal }: { readonly identity: Identity; readonly name: string; readonly signal: AbortSignal }
-): Promise<Joined> {
+export async function joinCoordinator(code: JoinCode, options: JoinOptions): Promise<Joined> {
+  const { identity, signal } = options
   const node = await createNode({
     privateKey: identity.privateKey,
     listen: [],
@@ -116,28 +125,43 @@ export async function joinCoordinator(
   })
   try {
     await node.start()
-    const connection = await dialWithRetry(node, code, signal)
-    const peer = connection.remotePeer.toString()
-    const { endsAt, secret } = code
-    const proof = proofOf(secret, 'machine', identity.peerId, peer)
-    const response = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, name, proof }, signal)
-    if (response === null)
-      throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
-        remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
-      })
-    if (!constantTimeEquals(response.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
-      throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
-        remedy: 'ask for a new code, and see who else is in your network'
-      })
-    // Show a refusal only after authentication: a man in the middle could suggest joining with their own code.
-    if ('refusal' in response) throw new NightshiftError('NS_E_JOIN', response.refusal, { remedy: response.remedy })
-    return { peer, name: response.name }
+    return await requestJoin(await dialWithRetry(node, code, signal), code, options)
   } catch (error) {
     signal.throwIfAborted()
     throw error instanceof NightshiftError ? error : unreachable(code, toError(error).message, error)
   } finally {
     await node.stop()
   }
+}
+
+/**
+ * Joins over an open connection.
+ * @throws NS_E_JOIN if the code is rejected
+ */
+export async function requestJoin(
+  connection: Connection,
+  code: JoinCode,
+  { identity, name, ephemeral, signal }: JoinOptions
+): Promise<Joined> {
+  const peer = connection.remotePeer.toString()
+  const { endsAt, secret, tokenId } = code
+  const proof = proofOf(secret, 'machine', identity.peerId, peer)
+  const response = await sendJsonRequest(connection, JOIN_PROTOCOL, { endsAt, tokenId, name, ephemeral, proof }, signal)
+  if (response === null && tokenId !== undefined)
+    throw new NightshiftError('NS_E_JOIN', 'the coordinator does not know this join token', {
+      remedy: 'create one there with "nightshift join-token create NAME"'
+    })
+  if (response === null)
+    throw new NightshiftError('NS_E_JOIN', 'the coordinator did not give out this join code', {
+      remedy: 'ask for one on the machine that you want to join: "nightshift join --new" prints it there'
+    })
+  if (!constantTimeEquals(response.proof, proofOf(secret, 'coordinator', peer, identity.peerId)))
+    throw new NightshiftError('NS_E_JOIN', 'another machine answers in place of the one that gave out this code', {
+      remedy: 'ask for a new code, and see who else is in your network'
+    })
+  // Show a refusal only after authentication: a man in the middle could suggest joining with their own code.
+  if ('refusal' in response) throw new NightshiftError('NS_E_JOIN', response.refusal, { remedy: response.remedy })
+  return { peer, name: response.name }
 }
 
 /** Retries briefly, since a busy coordinator may time out the handshake. */
@@ -148,14 +172,14 @@ async function dialWithRetry(node: Libp2p, { addresses }: JoinCode, signal: Abor
       return await node.dial(targets, { signal: deadline(DIAL_MS, signal) })
     } catch (error) {
       if (Date.now() > end || signal.aborted || /ECONNREFUSED/.test(errorMessage(error))) throw error
-      await delay(RETRY_MS)
+      await delay(RETRY_MS * (1 + Math.random()))
     }
   }
 }
 
-function unreachable({ addresses, endsAt }: JoinCode, why: string, cause: unknown): NightshiftError {
+function unreachable({ addresses, endsAt, tokenId }: JoinCode, why: string, cause: unknown): NightshiftError {
   const targets = addresses.map(address => address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')).join(' or ')
-  const isExpired = endsAt * 1000 < Date.now()
+  const isExpired = tokenId === undefined && endsAt * 1000 < Date.now()
   return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${targets}: ${why}`, {
     remedy: isExpired
       ? 'this code has expired: "nightshift join --new" prints another on the machine that you want to join'

@@ -1,3 +1,4 @@
+import type { Connection } from '@libp2p/interface'
 import { Limiter } from '../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
@@ -79,6 +80,8 @@ export interface TransportOptions extends ReachOptions {
   readonly authorize: Authorize
   /** handles join codes, and returns undefined during startup; default: joining is disabled */
   readonly joins?: () => JoinHandler | undefined
+  /** called for the connection of each new control session */
+  readonly onConnection?: (connection: Connection) => void
   /** looks up job secrets; default none */
   readonly secretsFor?: SecretsFor
   /** runs the command jobs of own coordinators; default: the protocol is not offered */
@@ -188,6 +191,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         const { peer, hello } = session
         connected.add(session)
         reach.peerUp(session)
+        options.onConnection?.(session.connection)
         const { remoteAddr } = session.connection
         const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
         events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
@@ -287,6 +291,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     secrets: secretsClient(node),
     dialCommands: async peer => await dialCommands(node, peer),
     disconnect: (peer, why) => control.punish(peer, new PeerFault('MISBEHAVED', why)),
+    hangUp: peer => control.close(peer),
     close
   }
 }

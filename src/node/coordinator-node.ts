@@ -87,6 +87,8 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly own?: readonly string[]
   /** membership in the owner's cluster; default: accept any worker */
   readonly ownCluster?: OwnCluster
+  /** secret of a join token to accept */
+  readonly joinSecret?: Uint8Array
   /** retention of finished jobs and their output; default 0 (forever) */
   readonly keepJobsDays?: number
   /**
@@ -247,7 +249,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
           (state.reputations.get(peer)?.passes ?? 0) > 0,
         isHeldUp: (): boolean => loop.isHeldUp,
         authorize: contentOfLeases(state),
-        joins: () => ready.service?.joinCodes,
+        joins: () => ready.service?.joinTokens,
         secretsFor: secretsOfLeases(state, { clock: systemClock, secrets }),
         events: {
           onPeerUp: (peer, hello, network) =>
@@ -356,6 +358,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
     const service = await openService(serviceOptions, parts, access, commands)
     opened.add('webhooks', service.webhooks)
+    // before joins are served, since a worker exits if its token is unknown
+    if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
     ready.service = service
     return {
       peerId: identity.peerId,

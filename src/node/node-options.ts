@@ -3,7 +3,10 @@ import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
 import { VERSION } from '../util/program-files.ts'
 import type { ColocatedNode } from './own-cluster.ts'
 
-type NetworkOptions = Pick<TransportOptions, 'dataDir' | 'listen' | 'peers' | 'mdns' | 'profile' | 'log'>
+type NetworkOptions = Pick<
+  TransportOptions,
+  'dataDir' | 'listen' | 'peers' | 'mdns' | 'profile' | 'log' | 'onConnection'
+>
 
 /** Options common to coordinators and workers. */
 export interface CommonNodeOptions extends NetworkOptions {
@@ -17,8 +20,8 @@ export interface CommonNodeOptions extends NetworkOptions {
 /** The transport options that do not depend on the node's state. */
 export function baseTransportOptions(
   role: TransportOptions['role'],
-  { dataDir, listen, peers, mdns, profile, reach, log }: CommonNodeOptions
+  { dataDir, listen, peers, mdns, profile, reach, log, onConnection }: CommonNodeOptions
 ): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello'> {
   const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}` })
-  return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log }
+  return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log, onConnection }
 }

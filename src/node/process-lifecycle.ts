@@ -27,24 +27,34 @@ const EXIT_MS = 10
 
 /** Keeps a node running until a stop signal or a fatal error. */
 export async function serveUntilStopped(node: RunningNode): Promise<void> {
-  limitInlining()
-  const hurry = new AbortController()
-  surviveUncaughtErrors(node)
+  const { stopped, hurry } = superviseProcess(node.say)
   // a failure recurs in the runtime's self-test, which reports it
   setTimeout(
     () => void pinRuntimes(text => process.stderr.write(`${text}\n`)).catch(() => undefined),
     PIN_RUNTIMES_AFTER_MS
   ).unref()
+  const end = await Promise.race([stopped, node.failed])
+  if (end === undefined) node.say(node.stopping)
+  await node.close(hurry)
+  exitSoon()
+  if (end !== undefined) throw end
+}
+
+/** Installs a node's signal and error handlers. `stopped` resolves at the first stop signal, `hurry` at the second. */
+export function superviseProcess(say: RunningNode['say']): { stopped: Promise<undefined>; hurry: AbortSignal } {
+  limitInlining()
+  surviveUncaughtErrors(say)
   // sandboxes do not get the signal, and would run on without their limits
   process.on('SIGTSTP', () =>
-    node.say('cannot suspend a node that supervises apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')
+    say('cannot suspend a node that supervises apps: Ctrl-C stops it, and "nightshift node pause" pauses a worker')
   )
-  const end = await Promise.race([stopSignal(hurry), node.failed])
-  if (end === undefined) node.say(node.stopping)
-  await node.close(hurry.signal)
-  // libp2p leaves a timer that would delay the exit by a second
+  const hurry = new AbortController()
+  return { stopped: stopSignal(hurry), hurry: hurry.signal }
+}
+
+/** libp2p leaves a timer that would delay the exit by a second. */
+export function exitSoon(): void {
   setTimeout(() => process.exit(), EXIT_MS).unref()
-  if (end !== undefined) throw end
 }
 
 /** Caps logging of uncaught errors, so that a peer who can trigger one cannot flood the log. */
@@ -54,12 +64,12 @@ const MAX_LOGGED_UNCAUGHT_ERRORS = 100
  * Libraries throw outside any handler, sometimes on an untrusted peer's message, which must not crash the node. State
  * stays consistent: errors in a turn or the database arrive through `failed`.
  */
-function surviveUncaughtErrors(node: RunningNode): void {
+function surviveUncaughtErrors(say: RunningNode['say']): void {
   let count = 0
   process.on('uncaughtException', error => {
     if (++count > MAX_LOGGED_UNCAUGHT_ERRORS) return
     const stack = (error instanceof Error ? error.stack : undefined) ?? errorMessage(error)
-    node.say(`uncaught error, the node keeps running; please report it: ${stack.slice(0, 2000)}`)
+    say(`uncaught error, the node keeps running; please report it: ${stack.slice(0, 2000)}`)
   })
 }
 

@@ -102,7 +102,7 @@ export interface WorkerNode {
    * With `drain`, stops taking work, finishes running tasks and delivers their results. After `DRAIN_SECONDS`, or when
    * `hurry` aborts, remaining tasks are killed and their chunks go to other workers.
    */
-  readonly close: (options: { drain: boolean; hurry?: AbortSignal }) => Promise<void>
+  readonly close: (options: { drain: boolean; drainMs?: number; hurry?: AbortSignal }) => Promise<void>
 }
 
 /**
@@ -147,6 +147,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         operator: options.operator ?? '',
         name: machineName(options.name ?? hostname()),
         own: new Set(options.own),
+        ephemeral: options.ephemeral,
         hardware,
         numericClass: await ownNumericClass(hardware),
         memoryMiB,
@@ -295,6 +296,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           finish: finishWorkerTurn,
           runEffects: async turn => {
             commands.updateOffers()
+            if (options.onBusy && (state.attempts.unfinished.size > 0 || commands.pollBusy())) options.onBusy()
             await effectRunner.runEffects(turn)
           },
           ...(hook.onTurn === undefined ? {} : { onTurn: hook.onTurn })
@@ -387,12 +389,12 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       frames: () => transport.frames(),
       running: () =>
         [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING').length + commands.running().length,
-      close: async ({ drain, hurry = new AbortController().signal }) => {
+      close: async ({ drain, drainMs = DRAIN_MS, hurry = new AbortController().signal }) => {
         closing.abort()
         try {
           if (!drain) return
           await loop.request({ kind: 'drain', stops: true })
-          await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(DRAIN_MS, hurry))))
+          await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(drainMs, hurry))))
           const handoverDeadline = deadline(HANDOVER_MS, hurry)
           do {
             await loop.request({ kind: 'tick' })

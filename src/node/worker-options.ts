@@ -3,6 +3,7 @@ import { type RunnerIsolation, sandboxProblem } from '../runtime/sandbox/isolati
 import { NightshiftError } from '../model/errors.ts'
 import type { Executor } from '../model/task.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
+import type { WorkerConfig } from '../worker/state.ts'
 import type { TaskHook } from '../worker/task-runner.ts'
 import type { TurnHook } from './event-loop.ts'
 import type { CommonNodeOptions } from './node-options.ts'
@@ -36,6 +37,9 @@ export interface WorkerOptions extends CommonNodeOptions {
   readonly memoryMiB?: number
   /** membership in the owner's cluster, to which it offers all cores; default: it works for others */
   readonly ownCluster?: OwnCluster
+  readonly ephemeral?: WorkerConfig['ephemeral']
+  /** called at least once a second while it has tasks */
+  readonly onBusy?: () => void
   /** executors shared by the workers in one process, closed by the caller; default: opens its own */
   readonly sandboxes?: ReadonlyMap<string, Executor>
   /** run the private network's apps without a sandbox; never applies to untrusted peers */

@@ -48,6 +48,8 @@ export interface WorkerOffer {
   readonly runsPersistent?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
+  /** when an ephemeral worker kills its commands; the receiver converts it to its own clock with `sentAt` */
+  readonly freeUntil?: number
   /** why it never takes commands */
   readonly unsupported?: string
 }
@@ -84,6 +86,8 @@ export type WorkerJobMessage =
   | { readonly type: 'ready'; readonly isLocal: boolean; readonly gpus?: number }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
+  /** the worker's lifetime is over, and this command is still running */
+  | { readonly type: 'cut-off'; readonly seq: number; readonly ranMs: number }
   | { readonly type: 'returned'; readonly seqs: readonly number[] }
   | { readonly type: 'fetch'; readonly keys: readonly string[] }
   /** `busyMs` includes the transfer of its files */
@@ -94,7 +98,7 @@ export type WorkerJobMessage =
 export type CoordinatorMessage = CoordinatorJobMessage & { readonly jobId: string }
 export type WorkerMessage =
   | (WorkerJobMessage & { readonly jobId: string })
-  | { readonly type: 'offer'; readonly offer: WorkerOffer }
+  | { readonly type: 'offer'; readonly offer: WorkerOffer; readonly sentAt?: number }
 
 export interface Sender<Out> {
   /** Queues a message. With `canWait` it may be held briefly to share a packet with later ones. */

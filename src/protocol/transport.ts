@@ -91,5 +91,7 @@ export interface Transport {
   dialCommands: (peer: string) => Promise<ChannelToWorker | undefined>
   /** Closes the control stream and connection to a misbehaving peer. */
   disconnect: (peer: string, why: string) => void
+  /** Closes a peer's connection without banning it. */
+  readonly hangUp: (peer: string) => void
   close: () => Promise<void>
 }

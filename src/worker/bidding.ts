@@ -266,8 +266,8 @@ export function shareOf({ state, now, tally }: WorkerTurn, slots: number, coordi
   return Math.max(equal, equalShares(slots, demand).get(own) ?? 0)
 }
 
-/** Time until the owner's schedule ends all work here; 0 when it does not. */
-export function freeForMs({ owner: { allowance } }: WorkerState, now: number): number {
-  if (!allowance.takesWork || allowance.scheduleChangesAt === undefined) return 0
-  return Math.max(1, allowance.scheduleChangesAt - now)
+/** Time until the owner's schedule or the worker's lifetime ends all work here; 0 when neither does. */
+export function freeForMs({ owner: { allowance }, config }: WorkerState, now: number): number {
+  const until = config.ephemeral?.workUntil ?? allowance.scheduleChangesAt ?? Infinity
+  return !allowance.takesWork || until === Infinity ? 0 : Math.max(1, until - now)
 }

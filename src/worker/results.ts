@@ -30,6 +30,7 @@ import { expectDraw, recordConduct, noteFault, noteRecall } from '../verificatio
 import { returnWaitingLeases, fileListFits } from './leases.ts'
 import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
+import { drainingReason, isPreempted } from './owner/restrictions.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
 
 /** Memory per file list entry, excluding the path. */
@@ -68,6 +69,11 @@ function handleResult(
   content: readonly string[]
 ): void {
   const { attempts } = turn.state
+  if (isPreempted(turn.state, result.ok)) {
+    turn.forget(content)
+    removeAttempt(turn, key, attempt)
+    return turn.send(attempt.coordinator, { decline: { attempt: attempt.id, reason: drainingReason('stopping') } })
+  }
   if (!result.ok) {
     removeAttempt(turn, key, attempt)
     recordImageFailure(turn, attempt.coordinator, result)

@@ -49,6 +49,8 @@ export interface WorkerConfig {
   readonly name?: string
   /** the owner's coordinators; only their apps may call installed programs */
   readonly own?: ReadonlySet<string>
+  /** it serves only `own`, and kills its tasks at `workUntil` (milliseconds since the epoch, or Infinity) */
+  readonly ephemeral?: { readonly workUntil: number; readonly signalReachesTasks?: boolean }
   /** at startup; `WorkerState.machine` has the current values */
   readonly hardware: Hardware
   readonly memoryMiB: number

@@ -17,6 +17,7 @@ export function idleTransport(self: string): Transport {
     send: () => true,
     sendBehind: () => Promise.resolve(true),
     fetch: () => Promise.resolve(),
+    hangUp: () => undefined,
     disconnect: () => undefined,
     close: () => Promise.resolve()
   }

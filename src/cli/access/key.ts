@@ -1,4 +1,4 @@
-import type { Command } from 'commander'
+import { type Command, Option } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { KeyView } from '../../server/api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -13,6 +13,7 @@ export function define(key: Command, run: Run): void {
   command('create <name>', 'create an API key; it is shown only once')
     .option('--user <id>', 'owner of the key; default: you')
     .option('--expires <time>', 'lifetime, like 90d; default: no expiry', parseDurationOption)
+    .addOption(new Option('--scope <scope>', 'make a read-only key for monitoring').choices(['metrics']))
     .action(run(create))
   command('list', 'list your API keys, or all keys for an administrator').action(run(list))
   command('revoke <id>', 'revoke an API key').action(run(revoke))
@@ -23,16 +24,18 @@ export function define(key: Command, run: Run): void {
 
 interface CreateCommand extends CommandOptions {
   readonly user?: string
+  readonly scope?: string
   /** milliseconds */
   readonly expires?: number
 }
 
 /** The JSON fields are a stable interface. */
-async function create(name: string, { data, output, user, expires }: CreateCommand): Promise<void> {
+async function create(name: string, { data, output, user, expires, scope }: CreateCommand): Promise<void> {
   const client = await findCoordinator(data)
   const { id, apiKey } = await client.post<{ readonly id: string; readonly apiKey: string }>('/v1/auth/api_key', {
     name,
     userId: user,
+    scope,
     expiresIn: expires === undefined ? undefined : expires / 1000
   })
   printResult(
@@ -41,7 +44,7 @@ async function create(name: string, { data, output, user, expires }: CreateComma
     apiKey,
     `  save it now, it is not shown again; "nightshift key revoke ${id}" revokes it`,
     // Process arguments are visible to other local users; echo is a shell builtin.
-    `  usage: echo "Authorization: KEY" | curl -H @- ${client.url}/v1/computing/jobs`
+    `  usage: echo "Authorization: KEY" | curl -H @- ${client.url}/${scope ?? 'v1/computing/jobs'}`
   )
 }
 
@@ -50,7 +53,7 @@ async function list({ data, output }: CommandOptions): Promise<void> {
   const { apiKeys } = await client.get<{ readonly apiKeys: readonly KeyView[] }>('/v1/auth/api_keys?everybody=true')
   printRows(output, 'keys', apiKeys, {
     id: key => key.id,
-    name: key => key.name,
+    name: ({ name, scope }) => (scope === undefined ? name : `${name} (${scope} only)`),
     user: key => key.userId,
     made: key => timeText(key.issuedAt),
     ends: endText

@@ -11,6 +11,7 @@ import { followParent, serveUntilStopped, hardenProcess } from '../../node/proce
 import { type NodeCommand, nodeOptions, reportReady, withNodeOptions, withOwnCluster } from './node-command.ts'
 import { type RemoteApiCommand, remoteApiOf, withRemoteApi } from './remote-api.ts'
 import { say } from '../output.ts'
+import { readSecret } from '../user-input.ts'
 
 export function define(command: Command, run: Run): void {
   withNodeOptions(
@@ -34,6 +35,8 @@ export function define(command: Command, run: Run): void {
       numberIn(0, 36_500),
       30
     )
+    .option('--join-token-file <file>', 'accept this join token; a new coordinator then uses own workers only')
+    .option('--metrics-key-file <file>', 'accept this read-only API key')
     .option('--adopt-receipts', "accept workers' receipts after a disk loss or restore")
     .option('--allow-process-isolation', 'allow reference runs without a sandbox; apps then have your full privileges')
     .option(
@@ -51,6 +54,8 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
   readonly own?: readonly string[]
   /** days */
   readonly keepJobs: number
+  readonly joinTokenFile?: string
+  readonly metricsKeyFile?: string
   readonly adoptReceipts?: boolean
   readonly allowProcessIsolation?: boolean
   readonly allowInnerSources?: boolean
@@ -63,6 +68,11 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
   const dataDir = resolve(given.data ?? dataDirectory('coordinator'))
+  const { joinTokenFile, metricsKeyFile, allowProcessIsolation = false } = given
+  const isDeployed = joinTokenFile !== undefined
+  const joinSecret = isDeployed
+    ? await (await import('./provisioning.ts')).provisionCluster(dataDir, joinTokenFile)
+    : undefined
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
   // Imported lazily (about a second), so that --help and usage errors are instant.
@@ -84,8 +94,11 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     ownCluster: command.ownCluster,
     keepJobsDays: command.keepJobs,
     adoptReceipts: command.adoptReceipts === true,
-    allowProcessIsolation: command.allowProcessIsolation === true,
-    unsandboxedForOwner: command.unsandboxedForOwner,
+    joinSecret,
+    metricsKey: metricsKeyFile === undefined ? undefined : await readSecret('key', metricsKeyFile),
+    // in a deployment the flag covers only the owner's jobs, as with `up`
+    allowProcessIsolation: allowProcessIsolation && !isDeployed,
+    unsandboxedForOwner: allowProcessIsolation || command.unsandboxedForOwner,
     allowInnerSources: command.allowInnerSources === true,
     onTurn
   })

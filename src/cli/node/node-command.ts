@@ -140,11 +140,11 @@ export function nodeOptions(command: NodeCommand, role: 'coordinator' | 'worker'
 }
 
 /** Whether logs are human-readable text rather than JSON. */
-export function usesTextLogs({ logFormat }: NodeCommand): boolean {
+export function usesTextLogs({ logFormat }: Pick<NodeCommand, 'logFormat'>): boolean {
   return logFormat === undefined ? process.stderr.isTTY : logFormat === 'text'
 }
 
-function nodeLog(command: NodeCommand, role: string): Logger {
+export function nodeLog(command: Pick<NodeCommand, 'logFormat' | 'logLevel'>, role: string): Logger {
   // A node must survive a full log disk.
   process.stderr.on('error', () => undefined)
   const write = usesTextLogs(command) ? (line: string) => say(logLineText(line.trimEnd())) : undefined

@@ -12,6 +12,7 @@ import { type MachineActivity, machineActivity } from '../reports/machine-load.t
 import { offlineMachines, type MachineRecord, type MachineView, viewMachine, viewMachines } from '../reports/views.ts'
 import type { Incident } from '../state.ts'
 import { ContentAccess } from './content.ts'
+import { EphemeralAccess } from './ephemeral.ts'
 import { JobAccess } from './jobs.ts'
 import { LedgerAccess } from './ledger.ts'
 
@@ -28,6 +29,7 @@ export class CoordinatorAccess {
   readonly ledger: LedgerAccess
   readonly blocks: BlockRegistry
   readonly content: ContentAccess
+  readonly ephemeral: EphemeralAccess
   readonly images: ImageLibrary
   readonly #io: CoordinatorIo
   readonly #startedAt: number
@@ -40,6 +42,7 @@ export class CoordinatorAccess {
     this.ledger = new LedgerAccess(io)
     this.blocks = io.blocks
     this.content = new ContentAccess(io)
+    this.ephemeral = new EphemeralAccess(io)
     this.images = io.images
     this.#io = io
     this.#startedAt = io.clock.now()

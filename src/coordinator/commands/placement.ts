@@ -11,6 +11,8 @@ export interface CommandTask {
   readonly command: CommandSpec
   attempts: number
   assignedAt?: number
+  /** its longest run that the end of a worker's lifetime cut off */
+  cutOffMs?: number
   /** failures that count against its tries */
   failures: number
   /** the error, by machine */
@@ -37,6 +39,8 @@ export class JobMachine {
   gpus = 0
   /** why it gets no commands */
   dropped: string | undefined
+  /** set while too little of its lifetime is left for any waiting command */
+  expiring: string | undefined
   suspendedAt: number | undefined
   readonly slots = new Set<number>()
   /** slots that are still in use there */
@@ -58,6 +62,11 @@ export class JobMachine {
     this.joinedAt = now
   }
 
+  recordCutOff(seq: number, ranMs: number): void {
+    const task = this.assigned.get(seq)
+    if (task !== undefined) task.cutOffMs = Math.max(ranMs, task.cutOffMs ?? 0)
+  }
+
   /** Negative while commands are queued there. */
   get idleSlots(): number {
     return this.slots.size - this.assigned.size - this.unacknowledged.size
@@ -77,8 +86,8 @@ export function slotQuotas(
   now: number
 ): Map<JobMachine, number> {
   const usable = machines.filter(
-    ({ state, dropped, offer, joinedAt }) =>
-      dropped === undefined &&
+    ({ state, dropped, expiring, offer, joinedAt }) =>
+      (dropped ?? expiring) === undefined &&
       offer.slots > 0 &&
       (state === 'ready' || (state === 'preparing' && now - joinedAt < PREPARATION_MS))
   )

@@ -1,4 +1,5 @@
 import type { CommandSpec, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import { LifetimeFilter } from './lifetimes.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { describeFailure, resultOfFailure, isSuspectReply, missedSomething } from './results.ts'
@@ -39,6 +40,7 @@ export class CommandScheduler {
   /** a queue as two stacks */
   #incoming: CommandTask[] = []
   #fresh: CommandTask[] = []
+  readonly #lifetimes = new LifetimeFilter()
   /** retried or given back; these go first */
   #requeued: CommandTask[] = []
   #effects: SchedulerEffect[] = []
@@ -151,6 +153,7 @@ export class CommandScheduler {
   result(machine: JobMachine, result: CommandResult, busyMs: number): void {
     const task = this.#unassign(machine, result.seq)
     if (task === undefined || task.isDone) return void this.#effects.push({ kind: 'discard', result })
+    this.#lifetimes.record(result.wallMs)
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
     if (this.#spec.persistent !== undefined) return this.#takeReply(machine, task, result)
@@ -182,7 +185,7 @@ export class CommandScheduler {
       this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
       this.#dispatch(active, now, () => 0)
       this.#dispatch(active, now, machine => queueDepth(machine, this.#spec))
-      this.#steal(active)
+      this.#steal(active, now)
       this.#recallStalled(active, now)
     }
     return this.#effects.splice(0)
@@ -270,6 +273,8 @@ export class CommandScheduler {
     const ready = this.machines.filter(({ state }) => state === 'ready')
     // failures with their errors are more useful than a job that waits for ever
     if (ready.every(({ dropped }) => dropped !== undefined)) for (const machine of ready) machine.dropped = undefined
+    const retries = this.queued > this.#requeued.length ? [] : this.#requeued
+    for (const machine of ready) machine.expiring = this.#lifetimes.whyNoneFits(machine, now, retries)
     const quotas = slotQuotas(this.machines, this.#spec, now)
     const isTaken = (slot: number): boolean => ready.some(({ slots, revoked }) => slots.has(slot) || revoked.has(slot))
     for (const machine of ready) {
@@ -295,7 +300,7 @@ export class CommandScheduler {
   #dispatch(active: readonly JobMachine[], now: number, depth: (machine: JobMachine) => number): void {
     for (const machine of active) {
       while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
-        const task = this.#next(machine, active)
+        const task = this.#next(machine, active, now)
         if (task === undefined) break
         machine.assigned.set(task.command.seq, task)
         task.assignedAt = now
@@ -308,20 +313,24 @@ export class CommandScheduler {
     }
   }
 
-  #next(machine: JobMachine, active: readonly JobMachine[]): CommandTask | undefined {
-    const index = this.#requeued.findIndex(task => isEligibleFor(task, machine, active))
+  #next(machine: JobMachine, active: readonly JobMachine[], now: number): CommandTask | undefined {
+    const index = this.#requeued.findIndex(
+      task => this.#lifetimes.fits(machine, now, task) && isEligibleFor(task, machine, active)
+    )
     if (index >= 0) return this.#requeued.splice(index, 1)[0]
     if (this.#fresh.length === 0) this.#fresh = this.#incoming.splice(0).reverse()
     return this.#fresh.pop()
   }
 
   /** Takes back half of each queue for machines that have run dry. */
-  #steal(active: readonly JobMachine[]): void {
+  #steal(active: readonly JobMachine[], now: number): void {
     const idle = active.filter(({ idleSlots }) => idleSlots > 0)
     if (idle.length === 0) return
     for (const machine of active) {
       const waiting = [...machine.assigned].slice(machine.slots.size + machine.revoked.size)
-      const movable = waiting.filter(([, task]) => idle.some(other => isEligibleFor(task, other, active)))
+      const movable = waiting.filter(([, task]) =>
+        idle.some(other => this.#lifetimes.fits(other, now, task) && isEligibleFor(task, other, active))
+      )
       this.#recall(
         machine,
         movable.slice(Math.floor(movable.length / 2)).map(([seq]) => seq)

@@ -8,11 +8,12 @@ export function slotStatus(machines: readonly JobMachine[]): { readonly slots: n
     0
   )
   const isStarting = machines.some(
-    ({ state, offer, dropped }) => state !== 'refused' && dropped === undefined && offer.slots > 0
+    ({ state, offer, dropped, expiring }) =>
+      state !== 'refused' && (dropped ?? expiring) === undefined && offer.slots > 0
   )
   if (slots > 0 || isStarting) return { slots }
   const reasons = machines.map(
-    ({ offer, dropped }) => `${offer.name}: ${dropped ?? offer.reason ?? 'excluded by the job'}`
+    ({ offer, dropped, expiring }) => `${offer.name}: ${dropped ?? offer.reason ?? expiring ?? 'excluded by the job'}`
   )
   return { slots, waiting: reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"' }
 }

@@ -10,6 +10,7 @@ import type { Turn } from '../turn.ts'
 import { nextInputBytes, paceOf, transferMs, workMs } from './estimates.ts'
 import { isOnTrial } from './lease-backoff.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
+import { lifetimeObstacle } from './lifetime.ts'
 import { isFreeWithin, isAtParallelLimit } from './work-left.ts'
 import { workerPolicy } from '../worker-policy.ts'
 
@@ -22,6 +23,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
   // further attempts of a started chunk do not count against the parallelism limit
   if (isAtParallelLimit(job) && job.needsAttempt.size === 0) return 0
   if (leaseQuotaObstacle(turn.state, job, worker, turn.now) !== undefined) return 0
+  if (lifetimeObstacle(turn.state, job, worker, turn.now).length > 0) return 0
   if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
   if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
   const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)

@@ -11,6 +11,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { maxVouchedMs, p90Ms, paceOf } from './estimates.ts'
 import { leaseBackoffReason } from './lease-backoff.ts'
+import { lifetimeObstacle } from './lifetime.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
 
@@ -129,6 +130,7 @@ const MAX_CHUNK_DURATIONS = 10
 function freeTimeObstacle(state: CoordinatorState, job: Job, worker: WorkerView, now: number): readonly Reason[] {
   const until = worker.offer?.freeUntil
   if (until === undefined) return []
+  if (state.ephemeral.has(worker.peer)) return lifetimeObstacle(state, job, worker, now)
   const needed = Math.min(p90Ms(job) * paceOf(state, job, worker), MAX_CHUNK_DURATIONS * maxVouchedMs(state, job, now))
   if (until - now >= needed) return []
   const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`

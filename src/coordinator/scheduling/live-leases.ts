@@ -134,7 +134,7 @@ export function dismiss(turn: Turn, { peer, isDismissed, immediately = false }: 
 }
 
 /** Recalls a worker's running and queued leases. */
-function recallLeases(turn: Turn, peer: string, why: Reason): void {
+export function recallLeases(turn: Turn, peer: string, why: Reason): void {
   for (const key of [...(turn.state.workers.get(peer)?.inFlight ?? [])]) {
     const found = findAttempt(turn.state, peer, parseAttempt(key))
     if (found !== undefined && attemptIsLive(found.attempt.state)) endAttempt(turn, found, 'RECALLED', why)

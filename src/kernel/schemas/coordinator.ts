@@ -63,6 +63,7 @@ export const COORDINATOR_SCHEMAS = {
     calibration: optional(object({ all: calibration, apps: dictionary(calibration) }))
   }),
   own: object({ since: number }),
+  ephemeral: object({ token: optional(text) }),
   dismissed: object({ since: number }),
   contributor: text,
   machine: object({ name: text, seenAt: number }),

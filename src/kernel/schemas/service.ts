@@ -46,7 +46,16 @@ export const SERVICE_SCHEMAS = {
     hash: text,
     issuedAt: number,
     expiresAt: optional(number),
-    revoked: flag
+    revoked: flag,
+    scope: optional(oneOf('metrics'))
+  }),
+  'join-token': object({
+    id: text,
+    name: text,
+    createdAt: number,
+    expiresAt: optional(number),
+    revoked: flag,
+    sealed: text
   }),
   'ended-token': number,
   session: object({ id: text, proof: text, userId: text, keyId: optional(text), endsAt: number }),

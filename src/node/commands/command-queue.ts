@@ -28,6 +28,7 @@ import {
 import { abortable } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { type Admission, waitForGate } from '../../worker/owner/admission.ts'
+import { isPreempted } from '../../worker/owner/restrictions.ts'
 import type { WorkerState } from '../../worker/state.ts'
 import type { Downloads, FileCache, FileLease } from './file-cache.ts'
 
@@ -35,6 +36,8 @@ import type { Downloads, FileCache, FileLease } from './file-cache.ts'
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
 /** Lets the updated offer reach the coordinator before an evicted command is returned. */
 const EVICTION_PAUSE_MS = 500
+/** A signal to a whole allocation may reach a command before its worker. */
+const SIGNAL_LAG_MS = 300
 
 /** Resources shared by all jobs on a worker. */
 export interface CommandHost {
@@ -171,6 +174,13 @@ export class CommandQueue {
     }
   }
 
+  async #wasPreempted({ exitCode, failure }: CommandResult): Promise<boolean> {
+    const { host, context } = this.#parts
+    if (host.state.config.ephemeral === undefined || context.spec.inPlace === true) return false
+    if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
+    return isPreempted(host.state, exitCode === 0)
+  }
+
   async #release({ slot, number }: Lane): Promise<void> {
     await slot.close().finally(() => {
       this.#lanes.delete(number)
@@ -183,7 +193,8 @@ export class CommandQueue {
     const begunAt = performance.now()
     const content = new ResultContent(blobDir ?? context.dir)
     const result = await this.#run(lane, task, content)
-    if (result === undefined) to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
+    if (result === undefined || (await this.#wasPreempted(result)))
+      to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
     else {
       if (blobDir === undefined)
         for (const blob of content.blobs)

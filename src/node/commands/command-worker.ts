@@ -6,6 +6,7 @@ import { findPerl } from '../../runtime/commands/launcher.ts'
 import { MemoryPool } from '../../runtime/commands/memory.ts'
 import { commandAppName, type CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
+import { wasCutOff } from '../../model/free-time.ts'
 import type { CommandServer } from '../../network/command-stream.ts'
 import {
   type ChannelToCoordinator,
@@ -37,6 +38,7 @@ interface Session {
 /** Runs the command jobs of a worker's own coordinators. A job ends with the stream that it came on. */
 export class CommandWorker implements CommandServer {
   readonly #host: CommandHost
+  #hasNewWork = false
   readonly #sessions = new Set<Session>()
   readonly #closing = new Set<Promise<void>>()
 
@@ -77,11 +79,13 @@ export class CommandWorker implements CommandServer {
   updateOffers(): void {
     const { state } = this.#host
     const { tasks, memoryMiB, suspended, gpus } = state.owner.allowance
+    const freeUntil = state.config.ephemeral?.workUntil
     for (const session of this.#sessions) {
       const why = whyNoNewWork(state) ?? coordinatorDenied(state, session.peer)
       const offer: WorkerOffer = {
         name: state.config.name ?? '',
         memoryMiB,
+        ...(Number.isFinite(freeUntil) ? { freeUntil } : {}),
         isSuspended: suspended,
         withholdsGpus: !gpus,
         runsPersistent: true,
@@ -89,7 +93,7 @@ export class CommandWorker implements CommandServer {
         ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
       }
       const json = JSON.stringify(offer)
-      if (json !== session.offer) session.channel.send({ type: 'offer', offer })
+      if (json !== session.offer) session.channel.send({ type: 'offer', offer, sentAt: Date.now() })
       session.offer = json
     }
   }
@@ -108,10 +112,21 @@ export class CommandWorker implements CommandServer {
     )
   }
 
-  /** Resolves when no command runs, or `signal` aborts. */
+  /** Whether it prepares a job, runs a command, or has received work since the last call. */
+  pollBusy(): boolean {
+    const hadWork = this.#hasNewWork
+    this.#hasNewWork = false
+    const jobs = [...this.#sessions].flatMap(session => [...session.jobs.values()])
+    return hadWork || jobs.some(({ queue }) => queue === undefined || queue.running.length > 0)
+  }
+
+  /** Resolves when no command runs, or `signal` aborts. Reports the commands that outlast the worker's lifetime. */
   async idle(signal: AbortSignal): Promise<void> {
     while (this.running().length > 0 && !this.#host.state.owner.allowance.suspended && !signal.aborted)
       await delay(IDLE_POLL_MS)
+    if (!wasCutOff(this.#host.state.config.ephemeral?.workUntil, Date.now())) return
+    for (const { job: jobId, chunk: seq, runningMs: ranMs } of this.running())
+      for (const { channel } of this.#sessions) channel.send({ type: 'cut-off', jobId, seq, ranMs })
   }
 
   async close(): Promise<void> {
@@ -123,6 +138,7 @@ export class CommandWorker implements CommandServer {
   #handle(session: Session, message: CoordinatorMessage, payload: Uint8Array): void {
     const { jobId } = message
     if (!this.#sessions.has(session)) return
+    this.#hasNewWork ||= message.type === 'run' || message.type === 'blob'
     if (message.type === 'close') return this.#closeJob(session, jobId)
     if (message.type !== 'open') return session.jobs.get(jobId)?.handle(message, payload)
     const to = forJob<WorkerJobMessage>(session.channel, jobId)

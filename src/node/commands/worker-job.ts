@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { commandEnvironment, jobDirectories } from '../../runtime/commands/environment.ts'
+import { commandEnvironment, jobDirectories, withAllocatedGpus } from '../../runtime/commands/environment.ts'
 import type { ViewKind } from '../../runtime/commands/slot-view.ts'
 import { StagingArea } from '../../runtime/commands/staging-area.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
@@ -33,7 +33,7 @@ export class WorkerJob {
   constructor(host: CommandHost, to: Sender<WorkerJobMessage>, spec: CommandJobSpec, origin: JobOrigin) {
     this.#host = host
     this.#to = to
-    this.#spec = spec
+    this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
     this.#origin = origin
     this.#downloads = new Downloads(host.cache, keys => to.send({ type: 'fetch', keys }))
     if (this.#isCallersMachine()) this.#prepare(true)

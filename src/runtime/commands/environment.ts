@@ -38,6 +38,12 @@ export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Vari
   }
 }
 
+/** Replaces the caller's GPU selection with this process's, for a worker that was allocated only some GPUs. */
+export function withAllocatedGpus(spec: CommandJobSpec): CommandJobSpec {
+  const own = Object.entries(process.env as Variables).filter(([name]) => name.endsWith('_VISIBLE_DEVICES'))
+  return { ...spec, env: { ...spec.env, ...Object.fromEntries(own) } }
+}
+
 /** The directories with keys and state, except one that the user works in. */
 export function hiddenDirectories(dataDirs: readonly string[], used: readonly string[]): readonly string[] {
   const all = existing([...privateDirectories(), clusterDirectory(), ...dataDirs])

@@ -24,6 +24,7 @@ import { dataRoutes } from './routes/data.ts'
 import { imageRoutes } from './routes/images.ts'
 import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
+import { joinTokenRoutes } from './routes/join-tokens.ts'
 import { profileRoutes } from './routes/profiles.ts'
 import { ledgerRoutes } from './routes/ledger.ts'
 import { signedFileUrls, type Signed } from './routes/signed-urls.ts'
@@ -61,6 +62,8 @@ declare module 'fastify' {
     /** requires no token: the route is protected otherwise, or exposes nothing sensitive */
     isPublic?: boolean
     isForAdmins?: boolean
+    /** also accepts keys with the scope `metrics` */
+    isForMonitoring?: boolean
     /** the body is streamed, not buffered */
     isStream?: boolean
   }
@@ -80,7 +83,7 @@ const COMPUTING: readonly Group[] = [
 ]
 /** ByteNite's base paths. `customer` is the former name of `computing`. */
 const ROUTES: Readonly<Record<string, readonly Group[]>> = {
-  computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes]],
+  computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes], ['machines', joinTokenRoutes]],
   customer: COMPUTING,
   auth: [['account', accountRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],
@@ -119,7 +122,7 @@ export function createCoordinatorApi(
     if (session !== undefined && given === undefined) await requireLocalHostHeader(request)
     const { user, keyId, tokenId } =
       session === undefined
-        ? await principalOfCredential(credentialOf(request), service, localToken)
+        ? await principalOfCredential(request, service, localToken)
         : principalOfSession(session, service)
     request.user = user
     request.keyId = keyId
@@ -155,15 +158,17 @@ export function createCoordinatorApi(
     const ownToken = given === undefined ? localToken : undefined
     for (const prefix of ['/v1/computing', '/v1/customer'])
       routes.register(async scope => mapRoute(taggedRoutes('jobs', scope), ownToken), { prefix })
-    metricsRoute(routes, service)
+    monitoringRoutes(routes, service)
     apiDocsRoutes(routes)
   })
   return server
 }
 
-/** Serves metrics at Prometheus's default path. */
-function metricsRoute(server: FastifyInstance, { coordinator }: Service): void {
-  server.get('/metrics', { config: { isForAdmins: true }, schema: { hide: true } }, async (_, reply) => {
+/** Serves a liveness probe, and metrics at Prometheus's default path. */
+function monitoringRoutes(server: FastifyInstance, { coordinator }: Service): void {
+  server.get('/healthz', { config: { isPublic: true, rateLimit: false }, schema: { hide: true } }, async () => 'ok')
+  const config = { isForAdmins: true, isForMonitoring: true }
+  server.get('/metrics', { config, schema: { hide: true } }, async (_, reply) => {
     const metrics = coordinatorMetrics(coordinator)
     return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
   })
@@ -239,6 +244,17 @@ function requireProxy(server: FastifyInstance, proxy: string): void {
   })
 }
 
-async function principalOfCredential(credential: string, { people }: Service, localToken: string): Promise<Principal> {
-  return isSameToken(credential, localToken) ? { user: people.user(OWNER) } : await people.authenticate(credential)
+async function principalOfCredential(
+  request: FastifyRequest,
+  { people }: Service,
+  localToken: string
+): Promise<Principal> {
+  const credential = credentialOf(request)
+  if (isSameToken(credential, localToken)) return { user: people.user(OWNER) }
+  const keyId = people.metricsKeyId(credential)
+  if (keyId === undefined) return await people.authenticate(credential)
+  if (request.routeOptions.config.isForMonitoring === true) return people.userOfKey({ keyId })
+  throw new NightshiftError('NS_E_FORBIDDEN', 'this key can only read metrics', {
+    remedy: 'use a key that was created without --scope'
+  })
 }

@@ -14,6 +14,8 @@ export interface ServedCoordinatorOptions extends CoordinatorOptions {
   readonly remoteApi?: RemoteAccess & { readonly host: string; readonly port: number }
   /** Prometheus listener; off by default */
   readonly metrics?: MetricsAddress
+  /** a read-only API key to accept */
+  readonly metricsKey?: string
 }
 
 export interface ServedCoordinator {
@@ -45,6 +47,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
     for (const end of closers.splice(0).reverse()) await end()
   }
   try {
+    if (options.metricsKey !== undefined) await node.service.people.registerMetricsKey(options.metricsKey)
     const token = newLocalToken()
     const api = createCoordinatorApi(node.service, { log, localToken: token })
     const listenAt = async (at: number): Promise<RunningServer> => await listen(api, { port: at, dataDir }, token)

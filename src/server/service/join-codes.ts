@@ -3,7 +3,7 @@ import { hostname } from 'node:os'
 import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
-import { JOIN_SECRET_BYTES, writeJoinCode } from '../../network/join-code.ts'
+import { JOIN_SECRET_BYTES, type JoinCode, writeJoinCode } from '../../network/join-code.ts'
 import type { JoinHandler } from '../../network/join-protocol.ts'
 import type { ServiceKey } from './service-key.ts'
 
@@ -28,15 +28,14 @@ export class JoinCodes implements JoinHandler {
   }
 
   create(lifeMs: number): { readonly code: string; readonly endsAt: number } {
-    const { clock, coordinator, networkKey } = this.#context
-    const endsAt = Math.ceil((clock.now() + lifeMs) / 1000)
-    const code = writeJoinCode({
-      addresses: advertisedAddresses(coordinator.addresses()),
-      endsAt,
-      secret: this.secretFor(endsAt),
-      ...(networkKey === undefined ? {} : { networkKey })
-    })
-    return { code, endsAt: endsAt * 1000 }
+    const endsAt = Math.ceil((this.#context.clock.now() + lifeMs) / 1000)
+    return { code: writeJoinCode({ ...this.network(), endsAt, secret: this.secretFor(endsAt) }), endsAt: endsAt * 1000 }
+  }
+
+  /** How a joining machine reaches this coordinator. */
+  network(): Pick<JoinCode, 'addresses' | 'networkKey'> {
+    const { coordinator, networkKey } = this.#context
+    return { addresses: advertisedAddresses(coordinator.addresses()), networkKey }
   }
 
   secretFor(endsAt: number): Uint8Array {
@@ -45,13 +44,17 @@ export class JoinCodes implements JoinHandler {
   }
 
   async accept(peer: string, { endsAt, name }: { readonly endsAt: number; readonly name: string }): Promise<void> {
-    const { clock, coordinator } = this.#context
-    if (endsAt * 1000 < clock.now())
+    this.requireUnexpired(endsAt)
+    await this.#context.coordinator.addOwnMachine(peer, name)
+  }
+
+  /** @throws NS_E_JOIN */
+  requireUnexpired(endsAt: number): void {
+    if (endsAt * 1000 < this.#context.clock.now())
       throw new NightshiftError(
         'NS_E_JOIN',
         `this join code expired at ${new Date(endsAt * 1000).toLocaleString('en-GB')}`
       )
-    await coordinator.addOwnMachine(peer, name)
   }
 }
 

@@ -29,6 +29,19 @@ export interface ApiKey {
   readonly issuedAt: number
   readonly expiresAt?: number
   readonly revoked?: true
+  /** restricts the key to monitoring routes */
+  readonly scope?: 'metrics'
+}
+
+/** A credential with which ephemeral workers join. */
+export interface JoinTokenRecord {
+  readonly id: string
+  readonly name: string
+  readonly createdAt: number
+  readonly expiresAt?: number
+  readonly revoked?: true
+  /** the secret, encrypted */
+  readonly sealed: string
 }
 
 /** ByteChips for the first user to redeem the code, which is not stored. */

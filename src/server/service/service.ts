@@ -10,6 +10,7 @@ import { ContentRights } from './content-rights.ts'
 import { Coupons } from './coupons.ts'
 import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
+import { JoinTokens } from './join-tokens.ts'
 import { Orders } from './orders.ts'
 import { UserRegistry } from './users.ts'
 import { LocationResolver } from './location-resolver.ts'
@@ -85,6 +86,7 @@ export interface Service extends ServiceParts {
   readonly people: UserRegistry
   readonly sessions: Sessions
   readonly joinCodes: JoinCodes
+  readonly joinTokens: JoinTokens
   readonly templates: Templates
   readonly orders: Orders
   readonly jobList: JobList
@@ -110,6 +112,14 @@ export async function openService(
   })
   const sessions = await Sessions.open({ store, clock, random })
   const { key, uploads, places, connections, records } = parts
+  const joinTokens = await JoinTokens.open({
+    store,
+    key,
+    clock,
+    random,
+    codes: joinCodes,
+    workers: coordinator.ephemeral
+  })
   const templates = new Templates(records, clock, places)
   const { jobs, blocks, ledger } = coordinator
   const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
@@ -147,6 +157,7 @@ export async function openService(
     people,
     sessions,
     joinCodes,
+    joinTokens,
     templates,
     orders,
     jobList,

@@ -1,6 +1,7 @@
 import { stored } from '../../kernel/stored.ts'
 import type {
   ApiKey,
+  JoinTokenRecord,
   User,
   Coupon,
   ExchangeRate,
@@ -20,6 +21,8 @@ import type { Order } from './stored-order.ts'
 export const USERS = stored('user').collection<User>()
 /** by id */
 export const API_KEYS = stored('api-key').collection<ApiKey>()
+/** by id */
+export const JOIN_TOKENS = stored('join-token').collection<JoinTokenRecord>()
 /** expiry times of revoked access tokens, by token id */
 export const REVOKED_TOKENS = stored('ended-token').collection<number>()
 /** by cookie hash */

@@ -121,7 +121,8 @@ export class UserRegistry {
     userId: string,
     name: string,
     requestedExpiry = Infinity,
-    by = ''
+    by = '',
+    { scope, key = this.#newKey() }: Pick<ApiKey, 'scope'> & { readonly key?: string } = {}
   ): Promise<{ key: string; record: ApiKey }> {
     this.user(userId)
     const expiresAt = Math.min(requestedExpiry, this.#keys.get(by)?.expiresAt ?? Infinity)
@@ -130,12 +131,11 @@ export class UserRegistry {
     const ended = own.length < LIMITS.apiKeys ? [] : own.filter(({ id }) => this.#valid(id) === undefined)
     if (own.length - ended.length >= LIMITS.apiKeys)
       throw new NightshiftError('NS_E_TOO_LARGE', `${userId} has ${LIMITS.apiKeys} keys, and more are not allowed`)
-    const key = KEY_PREFIX + Buffer.from(this.#context.random.bytes(32)).toString('base64url')
     const record: ApiKey = {
       id: randomUUID(),
       name,
       userId,
-      hash: hashOf(key),
+      ...(scope === undefined ? { hash: hashOf(key) } : { hash: metricsHashOf(key), scope }),
       issuedAt: this.#context.clock.now(),
       ...(expiresAt === Infinity ? {} : { expiresAt })
     }
@@ -146,6 +146,28 @@ export class UserRegistry {
     }
     this.#remember(record)
     return { key, record }
+  }
+
+  #newKey(): string {
+    return KEY_PREFIX + Buffer.from(this.#context.random.bytes(32)).toString('base64url')
+  }
+
+  /**
+   * Stores a read-only key that a deployment generated, unless it is known, so a revoked one stays revoked.
+   * @throws NS_E_CONFIG
+   */
+  async registerMetricsKey(key: string): Promise<void> {
+    if (!/^ns_[\w-]{43,200}$/.test(key))
+      throw new NightshiftError('NS_E_CONFIG', 'the metrics key is malformed', {
+        remedy: 'generate one with: echo "ns_$(openssl rand -hex 32)"'
+      })
+    if (!this.#keyIds.has(metricsHashOf(key)))
+      await this.createKey(OWNER, 'deployment', Infinity, '', { scope: 'metrics', key })
+  }
+
+  /** The id of a valid read-only key. No other method recognizes its plaintext. */
+  metricsKeyId(credential: string): string | undefined {
+    return this.#valid(this.#keyIds.get(metricsHashOf(credential)))?.id
   }
 
   /** Revokes a key and all tokens issued for it. Administrators may revoke any user's key. */
@@ -279,6 +301,8 @@ export const accessRevokedError = (): NightshiftError =>
   new NightshiftError('NS_E_UNAUTHORIZED', 'access expired or was revoked while the request was pending')
 
 const hashOf = (key: string): string => createHash('sha256').update(key).digest('hex')
+/** Never equals a plain hash, so code that ignores scopes, such as an older release, rejects the key. */
+const metricsHashOf = (key: string): string => `${hashOf(key)}/metrics`
 
 function unauthorized(message: string): NightshiftError {
   return new NightshiftError('NS_E_UNAUTHORIZED', message, {

@@ -17,6 +17,14 @@ export function whyNoNewWork({ draining, owner }: WorkerState): Reason | undefin
   return owner.allowance.takesWork ? undefined : owner.allowance.reason
 }
 
+/**
+ * Whether to hand back a task that ends now, because the signal that stops the worker may have ended it. Where tasks
+ * are known to get that signal, even a success may be partial output.
+ */
+export function isPreempted({ config: { ephemeral }, draining }: WorkerState, hasSucceeded: boolean): boolean {
+  return ephemeral !== undefined && draining === 'stopping' && (!hasSucceeded || ephemeral.signalReachesTasks === true)
+}
+
 export function drainingReason(draining: NonNullable<WorkerState['draining']>): Reason {
   return reason(
     'DRAINING',
@@ -27,7 +35,9 @@ export function drainingReason(draining: NonNullable<WorkerState['draining']>): 
 }
 
 /** Why the owner's allow and deny lists exclude this coordinator, if they do. */
-export function coordinatorDenied({ owner }: WorkerState, peer: string): Reason | undefined {
+export function coordinatorDenied({ owner, config }: WorkerState, peer: string): Reason | undefined {
+  if (config.ephemeral !== undefined && config.own?.has(peer) !== true)
+    return reason('OWNER_DENIES', 'an ephemeral worker serves only the coordinator that it joined')
   return denied(owner.rules?.coordinators, peer, 'coordinator')
 }
 

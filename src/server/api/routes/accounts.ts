@@ -82,17 +82,28 @@ const KeySchema = Type.Object({
   expiresAt: Time,
   userId: Type.String(),
   revoked: Type.Boolean(),
+  scope: Type.Optional(Type.String()),
   fingerprint: Type.String()
 })
 export type KeyView = Static<typeof KeySchema>
 
-const publishedKey = ({ id, name, issuedAt, expiresAt, userId, revoked, hash }: ApiKey): Static<typeof KeySchema> => ({
+const publishedKey = ({
+  id,
+  name,
+  issuedAt,
+  expiresAt,
+  userId,
+  revoked,
+  scope,
+  hash
+}: ApiKey): Static<typeof KeySchema> => ({
   id,
   name,
   issuedAt: timeOf(issuedAt),
   expiresAt: timeOf(expiresAt),
   userId,
   revoked: revoked === true,
+  scope,
   fingerprint: hash.slice(0, 16)
 })
 
@@ -152,7 +163,8 @@ function tokenRoutes(server: Routes, { people }: Service): void {
     expiresIn: Type.Optional(
       Type.Number({ exclusiveMinimum: 0, maximum: 3_153_600_000, description: 'seconds; default: never expires' })
     ),
-    userId: Type.Optional(Id)
+    userId: Type.Optional(Id),
+    scope: Type.Optional(Type.Literal('metrics', { description: 'the key can only read metrics' }))
   })
   server.post(
     '/api_key',
@@ -163,7 +175,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
         response: Type.Object({ apiKey: Type.String(), id: Type.String(), key: KeySchema })
       }
     },
-    async ({ user, keyId, body: { name, expiresIn, userId = user.id } }) => {
+    async ({ user, keyId, body: { name, expiresIn, scope, userId = user.id } }) => {
       if (userId !== user.id) requireAdmin(user, 'make keys for others')
       // The owner's apps are more privileged than an administrator's.
       if (userId === OWNER && user.id !== OWNER)
@@ -171,7 +183,7 @@ function tokenRoutes(server: Routes, { people }: Service): void {
           remedy: 'make one for yourself, or for another user'
         })
       const expiresAt = expiresIn === undefined ? undefined : Date.now() + expiresIn * 1000
-      const { key, record } = await people.createKey(userId, name, expiresAt, keyId)
+      const { key, record } = await people.createKey(userId, name, expiresAt, keyId, { scope })
       return { apiKey: key, id: record.id, key: publishedKey(record) }
     }
   )

@@ -206,6 +206,8 @@ export class RunningCommandJob {
       case 'released':
         machine.revoked.delete(message.slot)
         break
+      case 'cut-off':
+        return machine.recordCutOff(message.seq, message.ranMs)
       case 'returned':
         this.#scheduler.returned(machine, message.seqs)
         break

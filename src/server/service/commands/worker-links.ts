@@ -103,7 +103,8 @@ export class WorkerLinks {
       if (this.#links.get(worker.peer) !== link) return
       await channel.receive((message, payload) => {
         if (message.type !== 'offer') return this.#events.onMessage(channel, message, payload)
-        link.offer = message.offer
+        const { offer, sentAt = Date.now() } = message
+        link.offer = { ...offer, freeUntil: offer.freeUntil && offer.freeUntil + Date.now() - sentAt }
         link.settled.resolve()
         this.#events.onChange()
       })

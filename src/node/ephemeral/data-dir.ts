@@ -1,0 +1,46 @@
+import { lstat, mkdtemp, readdir, utimes } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { removeTree } from '../../fs/remove-tree.ts'
+import { HOST_TAG } from '../../fs/scratch-directory.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { isAlive, processMark } from '../../runtime/processes.ts'
+
+const PREFIX = `nightshift-worker.${HOST_TAG}.`
+/** A worker in another PID namespace looks dead, so each also keeps its directory's mtime fresh. */
+const TOUCH_MS = 10_000
+const STALE_MS = 300_000
+
+/**
+ * Creates a private directory in TMPDIR, and removes those that killed workers left there.
+ * @throws NS_E_CONFIG
+ */
+export async function openEphemeralDirectory(): Promise<{
+  readonly path: string
+  readonly close: () => Promise<void>
+}> {
+  const parent = resolve(tmpdir())
+  const path = await mkdtemp(join(parent, `${PREFIX}${processMark() ?? process.pid}.`)).catch((cause: unknown) => {
+    throw new NightshiftError('NS_E_CONFIG', `cannot create a temporary directory: ${errorMessage(cause)}`, {
+      remedy: 'set TMPDIR to a writable directory on a local disk',
+      cause
+    })
+  })
+  const toucher = setInterval(() => void utimes(path, new Date(), new Date()).catch(() => undefined), TOUCH_MS).unref()
+  // failures are expected: workers that start together remove the same directories
+  for (const name of await readdir(parent).catch(() => [])) await removeIfStale(parent, name).catch(() => undefined)
+  return {
+    path,
+    close: async () => {
+      clearInterval(toucher)
+      await removeTree(path)
+    }
+  }
+}
+
+async function removeIfStale(parent: string, name: string): Promise<void> {
+  if (!name.startsWith(PREFIX) || isAlive(name.split('.')[2] ?? '')) return
+  const info = await lstat(join(parent, name))
+  if (info.isDirectory() && info.uid === process.getuid?.() && Date.now() - info.mtimeMs > STALE_MS)
+    await removeTree(join(parent, name))
+}

@@ -1,0 +1,41 @@
+import { expect, it } from 'vitest'
+import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
+
+const EMPTY = { size: 0, data: '' }
+const SUCCESS = { exitCode: 0, stdout: EMPTY, stderr: EMPTY, changes: [], machine: '', slot: 1, attempts: 1 }
+
+function twoCommands(parallel?: number) {
+  const scheduler = new CommandScheduler({ name: 'test', cwd: '/', env: {}, parallel })
+  scheduler.submit([1, 2].map(seq => ({ seq, argv: ['true'] })))
+  const join = (now: number, freeUntil: number) => {
+    const name = `until-${freeUntil}`
+    const machine = scheduler.join(name, { name, slots: 1, memoryMiB: 1024, isSuspended: false, freeUntil }, now)
+    scheduler.ready(machine, false)
+    scheduler.plan(now, true)
+    return machine
+  }
+  return { scheduler, join }
+}
+
+it('moves the slot of a worker that could not finish another command', () => {
+  const { scheduler, join } = twoCommands(1)
+  const first = join(0, 100_000)
+  scheduler.result(first, { ...SUCCESS, seq: 1, startedAt: 0, wallMs: 60_000 }, 60_000)
+  scheduler.plan(60_000, true)
+  expect(first.assigned.size).toBe(0)
+  first.revoked.clear()
+  expect([...join(60_000, 160_000).assigned.keys()]).toEqual([2])
+})
+
+it('retries a command that was cut off only with more time, and runs the others meanwhile', () => {
+  const { scheduler, join } = twoCommands()
+  const first = join(0, 100_000)
+  first.recordCutOff(1, 100_000)
+  scheduler.leave(first, 100_000)
+  const second = join(100_000, 200_000)
+  expect([...second.assigned.keys()]).toEqual([2])
+  scheduler.result(second, { ...SUCCESS, seq: 2, startedAt: 0, wallMs: 1000 }, 1000)
+  scheduler.plan(101_000, true)
+  expect(second.expiring).toContain('--lifetime')
+  expect([...join(101_000, 400_000).assigned.keys()]).toEqual([1])
+})

@@ -1,0 +1,72 @@
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { UserMachines } from '../support/user-machines.ts'
+
+// Workers run on the coordinator's host, as on a one-node Slurm cluster.
+const PRELUDE = `trap 'kill $(jobs -p) 2>/dev/null' EXIT
+await() { for _ in $(seq 400); do eval "$1" && return; sleep 0.5; done; echo "never true: $1"; }
+api() { curl -s -H "Authorization: $(jq -r .token ~/data/api.json)" "$(jq -r .url ~/data/api.json)/v1/computing/$1"; }
+machines() { api machines | jq -c "[.machines[] | $1]"; }
+coordinator() {
+  setsid -f nightshift coordinator --data ~/data --no-containers >~/ready 2>~/log
+  await 'grep -q API ~/ready'
+}
+worker() { TMPDIR=~/scratch HOME=~/shared exec nightshift join - --ephemeral --output json "$@" <~/token; }
+map() { timeout 250 nightshift map --data ~/data "$@"; }
+tree() { for child in $(pgrep -P $1); do tree $child; done; echo $1; }`
+
+let machines: UserMachines
+async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<void> {
+  const { stdout, stderr } = await machines.run(`${PRELUDE}\n${script}`, { cwd: 'work' })
+  expect(stdout.split('\n').slice(0, -1), stderr).toEqual(lines.map(String))
+}
+
+beforeAll(async () => {
+  machines = await UserMachines.make()
+  await expectOutput('mkdir ~/shared ~/scratch; coordinator; nightshift join-token create pool --data ~/data >~/token')
+})
+afterAll(async () => await machines.close())
+
+it('stays within its allocation, hands a command over when preempted, and leaves nothing behind', async () => {
+  await expectOutput(
+    `SLURM_JOB_ID=1 SLURM_CPUS_ON_NODE=1 SLURM_MEM_PER_NODE=1024 worker >~/first & first=$!
+    await '[ "$(machines .slots)" = [1] ]'; machines '.cores, .memoryMiB, .own'
+    CUDA_VISIBLE_DEVICES=0,1 map --retries 1 'trap "echo partial; exit 0" TERM; until [ -e ~/go ]; do sleep 60; done; echo {} $CUDA_VISIBLE_DEVICES; ! env | grep ns[j]oin' ::: a >~/out & map=$!
+    await 'ps -o comm= $(tree $first) | grep -q sleep'
+    kill $(tree $first); wait $first; echo $?; jq -r .stopped ~/first
+    touch ~/go
+    (CUDA_VISIBLE_DEVICES=3 worker --idle-timeout 10s) | jq -r .stopped
+    wait $map; echo $?; cat ~/out
+    await '[ "$(machines .name)" = [] ]'; find ~/shared ~/scratch -mindepth 1`,
+    '[1,768,true]',
+    0,
+    'signal',
+    'idle',
+    0,
+    'a 3'
+  )
+})
+
+it('survives a restart of the coordinator, and exits when its token is revoked', async () => {
+  const { stdout } = await machines.run(`${PRELUDE}\napi join-tokens | jq -j .tokens[0].id`)
+  const [pid] = await machines.pids('coordinator')
+  await expectOutput(
+    `worker >~/revoked & worker=$!
+    await '[ "$(machines .connected)" = [true] ]'
+    kill -9 ${pid}; coordinator
+    await '[ "$(machines .connected)" = [true] ]'; api join-tokens | jq .tokens[0].workers
+    nightshift join-token revoke ${stdout} --data ~/data >&2
+    wait $worker || grep -o NS_E_JOIN ~/revoked
+    await '[ "$(machines .name)" = [] ]'`,
+    1,
+    'NS_E_JOIN'
+  )
+})
+
+it('refuses a token in its arguments, and gives up on an absent coordinator', async () => {
+  await expectOutput(
+    `nightshift join "$(cat ~/token)" --ephemeral --output json | grep -o 'NS_E_[A-Z]*'
+    (worker --address 127.0.0.1:9 --coordinator-timeout 1s) | grep -o 'NS_E_[A-Z]*'; ls ~/scratch`,
+    'NS_E_USAGE',
+    'NS_E_UNREACHABLE'
+  )
+})
