@@ -1,0 +1,5 @@
+apiVersion: v2
+name: nightshift
+description: A Nightshift coordinator and its ephemeral workers
+version: 0.1.0
+appVersion: 0.1.0
