@@ -285,6 +285,7 @@ function handleTick(turn: Turn): void {
   const wasPaused = tickGapMs > PAUSE_THRESHOLD_MS
   state.tickedAt = now
   if (wasPaused) state.responsiveSince = now
+  expireEphemeralWorkers(turn, tickGapMs)
   noteUndecided(turn)
   countWastedAttempts(state)
   const jobs = jobsOfTurn(state)
@@ -309,7 +310,6 @@ function handleTick(turn: Turn): void {
   // skip idle channels: every key ever paid has one, and an untrusted peer can use a new key per result
   for (const { payee, owed } of state.channels.values()) if (owed.length > 0) turn.receiptsDue.add(payee)
   turn.sendDelayed(state.delayed.overdue(now))
-  expireEphemeralWorkers(turn, tickGapMs)
 }
 
 function failIfTimedOut(turn: Turn, job: Job): boolean {
