@@ -5,13 +5,23 @@ from typing import TYPE_CHECKING
 
 from ._errors import BrokenExecutorError, NightshiftError, SerializationError
 
-__all__ = ["BrokenExecutorError", "Executor", "NightshiftError", "SerializationError"]
+__all__ = [
+    "BrokenExecutorError",
+    "Client",
+    "Executor",
+    "Job",
+    "NightshiftError",
+    "ResultFile",
+    "SerializationError",
+    "connect",
+]
 
 if TYPE_CHECKING:
+    from ._client import Client, Job, ResultFile, connect
     from ._executor import Executor
 else:
     # Workers import this package too, and start twice as fast without the HTTP client.
-    _LAZY = {"Executor": "._executor"}
+    _LAZY = {"Executor": "._executor", **dict.fromkeys(["Client", "Job", "ResultFile", "connect"], "._client")}
 
     def __getattr__(name: str) -> object:
         if name not in _LAZY:

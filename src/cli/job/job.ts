@@ -16,7 +16,8 @@ import {
   type Run,
   parseDurationOption,
   integerInRange,
-  withCoordinator
+  withCoordinator,
+  withOutput
 } from '../options.ts'
 import {
   colours,
@@ -97,6 +98,9 @@ export function define(job: Command, run: Run): void {
     .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
     .option('--detach', 'do not wait')
     .action(run(retry))
+  withOutput(job.command('prepare', { hidden: true }))
+    .description('upload the directories of a job for a client in another language')
+    .action(run(lazyAction(async () => (await import('./job-prepare.ts')).printPreparedJob)))
 }
 
 async function list(command: CommandOptions & { readonly limit: number; readonly size?: boolean }): Promise<void> {

@@ -1,0 +1,273 @@
+"""Submits ordinary jobs, follows them and fetches their results."""
+
+import hashlib
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+from ._endpoint import Endpoint, find_local, find_login
+from ._errors import NightshiftError
+from ._http import STREAM_TIMEOUT_S, Http
+from ._job_inputs import CONTENT, StrPath, data_location, prepare_directories, upload_input
+
+JOBS = "/v1/computing/jobs"
+FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
+RETRY_S = 0.5
+GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)
+
+T = TypeVar("T")
+
+
+def connect(url: str | None = None, key: str | None = None, *, ca: str | None = None) -> "Client":
+    """Connects to the coordinator at `url`. Defaults to the local one, then to the one of `nightshift login`.
+
+    `ca` is the PEM text of a self-signed certificate.
+    """
+    if url is None and key is None:
+        try:
+            return Client(find_local())
+        except NightshiftError as error:
+            login = find_login() if error.code == "NS_E_NO_COORDINATOR" else None
+            if login is None:
+                raise
+            return Client(login)
+    if not re.match(r"https?://", url or "") or not re.fullmatch(r"\s*[!-~]+\s*", key or ""):
+        remedy = '"nightshift key create NAME" prints both'
+        raise NightshiftError("NS_E_USAGE", "connect() needs both an http or https URL and a key, or neither", remedy)
+    # localhost also resolves to ::1, where another local user may be listening.
+    address = re.sub(r"^http://localhost(?=[:/]|$)", "http://127.0.0.1", str(url))
+    return Client(Endpoint(address, str(key).strip(), ca))
+
+
+class Client:
+    """A connection to a coordinator. Failures are raised as NightshiftError."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self._http = Http(endpoint)
+
+    def run(
+        self,
+        app: StrPath | None = None,
+        *,
+        input: StrPath | bytes | None = None,
+        partitioner: StrPath | None = None,
+        assembler: StrPath | None = None,
+        params: Mapping[str, Any] | None = None,
+        config: Mapping[str, Any] | None = None,
+        name: str | None = None,
+        template_id: str | None = None,
+        output: str | None = None,
+        secret: str | None = None,
+        hidden: bool = False,
+        allow_process_isolation: bool = False,
+    ) -> "Job":
+        """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data."""
+        blocks = {
+            kind: block if isinstance(block, str) else os.path.abspath(block)
+            for kind, block in (("app", app), ("partitioner", partitioner), ("assembler", assembler))
+            if block is not None
+        }
+        request: dict[str, Any] = {**blocks, "params": dict(params or {}), "config": dict(config or {})}
+        request |= {key: value for key, value in (("name", name), ("templateId", template_id)) if value is not None}
+        try:
+            json.dumps(request, allow_nan=False)
+        except (TypeError, ValueError) as error:
+            remedy = "use only strings, finite numbers, lists and dicts in params and config"
+            raise NightshiftError("NS_E_USAGE", f"the job is not JSON: {error}", remedy) from None
+        if output is not None:
+            request["dataDestination"] = data_location(output, secret)
+            if request["dataDestination"] is None:
+                raise NightshiftError("NS_E_USAGE", f"{output} is not a URL", "leave it out, and call job.download()")
+        if any(re.search(r"^\.|/", block) for block in blocks.values()):
+            options = {"hidden": hidden, "allowProcessIsolation": allow_process_isolation}
+            request = prepare_directories(self._connection().endpoint, request | options)
+        elif app is not None:
+            request.setdefault("name", app)
+        if source := data_location(input, secret):
+            request["dataSource"] = source
+        elif input is not None:
+            request["files"] = upload_input(self._connection(), input, (config or {}).get("trust"), hidden)
+        return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
+
+    def job(self, id: str) -> "Job":
+        """A handle to an existing job."""
+        return Job(id, self)
+
+    def request(self, method: str, path: str, body: object = None) -> Any:
+        """Calls any route with JSON."""
+        return self._connection().json(method, path, body)
+
+    def close(self) -> None:
+        """Closes the connections. Jobs keep running."""
+        self._http.close()
+        self._http = Http(self._http.endpoint)
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _connection(self) -> Http:
+        """A local coordinator has a new port and token after each start."""
+        data_dir = self._http.endpoint.data_dir
+        if data_dir is not None and self._http.endpoint.has_stopped():
+            if not data_dir.exists():
+                raise NightshiftError("NS_E_JOB_UNKNOWN", f"{data_dir} was removed", "connect and submit again")
+            self._http = Http(find_local(data_dir))
+        return self._http
+
+    def _follow(self, read: Callable[[Http], Iterable[T]], deadline: float | None = None) -> Iterator[T]:
+        """Calls `read` again after each outage."""
+        while True:
+            try:
+                yield from read(self._connection())
+                return
+            except NightshiftError as error:
+                if error.code != "NS_E_NO_COORDINATOR":
+                    raise
+                if deadline is not None and time.monotonic() >= deadline:
+                    raise TimeoutError(error.message) from None
+            time.sleep(RETRY_S)
+
+
+@dataclass(frozen=True)
+class Job:
+    """A submitted job. Waiting and downloading continue across disconnects and coordinator restarts."""
+
+    id: str
+    _client: Client = field(repr=False, compare=False)
+
+    def status(self) -> dict[str, Any]:
+        return self._status(self._client._connection())
+
+    def events(self) -> Iterator[dict[str, Any]]:
+        """Yields the status after every change, ending with the final one."""
+
+        def read(http: Http) -> Iterator[dict[str, Any]]:
+            for line in http.lines(http.open("GET", f"{self._path}/events", timeout=STREAM_TIMEOUT_S)):
+                if line.startswith(b"data:"):
+                    yield (status := json.loads(line[5:]))
+                    if status["state"] in FINAL_STATES:
+                        return
+            raise NightshiftError("NS_E_NO_COORDINATOR", "the event stream ended early", "start the coordinator")
+
+        return self._client._follow(read)
+
+    def logs(self) -> Iterator[dict[str, Any]]:
+        """Yields each line that tasks print, as `chunk` and `text`, until the job ends."""
+
+        def read(http: Http) -> Iterable[tuple[int, bytes]]:
+            return enumerate(http.lines(http.open("GET", f"{self._path}/logs?follow=true", timeout=STREAM_TIMEOUT_S)))
+
+        seen = 0
+        for index, line in self._client._follow(read):
+            if index == seen:
+                seen += 1
+                yield json.loads(line)
+
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
+        """Returns the final status. Raises the job's error, NS_E_ABORTED, or TimeoutError, which leaves it running."""
+        for status in self.events() if timeout is None else self._poll(time.monotonic() + timeout):
+            if status["state"] in FINAL_STATES:
+                break
+        if status["state"] == "COMPLETED":
+            return status
+        error = status.get("error") or {"code": "NS_E_ABORTED", "message": f"job {self.id} was aborted"}
+        raise NightshiftError(error["code"], error["message"], error.get("remedy", "submit it again"))
+
+    def results(self, timeout: float | None = None) -> list["ResultFile"]:
+        """Waits for the job, and lists its output."""
+        self.wait(timeout)
+        files = self._client._follow(lambda http: http.json("GET", f"{self._path}/results?links=false")["results"])
+        return [ResultFile(_safe_name(file["name"]), int(file["size"]), file["sha256"], self._client) for file in files]
+
+    def download(self, directory: StrPath, timeout: float | None = None) -> list[Path]:
+        """Waits for the job, and saves its output below `directory`."""
+        return [file.save(Path(directory, file.name)) for file in self.results(timeout)]
+
+    def abort(self) -> None:
+        self._client.request("POST", f"{self._path}/abort", {})
+
+    @property
+    def _path(self) -> str:
+        return f"{JOBS}/{quote(self.id, safe='')}"
+
+    def _status(self, http: Http) -> dict[str, Any]:
+        run = http.read_json(http.open("GET", self._path, timeout=STREAM_TIMEOUT_S))["job"]["run"]
+        if run is None:
+            raise NightshiftError("NS_E_JOB_STATE", f"job {self.id} is a draft", "start it where it was created")
+        return dict(run)
+
+    def _poll(self, deadline: float) -> Iterator[dict[str, Any]]:
+        """A read of the event stream cannot be cut short at the deadline."""
+        while True:
+            yield from self._client._follow(lambda http: [self._status(http)], deadline)
+            left = deadline - time.monotonic()
+            if left <= 0:
+                raise TimeoutError(f"job {self.id} has not ended yet")
+            time.sleep(min(left, RETRY_S))
+
+
+@dataclass(frozen=True)
+class ResultFile:
+    """A file of a job's output. Its content is checked against `sha256`."""
+
+    name: str
+    size: int
+    sha256: str
+    _client: Client = field(repr=False, compare=False)
+
+    def read(self) -> bytes:
+        return b"".join(self._chunks())
+
+    def text(self, encoding: str = "utf-8") -> str:
+        return self.read().decode(encoding)
+
+    def save(self, path: StrPath) -> Path:
+        """Creates parent directories, and replaces `path` only once the content is complete and verified."""
+        path = Path(path)
+        # In save(f"out/{file.name}") the program chose "out", and the job the rest.
+        chosen = self.name.count("/") if str(path.absolute()).endswith(f"/{self.name}") else 0
+        for part in [path, *path.parents[:chosen]]:
+            if part.is_symlink():
+                raise NightshiftError("NS_E_PATH_UNSAFE", f"{part} is a symlink", "save the results elsewhere")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        partial = path.parent / f".nightshift-{os.urandom(8).hex()}"
+        try:
+            with partial.open("xb") as file:
+                file.writelines(self._chunks())
+            return partial.replace(path)
+        finally:
+            partial.unlink(missing_ok=True)
+
+    def _chunks(self) -> Iterator[bytes]:
+        digest, size = hashlib.sha256(), 0
+
+        def read(http: Http) -> Iterator[bytes]:
+            headers = {"range": f"bytes={size}-"} if size else {}
+            path = f"{CONTENT}/{quote(self.sha256, safe='')}"
+            return http.chunks(http.open("GET", path, None, headers, timeout=STREAM_TIMEOUT_S))
+
+        for chunk in self._client._follow(read):
+            digest.update(chunk)
+            size += len(chunk)
+            if size > self.size:
+                break
+            yield chunk
+        if (size, digest.hexdigest()) != (self.size, self.sha256):
+            remedy = "download it again; if that fails too, run the job again"
+            raise NightshiftError("NS_E_BLOB_CORRUPT", f"{self.name} does not match its checksum", remedy)
+
+
+def _safe_name(name: str) -> str:
+    """Names become paths, and git must not take a result for a repository."""
+    if "\0" in name or not {"", ".", ".."}.isdisjoint(name.split("/")):
+        raise NightshiftError("NS_E_PATH_UNSAFE", f"a result is named {name!r}", "tell the coordinator's operator")
+    return GIT_NAME.sub(r"\1.off", name)

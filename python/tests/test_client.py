@@ -1,0 +1,104 @@
+import dataclasses
+import json
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support import Machine, write
+
+import nightshift
+from nightshift import NightshiftError
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def app(cluster: Machine) -> Path:
+    """Counts words, and is also pushed as "hello"."""
+    cluster.cli("app", "new", "hello")
+    cluster.cli("app", "push", "hello", "--no-self-test")
+    return cluster.home / "hello"
+
+
+@pytest.fixture(scope="module")
+def remote(cluster: Machine) -> nightshift.Client:
+    key = cluster.json("key", "create", "python")
+    return nightshift.connect(key["url"] + "/", key["key"] + "\n")
+
+
+def test_runs_a_directory_with_its_template_and_verifies_results(app: Path, tmp_path: Path) -> None:
+    words = write(tmp_path / "wörter.txt", "to be\nor not\nto be\n")
+    with nightshift.connect() as client:
+        job = client.run(app, input=words, params={"partitioner": {"count": 2}})
+        assert list(job.events())[-1]["chunks"]["done"] == 2
+        assert "chunk 1: 1 lines, 2 words" in "".join(line["text"] for line in job.logs())
+    [saved] = client.job(job.id).download(tmp_path / "out")
+    assert json.loads(saved.read_text())["counts"] == {"to": 2, "be": 2, "or": 1, "not": 1}
+
+    [result] = job.results()
+    with pytest.raises(NightshiftError, match="NS_E_BLOB_CORRUPT"):
+        dataclasses.replace(result, size=1).save(saved)
+    assert [path.read_bytes() for path in saved.parent.iterdir()] == [result.read()]
+    saved.unlink()
+    saved.symlink_to(words)
+    with pytest.raises(NightshiftError, match="NS_E_PATH_UNSAFE"):
+        job.download(tmp_path / "out")
+
+
+def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nightshift.Client, tmp_path: Path) -> None:
+    for name, text in {"a.txt": "one\n", "sub/b c.txt": "two\n", "empty": "", ".env": "secret\n"}.items():
+        write(tmp_path / name, text)
+    (tmp_path / "again").symlink_to("sub")
+    (tmp_path / "alias").symlink_to(".env")
+    with pytest.warns(UserWarning, match="hidden"):
+        job = remote.run(app, input=tmp_path)
+    assert json.loads(job.results()[0].text())["counts"] == {"one": 1, "two": 2}
+    (tmp_path / "outside").symlink_to(app)
+    with pytest.raises(NightshiftError, match="NS_E_INPUT_UNREADABLE"):
+        remote.run("hello", input=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ({"app": "./missing"}, "NS_E_MANIFEST_MISSING"),
+        ({"input": "missing.txt"}, "NS_E_INPUT_UNREADABLE"),
+        ({"output": "results"}, "NS_E_USAGE"),
+        ({"params": {"app": {"seeds": {1}}}}, "NS_E_USAGE"),
+    ],
+)
+def test_rejects_a_bad_job(remote: nightshift.Client, options: dict[str, Any], code: str) -> None:
+    with pytest.raises(NightshiftError, match=code):
+        remote.run(**{"app": "hello", **options})
+
+
+def test_rejects_a_wrong_key(cluster: Machine) -> None:
+    client = nightshift.connect(cluster.json("key", "create", "other")["url"], "ns_wrong")
+    with pytest.raises(NightshiftError, match="NS_E_UNAUTHORIZED"):
+        client.run("hello", input=b"a")
+
+
+def test_raises_the_error_of_a_failed_job(app: Path, remote: nightshift.Client) -> None:
+    job = remote.run("hello", input=b"\x1f\x8b\x08 is not gzip", partitioner="lines")
+    with pytest.raises(NightshiftError) as raised:
+        job.results()
+    assert (job.status()["state"], job.status()["error"]["code"]) == ("FAILED", raised.value.code)
+
+
+def test_waits_across_a_restart_of_the_coordinator(cluster: Machine, app: Path) -> None:
+    client = nightshift.connect()
+    cluster.kill("worker")
+    with ThreadPoolExecutor() as threads:
+        try:
+            job, aborted = (client.run("hello", input=b"a b\n", partitioner="lines", assembler="sum") for _ in range(2))
+            results = threads.submit(job.results)
+            with pytest.raises(TimeoutError):
+                aborted.wait(0.1)
+            aborted.abort()
+            with pytest.raises(NightshiftError, match="NS_E_ABORTED"):
+                aborted.wait()
+            cluster.kill("coordinator")
+        finally:
+            cluster.cli("up", "--name", "laptop")
+    assert json.loads(results.result()[0].read())["words"] == 2
