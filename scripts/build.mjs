@@ -49,6 +49,7 @@ const codeCache = await writeCodeCache(dist, chunks)
 const pageModules = await buildDashboard(root, dist)
 await copyPages()
 await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
+await copyFile(join(root, 'src/runtime/python-env/probe.py'), join(dist, 'static/python-probe.py'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(

@@ -20,6 +20,8 @@ export const CommandJobSpecSchema = Type.Object(
     env: Type.Record(Type.String(), Text),
     /** variables that go to other machines even if they describe this one, such as PATH */
     forwardEnv: Type.Optional(Type.Array(Text)),
+    /** the interpreter that other machines must match, and modules that the job imports. Default: from the commands */
+    python: Type.Optional(Type.Object({ executable: AbsolutePath, modules: Type.Optional(Type.Array(Text)) }, closed)),
     /** default 0o022 */
     umask: Type.Optional(Type.Integer({ minimum: 0, maximum: 0o777 })),
     /** existing directories outside `cwd` whose changes are recorded too */

@@ -22,6 +22,16 @@ export const LIMITS = {
   snapshotPaths: 100_000,
   /** Project files that change while it runs | Python executor | Calls run on the caller's machine only */
   withdrawnFiles: 1000,
+  /** Commands searched for a Python interpreter | job | Later ones are assumed to use the same */
+  pythonScannedCommands: 1000,
+  /** Python files searched for imports | job | The rest is not searched */
+  pythonScannedFiles: 5000,
+  /** Installing Python packages | environment | The machine is left out */
+  pythonBuildMs: 3_600_000,
+  /** Cached Python environments | worker | The least recently used one is removed */
+  pythonEnvironments: 8,
+  /** Size of cached Python environments, and of their downloads | worker | The least recently used one is removed */
+  pythonCacheBytes: 20 * 1024 ** 3,
   /** Changed paths | command | The command fails */
   changedPaths: 500_000,
   /** Output returned by the SDK's `map` | command | `NS_E_TOO_LARGE` */

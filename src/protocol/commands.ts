@@ -1,5 +1,6 @@
 import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../model/command.ts'
 import { errorMessage } from '../model/errors.ts'
+import type { PackageIndexes, PythonInstallation, PythonPackage, PythonPin } from '../model/python-env.ts'
 
 // Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
 // and fields that it does not know; any other change needs a new protocol version.
@@ -13,6 +14,32 @@ export type SnapshotEntry = { readonly path: string } & (
   /** `key` is a hash that identifies this version of the file */
   | { readonly kind: 'file'; readonly mode: number; readonly mtimeMs: number; readonly key: string }
 )
+
+/** The caller's Python environment, for another machine to reproduce. */
+export interface PythonRequest extends Pick<PythonInstallation, 'interpreter' | 'platform' | 'executable' | 'paths'> {
+  /** the environment's path, if it is inside the job's directory */
+  readonly projectVenv: string | undefined
+  /** a path to the interpreter that is written in a script, where it cannot be redirected */
+  readonly hardCoded: string | undefined
+  /** how commands spell paths into the environment's `bin`, and the program's name */
+  readonly spellings: readonly (readonly [string, string])[]
+  /** commands start with `uv run` */
+  readonly usesUv: boolean
+  readonly pins: readonly PythonPin[]
+  readonly indexes: PackageIndexes
+  /** packages that must not be looked up by name */
+  readonly copies: readonly PythonPackage[]
+  /** the real path of each of `paths`, and of the sources of editable installs */
+  readonly sources: Readonly<Record<string, string>>
+  /** the directories of the snapshot */
+  readonly projectDirs: readonly string[]
+  /** of `copies`, and of `sources` outside those directories */
+  readonly files: readonly SnapshotEntry[]
+  /** of `sources` inside them */
+  readonly buildProducts: readonly SnapshotEntry[]
+  /** from `--find-links` directories */
+  readonly archives: readonly SnapshotEntry[]
+}
 
 /** Lets a worker tell whether it runs on the caller's machine, as the caller. */
 export interface JobOrigin {
@@ -72,7 +99,7 @@ export type SchedulingMessage =
 
 export type CoordinatorJobMessage =
   | { readonly type: 'open'; readonly spec: CommandJobSpec; readonly origin: JobOrigin }
-  | { readonly type: 'snapshot'; readonly entries: readonly SnapshotEntry[] }
+  | { readonly type: 'snapshot'; readonly entries: readonly SnapshotEntry[]; readonly python?: PythonRequest }
   /** a file that the worker sees only if it shares the directory */
   | { readonly type: 'nonce'; readonly path: string }
   | { readonly type: 'close' }
@@ -83,7 +110,7 @@ export type WorkerJobMessage =
   /** it needs a snapshot or a nonce */
   | { readonly type: 'remote' }
   /** `gpus`: how many the job may use there; absent if the worker ignores `spec.gpus` */
-  | { readonly type: 'ready'; readonly isLocal: boolean; readonly gpus?: number }
+  | { readonly type: 'ready'; readonly isLocal: boolean; readonly gpus?: number; readonly hasPython?: boolean }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
   /** the worker's lifetime is over, and this command is still running */

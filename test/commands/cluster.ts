@@ -26,7 +26,7 @@ export const processState = async (pid: string | undefined): Promise<string> =>
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects. */
-export async function startCluster() {
+export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}) {
   const root = await realpath(await mkdtemp(join(tmpdir(), 'nightshift-commands-')))
   const projects = join(root, 'projects')
   await mkdir(projects)
@@ -56,7 +56,7 @@ export async function startCluster() {
       'worker',
       join(root, name),
       [...LOOPBACK, ...args, '--config', settings],
-      { HOSTNAME: name }
+      { HOSTNAME: name, ...workerEnv }
     )
   }
   const blind = ['unshare', '-rm', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', projects]

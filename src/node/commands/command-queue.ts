@@ -14,6 +14,7 @@ import { machineFailure } from '../../runtime/commands/supervise.ts'
 import { readStdin } from '../../runtime/commands/tree.ts'
 import { gpuSelection } from '../../runtime/gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../runtime/gpus/pool.ts'
+import type { VenvCache } from '../../runtime/python-env/cache.ts'
 import type { CommandResult } from '../../model/command.ts'
 import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
 import type { Isolation } from '../../model/machine.ts'
@@ -48,6 +49,7 @@ export interface CommandHost {
   readonly state: WorkerState
   readonly admission: Admission
   readonly cache: FileCache
+  readonly venvs: VenvCache
   readonly memory: MemoryPool
   readonly gpus: GpuPool
   readonly log: Logger
@@ -302,7 +304,8 @@ export class CommandQueue {
   ): Pick<CommandAttempt, 'argv' | 'env' | 'inputs' | 'stdin' | 'onOutput'> {
     const { slotToken, liveOutput, cwd } = this.#parts.context.spec
     const { command, entries = [], stdinKey = '' } = task.assignment
-    const { seq, argv, stdin } = command
+    const { seq, stdin } = command
+    const argv = this.#parts.context.redirect?.(command.argv) ?? command.argv
     const slot = String(lane.number)
     const fetchedStdin = paths?.get(stdinKey)
     return {

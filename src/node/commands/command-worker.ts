@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { findPerl } from '../../runtime/commands/launcher.ts'
 import { MemoryPool } from '../../runtime/commands/memory.ts'
+import { VenvCache } from '../../runtime/python-env/cache.ts'
 import { commandAppName, type CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { wasCutOff } from '../../model/free-time.ts'
@@ -42,13 +43,14 @@ export class CommandWorker implements CommandServer {
   readonly #sessions = new Set<Session>()
   readonly #closing = new Set<Promise<void>>()
 
-  static async open(options: Omit<CommandHost, 'cache' | 'memory' | 'forcedView'>): Promise<CommandWorker> {
+  static async open(options: Omit<CommandHost, 'cache' | 'venvs' | 'memory' | 'forcedView'>): Promise<CommandWorker> {
     const dataDir = await realpath(options.dataDir)
     const worker = new CommandWorker({
       ...options,
       dataDir,
       forcedView: process.env['NIGHTSHIFT_COMMAND_VIEW']?.split(',') ?? [],
       cache: new FileCache(join(commandScratch(dataDir), 'cache')),
+      venvs: new VenvCache(join(dataDir, 'python-envs')),
       memory: new MemoryPool(() => options.state.owner.allowance.memoryMiB)
     })
     await worker.#removeScratch()
@@ -131,7 +133,7 @@ export class CommandWorker implements CommandServer {
 
   async close(): Promise<void> {
     for (const session of this.#sessions) this.#end(session)
-    await Promise.all(this.#closing)
+    await Promise.all([...this.#closing, this.#host.venvs.close()])
     await this.#removeScratch()
   }
 

@@ -4,11 +4,14 @@ import { join } from 'node:path'
 import { commandEnvironment, jobDirectories, withAllocatedGpus } from '../../runtime/commands/environment.ts'
 import type { ViewKind } from '../../runtime/commands/slot-view.ts'
 import { StagingArea } from '../../runtime/commands/staging-area.ts'
+import { JobVenv } from '../../runtime/python-env/job-venv.ts'
+import type { PythonProvision } from '../../runtime/python-env/provide.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type {
   CoordinatorJobMessage,
   JobOrigin,
+  PythonRequest,
   Sender,
   SnapshotEntry,
   WorkerJobMessage
@@ -26,6 +29,7 @@ export class WorkerJob {
   readonly #spec: CommandJobSpec
   readonly #origin: JobOrigin
   readonly #downloads: Downloads
+  readonly #closed = new AbortController()
   #dir: string | undefined
   #snapshotFiles: FileLease | undefined
   #preparing = Promise.resolve()
@@ -42,7 +46,7 @@ export class WorkerJob {
 
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
     if (message.type === 'blob') this.#downloads.receive(message, payload)
-    else if (message.type === 'snapshot') this.#prepare(false, message.entries)
+    else if (message.type === 'snapshot') this.#prepare(false, message.entries, message.python)
     else if (message.type !== 'nonce') this.queue?.handle(message)
     else if (existsSync(message.path)) this.#prepare(false)
     else
@@ -53,6 +57,7 @@ export class WorkerJob {
   }
 
   async close(): Promise<void> {
+    this.#closed.abort()
     const closing = this.queue?.close()
     this.#downloads.close()
     await Promise.all([closing, this.#preparing])
@@ -68,24 +73,29 @@ export class WorkerJob {
     return existsSync(blobDir) && existsSync(cwd) && String(statSync(cwd, { bigint: true }).ino) === cwdInode
   }
 
-  #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[]): void {
-    this.#preparing = this.#openQueue(isLocal, entries).then(
-      () => this.#to.send({ type: 'ready', isLocal, gpus: this.#gpuCount(isLocal) }),
+  #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): void {
+    this.#preparing = this.#openQueue(isLocal, entries, python).then(
+      () => this.#to.send({ type: 'ready', isLocal, gpus: this.#gpuCount(isLocal), hasPython: python !== undefined }),
       (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
     )
   }
 
-  async #openQueue(isLocal: boolean, entries: readonly SnapshotEntry[] | undefined): Promise<void> {
+  async #openQueue(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): Promise<void> {
     const [host, spec, to] = [this.#host, this.#spec, this.#to]
     const gpus = this.#gpuCount(isLocal)
     if (gpus < (spec.gpus ?? 0))
       throw new Error(`your CUDA_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES leaves ${gpus} of its GPUs, fewer than --gpus`)
     mkdirSync(commandScratch(host.dataDir), { recursive: true, mode: 0o700 })
     const dir = (this.#dir = mkdtempSync(join(commandScratch(host.dataDir), 'job-')))
-    const snapshot = entries === undefined ? undefined : await this.#stageSnapshot(entries, dir)
     const env = commandEnvironment(spec, isLocal)
+    const directories = jobDirectories(spec, env, [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])])
+    const viewKind = this.#bestView(isLocal)
+    const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
+    const venv = python && (await JobVenv.create(this.#provision(python), place))
+    const snapshot = entries && (await this.#stageSnapshot(venv?.extendSnapshot(entries) ?? entries, dir))
     const layout = {
-      ...jobDirectories(spec, env, [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])]),
+      ...directories,
+      mounts: venv?.mounts,
       imported: [],
       snapshot,
       network: spec.network ?? spec.persistent !== undefined,
@@ -93,12 +103,11 @@ export class WorkerJob {
       niceness: host.state.owner.rules?.nice ?? 0
     }
     const notify = (message: string): void => to.send({ type: 'notice', message })
-    const viewKind = this.#bestView(isLocal)
     if (viewKind === 'unsandboxed-copy')
       notify(
         'there is no sandbox, so commands can use the network, and a write to an absolute path takes effect at once'
       )
-    const context = { spec, env, layout, dir, viewKind, notify }
+    const context = { spec, env: venv?.activate(env) ?? env, redirect: venv?.redirect, layout, dir, viewKind, notify }
     this.queue = new CommandQueue({
       host,
       to,
@@ -106,6 +115,34 @@ export class WorkerJob {
       downloads: this.#downloads,
       blobDir: isLocal ? this.#origin.blobDir : undefined
     })
+  }
+
+  #provision(request: PythonRequest): PythonProvision {
+    return {
+      request,
+      callerHome: this.#spec.env['HOME'],
+      cache: this.#host.venvs,
+      // an interpreter may need the libraries that its commands get
+      env: { ...process.env, LD_LIBRARY_PATH: commandEnvironment(this.#spec, false)['LD_LIBRARY_PATH'] },
+      signal: this.#closed.signal,
+      notify: message => this.#to.send({ type: 'notice', message }),
+      withFiles: async (entries, use) => {
+        const lease = this.#lease(entries)
+        try {
+          const { paths, errors } = await lease.files
+          if (errors.length > 0) throw new Error(`your Python packages could not be fetched: ${errors[0]}`)
+          await use(withSources(entries, paths))
+        } finally {
+          lease.release()
+        }
+      }
+    }
+  }
+
+  #lease(entries: readonly SnapshotEntry[]): FileLease {
+    // nothing arrives once the job has ended
+    if (entries.length > 0) this.#closed.signal.throwIfAborted()
+    return this.#downloads.lease(fileKeys(entries))
   }
 
   #gpuCount(isLocal: boolean): number {
@@ -119,7 +156,7 @@ export class WorkerJob {
   }
 
   async #stageSnapshot(entries: readonly SnapshotEntry[], dir: string): Promise<StagingArea> {
-    this.#snapshotFiles = this.#downloads.lease(fileKeys(entries))
+    this.#snapshotFiles = this.#lease(entries)
     const { paths, errors } = await this.#snapshotFiles.files
     // a command on the caller's machine could not read such a file either
     const error = errors.find(text => !/^(ENOENT|EACCES)/.test(text))

@@ -130,10 +130,10 @@ export class CopyView implements View {
   }
 
   #sandbox(dir: string): readonly string[] {
-    const { network, temporary, caches, recorded, imported, hidden, snapshot } = this.#layout
+    const { temporary, caches, recorded, imported, hidden, snapshot } = this.#layout
     const originals = snapshot === undefined ? recorded : []
     return [
-      ...sandboxArgs(network, [...temporary, ...caches], [...imported, ...recorded]),
+      ...sandboxArgs(this.#layout, [...temporary, ...caches], [...imported, ...recorded]),
       ...imported.flatMap(path => [temporary.includes(path) ? '--bind' : '--ro-bind', this.#copy.dir + path, path]),
       ...recorded.flatMap(path => ['--bind', this.#copy.dir + path, path]),
       ...hidden.flatMap(path => ['--tmpfs', path]),

@@ -48,7 +48,7 @@ export class OverlayView implements View {
     const bind = (from: string, to: string): string[] => ['--ro-bind', from, join(dir, to)]
     const sandbox = [
       ...sandboxArgs(
-        layout.network,
+        layout,
         shared,
         overlays.map(({ target }) => target)
       ),

@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path'
 import { isWithin, outermost } from '../host/machine-programs.ts'
 import { mayMount } from '../sandbox/bubblewrap.ts'
 import { lineage, listNamesIfReadable, lstatIfExists, readTarget } from './tree.ts'
+import type { ViewLayout } from './view.ts'
 
 /**
  * The start of a bubblewrap command line that shows this machine read-only. The sandbox guards the owner's commands
@@ -10,8 +11,12 @@ import { lineage, listNamesIfReadable, lstatIfExists, readTarget } from './tree.
  * @param shared directories that stay writable
  * @param mountPoints directories that must exist in it, even if this machine lacks them
  */
-export function sandboxArgs(network: boolean, shared: readonly string[], mountPoints: readonly string[]): string[] {
-  const missing = outermost(mountPoints).filter(path => !existsSync(path))
+export function sandboxArgs(
+  { network, mounts = new Map() }: Pick<ViewLayout, 'network' | 'mounts'>,
+  shared: readonly string[],
+  mountPoints: readonly string[]
+): string[] {
+  const missing = outermost([...mountPoints, ...mounts.values()]).filter(path => !existsSync(path))
   // a read-only directory takes no new entry, so it is replaced by a tmpfs with the same entries
   const rebuilt = [...new Set(missing.map(path => lineage(dirname(path)).findLast(existsSync) ?? '/'))].sort()
   const rebuild = (directory: string): string[] =>
@@ -30,6 +35,7 @@ export function sandboxArgs(network: boolean, shared: readonly string[], mountPo
     ...shared.flatMap(path => ['--bind', path, path]),
     ...rebuilt.flatMap(path => (path === '/' ? [] : ['--tmpfs', path, ...rebuild(path)])),
     ...missing.flatMap(path => ['--dir', path]),
+    ...[...mounts].flatMap(([source, target]) => ['--ro-bind', source, target]),
     ...rebuilt.flatMap(path => (isWithin(path, shared) ? [] : ['--remount-ro', path]))
   ]
 }

@@ -21,6 +21,8 @@ export interface SlotContext {
   /** the best view that has not failed */
   viewKind: ViewKind
   readonly notify: (message: string) => void
+  /** replaces paths into the caller's Python environment */
+  readonly redirect?: (argv: readonly string[]) => readonly string[]
 }
 
 export interface OpenView {
@@ -64,7 +66,10 @@ export class SlotView {
       const view = createView(kind, { ...layout, imported, isPersistent }, dir)
       const opened = (this.#open = { view, kind, dir, imported })
       if (kind !== 'in-place' || isPersistent) view.launcher.send(['reap'])
-      const variables = view.cwd === spec.cwd && layout.snapshot === undefined ? env : { ...env, PWD: view.cwd }
+      const variables =
+        view.cwd === spec.cwd && layout.snapshot === undefined
+          ? env
+          : { ...env, PWD: view.cwd, NIGHTSHIFT_JOB_DIR: view.cwd }
       view.launcher.send(['env', spec.umask ?? 0o022, layout.niceness, ...envAssignments(variables)])
       await view.reset(inputs)
       await view.launcher.ask(['ping'])

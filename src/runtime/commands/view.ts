@@ -17,6 +17,8 @@ export interface ViewLayout extends LauncherOptions {
   readonly imported: readonly string[]
   /** on another machine: what stands in for the recorded directories */
   readonly snapshot: StagingArea | undefined
+  /** directories that are also shown read-only at another path */
+  readonly mounts?: ReadonlyMap<string, string>
   readonly network: boolean
   /** each command must see what the client has committed before it starts */
   readonly seesCommits: boolean

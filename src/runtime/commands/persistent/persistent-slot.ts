@@ -116,7 +116,8 @@ export class PersistentSlot {
       ...gpuSelection(this.#gpus?.lease.devices ?? [], 'all'),
       ...(layout.snapshot === undefined ? {} : { NIGHTSHIFT_REMOTE: '1' })
     })
-    const command = { cwd: view.cwd, stdin: '/dev/null', env, argv: spec.persistent?.argv ?? [] }
+    const argv = spec.persistent?.argv ?? []
+    const command = { cwd: view.cwd, stdin: '/dev/null', env, argv: this.#context.redirect?.(argv) ?? argv }
     this.#warm = {
       process: new PersistentProcess(view.launcher, command, pool),
       view,

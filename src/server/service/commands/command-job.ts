@@ -22,6 +22,7 @@ import {
   type WorkerJobMessage
 } from '../../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
+import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
 import { ProjectFiles } from './project-files.ts'
@@ -57,6 +58,7 @@ export class RunningCommandJob {
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
   readonly #files: ProjectFiles
+  readonly #python: JobPython
   readonly #members = new Map<ChannelToWorker, Member>()
   /** why a blob is incomplete */
   readonly #brokenBlobs = new Map<string, string>()
@@ -74,6 +76,7 @@ export class RunningCommandJob {
     this.#scheduler = new CommandScheduler(spec)
     const hidden = hiddenDirectories([origin.dataDir], [spec.cwd])
     this.#files = new ProjectFiles(spec.cwd, hidden)
+    this.#python = new JobPython(spec, this.#files)
     this.persistent = spec.persistent && new PersistentJob(spec, origin.blobDir, hidden, this.#files)
   }
 
@@ -94,6 +97,7 @@ export class RunningCommandJob {
       })
     this.persistent?.admit(commands.filter(({ seq }) => !this.#scheduler.has(seq)))
     this.#scheduler.submit(commands)
+    this.#python.observe(commands)
     this.#recorder.record.total = this.#scheduler.total
     if (close && this.#phase === 'open') this.#phase = 'closed'
     this.#planSoon()
@@ -198,6 +202,8 @@ export class RunningCommandJob {
         if (message.isLocal && this.spec.placement === 'remote') this.#refuse(member, undefined)
         else if ((this.spec.gpus ?? 0) > 0 && message.gpus === undefined)
           this.#refuse(member, 'its release cannot assign GPUs; upgrade Nightshift there')
+        else if (!message.isLocal && this.#python.request !== undefined && message.hasPython !== true)
+          this.#refuse(member, 'its release cannot match your Python environment; upgrade Nightshift there')
         else this.#scheduler.ready(machine, message.isLocal, message.gpus)
         break
       case 'refused':
@@ -251,12 +257,20 @@ export class RunningCommandJob {
         this.#refuse(member, `it could not be checked for a shared file system: ${errorMessage(error)}`)
       }
     } else if (typeof this.#snapshot === 'string') this.#refuse(member, this.#snapshot)
-    else if (this.#snapshot !== undefined) member.to.send({ type: 'snapshot', entries: this.#snapshot })
+    else if (this.#snapshot !== undefined) void this.#sendSnapshot(member, this.#snapshot)
     else {
       member.wantsSnapshot = true
       if (this.persistent === undefined) this.events.push({ type: 'snapshot-wanted' })
       else void this.persistent.listSnapshot().then(snapshot => this.#useSnapshot(snapshot))
     }
+  }
+
+  async #sendSnapshot(member: Member, entries: readonly SnapshotEntry[]): Promise<void> {
+    const refusal = await this.#python.describe(entries)
+    if (this.hasEnded || member.machine.state !== 'preparing') return
+    if (refusal === undefined) member.to.send({ type: 'snapshot', entries, python: this.#python.request })
+    else this.#refuse(member, refusal)
+    this.#planSoon()
   }
 
   #refuse(member: Member, reason: string | undefined): void {
@@ -377,6 +391,7 @@ export class RunningCommandJob {
 
   #end(state: EndEvent['state'], error?: EndEvent['error']): void {
     this.#phase = 'ended'
+    this.#python.close()
     clearTimeout(this.#delay)
     const members = [...this.#members.values()]
     this.#members.clear()

@@ -1,0 +1,103 @@
+import { basename } from 'node:path'
+import type { PythonInstallation, PythonPackage, PythonPin } from '../../model/python-env.ts'
+import type { PythonRequest } from '../../protocol/commands.ts'
+import { isWithin } from '../host/machine-programs.ts'
+
+/** Most environments have them in some version, and few programs use them. */
+const INSTALLERS = ['pip', 'setuptools', 'wheel', 'uv', 'pkg-resources']
+const MAX_NAMED_DIFFERENCES = 3
+
+interface Demand {
+  /** by the project's lock and requirements files */
+  readonly declared: ReadonlySet<string>
+  readonly modules: ReadonlySet<string>
+  readonly consoleScripts: ReadonlySet<string>
+}
+
+/** Divides the caller's packages into those that other machines install and those that they get as files. */
+export function selectPackages(
+  { packages, prefix, isEnvironment }: PythonInstallation,
+  { declared, modules, consoleScripts }: Demand
+): { readonly pins: PythonPin[]; readonly copies: PythonPackage[] } {
+  const isUsed = (entry: PythonPackage): boolean =>
+    entry.modules.some(name => modules.has(name)) || entry.scripts.some(path => consoleScripts.has(basename(path)))
+  const isImplied = (entry: PythonPackage): boolean =>
+    isEnvironment &&
+    !entry.isSystem &&
+    isWithin(entry.site, [prefix]) &&
+    !INSTALLERS.includes(entry.name) &&
+    (declared.size === 0 || entry.origin !== 'index')
+  const roots = packages.filter(
+    entry => declared.has(entry.name) || entry.origin === 'editable' || isUsed(entry) || isImplied(entry)
+  )
+  const byName = new Map(packages.map(entry => [entry.name, entry]))
+  // the executor brings what its workers need
+  const dependencies = (
+    { requires, modules: provided }: PythonPackage,
+    isPlatformSpecific?: boolean
+  ): PythonPackage[] =>
+    (provided.includes('nightshift') ? [] : requires)
+      .filter(edge => isPlatformSpecific === undefined || edge.isPlatformSpecific === isPlatformSpecific)
+      .flatMap(({ name }) => byName.get(name) ?? [])
+  const closure = (from: readonly PythonPackage[], isPlatformSpecific?: boolean): Set<PythonPackage> => {
+    const found = new Set(from)
+    for (const entry of found) for (const next of dependencies(entry, isPlatformSpecific)) found.add(next)
+    return found
+  }
+  const needed = closure(roots)
+  const conditional = closure([...needed].flatMap(entry => dependencies(entry, true)))
+  const portable = closure(
+    roots.filter(entry => isUsed(entry) || !conditional.has(entry)),
+    false
+  )
+  const pins = packages.filter(isOnIndex).map((entry): PythonPin => {
+    const need = portable.has(entry) ? 'required' : needed.has(entry) ? 'same-platform' : 'optional'
+    return { name: entry.name, version: entry.version, digest: entry.digest, need }
+  })
+  return { pins, copies: [...needed].filter(entry => !isOnIndex(entry) && !isSystemModule(entry)) }
+}
+
+/** Nightshift's own package is on no index, however it was installed: whatever has its name there is someone else's. */
+function isOnIndex({ origin, modules }: PythonPackage): boolean {
+  return origin === 'index' && !modules.includes('nightshift')
+}
+
+/** It has no version to compare, and may depend on system libraries. */
+function isSystemModule({ origin, isSystem }: PythonPackage): boolean {
+  return origin === 'unowned' && isSystem
+}
+
+export function requiredPins(request: PythonRequest, platform: string): PythonPin[] {
+  return request.pins.filter(
+    ({ need }) => need === 'required' || (need === 'same-platform' && platform === request.platform)
+  )
+}
+
+function satisfies({ version, digest, origin }: PythonPackage, pin: PythonPin): boolean {
+  return origin === 'index' && version === pin.version && (digest === pin.digest || digest === '' || pin.digest === '')
+}
+
+/** What an installation has instead of what is requested; undefined if it matches. */
+export function pythonMismatch(request: PythonRequest, found: PythonInstallation): string | undefined {
+  if (found.interpreter !== request.interpreter) return `${found.interpreter} instead of ${request.interpreter}`
+  const differences = requiredPins(request, found.platform).flatMap(pin => {
+    const entry = found.packages.find(({ name }) => name === pin.name)
+    if (entry === undefined) return `no ${pin.name} ${pin.version}`
+    if (satisfies(entry, pin)) return []
+    return `${pin.name} ${entry.version} ${entry.version === pin.version ? 'with other code' : `instead of ${pin.version}`}`
+  })
+  const more = differences.splice(MAX_NAMED_DIFFERENCES).length
+  return differences.length === 0 ? undefined : differences.join(', ') + (more > 0 ? ` and ${more} more` : '')
+}
+
+/** The packages of a matching installation that a job may import. */
+export function visiblePackages(request: PythonRequest, found: PythonInstallation): PythonPackage[] {
+  const pins = new Map(request.pins.map(pin => [pin.name, pin]))
+  return found.packages.filter(entry => {
+    const pin = pins.get(entry.name)
+    if (pin !== undefined) return satisfies(entry, pin)
+    if (request.copies.some(({ name }) => name === entry.name)) return false
+    // on another platform packages have dependencies that the caller lacks
+    return isSystemModule(entry) || (found.platform !== request.platform && entry.origin === 'index')
+  })
+}
