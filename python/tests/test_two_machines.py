@@ -1,4 +1,7 @@
 import os
+import shutil
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -40,6 +43,29 @@ def test_another_machine_gets_the_project_and_never_a_wrong_view_of_it(desktop: 
         """
     output = run_script(tmp_path / "project", script, "scripts/run.py")
     assert output == "desktop data 9\ndata\nKeyError(1)\nNEEDS_CALLER\nNEEDS_CALLER\n"
+
+
+def test_another_machine_builds_the_callers_package_version(desktop: Machine, tmp_path: Path) -> None:
+    for version in "12":
+        info = tmp_path / version / f"numeric-{version}.dist-info"
+        write(info.with_name("numeric.py"), f"VERSION = {version}")
+        write(info / "METADATA", f"Metadata-Version: 2.1\nName: numeric\nVersion: {version}\n")
+        write(info / "WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        write(info / "RECORD", "numeric.py,,\n")
+        archive = shutil.make_archive(str(info.parent), "zip", info.parent)
+        os.rename(archive, tmp_path / f"numeric-{version}-py3-none-any.whl")
+    write(tmp_path / "project/requirements.txt", "--no-index\n--find-links ..\nnumeric\n")
+    script = """
+        import nightshift, pathlib
+        with nightshift.Executor(1, placement="remote") as pool:
+            print(*pool.submit(lambda: (pathlib.Path.home().name, __import__("numeric").VERSION)).result())
+        """
+    uv = ["uv", "pip", "--offline"]
+    subprocess.run([*uv, "install", "-p", sys.executable, "--no-index", "-f", str(tmp_path), "numeric==1"], check=True)
+    try:
+        assert run_script(tmp_path / "project", script) == "desktop 1\n"
+    finally:
+        subprocess.run([*uv, "uninstall", "-p", sys.executable, "numeric"], check=True)
 
 
 def test_a_grid_search_survives_a_killed_worker_and_coordinator(
