@@ -102,7 +102,9 @@ describe("a job's environment", () => {
     const request = await describePython({ name: 'test', cwd, env }, [{ argv }], [], signal)
     if (request === undefined) throw new Error('no Python was found')
     const cache = new VenvCache(directory())
-    const withFiles: PythonProvision['withFiles'] = async (entries, use) => void (await use(entries))
+    const withFiles: PythonProvision['withFiles'] = async (entries, use) => {
+      await use(entries)
+    }
     return { cwd, request, env, cache, signal, withFiles, callerHome: cwd, notify: () => undefined }
   }
 

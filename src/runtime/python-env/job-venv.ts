@@ -39,7 +39,10 @@ export class JobVenv {
   /** Undefined if the job's commands need no change. Rejects with the reason if this machine cannot run them. */
   static async create(job: PythonProvision, place: JobPlace): Promise<JobVenv | undefined> {
     const { request } = job
-    if (request.hardCoded !== undefined) return void (await checkHardCodedPython(job))
+    if (request.hardCoded !== undefined) {
+      await checkHardCodedPython(job)
+      return undefined
+    }
     const [uv] = request.usesUv ? findInstalled('uv', job.env) : []
     if (request.usesUv && uv === undefined) throw new Error('it has no uv; install it, such as with "pipx install uv"')
     const base = await providePython(job)

@@ -84,7 +84,8 @@ export function pythonMismatch(request: PythonRequest, found: PythonInstallation
     const entry = found.packages.find(({ name }) => name === pin.name)
     if (entry === undefined) return `no ${pin.name} ${pin.version}`
     if (satisfies(entry, pin)) return []
-    return `${pin.name} ${entry.version} ${entry.version === pin.version ? 'with other code' : `instead of ${pin.version}`}`
+    const difference = entry.version === pin.version ? 'with other code' : `instead of ${pin.version}`
+    return `${pin.name} ${entry.version} ${difference}`
   })
   const more = differences.splice(MAX_NAMED_DIFFERENCES).length
   return differences.length === 0 ? undefined : differences.join(', ') + (more > 0 ? ` and ${more} more` : '')

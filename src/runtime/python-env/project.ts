@@ -100,7 +100,9 @@ export class PythonProject {
 
   #option(name: string, value: string, directory: string): void {
     const { indexes } = this
-    const add = (list: string[], item: string): void => void (list.includes(item) || list.push(item))
+    const add = (list: string[], item: string): void => {
+      if (!list.includes(item)) list.push(item)
+    }
     if (value === '') return
     if (name === 'no-index') indexes.noIndex = /^(1|true|yes|on)$/i.test(value)
     else if (['i', 'index-url', 'default-index'].includes(name)) indexes.url = value

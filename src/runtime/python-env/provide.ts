@@ -117,7 +117,9 @@ async function probe(executable: string, { env, cache }: PythonProvision): Promi
 }
 
 async function tryProbe(executable: string, job: PythonProvision): Promise<PythonInstallation | undefined> {
-  return await probe(executable, job).catch(() => void job.cache.closed.throwIfAborted())
+  const found = await probe(executable, job).catch(() => undefined)
+  job.cache.closed.throwIfAborted()
+  return found
 }
 
 function withoutImportPath(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
