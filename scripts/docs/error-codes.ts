@@ -138,6 +138,10 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'The image is missing, misnamed, private, corrupt or for another architecture.',
     'Check its name, tag and [credentials](apps.md). Create archives with `docker save`.'
   ],
+  NS_E_POOL: [
+    "Slurm is missing or unreachable, or rejects a pool's options. The message quotes Slurm.",
+    'Correct the options, or try again once `squeue` works. See [scaling](scaling.md#slurm).'
+  ],
   NS_E_CLUSTER: [
     'The local cluster is already running, is not running, or a node failed to start or stop.',
     'Read the log excerpt in the message, then run `cluster up` or `cluster down`.'

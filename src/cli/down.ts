@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
-import { stopBackgroundNode } from '../cluster/node-process.ts'
+import { stopBackgroundNode, waitForAll } from '../cluster/node-process.ts'
 import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
+import { readPools, releaseAllocations } from '../server/service/pools/pool-file.ts'
 import { dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
@@ -16,6 +17,9 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   const stopped: string[] = []
   for (const role of ['worker', 'coordinator'] as const)
     if (await stopBackgroundNode(role, dataDirectory(role))) stopped.push(role)
+  // A coordinator that crashed, or could not reach Slurm, has left its allocations behind.
+  const dataDir = dataDirectory('coordinator')
+  await waitForAll((await readPools(dataDir)).map(async pool => await releaseAllocations(dataDir, pool)))
   const left = command.leave === true && (await localMachineRole()) !== undefined
   // Remove the service first: it would restart the worker without its network key, open to any coordinator.
   const manager = left ? await managerOf('worker', dataDirectory('worker')) : undefined

@@ -21,6 +21,7 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   down: ['stop the nodes started by "up" or "join"', async () => await import('./down.ts')],
   open: ['open the dashboard in a browser', async () => await import('./open.ts')],
   map: ['run a command for each file, line or value, on all machines', async () => await import('./map/map.ts')],
+  pool: ['get workers from Slurm on demand', async () => await import('./pool.ts')],
   coordinator: ['run a coordinator in the foreground', async () => await import('./node/coordinator.ts')],
   worker: ['run a worker in the foreground', async () => await import('./node/worker.ts')],
   status: ['show the status of the local nodes', async () => await import('./node/status.ts')],

@@ -3,7 +3,9 @@ import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
   localMachineRole,
+  runsWithoutWorker,
   setUnsandboxed,
+  startWithoutWorker,
   startFirstMachine,
   ensureLocalWorker,
   localWorkerStatus
@@ -21,15 +23,27 @@ import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } fro
 export function define(command: Command, run: Run): void {
   withOutput(command)
     .option('--name <name>', 'display name of this machine; default: its hostname')
+    .option('--worker', 'start a worker again after --no-worker')
+    .option('--no-worker', 'start only the coordinator, as on a login node; remembered')
     .addOption(allowProcessIsolationOption())
     .action(run(up))
 }
 
+interface UpCommand extends CommandOptions, SandboxFlags {
+  readonly name?: string
+  readonly worker?: boolean
+}
+
 /** Starts a coordinator and a worker, or only the worker if this machine has joined another cluster. */
-async function up(command: CommandOptions & SandboxFlags & { readonly name?: string }): Promise<void> {
+async function up(command: UpCommand): Promise<void> {
   claimMachineRoot()
   const place = await localMachineRole()
-  await setUnsandboxed(await decideUnsandboxed(command))
+  const hasWorker = command.worker ?? (place?.kind === 'joined' || !(await runsWithoutWorker()))
+  if (!hasWorker && place?.kind === 'joined')
+    throw new NightshiftError('NS_E_USAGE', `this machine is a worker of ${place.coordinator}`, {
+      remedy: '"nightshift down --leave" detaches it; then start the coordinator'
+    })
+  if (hasWorker || command.allowProcessIsolation === true) await setUnsandboxed(await decideUnsandboxed(command))
   say('starting …')
   if (place?.kind === 'joined') {
     await ensureLocalWorker()
@@ -43,13 +57,19 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
     )
     return
   }
-  await startUnlessInterrupted(command.name)
+  await startUnlessInterrupted(command.name, hasWorker)
   const data = dataDirectory('coordinator')
-  const [status, join, page] = await Promise.all([localWorkerStatus(), newJoinCode(), requestDashboardUrl({ data })])
+  const [status, join, page] = await Promise.all([
+    hasWorker ? localWorkerStatus() : undefined,
+    newJoinCode(),
+    requestDashboardUrl({ data })
+  ])
   printResult(
     command.output,
     { worker: status, join, page },
-    workerLine(status),
+    hasWorker
+      ? workerLine(status)
+      : 'the coordinator runs without a worker: "nightshift pool add slurm" gets workers from Slurm',
     (await readOwnCluster(data))?.ownOnly !== true &&
       '  its coordinator has run before and stays open to untrusted workers: "--trust private" excludes them',
     '',
@@ -67,12 +87,12 @@ async function up(command: CommandOptions & SandboxFlags & { readonly name?: str
 }
 
 /** The nodes are detached and do not receive Ctrl-C, so abort explicitly to avoid a partial start. */
-async function startUnlessInterrupted(name: string | undefined): Promise<void> {
+async function startUnlessInterrupted(name: string | undefined, hasWorker: boolean): Promise<void> {
   const interrupted = new AbortController()
   const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the start was interrupted'))
   process.once('SIGINT', abort).once('SIGTERM', abort)
   try {
-    await startFirstMachine(name, interrupted.signal)
+    await (hasWorker ? startFirstMachine(name, interrupted.signal) : startWithoutWorker(interrupted.signal))
   } finally {
     process.off('SIGINT', abort).off('SIGTERM', abort)
   }

@@ -43,7 +43,7 @@ export async function startFirstMachine(name?: string, signal?: AbortSignal): Pr
   await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
   const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
-  if (!hasCoordinator) await configureCoordinator(coordinatorDir, workerDir)
+  if (!hasCoordinator || (await runsWithoutWorker())) await configureCoordinator(coordinatorDir, workerDir)
   const coordinator = hasCoordinator ? undefined : startBackgroundNode('coordinator', coordinatorDir, { signal })
   if (hasWorker) {
     await coordinator
@@ -59,13 +59,29 @@ export async function startFirstMachine(name?: string, signal?: AbortSignal): Pr
   throw failure.reason
 }
 
-async function configureCoordinator(coordinatorDir: string, workerDir: string): Promise<void> {
+/** Starts the local coordinator unless it is running, and stops the local worker. Later starts do the same. */
+export async function startWithoutWorker(signal: AbortSignal): Promise<void> {
+  const [coordinatorDir, workerDir] = [dataDirectory('coordinator'), dataDirectory('worker')]
+  await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
+  await stopBackgroundNode('worker', workerDir)
+  await configureCoordinator(coordinatorDir, workerDir, true)
+  if ((await runningNode('coordinator', coordinatorDir)) === undefined)
+    await startBackgroundNode('coordinator', coordinatorDir, { signal })
+}
+
+/** Whether the last `up` had --no-worker. */
+export async function runsWithoutWorker(): Promise<boolean> {
+  return (await readOwnCluster(dataDirectory('coordinator')))?.noWorker === true
+}
+
+async function configureCoordinator(coordinatorDir: string, workerDir: string, noWorker?: true): Promise<void> {
   // An existing open coordinator stays open.
   const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
   const key = networkKeyFile(coordinatorDir)
   // A failed first start, e.g. on a full disk, may have left a key.
   if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
   await writeOwnCluster(coordinatorDir, {
+    noWorker,
     ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
     beside: { peer: (await loadIdentity(workerDir)).peerId, dataDir: workerDir }
   })
@@ -100,7 +116,8 @@ export async function setUnsandboxed(isAllowed: boolean): Promise<void> {
   if (isAllowed === runsUnsandboxed()) return
   const role = await localMachineRole()
   if (role !== undefined) await stopBackgroundNode('worker', dataDirectory('worker'))
-  if (role?.kind === 'first') await stopBackgroundNode('coordinator', dataDirectory('coordinator'))
+  if (role?.kind === 'first' || (await runsWithoutWorker()))
+    await stopBackgroundNode('coordinator', dataDirectory('coordinator'))
   if (!isAllowed) return await removeFile(unisolatedMark(machineRoot()))
   await ensurePrivateDirectory(dataDirectory('worker'))
   await writeFile(unisolatedMark(machineRoot()), '', { mode: 0o600 })

@@ -155,6 +155,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'tools':
       state.tools = event.tools
       break
+    case 'pool-notices':
+      state.poolNotices = event.notices
+      break
     case 'disk':
       if (state.isFull === true) state.fullUntil = turn.now
       state.isFull = event.isFull

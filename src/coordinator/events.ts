@@ -75,6 +75,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'tools'; readonly tools: MachineTools }
   /** whether the coordinator's disk is too full for results */
   | { readonly kind: 'disk'; readonly isFull: boolean }
+  | { readonly kind: 'pool-notices'; readonly notices: ReadonlyMap<string, string> }
   /** the operator funds a user's account, units */
   | {
       readonly kind: 'top-up'

@@ -49,6 +49,6 @@ export function persistentFirst(reasons: readonly Reason[]): readonly Reason[] {
   return [...reasons.filter(why => !isTransient(why)), ...reasons.filter(isTransient)]
 }
 
-function isTransient({ code }: Reason): boolean {
+export function isTransient({ code }: Reason): boolean {
   return TRANSIENT.includes(code)
 }

@@ -96,12 +96,18 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   if (pendingChunks(job) === 0) return whyBatchesWait(turn, job) ?? whyChecksWait(state, job)
   const closed = whyClosed(state)
   if (closed !== undefined) return closed
-  if (!runsHere(state, job)) return whyNoWorkerRuns(turn, job) ?? whyChecksWait(state, job)
+  if (!runsHere(state, job)) return withPoolNotice(state, job, whyNoWorkerRuns(turn, job)) ?? whyChecksWait(state, job)
   if (canRunReference(state, job)) return undefined
   return reason(
     'PLATFORM_NOT_OFFERED',
     `the job runs on this coordinator alone (--trust local), which cannot run ${job.needs.platform}`
   )
+}
+
+function withPoolNotice(state: CoordinatorState, job: Job, why: Reason | undefined): Reason | undefined {
+  const notice = state.poolNotices?.get(job.record.id)
+  if (why === undefined || notice === undefined) return why
+  return { code: why.code, text: why.code === 'NO_WORKERS' ? notice : `${notice}; ${why.text}` }
 }
 
 function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {

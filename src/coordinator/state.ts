@@ -152,6 +152,8 @@ export interface CoordinatorState {
   readonly awaitedFiles: WeakMap<object, AwaitedFiles>
 
   readonly workers: Map<string, WorkerView>
+  /** what the pools are doing for each waiting job, by job id */
+  poolNotices?: ReadonlyMap<string, string>
   /** programs of this machine; unset until they are known */
   tools?: MachineTools
   /** the coordinator's disk is too full for results */

@@ -257,6 +257,8 @@ export interface CreatedCommandJob {
 /** The own machines that are connected. */
 export interface CommandCapacity {
   readonly machines: readonly { readonly name: string; readonly slots: number }[]
+  /** the slots of the Slurm pools at full size; absent without pools */
+  readonly poolSlots?: number
   /** those that cannot run command jobs, such as older releases */
   readonly unsupported: readonly { readonly name: string; readonly reason: string }[]
 }

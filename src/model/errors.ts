@@ -54,6 +54,7 @@ export const ERROR_CODES = [
   'NS_E_UNREACHABLE',
   'NS_E_IMAGE',
   'NS_E_CLUSTER',
+  'NS_E_POOL',
   'NS_E_JOIN',
   'NS_E_CONFIG',
   'NS_E_INTERNAL'
@@ -116,6 +117,7 @@ const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_PROTOCOL: 'check that both peers run the same version of the software',
   NS_E_UNREACHABLE: 'check the address and the connection, then try again',
   NS_E_IMAGE: "check the image's name and tag, or the file it comes from",
+  NS_E_POOL: 'correct the options, and run this in a shell where sbatch works, such as on a login node',
   NS_E_CLUSTER: 'see "nightshift status", and the logs of its nodes in its directory',
   NS_E_JOIN: 'ask for another code on the machine that you want to join: "nightshift join --new" prints it there',
   NS_E_CONFIG: 'change the setting named in the message',

@@ -241,6 +241,14 @@ export const LIMITS = {
   /** Heap that is always granted, so that small jobs run | member | The shared heap limit applies */
   memberGuaranteedBytes: 4 * 1024 * 1024,
 
+  // Slurm pools
+  /** Pools | coordinator | `NS_E_TOO_LARGE` */
+  pools: 32,
+  /** Allocations (`--max-workers`) | pool | Rejected */
+  poolWorkers: 10_000,
+  /** Logs of ended allocations | pool | The oldest are deleted */
+  poolLogs: 100,
+
   // Untrusted workers of a coordinator
   /** Advertised slots | worker | The excess is ignored */
   workerSlots: 256,

@@ -39,6 +39,7 @@ import { readNetworkKey } from '../network/network-key.ts'
 import { openTransport } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { CommandService } from '../server/service/commands/command-service.ts'
+import { Pools } from '../server/service/pools/pools.ts'
 import { openService, openServiceParts, type Service } from '../server/service/service.ts'
 import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
@@ -360,11 +361,12 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     opened.add('webhooks', service.webhooks)
     // before joins are served, since a worker exits if its token is unknown
     if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
-    ready.service = service
+    const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))
+    ready.service = { ...service, pools }
     return {
       peerId: identity.peerId,
       addresses: transport.addresses(),
-      service,
+      service: ready.service,
       failed,
       close: async () => {
         closing.abort()

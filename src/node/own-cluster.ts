@@ -25,6 +25,8 @@ const OwnClusterSchema = Type.Object({
   before: Type.Optional(Type.Object({ profile: Type.Optional(Text), allow: Type.Array(Text) })),
   /** coordinators only: restricts work to machines that joined */
   ownOnly: Type.Optional(Type.Boolean()),
+  /** coordinators only: `up` starts no worker on this machine */
+  noWorker: Type.Optional(Type.Boolean()),
   /** machine name; default: the host name */
   name: Type.Optional(Text),
   /** the other node on this machine */

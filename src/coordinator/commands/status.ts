@@ -2,7 +2,10 @@ import type { CommandCapacity, MachineSummary } from '../../model/command.ts'
 import type { JobMachine } from './placement.ts'
 
 /** The slots that a job has on its connected machines, or why it has none. */
-export function slotStatus(machines: readonly JobMachine[]): { readonly slots: number; readonly waiting?: string } {
+export function slotStatus(
+  machines: readonly JobMachine[],
+  poolNotice?: string
+): { readonly slots: number; readonly waiting?: string } {
   const slots = machines.reduce(
     (sum, machine) => sum + machine.slots.size + (machine.offer.slots > 0 ? machine.revoked.size : 0),
     0
@@ -15,6 +18,7 @@ export function slotStatus(machines: readonly JobMachine[]): { readonly slots: n
   const reasons = machines.map(
     ({ offer, dropped, expiring }) => `${offer.name}: ${dropped ?? offer.reason ?? expiring ?? 'excluded by the job'}`
   )
+  if (poolNotice !== undefined) reasons.unshift(poolNotice)
   return { slots, waiting: reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"' }
 }
 

@@ -10,10 +10,16 @@ import type { ViewLayout } from './view.ts'
 /** Variables that describe a machine or a login session. Another machine uses its own. */
 const MACHINE_VARIABLE = new RegExp(
   `^(${[
-    'PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|HOST|MAIL|OLDPWD|TMPDIR|TMP|TEMP|DISPLAY|WAYLAND_DISPLAY|XAUTHORITY',
-    'VIRTUAL_ENV|PYTHONHOME|JAVA_HOME|GOROOT|GOPATH|CARGO_HOME|RUSTUP_HOME|CUDA_HOME|MANPATH',
+    'HOME|USER|LOGNAME|SHELL|HOSTNAME|HOST|MAIL|OLDPWD|TMPDIR|TMP|TEMP|DISPLAY|WAYLAND_DISPLAY|XAUTHORITY',
     '(CUDA|ROCR|HIP)_VISIBLE_DEVICES',
-    '(XDG|SSH|DBUS|LD|DYLD|CONDA|PYENV|NVM|HOMEBREW|SLURM|NIGHTSHIFT)_.*'
+    '(XDG|SSH|DBUS|SLURMD?|NIGHTSHIFT)_.*'
+  ].join('|')})$`
+)
+/** Variables that locate software. Only Slurm workers, which share the caller's installations, use the caller's. */
+const SOFTWARE_VARIABLE = new RegExp(
+  `^(${[
+    'PATH|VIRTUAL_ENV|PYTHONHOME|JAVA_HOME|GOROOT|GOPATH|CARGO_HOME|RUSTUP_HOME|CUDA_HOME|MANPATH',
+    '(LD|DYLD|CONDA|PYENV|NVM|HOMEBREW)_.*'
   ].join('|')})$`
 )
 
@@ -23,8 +29,10 @@ export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Vari
   const threads =
     spec.cores === undefined && (spec.inPlace === true || spec.parallel === 1) ? {} : threadCounts(spec.cores)
   if (isLocal) return { ...threads, ...spec.env }
+  const sharesSoftware = process.env['NIGHTSHIFT_SHARED_SOFTWARE'] === '1'
   const isForwarded = (name: string): boolean =>
-    !MACHINE_VARIABLE.test(name) || spec.forwardEnv?.includes(name) === true
+    (SOFTWARE_VARIABLE.test(name) ? sharesSoftware : !MACHINE_VARIABLE.test(name)) ||
+    spec.forwardEnv?.includes(name) === true
   const own = Object.entries(process.env as Variables).filter(([name]) => !isForwarded(name))
   const env = Object.fromEntries([...own, ...Object.entries(spec.env).filter(([name]) => isForwarded(name))])
   // the project's own programs travel with it, and a shared file system may have the caller's venv

@@ -3,6 +3,7 @@ import { findCoordinator, ifCoordinatorRunning, noteRemoteCoordinator } from '..
 import { isUnisolated } from '../client/isolation.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { MachineView } from '../../coordinator/reports/views.ts'
+import { NightshiftError } from '../../model/errors.ts'
 import type { CommandMode } from './types.ts'
 import type { Frontend } from '../frontend.ts'
 import type { TeardownEvents } from '../temporary-cluster.ts'
@@ -41,6 +42,11 @@ export async function withCommandCluster<T>(
   { mode, jobs, ...options }: CommandClusterOptions,
   work: (client: Nightshift) => Promise<T>
 ): Promise<T> {
+  const { runsWithoutWorker } = await import('../../cluster/own-machine.ts')
+  if (await runsWithoutWorker())
+    throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator is stopped, and was set up with --no-worker', {
+      remedy: 'start it with "nightshift up"; add --worker to run commands on this machine too'
+    })
   const { withTemporaryCluster } = await import('../temporary-cluster.ts')
   const { MAX_WORKERS } = await import('../../cluster/cluster.ts')
   const cores = availableParallelism()

@@ -25,6 +25,7 @@ import { imageRoutes } from './routes/images.ts'
 import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
 import { joinTokenRoutes } from './routes/join-tokens.ts'
+import { poolRoutes, scalingRoute } from './routes/pools.ts'
 import { profileRoutes } from './routes/profiles.ts'
 import { ledgerRoutes } from './routes/ledger.ts'
 import { signedFileUrls, type Signed } from './routes/signed-urls.ts'
@@ -83,7 +84,12 @@ const COMPUTING: readonly Group[] = [
 ]
 /** ByteNite's base paths. `customer` is the former name of `computing`. */
 const ROUTES: Readonly<Record<string, readonly Group[]>> = {
-  computing: [...COMPUTING, ['jobs', commandRoutes, profileRoutes], ['machines', joinTokenRoutes]],
+  computing: [
+    ...COMPUTING,
+    ['machines', poolRoutes, scalingRoute],
+    ['jobs', commandRoutes, profileRoutes],
+    ['machines', joinTokenRoutes]
+  ],
   customer: COMPUTING,
   auth: [['account', accountRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],

@@ -12,6 +12,7 @@ import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
 import { JoinTokens } from './join-tokens.ts'
 import { Orders } from './orders.ts'
+import type { Pools } from './pools/pools.ts'
 import { UserRegistry } from './users.ts'
 import { LocationResolver } from './location-resolver.ts'
 import { Secrets } from './secrets.ts'
@@ -95,6 +96,7 @@ export interface Service extends ServiceParts {
   readonly rights: ContentRights
   readonly coupons: Coupons
   readonly webhooks: Webhooks
+  readonly pools: Pools
 }
 
 export async function openService(
@@ -102,7 +104,7 @@ export async function openService(
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: CommandService
-): Promise<Service> {
+): Promise<Omit<Service, 'pools'>> {
   const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
     key: parts.key,

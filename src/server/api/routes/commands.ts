@@ -35,7 +35,7 @@ const ByValue = Type.Object({ ...ById.properties, hash: ValueHash })
 const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^[0-9a-f-]{36}$' }) })
 
 /** Command jobs. They reach the owner's real files, so they need the token from the coordinator's data directory. */
-export function commandRoutes(server: Routes, { commands }: Service): void {
+export function commandRoutes(server: Routes, { commands, pools }: Service): void {
   const bodyLimit = LIMITS.commandRequestBytes
   server.addHook('onRequest', async ({ user, keyId, tokenId }) => {
     // an API key lets a program elsewhere run jobs; it must not open the owner's home directory
@@ -44,11 +44,10 @@ export function commandRoutes(server: Routes, { commands }: Service): void {
       remedy: 'use the token in api.json of its data directory, or submit an ordinary job'
     })
   })
-  server.get(
-    '/commands/capacity',
-    { schema: { summary: 'Own machines and their slots' } },
-    async () => await commands.capacity()
-  )
+  server.get('/commands/capacity', { schema: { summary: 'Own machines and their slots' } }, async () => ({
+    ...(await commands.capacity()),
+    poolSlots: pools.maxSlots || undefined
+  }))
   server.post(
     '/commands',
     { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },

@@ -6,6 +6,7 @@ import { resultOfFailure, transferFailure, withRemoteHint } from '../../../coord
 import { CommandScheduler, type SchedulerEffect } from '../../../coordinator/commands/scheduler.ts'
 import { machineSummaries, slotStatus } from '../../../coordinator/commands/status.ts'
 import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
+import { commandDemand, type JobDemand, type PoolOutlook } from '../../../coordinator/pools/demand.ts'
 import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../../../model/command.ts'
@@ -54,6 +55,7 @@ export class RunningCommandJob {
   readonly persistent: PersistentJob | undefined
   /** a job of higher priority has commands waiting */
   isOutranked = false
+  poolOutlook: () => PoolOutlook | undefined = () => undefined
   readonly #scheduler: CommandScheduler
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
@@ -82,6 +84,14 @@ export class RunningCommandJob {
 
   get hasEnded(): boolean {
     return this.#phase === 'ended'
+  }
+
+  get machines(): readonly JobMachine[] {
+    return this.#scheduler.machines
+  }
+
+  get demand(): JobDemand {
+    return commandDemand(this.#recorder.record.id, this.spec, this.#scheduler, this.events.isFull)
   }
 
   /** Whether it would use a slot that became free. */
@@ -178,7 +188,7 @@ export class RunningCommandJob {
   reportStatus(): void {
     if (this.hasEnded) return
     const machines = [...this.#members.values()].map(({ machine }) => machine)
-    const { slots, waiting } = slotStatus(machines)
+    const { slots, waiting } = slotStatus(machines, this.poolOutlook()?.text)
     this.#announceDropped()
     this.#recorder.progress(machines, waiting)
     this.events.push({
@@ -342,6 +352,7 @@ export class RunningCommandJob {
       this.#end(this.#phase === 'draining' ? 'CANCELLED' : hasFailed ? 'FAILED' : 'COMPLETED')
     else if (scheduler.machines.length > 0 && scheduler.machines.every(({ state }) => state === 'refused')) {
       if (this.persistent !== undefined && process.uptime() < RECONNECTION_SECONDS) return
+      if (this.poolOutlook()?.canHelp === true) return
       const reasons = scheduler.machines.map(
         ({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`
       )

@@ -1,7 +1,9 @@
 import { mkdir, realpath, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import type { JobMachine } from '../../../coordinator/commands/placement.ts'
 import type { CoordinatorIo } from '../../../coordinator/io/coordinator-io.ts'
+import type { JobDemand, PoolOutlook } from '../../../coordinator/pools/demand.ts'
 import type { CommandCapacity, CommandJobSpec, CreatedCommandJob } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { newJobId } from '../../../model/task.ts'
@@ -38,6 +40,7 @@ interface LiveJob {
  */
 export class CommandService {
   readonly history: CommandHistory
+  poolOutlook: (job: RunningCommandJob) => PoolOutlook | undefined = () => undefined
   readonly #io: CoordinatorIo
   readonly #dataDir: string
   readonly #links: WorkerLinks
@@ -98,6 +101,7 @@ export class CommandService {
     }
     const job = new RunningCommandJob(spec, origin, this.#links, this.history.begin(id, spec.name, spec.priority ?? 0))
     this.#jobs.set(id, { job, cancelAt: Date.now() + FIRST_READER_TIMEOUT_MS, usedAt: Date.now() })
+    if (spec.placement !== 'local') job.poolOutlook = () => this.poolOutlook(job)
     this.#ticker ??= setInterval(() => this.#tick(), TICK_MS)
     job.syncWorkers()
     return { id, blobDir }
@@ -112,6 +116,24 @@ export class CommandService {
       })
     live.usedAt = Date.now()
     return live.job
+  }
+
+  demands(): JobDemand[] {
+    return [...this.#jobs.values()].flatMap(({ job }) =>
+      job.hasEnded || job.spec.placement === 'local' ? [] : job.demand
+    )
+  }
+
+  /** The machines of the running and recently ended jobs, once per job. */
+  jobMachines(): (Pick<JobMachine, 'peer' | 'succeeded' | 'failed'> & { readonly isBusy: boolean })[] {
+    return [...this.#jobs.values()].flatMap(({ job: { machines, hasEnded } }) =>
+      machines.map(({ peer, succeeded, failed, assigned }) => ({
+        peer,
+        succeeded,
+        failed,
+        isBusy: !hasEnded && assigned.size > 0
+      }))
+    )
   }
 
   abort(id: string): void {

@@ -1,0 +1,124 @@
+import type { CommandJobSpec } from '../../model/command.ts'
+import type { Scaling, WorkerSize } from '../../model/pool.ts'
+import type { ReasonCode } from '../../model/reasons.ts'
+import { runsHere } from '../../verification/local-checks.ts'
+import type { CommandScheduler } from '../commands/scheduler.ts'
+import { isTransient, reportedObstacles } from '../reported-obstacles.ts'
+import { whyClosed } from '../scheduling/filters.ts'
+import { pendingChunks } from '../scheduling/work-left.ts'
+import type { CoordinatorState } from '../state.ts'
+
+/** What one job, of either kind, could use more workers for. */
+export interface JobDemand {
+  readonly jobId: string
+  readonly isOwners: boolean
+  /** tasks that would start now if there were more slots */
+  readonly waiting: number
+  /** what one task occupies */
+  readonly task: Required<WorkerSize>
+  /** the smallest worker that can run a task */
+  readonly minimum: WorkerSize
+  /** whether this worker can run the job; undefined while that is unknown */
+  readonly fits: (peer: string) => boolean | undefined
+}
+
+/** A connected worker of an autoscaled group. */
+export interface GroupWorker {
+  readonly peer: string
+  readonly isBusy: boolean
+}
+
+/** What a job without workers can expect from the pools. */
+export interface PoolOutlook {
+  readonly canHelp: boolean
+  readonly text: string
+}
+
+/** Obstacles that only a worker's response to an announcement reveals. */
+const LASTING_REFUSALS: readonly ReasonCode[] = ['PROGRAM_MISSING', 'IMAGE_REFUSED', 'OWNER_DENIES']
+const RESOURCES = ['cores', 'memoryMiB', 'gpus'] as const
+
+export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] {
+  if (whyClosed(state) !== undefined) return []
+  return [...state.openJobs].flatMap(job => {
+    const { record, needs } = job
+    if ((record.state !== 'RUNNING' && record.state !== 'STALLED') || runsHere(state, job)) return []
+    const allowed = Math.max(job.needsAttempt.size, (record.spec.config.parallel ?? Infinity) - job.active.size)
+    const gpus = Math.max(needs.gpuCount, needs.gpus.length)
+    const task = { cores: Math.max(1, needs.minCores), memoryMiB: needs.minMemoryMiB, gpus }
+    const fits = (peer: string): boolean | undefined => {
+      const worker = state.workers.get(peer)
+      if (worker === undefined || state.dismissed.has(peer)) return undefined
+      if (job.awards.has(peer)) return true
+      const hasDeclined = job.explanations.get(peer)?.some(({ code }) => LASTING_REFUSALS.includes(code)) === true
+      return hasDeclined || !reportedObstacles(state, job, worker, now).every(isTransient) ? false : undefined
+    }
+    const waiting = Math.min(pendingChunks(job), allowed)
+    return { jobId: record.id, isOwners: record.user === state.config.user, waiting, task, minimum: task, fits }
+  })
+}
+
+/** @param isBlocked its client is not taking results, so nothing starts */
+export function commandDemand(
+  jobId: string,
+  spec: CommandJobSpec,
+  scheduler: CommandScheduler,
+  isBlocked = false
+): JobDemand {
+  const { cores = 1, memoryMiB = 0, gpus = 0, parallel = Infinity, delayMs = 0 } = spec
+  const task = { cores, memoryMiB, gpus }
+  const present = scheduler.machines.filter(({ state }) => state !== 'gone')
+  const machines = new Map(present.map(machine => [machine.peer, machine]))
+  let waiting = isBlocked ? 0 : Math.min(scheduler.unfinished, parallel)
+  for (const { offer, slots, assigned } of present) {
+    // --jobs oversubscribes the machines that are there, so their slots overstate what they provide
+    const provided = Math.min(slots.size, tasksPerWorker(task, { cores: offer.slots, memoryMiB: offer.memoryMiB }))
+    const isFinishing = slots.size === 0 && !offer.isSuspended
+    waiting -= isFinishing ? assigned.size : provided
+  }
+  if (delayMs > 0) waiting = Math.min(waiting, present.some(({ idleSlots }) => idleSlots > 0) ? 0 : 1)
+  const fits = (peer: string): boolean | undefined => {
+    const machine = machines.get(peer)
+    if (machine === undefined || machine.state === 'preparing') return undefined
+    return machine.state === 'ready'
+  }
+  // a command that asks for more cores or memory than a machine has gets the whole machine
+  return { jobId, isOwners: true, waiting: Math.max(0, waiting), task, minimum: { gpus }, fits }
+}
+
+function tasksPerWorker(task: Required<WorkerSize>, size: WorkerSize): number {
+  const known = { ...size, cores: size.cores ?? 1 }
+  const fitting = RESOURCES.map(name => (task[name] > 0 ? (known[name] ?? Infinity) / task[name] : Infinity))
+  return Math.max(1, Math.floor(Math.min(...fitting)))
+}
+
+/** Computes how many workers a group of similar ones should have. */
+export class DemandEstimator {
+  /** Whether any worker has accepted a job. A rejection outlasts the worker, or each exit would start another. */
+  readonly #accepted = new Map<string, boolean>()
+
+  canRun({ jobId, minimum }: JobDemand, size: WorkerSize): boolean {
+    const offered = { ...size, cores: Math.max(1, size.cores ?? Infinity) }
+    return this.#accepted.get(jobId) ?? RESOURCES.every(name => (minimum[name] ?? 0) <= (offered[name] ?? Infinity))
+  }
+
+  estimate(jobs: readonly JobDemand[], workers: readonly GroupWorker[], size: WorkerSize): Scaling {
+    const open = new Set(jobs.map(({ jobId }) => jobId))
+    for (const id of this.#accepted.keys()) if (!open.has(id)) this.#accepted.delete(id)
+    for (const { jobId, fits } of jobs) {
+      if (this.#accepted.get(jobId) === true) continue
+      if (workers.some(({ peer }) => fits(peer) === true)) this.#accepted.set(jobId, true)
+      else if (workers.some(({ peer }) => fits(peer) === false)) this.#accepted.set(jobId, false)
+    }
+    const runnable = jobs.filter(job => this.canRun(job, size))
+    const more = runnable.reduce((sum, { waiting, task }) => sum + waiting / tasksPerWorker(task, size), 0)
+    const workersBusy = workers.filter(({ isBusy }) => isBusy).length
+    return {
+      // fround: a rounding error in the sum must not add a worker
+      workersWanted: workersBusy + Math.ceil(Math.fround(more)),
+      workersBusy,
+      workersConnected: workers.length,
+      tasksWaiting: runnable.reduce((sum, { waiting }) => sum + waiting, 0)
+    }
+  }
+}
