@@ -344,6 +344,20 @@ export const LIMITS = {
   blobPieceBytes: 1024 * 1024,
   /** Blob pieces in flight | transfer | Queued */
   blobPiecesInFlight: 4,
+  /** Content that always comes from the coordinator | blob, or a command's files | Shared between own workers */
+  peerContentBytes: 1024 * 1024,
+  /** Uploads to own workers, and downloads from them | worker | Queued */
+  peerTransfers: 2,
+  /** Minimum data per second from another worker | peer | Less counts as lag */
+  minPeerBytes: 1024 * 1024,
+  /** Lag of a worker that sends or seeds content | peer | Another source is used */
+  peerLagMs: 10_000,
+  /** Avoidance of a worker that did not deliver | peer | It is tried again */
+  peerPenaltyMs: 600_000,
+  /** Retention of an unused blob for other workers | blob | Deleted */
+  peerRetentionMs: 120_000,
+  /** Blobs and packs of files offered to other workers | worker | The least recently used is withdrawn */
+  peerCopies: 2048,
   /** Blob requests | host | Throttled */
   blobRequestRate: { perSecond: 3_000, burst: 10_000 },
   /** Messages from untrusted peers, weighted by cost | host | Throttled */

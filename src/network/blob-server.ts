@@ -28,6 +28,11 @@ const RATE = LIMITS.blobRequestRate
 /** Whether a peer may fetch this content. */
 export type Authorize = (peer: string, sha256: string) => boolean | Promise<boolean>
 
+export type BlobSource = Pick<BlobStore, 'size' | 'content'>
+
+/** Finds content that a peer may fetch apart from the store. */
+export type FindGranted = (peer: string, sha256: string) => BlobSource | undefined
+
 interface Piece {
   readonly sha256: string
   readonly offset: number
@@ -38,6 +43,7 @@ interface BlobServerInit {
   readonly node: Libp2p
   readonly blobs: BlobStore
   readonly authorize: Authorize
+  readonly granted?: FindGranted | undefined
   /** see `HostRates` */
   readonly local: boolean
   /** whether a peer is allowlisted */
@@ -78,7 +84,7 @@ export class BlobServer {
   async #serve(stream: Stream, connection: Connection): Promise<void> {
     const reader = new StreamReader(stream, 64 * 1024)
     const peer = connection.remotePeer.toString()
-    const cursor = new BlobCursor(this.#init.blobs, this.#memory)
+    const cursor = new BlobCursor(this.#memory)
     const throttle = new Throttle(this.#shareOf(connection).take, this.#timeSlicer)
     const closed = untilClosed(stream, 'the peer closed the stream')
     try {
@@ -132,8 +138,9 @@ export class BlobServer {
       this.#stop.signal
     )
     try {
-      const allowed = await this.#init.authorize(peer, sha256)
-      const size = allowed ? await cursor.seek(sha256, offset) : undefined
+      const granted = this.#init.granted?.(peer, sha256)
+      const allowed = granted !== undefined || (await this.#init.authorize(peer, sha256))
+      const size = allowed ? await cursor.seek(granted ?? this.#init.blobs, sha256, offset) : undefined
       if (size === undefined) {
         const status = allowed ? BlobStatus.MISSING : BlobStatus.DENIED
         return await write(stream, framed(BlobReply.encode({ status, size: 0, length: 0 })), stalled.signal)
@@ -194,7 +201,6 @@ interface Block {
  * it is given.
  */
 class BlobCursor {
-  readonly #blobs: BlobStore
   readonly #memory: Limiter
   #releaseMemory: ReleaseReservation | undefined
   #blockBytes = 0
@@ -207,8 +213,7 @@ class BlobCursor {
   #ahead: Promise<Block> | undefined
   #readAt = 0
 
-  constructor(blobs: BlobStore, memory: Limiter) {
-    this.#blobs = blobs
+  constructor(memory: Limiter) {
     this.#memory = memory
   }
 
@@ -222,13 +227,13 @@ class BlobCursor {
   }
 
   /** Seeks within a blob. Returns its size, or undefined if it is not stored. */
-  async seek(sha256: string, offset: number): Promise<number | undefined> {
+  async seek(blobs: BlobSource, sha256: string, offset: number): Promise<number | undefined> {
     if (sha256 === this.#sha256 && offset === this.#position) return this.#size
     if (sha256 !== this.#sha256 || this.#path !== undefined) {
       await this.close()
-      const size = await this.#blobs.size(sha256)
+      const size = await blobs.size(sha256)
       if (size === undefined) return undefined
-      await this.#open(sha256, size)
+      await this.#open(blobs, sha256, size)
     }
     this.#position = offset
     if (this.#path !== undefined && offset < this.#size)
@@ -236,8 +241,8 @@ class BlobCursor {
     return this.#size
   }
 
-  async #open(sha256: string, size: number): Promise<void> {
-    const content = await this.#blobs.content(sha256)
+  async #open(blobs: BlobSource, sha256: string, size: number): Promise<void> {
+    const content = await blobs.content(sha256)
     if (content instanceof Uint8Array) this.#small = content
     else {
       this.#path = content.hostPath

@@ -1,4 +1,4 @@
-import type { Libp2p, Stream } from '@libp2p/interface'
+import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import {
   type CommandChannel,
   type ChannelToCoordinator,
@@ -33,11 +33,18 @@ export async function serveCommands(node: Libp2p, server: CommandServer): Promis
   )
 }
 
-/** Resolves with undefined if the worker does not speak the protocol. */
 export async function dialCommands(node: Libp2p, peer: string): Promise<ChannelToWorker | undefined> {
+  return await dialChannel(connectionTo(node, peer), COMMAND_PROTOCOL)
+}
+
+/** Resolves with undefined if the peer does not speak the protocol. */
+export async function dialChannel<Out, In>(
+  connection: Connection,
+  protocol: string
+): Promise<CommandChannel<Out, In> | undefined> {
   try {
     const options = { signal: deadline(OPEN_TIMEOUT_MS), runOnLimitedConnection: true }
-    return new StreamChannel(await connectionTo(node, peer).newStream(COMMAND_PROTOCOL, options))
+    return new StreamChannel(await connection.newStream(protocol, options))
   } catch (error) {
     if (toError(error).name === 'UnsupportedProtocolError') return undefined
     throw toError(error)
@@ -45,7 +52,7 @@ export async function dialCommands(node: Libp2p, peer: string): Promise<ChannelT
 }
 
 /** A message is two length-prefixed frames: JSON, then its payload. */
-class StreamChannel<Out, In> implements CommandChannel<Out, In> {
+export class StreamChannel<Out, In> implements CommandChannel<Out, In> {
   readonly #stream: Stream
   readonly #reader: StreamReader
   #queue: Uint8Array[] = []

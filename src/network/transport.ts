@@ -10,7 +10,7 @@ import { HASH_FLOODING, isVulnerableToHashFlooding } from '../util/hash-flooding
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
-import { type Authorize, BlobServer } from './blob-server.ts'
+import { type Authorize, BlobServer, type FindGranted } from './blob-server.ts'
 import { type CommandServer, dialCommands, serveCommands } from './command-stream.ts'
 import { ConnectedPeers } from './connected-peers.ts'
 import { ConnectionSlots } from './limits/connection-slots.ts'
@@ -30,6 +30,7 @@ import { Reach } from './reach/reach.ts'
 import { trackObservedIps } from './reach/observed-ips.ts'
 import { Traffic } from './libp2p/traffic.ts'
 import { boundUnread } from './limits/unread-bytes.ts'
+import { PeerLinks, serveTracker, type TrackerServer } from './peer-links.ts'
 
 /** Known workers get four times the rate, but no exemption: anyone can obtain a lease. */
 const KNOWN_PEER_WEIGHT = 1 / 4
@@ -86,6 +87,10 @@ export interface TransportOptions extends ReachOptions {
   readonly secretsFor?: SecretsFor
   /** runs the command jobs of own coordinators; default: the protocol is not offered */
   readonly commands?: CommandServer
+  /** tells own workers where to fetch content; default: the protocol is not offered */
+  readonly tracker?: TrackerServer
+  /** content that a tracker has granted to another worker; default none */
+  readonly granted?: FindGranted
 }
 
 /**
@@ -145,10 +150,11 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
 
   const isWanted = (peer: string): boolean =>
     dialer.isWanted(peer) || node.services.relays.reservationExpiry(peer) !== undefined
+  const peerLinks = new PeerLinks(node, policy)
   const slots = new ConnectionSlots({
     node,
     isAllowlisted,
-    isKnown,
+    isKnown: peer => isKnown(peer) || peerLinks.isPartner(peer),
     isWanted,
     isConfigured: peer => dialer.isConfigured(peer),
     clock,
@@ -196,7 +202,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
         events.onPeerUp(peer, hello, host, local ? undefined : sharedAddress(remoteAddr))
         // Last, because this reports the peer as down synchronously.
-        if (hello.role === role && dialer.forget(peer)) control.close(peer)
+        if (hello.role === role && dialer.forget(peer) && !peerLinks.isPartner(peer)) control.close(peer)
       },
       onDown: (session, why) => {
         connected.delete(session.peer)
@@ -233,6 +239,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     isAllowlisted: isAllowlistedOrConfigured,
     blobs: options.blobs,
     authorize: options.authorize,
+    granted: options.granted,
     onFault: (peer, fault) => control.punish(peer, fault)
   })
   const client = new BlobClient(node)
@@ -264,6 +271,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     if (options.joins !== undefined) await serveJoins(node, options.joins, log)
     if (options.secretsFor !== undefined) await serveSecrets(node, options.secretsFor, log)
     if (options.commands !== undefined) await serveCommands(node, options.commands)
+    if (options.tracker !== undefined) await serveTracker(node, options.tracker)
     await reach.serve()
     await startNode(node, options.listen)
   } catch (error) {
@@ -290,6 +298,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     fetch: async (peer, ref, into, signal) => await client.fetch(peer, ref, into, signal),
     secrets: secretsClient(node),
     dialCommands: async peer => await dialCommands(node, peer),
+    peerLinks,
     disconnect: (peer, why) => control.punish(peer, new PeerFault('MISBEHAVED', why)),
     hangUp: peer => control.close(peer),
     close

@@ -63,6 +63,7 @@ import { ownNumericClass, ToolsWatch } from './machine-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
+import { TrackerService } from './peer-content/tracker-service.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -237,6 +238,14 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const secrets: CoordinatorIo['secrets'] = async (user, ids) => await parts.secrets.variables(user, ids)
     const archive = await openJournalArchive(archiveDirs(dataDir), message => log.warn({}, message))
     const ready: { service?: Service } = {}
+    const authorize = contentOfLeases(state)
+    const tracker = new TrackerService({
+      isOwn: peer => state.ownMachines.has(peer) && !state.dismissed.has(peer),
+      mayFetchBlob: authorize,
+      filesOf: (peer, jobId) => ready.service?.commands.filesOf(peer, jobId),
+      log
+    })
+    opened.add('tracker', tracker)
     // peers can connect from here on, so do not await anything until the event loop exists
     const transport = opened.add(
       'network',
@@ -249,7 +258,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
           (state.workers.get(peer)?.inFlight.size ?? 0) > 0 ||
           (state.reputations.get(peer)?.passes ?? 0) > 0,
         isHeldUp: (): boolean => loop.isHeldUp,
-        authorize: contentOfLeases(state),
+        authorize,
+        tracker,
         joins: () => ready.service?.joinTokens,
         secretsFor: secretsOfLeases(state, { clock: systemClock, secrets }),
         events: {

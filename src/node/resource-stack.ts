@@ -1,7 +1,7 @@
 import type { Logger } from '../util/logger.ts'
 
 interface Closable {
-  readonly close: () => Promise<void>
+  readonly close: () => Promise<void> | void
 }
 
 /** Closes a node's resources in reverse order of opening, continuing past failures. */

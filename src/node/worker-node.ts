@@ -50,7 +50,8 @@ import { baseTransportOptions } from './node-options.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { EventLoop } from './event-loop.ts'
 import { clampToHardware, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
-import { withColocatedFetch } from './colocated-fetch.ts'
+import { PeerContent } from './peer-content/peer-content.ts'
+import { taskFetcher } from './task-fetcher.ts'
 import { ownerFile, OwnerWatch, readOwnerSettings } from './owner-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
@@ -214,16 +215,19 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
+    const peers = new PeerContent({ transport: () => transport, mayUpload: () => !hasNoTrafficLeft(state), log })
+    opened.add('peer content', peers)
     const commands = opened.add(
       'commands',
-      await CommandWorker.open({ dataDir, isolation, state, admission, gpus, log })
+      await CommandWorker.open({ dataDir, isolation, state, admission, gpus, peers, log })
     )
-    const transport = opened.add(
+    const transport: Transport = opened.add(
       'network',
       await openTransport({
         ...baseTransportOptions('worker', options),
         blobs,
         commands,
+        granted: peers.granted,
         isAllowlisted: peer => state.config.own?.has(peer) === true,
         isKnown: peer => !isNew(state, peer),
         isHeldUp: (): boolean => loop.isHeldUp,
@@ -246,19 +250,14 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     )
     seenAt = transport.seenAt
     const hook = options.hook?.(slots) ?? {}
-    const fetch = withColocatedFetch(transport.fetch, blobs, options.beside ?? [])
-    const measured: Pick<Transport, 'fetch' | 'sendBehind' | 'secrets'> = {
-      sendBehind: transport.sendBehind,
-      secrets: transport.secrets,
-      fetch: async (peer, ref, into, signal) => {
-        await meter.measure(ref.size, async () => await fetch(peer, ref, into, signal))
-      }
-    }
+    const onUnused = (content: readonly string[]): void => post({ kind: 'unused', content })
+    const fetcher = taskFetcher({ state, transport, peers, blobs, locks, meter, onUnused }, options.beside)
+    opened.add('shared blobs', fetcher)
     const runner = new TaskRunner({
       blobs,
       locks,
       given,
-      transport: measured,
+      transport: { ...transport, fetch: fetcher.fetch },
       executors,
       caches,
       random: systemRandom,
@@ -270,7 +269,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       unwanted: image => imageDenied(state, image),
       policyOf: coordinator => coordinatorPolicy(state, coordinator),
       onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
-      onUnused: content => post({ kind: 'unused', content })
+      onUnused
     })
     const effectRunner = opened.add(
       'tasks',

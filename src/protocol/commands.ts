@@ -11,8 +11,14 @@ export const COMMAND_PROTOCOL = '/nightshift/commands/1.0.0'
 export type SnapshotEntry = { readonly path: string } & (
   | { readonly kind: 'directory'; readonly mode: number; readonly mtimeMs: number }
   | { readonly kind: 'symlink'; readonly target: string }
-  /** `key` is a hash that identifies this version of the file */
-  | { readonly kind: 'file'; readonly mode: number; readonly mtimeMs: number; readonly key: string }
+  /** `key` is a hash that identifies this version of the file; earlier releases send no `size` */
+  | {
+      readonly kind: 'file'
+      readonly mode: number
+      readonly mtimeMs: number
+      readonly key: string
+      readonly size?: number
+    }
 )
 
 /** The caller's Python environment, for another machine to reproduce. */
@@ -57,6 +63,8 @@ export interface Assignment {
   readonly entries?: readonly SnapshotEntry[]
   /** for another machine: the key of its standard input */
   readonly stdinKey?: string
+  /** for another machine: the size of each of the request's values */
+  readonly valueSizes?: readonly number[] | undefined
   /** the client has taken back the request's later calls */
   readonly maxCalls?: number | undefined
   /** persistent processes that must get no more requests */

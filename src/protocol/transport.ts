@@ -3,6 +3,7 @@ import type { BlobRef, BlobStore } from '../model/services.ts'
 import type { Variables } from '../model/task.ts'
 import type { ChannelToWorker } from './commands.ts'
 import type { Hello, Message } from './control.ts'
+import type { ChannelToTracker } from './tracker.ts'
 
 /** The messages of one frame. An untrusted peer's frame is delivered in batches. */
 export interface ReceivedFrame {
@@ -50,6 +51,16 @@ export interface UnreachedPeer {
   readonly remedy?: string
 }
 
+/** What a worker needs to exchange content with the other workers of its own coordinators. */
+export interface PeerConnector {
+  /** Resolves with undefined if the coordinator's release has no tracker. */
+  readonly dialTracker: (coordinator: string) => Promise<ChannelToTracker | undefined>
+  /** Prepares for a connection from a peer, and returns the addresses that it can dial. */
+  readonly expect: (peer: string) => readonly string[]
+  /** Connects directly. The addresses may be private, so they must come from an own coordinator. */
+  readonly connect: (peer: string, addresses: readonly string[]) => Promise<void>
+}
+
 /** The node's connections: ordered control messages per peer, and content by hash. */
 export interface Transport {
   /** this node's peer id, stable across restarts */
@@ -89,6 +100,7 @@ export interface Transport {
   secrets: (peer: string, jobId: string, signal: AbortSignal) => Promise<Variables>
   /** Opens the stream for command jobs to a worker; undefined if its release has none. */
   dialCommands: (peer: string) => Promise<ChannelToWorker | undefined>
+  readonly peerLinks: PeerConnector
   /** Closes the control stream and connection to a misbehaving peer. */
   disconnect: (peer: string, why: string) => void
   /** Closes a peer's connection without banning it. */

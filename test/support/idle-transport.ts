@@ -14,6 +14,11 @@ export function idleTransport(self: string): Transport {
     unreached: () => [],
     secrets: () => Promise.resolve({}),
     dialCommands: () => Promise.reject(new Error('no command jobs here')),
+    peerLinks: {
+      dialTracker: () => Promise.resolve(undefined),
+      expect: () => [],
+      connect: () => Promise.reject(new Error('no peers here'))
+    },
     send: () => true,
     sendBehind: () => Promise.resolve(true),
     fetch: () => Promise.resolve(),

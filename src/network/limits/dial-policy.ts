@@ -18,7 +18,8 @@ const RELAYED_DIAL_RATE = LIMITS.relayedDialRate
 
 /**
  * Prevents SSRF through addresses from the DHT and peer exchange. Local and private addresses are dialled only if
- * configured or announced on the LAN. Untrusted DNS names are never dialled, since they can resolve to anything.
+ * configured, announced on the LAN or named by an own coordinator. Untrusted DNS names are never dialled,
+ * since they can resolve to anything.
  */
 export class DialPolicy {
   /** whether an address is currently worth dialling; configured dials bypass this */
@@ -64,6 +65,11 @@ export class DialPolicy {
     // The unspecified address also reaches this machine.
     if (endpoint === undefined || scopeOf(endpoint.ip) === 'loopback' || /^[0.:]+$/.test(endpoint.ip)) return
     this.#announced.set(keyOf(address) ?? '', true)
+  }
+
+  /** Allows the address at which an own coordinator says that another of its workers listens. */
+  allowOwnWorker(address: Multiaddr): void {
+    if (endpointOf(address) !== undefined) this.#announced.set(dialTargetOf(address), true)
   }
 
   mayDial(address: Multiaddr): boolean {

@@ -31,7 +31,9 @@ import type { Logger } from '../../util/logger.ts'
 import { type Admission, waitForGate } from '../../worker/owner/admission.ts'
 import { isPreempted } from '../../worker/owner/restrictions.ts'
 import type { WorkerState } from '../../worker/state.ts'
-import type { Downloads, FileCache, FileLease } from './file-cache.ts'
+import type { PeerContent } from '../peer-content/peer-content.ts'
+import type { Downloads, FileLease, WantedFile } from './downloads.ts'
+import type { FileCache } from './file-cache.ts'
 
 /** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
@@ -50,6 +52,7 @@ export interface CommandHost {
   readonly admission: Admission
   readonly cache: FileCache
   readonly venvs: VenvCache
+  readonly peers: PeerContent
   readonly memory: MemoryPool
   readonly gpus: GpuPool
   readonly log: Logger
@@ -83,8 +86,12 @@ interface Lane {
   isRevoked: boolean
 }
 
-export function fileKeys(entries: readonly SnapshotEntry[]): string[] {
-  return entries.flatMap(entry => (entry.kind === 'file' ? entry.key : []))
+function wantedFiles({ command, entries = [], stdinKey, valueSizes }: Assignment): WantedFile[] {
+  return [
+    ...entries.filter(entry => entry.kind === 'file'),
+    ...(stdinKey === undefined ? [] : [{ key: stdinKey }]),
+    ...(command.request?.values ?? []).map((key, i) => ({ key, size: valueSizes?.[i] }))
+  ]
 }
 
 /** Leaves out files that did not arrive. */
@@ -129,11 +136,8 @@ export class CommandQueue {
         for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
         break
       case 'run': {
-        const { command, entries, stdinKey = [], attempt } = message.assignment
-        const lease =
-          entries === undefined
-            ? undefined
-            : downloads.lease(fileKeys(entries).concat(stdinKey, command.request?.values ?? []))
+        const { entries, attempt } = message.assignment
+        const lease = entries === undefined ? undefined : downloads.lease(wantedFiles(message.assignment))
         this.#waiting.push({ assignment: message.assignment, lease, attempt })
         break
       }

@@ -21,6 +21,7 @@ import { commandScratch } from '../../util/paths.ts'
 import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/restrictions.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import type { CommandHost } from './command-queue.ts'
+import type { PackSource } from './downloads.ts'
 import { FileCache } from './file-cache.ts'
 import { WorkerJob } from './worker-job.ts'
 import { counted } from '../../model/labels.ts'
@@ -145,8 +146,9 @@ export class CommandWorker implements CommandServer {
     if (message.type !== 'open') return session.jobs.get(jobId)?.handle(message, payload)
     const to = forJob<WorkerJobMessage>(session.channel, jobId)
     const reason = this.#whyRefused(message.spec) ?? this.#whyNoGpus(message.spec)
-    if (reason === undefined) session.jobs.set(jobId, new WorkerJob(this.#host, to, message.spec, message.origin))
-    else to.send({ type: 'refused', reason })
+    if (reason !== undefined) return to.send({ type: 'refused', reason })
+    const fetch: PackSource['fetch'] = async (pack, signal) => await this.#host.peers.fetch(session.peer, pack, signal)
+    session.jobs.set(jobId, new WorkerJob(this.#host, to, message.spec, message.origin, { jobId, fetch }))
   }
 
   #whyUnsupported(): string | undefined {

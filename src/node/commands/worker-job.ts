@@ -18,8 +18,8 @@ import type {
 } from '../../protocol/commands.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
-import { CommandQueue, type CommandHost, fileKeys, withSources } from './command-queue.ts'
-import { Downloads, type FileLease } from './file-cache.ts'
+import { CommandQueue, type CommandHost, withSources } from './command-queue.ts'
+import { Downloads, type FileLease, type PackSource } from './downloads.ts'
 
 /** A job on one worker: finds out how its commands can see the caller's directory, then hands them to a queue. */
 export class WorkerJob {
@@ -34,12 +34,18 @@ export class WorkerJob {
   #snapshotFiles: FileLease | undefined
   #preparing = Promise.resolve()
 
-  constructor(host: CommandHost, to: Sender<WorkerJobMessage>, spec: CommandJobSpec, origin: JobOrigin) {
+  constructor(
+    host: CommandHost,
+    to: Sender<WorkerJobMessage>,
+    spec: CommandJobSpec,
+    origin: JobOrigin,
+    packs: PackSource
+  ) {
     this.#host = host
     this.#to = to
     this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
     this.#origin = origin
-    this.#downloads = new Downloads(host.cache, keys => to.send({ type: 'fetch', keys }))
+    this.#downloads = new Downloads(host.cache, keys => to.send({ type: 'fetch', keys }), packs)
     if (this.#isCallersMachine()) this.#prepare(true)
     else to.send({ type: 'remote' })
   }
@@ -142,7 +148,7 @@ export class WorkerJob {
   #lease(entries: readonly SnapshotEntry[]): FileLease {
     // nothing arrives once the job has ended
     if (entries.length > 0) this.#closed.signal.throwIfAborted()
-    return this.#downloads.lease(fileKeys(entries))
+    return this.#downloads.lease(entries.filter(entry => entry.kind === 'file'))
   }
 
   #gpuCount(isLocal: boolean): number {

@@ -106,7 +106,7 @@ export function entryAt(path: string, stats = lstatIfExists(path)): SnapshotEntr
   const key = createHash('sha256')
     .update(JSON.stringify([path, ino, size, mtimeMs, ctimeMs]))
     .digest('hex')
-  return { kind: 'file', path, mode, mtimeMs, key }
+  return { kind: 'file', path, mode, mtimeMs, key, size }
 }
 
 /**

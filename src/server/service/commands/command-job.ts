@@ -155,6 +155,10 @@ export class RunningCommandJob {
     this.#end('CANCELLED', error)
   }
 
+  filesFor(peer: string): ProjectFiles | undefined {
+    return [...this.#members.values()].some(({ machine }) => machine.peer === peer) ? this.#files : undefined
+  }
+
   blobPath(name: string): string {
     return join(this.origin.blobDir, basename(name))
   }

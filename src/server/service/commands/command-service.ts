@@ -12,7 +12,7 @@ import { commandScratch } from '../../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
 import { checkPersistentSpec } from './persistent/persistent-job.ts'
-import { resolveDirectories } from './project-files.ts'
+import { type ProjectFiles, resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
 
 const TICK_MS = 250
@@ -134,6 +134,11 @@ export class CommandService {
         isBusy: !hasEnded && assigned.size > 0
       }))
     )
+  }
+
+  /** The files of a running job, if this worker takes part in it. */
+  filesOf(peer: string, id: string): ProjectFiles | undefined {
+    return this.#jobs.get(id)?.job.filesFor(peer)
   }
 
   abort(id: string): void {

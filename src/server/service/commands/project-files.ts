@@ -1,14 +1,16 @@
-import { randomUUID } from 'node:crypto'
+import { createHash, randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync, statSync } from 'node:fs'
 import { access, constants, opendir, realpath, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { LIMITS } from '../../../model/limits.ts'
-import { listEntries, readStdin } from '../../../runtime/commands/tree.ts'
+import { entryAt, listEntries, readStdin } from '../../../runtime/commands/tree.ts'
 import { isWithin } from '../../../runtime/host/machine-programs.ts'
 import { type CommandSpec, type CommandJobSpec } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { Assignment, SnapshotEntry } from '../../../protocol/commands.ts'
 import { osPath } from '../../../util/os-string.ts'
+import type { PackedFile } from '../../../protocol/tracker.ts'
+import { yieldIfBusy } from '../../../runtime/commands/yield.ts'
 
 const READ_BYTES = 256 * 1024
 const MAX_LINKED_DIRECTORIES = 16
@@ -101,6 +103,28 @@ export class ProjectFiles {
 
   finished(seq: number): void {
     this.#stdins.delete(`${this.#id}-${seq}`)
+  }
+
+  has(key: string): boolean {
+    return this.#paths.has(key)
+  }
+
+  /** The SHA-256 of these files' concatenation. Rejects if one is unreadable or no longer the version in its key. */
+  async hashPack(files: readonly PackedFile[], signal: AbortSignal): Promise<string> {
+    const hash = createHash('sha256')
+    for (const { key, size } of files) {
+      for await (const bytes of this.read(key)) {
+        signal.throwIfAborted()
+        hash.update(bytes)
+      }
+      const path = this.#paths.get(key) ?? ''
+      const entry = entryAt(path)
+      // a shared value is immutable, and named after its key
+      if (entry?.kind !== 'file' || entry.size !== size || (entry.key !== key && basename(path) !== key))
+        throw new Error(`${path} has changed`)
+      await yieldIfBusy()
+    }
+    return hash.digest('hex')
   }
 
   async *read(key: string): AsyncGenerator<Uint8Array> {

@@ -67,7 +67,11 @@ export class PersistentJob {
   async forRemote(message: SchedulingMessage): Promise<SchedulingMessage> {
     if (message.type !== 'run') return message
     const retired = [...this.#tainted.values()].map(({ processId }) => processId)
-    return { type: 'run', assignment: { ...message.assignment, retired, entries: await this.#snapshot.withdrawn() } }
+    const valueSizes = message.assignment.command.request?.values?.map(hash => this.values.sizeOf(hash))
+    return {
+      type: 'run',
+      assignment: { ...message.assignment, retired, valueSizes, entries: await this.#snapshot.withdrawn() }
+    }
   }
 
   /** Brings back the new files of another machine's result, or replaces its replies by a failure. */

@@ -1,4 +1,5 @@
 import { createHash, randomUUID } from 'node:crypto'
+import { statSync } from 'node:fs'
 import { rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { DiskReserve } from '../../../../fs/disk-reserve.ts'
@@ -11,7 +12,7 @@ export class SharedValues {
   readonly #dir: string
   readonly #files: ProjectFiles
   readonly #reserve: DiskReserve
-  readonly #hashes = new Set<string>()
+  readonly #sizes = new Map<string, number>()
 
   constructor(dir: string, files: ProjectFiles) {
     this.#dir = dir
@@ -20,7 +21,11 @@ export class SharedValues {
   }
 
   has(hash: string): boolean {
-    return this.#hashes.has(hash)
+    return this.#sizes.has(hash)
+  }
+
+  sizeOf(hash: string): number {
+    return this.#sizes.get(hash) ?? 0
   }
 
   /** @throws NS_E_BLOB_CORRUPT, NS_E_DISK */
@@ -32,13 +37,13 @@ export class SharedValues {
     } finally {
       removeEntry(partial)
     }
-    this.#hashes.add(hash)
+    this.#sizes.set(hash, statSync(path).size)
     this.#files.share(hash, path)
   }
 
   release(hashes: readonly string[]): void {
     for (const hash of hashes) {
-      if (!this.#hashes.delete(hash)) continue
+      if (!this.#sizes.delete(hash)) continue
       this.#files.unshare(hash)
       removeEntry(join(this.#dir, hash))
     }
