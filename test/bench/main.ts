@@ -5,6 +5,7 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> =
   start: async () => await (await import('./start.ts')).benchStart(),
   noop: async () => await (await import('./noop.ts')).benchNoop(),
   blobs: async () => await (await import('./blob-transfer.ts')).benchBlobTransfer(),
+  peers: async () => await (await import('./peer-content.ts')).benchPeerContent(),
   containers: async () => await (await import('./containers.ts')).benchContainers(),
   ledger: async () => await (await import('./ledger.ts')).benchLedger(),
   worker: async () => await (await import('./worker-store.ts')).benchWorkerStore(),
