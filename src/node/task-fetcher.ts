@@ -1,3 +1,4 @@
+import { MIB } from '../model/units.ts'
 import type { BandwidthMeter } from '../network/bandwidth-meter.ts'
 import type { Transport } from '../protocol/transport.ts'
 import type { OpenBlobStore } from '../storage/blob-store.ts'
@@ -28,6 +29,9 @@ export function taskFetcher(parts: FetcherParts, colocated: readonly ColocatedNo
       coordinatorPolicy(state, coordinator).hasOwnerAccess &&
       !colocated.some(({ peer }) => peer === coordinator) &&
       ![...state.attempts.values()].some(({ input }) => input.sha256 === sha256),
-    hasSpareDisk: () => boundsOf(state).isNearlyFull !== true
+    spareBytes: () => {
+      const { diskMiB, isNearlyFull } = boundsOf(state)
+      return isNearlyFull === true ? 0 : (diskMiB * MIB) / 2
+    }
   })
 }

@@ -33,7 +33,7 @@ export async function startSwarm({ hasTracker = true } = {}) {
   const { self } = coordinator.transport
   const sent = { blobs: 0, files: 0 }
 
-  async function addWorker({ isOwn = true, hasLease = true } = {}) {
+  async function addWorker({ isOwn = true, hasLease = true, spareBytes = Infinity } = {}) {
     const peers: PeerContent = new PeerContent({ transport: () => node.transport, mayUpload: () => true, log })
     const node = await startNode({ peers: [coordinator.address], authorize: () => false, granted: peers.granted })
     if (isOwn) own.add(node.transport.self)
@@ -49,7 +49,7 @@ export async function startSwarm({ hasTracker = true } = {}) {
         await node.transport.fetch(...request)
       },
       isShared: () => true,
-      hasSpareDisk: () => true,
+      spareBytes: () => spareBytes,
       onUnused: () => undefined
     })
     const to: Sender<BlobPart> = {
@@ -84,7 +84,6 @@ export async function startSwarm({ hasTracker = true } = {}) {
   }
 
   return {
-    tracker,
     sent,
     addWorker,
     addBlob: async () => await coordinator.blobs.put(randomBytes(1_100_000)),

@@ -95,3 +95,12 @@ it('works with a coordinator that has no tracker', async () => {
   expect(await worker.fetchFiles(addFiles(SIZES))).toEqual([])
   expect(sent).toEqual({ blobs: 1, files: SIZES.length })
 })
+
+it('keeps only the newest blobs for others when disk space is short', async () => {
+  const { addWorker, addBlob } = await startSwarm()
+  const [older, newer] = [await addBlob(), await addBlob()]
+  const { fetch, locks } = await addWorker({ spareBytes: newer.size })
+  for (const blob of [older, newer]) await fetch(blob)
+  await until(() => !locks.isLocked(older.sha256))
+  expect(locks.isLocked(newer.sha256)).toBe(true)
+})

@@ -137,6 +137,7 @@ export class Internet {
       net.createServer(from => { const to = net.connect(${new URL(url).port}, '127.0.0.1'); from.pipe(to).pipe(from); from.on('error', () => to.destroy()); to.on('error', () => from.destroy()) }).listen(${JSON.stringify(path)}, () => console.log('open'))`
     const [command = '', ...args] = [...this.on(name), process.execPath, '-e', script]
     const proxy = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+    const gone = once(proxy, 'exit')
     await once(proxy.stdout, 'data')
     const server = createServer(from => {
       const to = connect(path)
@@ -149,7 +150,6 @@ export class Internet {
     })
     this.#proxies.push(async () => {
       server.close()
-      const gone = once(proxy, 'exit')
       proxy.kill('SIGKILL')
       await gone
     })
