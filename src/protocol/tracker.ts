@@ -7,7 +7,7 @@ import type { CommandChannel } from './commands.ts'
 export const TRACKER_PROTOCOL = '/nightshift/tracker/1.0.0'
 
 /** A file of a command job. */
-export interface PackedFile {
+export interface PackEntry {
   readonly key: string
   readonly size: number
 }
@@ -15,7 +15,7 @@ export interface PackedFile {
 /** A blob, or a pack: the concatenation of one or more files of a command job. */
 export type ContentName =
   | { readonly sha256: string; readonly size: number }
-  | { readonly jobId: string; readonly files: readonly PackedFile[] }
+  | { readonly jobId: string; readonly files: readonly PackEntry[] }
 
 /** A pack has the same id in every job. */
 export function contentId(name: ContentName): string {

@@ -11,7 +11,7 @@ import { groupIntoPacks } from '../../src/node/peer-content/packs.ts'
 const SIZE = 100 * MIB
 
 /** Bytes per tick. The coordinator is -1. */
-type Link = (from: number, to: number) => number | 'fails'
+type Link = (from: number, to: number, seeds: number) => number | 'fails'
 
 /** All workers want each file at once. Returns the ticks at which they got the last one. */
 function simulate(workers: number, link: Link, files = 1) {
@@ -29,7 +29,11 @@ function simulate(workers: number, link: Link, files = 1) {
       }
       for (const [download, received] of [...running]) {
         const { source, member } = download
-        const bytes = link(source instanceof SwarmMember ? Number(source.peer) : -1, Number(member.peer))
+        const bytes = link(
+          source instanceof SwarmMember ? Number(source.peer) : -1,
+          Number(member.peer),
+          download.swarm.seeds.size
+        )
         running.delete(download)
         if (bytes === 'fails') {
           outcome.failures++
@@ -66,8 +70,14 @@ it.each([0, 1000])('adds a seed when the first receives %i bytes a second', rate
   expect(Math.max(...doneAt.slice(1))).toBeLessThan(GRACE_TICKS + 5)
 })
 
-it("adds few seeds when the coordinator's uplink is the bottleneck", () => {
-  expect(simulate(100, from => (from === -1 ? MIB : SIZE)).copies).toBe(3)
+it("stops at two seeds when the coordinator's uplink is the bottleneck", () => {
+  expect(simulate(100, (from, _, seeds) => (from === -1 ? MIB / seeds : SIZE)).copies).toBe(2)
+})
+
+it('adds a third seed when the first two have slow links', () => {
+  const { copies, doneAt } = simulate(8, (_, to) => (to < 2 ? 1000 : SIZE))
+  expect(copies).toBe(3)
+  expect(Math.max(...doneAt.slice(2))).toBeLessThan(6 * GRACE_TICKS)
 })
 
 it('frees the upload slots of frozen receivers', () => {

@@ -10,6 +10,10 @@ const MIN_RELATIVE_RATE = 1 / 10
 const MIN_SEED_RATE = 2 * LIMITS.minPeerBytes
 /** If all seeds are slow, the coordinator's uplink may be the cause. Each further one waits this many times longer. */
 const SEED_BACKOFF = 4
+/** The uplink counts as saturated if the last seed raised the total rate by less. That prolongs the wait. */
+const MIN_SEED_GAIN = 1.25
+const SATURATED_BACKOFF = 16
+const RATE_SMOOTHING = 1 / 4
 
 /** The tracker's record of a worker. */
 export class SwarmMember {
@@ -22,6 +26,8 @@ export class SwarmMember {
   readonly failedReceivers = new Map<string, number>()
   readonly pace = new Pace()
   silentTicks = 0
+  /** moving average of the bytes received per tick */
+  rate = 0
 
   constructor(peer: string) {
     this.peer = peer
@@ -39,6 +45,8 @@ interface Swarm {
   /** unfinished downloads in any state */
   downloads: number
   failures: number
+  /** the seeds' total rate before the last was added */
+  earlierRate?: number
   minBytesPerSecond?: number
 }
 
@@ -91,6 +99,7 @@ export class ContentTracker {
 
   progress(member: SwarmMember, bytes: number): void {
     member.pace.record(bytes)
+    member.rate += RATE_SMOOTHING * bytes
     member.silentTicks = 0
   }
 
@@ -142,6 +151,7 @@ export class ContentTracker {
     for (const member of this.#members) {
       for (const failures of [member.failedSources, member.failedReceivers])
         for (const [peer, expiry] of failures) if (expiry <= this.#now) failures.delete(peer)
+      member.rate *= 1 - RATE_SMOOTHING
       const sources = [...member.downloads].flatMap(({ source }) => source ?? [])
       member.silentTicks = sources.length === 0 ? 0 : member.silentTicks + 1
       if (sources.includes('coordinator')) member.pace.tick(MIN_SEED_RATE)
@@ -159,8 +169,10 @@ export class ContentTracker {
         if (source === undefined) continue
         swarm.waiting.delete(download)
         started.push(Object.assign(download, { source, startedAt: this.#now }))
-        if (source === 'coordinator') swarm.seeds.add(download)
-        else {
+        if (source === 'coordinator') {
+          swarm.earlierRate = seedRate(swarm)
+          swarm.seeds.add(download)
+        } else {
           source.uploads.add(download)
           // round robin
           free.delete(source)
@@ -183,18 +195,19 @@ export class ContentTracker {
     const canServe = (holder: SwarmMember): boolean => holder !== member && isUsable(holder)
     if (!holders.some(canServe)) {
       const seeds = [...swarm.seeds].filter(seed => isUsable(seed.member))
-      return this.#needsSeed(seeds, swarm.failures) ? 'coordinator' : undefined
+      return this.#needsSeed(seeds, swarm) ? 'coordinator' : undefined
     }
     if (free.size > 0 && hasDownloadSlot(member)) for (const holder of free) if (canServe(holder)) return holder
     return undefined
   }
 
-  #needsSeed(seeds: readonly TrackedDownload[], failures: number): boolean {
+  #needsSeed(seeds: readonly TrackedDownload[], swarm: Swarm): boolean {
     // where firewalls separate all workers, they must not find that out one after the other
-    if (seeds.length <= Math.max(0, failures - MAX_FAILED_RECEIVERS)) return true
+    if (seeds.length <= Math.max(0, swarm.failures - MAX_FAILED_RECEIVERS)) return true
     if (!seeds.every(({ member }) => member.pace.isSlow)) return false
     const moving = seeds.filter(({ member }) => !isStalled(member))
-    const delay = GRACE_TICKS * SEED_BACKOFF ** (moving.length - 1)
+    const isSaturated = seedRate(swarm) < MIN_SEED_GAIN * (swarm.earlierRate ?? 0)
+    const delay = GRACE_TICKS * SEED_BACKOFF ** (moving.length - 1) * (isSaturated ? SATURATED_BACKOFF : 1)
     return moving.length <= 1 || moving.every(({ startedAt }) => this.#now - startedAt >= delay)
   }
 
@@ -210,6 +223,10 @@ export function minPeerRate({ swarm }: TrackedDownload): number {
 
 function newSwarm(id: string, size: number): Swarm {
   return { id, size, holders: new Set(), waiting: new Set(), seeds: new Set(), downloads: 0, failures: 0 }
+}
+
+function seedRate({ seeds }: Swarm): number {
+  return [...seeds].reduce((sum, { member }) => sum + member.rate, 0)
 }
 
 function detach(download: TrackedDownload): void {

@@ -2,7 +2,7 @@ import { appendFileSync } from 'node:fs'
 import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { BlobPart } from '../../protocol/commands.ts'
-import type { PackedFile } from '../../protocol/tracker.ts'
+import type { PackEntry } from '../../protocol/tracker.ts'
 import { removeEntry } from '../../runtime/commands/tree.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import { groupIntoPacks, writePack } from '../peer-content/packs.ts'
@@ -28,7 +28,7 @@ export interface PackSource {
   readonly fetch: (wanted: WantedContent, signal: AbortSignal) => Promise<void>
 }
 
-interface Download extends PackedFile {
+interface Download extends PackEntry {
   readonly file: CachedFile
   error?: string
   onBytes?: (count: number) => void

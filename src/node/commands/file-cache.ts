@@ -2,7 +2,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { removeEntry } from '../../runtime/commands/tree.ts'
 import { totalSize } from '../../model/files.ts'
-import type { PackedFile } from '../../protocol/tracker.ts'
+import type { PackEntry } from '../../protocol/tracker.ts'
 import { readPack } from '../peer-content/packs.ts'
 import type { PinnedCopy } from '../peer-content/uploads.ts'
 
@@ -67,7 +67,7 @@ export class FileCache {
   }
 
   /** Undefined if a file is gone, or had changed its size when it was fetched. */
-  async pinPack(pack: readonly PackedFile[]): Promise<PinnedCopy | undefined> {
+  async pinPack(pack: readonly PackEntry[]): Promise<PinnedCopy | undefined> {
     const files = pack.flatMap(({ key, size }) => {
       const file = this.find(key)
       return file?.size === size + FILE_OVERHEAD_BYTES ? file : []

@@ -5,7 +5,7 @@ import { totalSize } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobRef, FileContent } from '../../model/services.ts'
 import { MIB } from '../../model/units.ts'
-import type { PackedFile } from '../../protocol/tracker.ts'
+import type { PackEntry } from '../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../runtime/commands/yield.ts'
 
 /** Creating a file takes about as long as transferring this much. */
@@ -19,7 +19,7 @@ const MAX_PACK_BYTES = 8 * MIB
  * Boundaries between small ones depend on their keys, as in content-defined chunking, so workers whose lists differ in
  * a few files still agree on most packs.
  */
-export function groupIntoPacks<T extends PackedFile>(files: readonly T[]): T[][] {
+export function groupIntoPacks<T extends PackEntry>(files: readonly T[]): T[][] {
   const packs = files.filter(({ size }) => size >= LIMITS.peerContentBytes).map(file => [file])
   const small = files.filter(({ size }) => size > 0 && size < LIMITS.peerContentBytes)
   if (totalSize(small) < LIMITS.peerContentBytes) return packs

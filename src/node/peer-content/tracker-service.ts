@@ -13,7 +13,7 @@ import {
   contentId,
   type ContentName,
   contentSize,
-  type PackedFile,
+  type PackEntry,
   type ToTracker
 } from '../../protocol/tracker.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
@@ -21,7 +21,7 @@ import type { Logger } from '../../util/logger.ts'
 
 interface PackFiles {
   readonly has: (key: string) => boolean
-  readonly hashPack: (files: readonly PackedFile[], signal: AbortSignal) => Promise<string>
+  readonly hashPack: (files: readonly PackEntry[], signal: AbortSignal) => Promise<string>
 }
 
 interface TrackerOptions {

@@ -9,7 +9,7 @@ import { type CommandSpec, type CommandJobSpec } from '../../../model/command.ts
 import { NightshiftError } from '../../../model/errors.ts'
 import type { Assignment, SnapshotEntry } from '../../../protocol/commands.ts'
 import { osPath } from '../../../util/os-string.ts'
-import type { PackedFile } from '../../../protocol/tracker.ts'
+import type { PackEntry } from '../../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../../runtime/commands/yield.ts'
 
 const READ_BYTES = 256 * 1024
@@ -110,7 +110,7 @@ export class ProjectFiles {
   }
 
   /** The SHA-256 of these files' concatenation. Rejects if one is unreadable or no longer the version in its key. */
-  async hashPack(files: readonly PackedFile[], signal: AbortSignal): Promise<string> {
+  async hashPack(files: readonly PackEntry[], signal: AbortSignal): Promise<string> {
     const hash = createHash('sha256')
     for (const { key, size } of files) {
       for await (const bytes of this.read(key)) {
