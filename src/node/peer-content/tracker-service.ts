@@ -212,7 +212,10 @@ export class TrackerService implements TrackerServer {
     this.#tracker.tick()
     for (const [peer, session] of this.#sessions) if (!this.isOwn(peer)) this.#end(session)
     for (const grant of this.#unanswered.values())
-      if (++grant.ticks > GRACE_TICKS) this.#settle(grant.request, 'failed')
+      if (++grant.ticks > GRACE_TICKS) {
+        this.#options.log.warn({ peer: grant.holder.member.peer }, 'a worker did not answer a request to share content')
+        this.#settle(grant.request, 'failed')
+      }
     this.#planSoon()
   }
 
