@@ -36,11 +36,14 @@ export class JoinedPool {
     return this.#programs.length
   }
 
-  async add({ main = MAIN, isBehindNat = false } = {}): Promise<void> {
+  async add({ main = MAIN } = {}): Promise<void> {
     const i = this.#programs.push(main) - 1
     await mkdir(join(this.dir, `m${i}`))
-    await this.internet[isBehindNat ? 'hidden' : 'host'](`m${i}`, i + 1)
-    if (i === 0) return void (await this.run('nightshift up'))
+    await this.internet.host(`m${i}`, i + 1)
+    if (i === 0) {
+      await this.run('nightshift up')
+      return
+    }
     const { code } = JSON.parse(await this.run('nightshift join --new --output json')) as { code: string }
     await this.run(`nightshift join ${code}`, i)
   }
