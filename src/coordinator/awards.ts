@@ -1,3 +1,5 @@
+import { RandomSet } from '../util/random-set.ts'
+
 /** A worker's right to be leased chunks of a job at a fixed price. */
 export interface Award {
   readonly worker: string
@@ -11,7 +13,15 @@ export interface Award {
 
 /** A job's awards by worker. Keeps a running total of slots, which every lease reads. */
 export class Awards extends Map<string, Award> {
+  /** The free-slot index: every awarded worker with a free slot. Busy ones are removed when they are sampled. */
+  readonly free = new RandomSet<string>()
   #slots = 0
+  #version = 0
+
+  /** Changes whenever an award does. */
+  get version(): number {
+    return this.#version
+  }
 
   /** Slots of all workers with an award, at least 1. */
   get slots(): number {
@@ -20,16 +30,22 @@ export class Awards extends Map<string, Award> {
 
   override set(worker: string, award: Award): this {
     this.#slots += award.slots - (this.get(worker)?.slots ?? 0)
+    this.#version++
+    this.free.add(worker)
     return super.set(worker, award)
   }
 
   override delete(worker: string): boolean {
     this.#slots -= this.get(worker)?.slots ?? 0
+    if (this.has(worker)) this.#version++
+    this.free.delete(worker)
     return super.delete(worker)
   }
 
   override clear(): void {
     this.#slots = 0
+    this.#version++
+    this.free.clear()
     super.clear()
   }
 }

@@ -60,6 +60,7 @@ import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../ve
 import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
 import { expireEphemeralWorkers, onPeerDisconnected } from './ephemeral.ts'
 import { onOffer, onWorkerUp, setOwnMachine } from './workers.ts'
+import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -289,6 +290,7 @@ function handleTick(turn: Turn): void {
   state.tickedAt = now
   if (wasPaused) state.responsiveSince = now
   expireEphemeralWorkers(turn, tickGapMs)
+  if (!startScan(turn) && !wasPaused) return
   noteUndecided(turn)
   countWastedAttempts(state)
   const jobs = jobsOfTurn(state)
@@ -308,8 +310,11 @@ function handleTick(turn: Turn): void {
     reviewStalled(turn, job)
   }
   leaseExtraRun(turn, jobs.filter(isOpen))
-  for (const worker of state.workers.values())
-    if (!worker.connected && worker.inFlight.size === 0) state.workers.delete(worker.peer)
+  for (const worker of state.workers.values()) {
+    if (worker.connected || worker.inFlight.size > 0) continue
+    state.workers.delete(worker.peer)
+    invalidatePoolFacts(state)
+  }
   // skip idle channels: every key ever paid has one, and an untrusted peer can use a new key per result
   for (const { payee, owed } of state.channels.values()) if (owed.length > 0) turn.receiptsDue.add(payee)
   turn.sendDelayed(state.delayed.overdue(now))

@@ -67,6 +67,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   setState(turn, job, state)
   for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
   job.active.clear()
+  job.referenceQueue.clear()
   job.resultChecksDue.clear()
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)

@@ -13,6 +13,7 @@ import type { Median } from '../util/median.ts'
 import type { Policy } from '../verification/rules/worker-reputation.ts'
 import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
+import type { RunningHolds } from './running-holds.ts'
 
 export interface Chunk {
   readonly index: number
@@ -124,7 +125,7 @@ export function isStored(chunk: Chunk | undefined): chunk is Chunk & { readonly 
 
 /** The chunks with these numbers, such as `job.active`. */
 export function chunksAt({ chunks }: Pick<Job, 'chunks'>, indexes: Iterable<number>): readonly Chunk[] {
-  return [...indexes].flatMap(index => chunks[index] ?? [])
+  return [...indexes].map(index => chunks[index]).filter(chunk => chunk !== undefined)
 }
 
 /** An attempt with the chunk and the job it belongs to. */
@@ -268,6 +269,9 @@ export interface Job {
   readonly late: Set<number>
   /** total price of the unpaid chunks, excluding own workers, units */
   owed: bigint
+  readonly runningHolds: RunningHolds
+  /** the sums that do not fit in `record.ownUncounted` */
+  readonly ownOverflow: Map<string, bigint>
 
   // market: auction rounds and awards, by worker
   needs: RequirementsView
@@ -336,6 +340,8 @@ export interface Job {
   isReadingDoubted?: true
   /** a reference run confirmed that the app needs more memory than the coordinator has */
   isTooLargeHere?: true
+  /** chunks queued for a reference run between the scans of a large pool */
+  readonly referenceQueue: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
   /** why the result checker last failed to run */

@@ -23,6 +23,7 @@ import { isStored, type Job, type JobRecord, newChunk } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
+import { RunningHolds } from './running-holds.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -216,6 +217,9 @@ export function newJob(record: JobRecord): Job {
     unpaid: new Set(),
     late: new Set(),
     owed: 0n,
+    runningHolds: new RunningHolds(),
+    ownOverflow: new Map(),
+    referenceQueue: new Set(),
     paidChunks: new Map(),
     doubtedChunks: new Set(),
     roundNumber: 0,

@@ -33,6 +33,7 @@ import {
   DISMISSED,
   EPHEMERAL_WORKERS,
   OWN_MACHINES,
+  OWN_WORK,
   REPUTATIONS,
   SPENDING,
   TASK_SPECS
@@ -144,6 +145,8 @@ export function freshState(
     wastedAttempts: new Map(),
     lastGcAt: 0,
     workers: new Map(),
+    scannedAt: 0,
+    poolFacts: new Map(),
     ownMachines: new Set(config.own),
     ephemeral: new Map(),
     dismissed: new Set(),
@@ -185,6 +188,8 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
     const batch = undisclosedBatch(id, stored)
     if (batch !== undefined) job.batches.set(id, batch)
   }
+  for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
+    job.ownOverflow.set(worker, BigInt(units))
   indexChunks(job)
   const stored = job.chunks.filter(isStored)
   for (const chunk of stored.sort((a, b) => a.storedAt - b.storedAt)) addUnpaid(state, job, chunk)
@@ -196,8 +201,10 @@ function adoptAttempts(state: CoordinatorState, job: Job, now: number): void {
       if (attempt.worker === state.self) continue
       attempt.expiresAt = now + state.config.leaseTtlMs
       const worker = state.workers.get(attempt.worker) ?? newWorker(attempt.worker, false)
-      if (attempt.state === 'LEASED' || attempt.state === 'RUNNING')
+      if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
         worker.inFlight.add(attemptKey(idOf({ job, chunk, attempt })), chunk.input.sha256, Infinity, attempt.leasedAt)
+        job.runningHolds.add(attempt)
+      }
       state.workers.set(attempt.worker, worker)
     }
   }

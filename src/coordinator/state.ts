@@ -104,6 +104,8 @@ export interface CoordinatorConfig {
   readonly adoptReceipts?: boolean
   /** entries after which a checkpoint is taken; default 10,000 */
   readonly checkpointEvery?: number
+  /** pools up to this size are scanned in every turn; see scheduling/pool-scans.ts */
+  readonly maxSmallPool?: number
 }
 
 export interface CoordinatorState {
@@ -154,6 +156,10 @@ export interface CoordinatorState {
   readonly workers: Map<string, WorkerView>
   /** what the pools are doing for each waiting job, by job id */
   poolNotices?: ReadonlyMap<string, string>
+  /** the last periodic scan of workers and active chunks */
+  scannedAt: number
+  /** the cache of `poolFact` */
+  readonly poolFacts: Map<Job, { readonly awardsVersion: number; readonly values: Map<object, unknown> }>
   /** programs of this machine; unset until they are known */
   tools?: MachineTools
   /** the coordinator's disk is too full for results */

@@ -32,6 +32,8 @@ export const JOBS = stored('job').collection<StoredJob, JobJson>({
     ownUncounted: Object.fromEntries(json.ownUncounted.map(([worker, units]) => [worker, BigInt(units)]))
   })
 })
+/** `Job.ownOverflow`, by job and worker */
+export const OWN_WORK = stored('own-work').collection<{ readonly worker: string; readonly units: string }>()
 export const JOB_SPECS = stored('spec').collection<JobSpec>()
 /** by job */
 export const TASK_SPECS = stored('task').collection<BlobRef>()

@@ -44,6 +44,10 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   readonly receiptsDue = new Set<string>()
   /** by user and app class; see verification/pipeline/audits.ts */
   readonly contradicted = new Map<string, ReadonlyMap<string, number>>()
+  /** workers that finished a lease, changed their offer or were drawn as verifiers; may contain duplicates */
+  readonly woken: string[] = []
+  /** see scheduling/pool-scans.ts */
+  isScanDue = false
   readonly #dirtyChunks = new Map<Chunk, Job>()
   readonly #dirtyJobs = new Set<Job>()
 
@@ -81,6 +85,12 @@ export class Turn extends NodeTurn<CoordinatorState, CoordinatorEffect> {
   saveChunk(job: Job, chunk: Chunk): void {
     this.#dirtyChunks.set(chunk, job)
     this.#dirtyJobs.add(job)
+  }
+
+  /** The job's chunks that this turn has changed so far. */
+  changedChunks(job: Job): readonly Chunk[] {
+    if (!this.#dirtyJobs.has(job)) return []
+    return [...this.#dirtyChunks.keys()].filter(chunk => job.chunks[chunk.index] === chunk)
   }
 
   #saveLongLists({ record }: Job, { index, attempts }: Chunk): void {

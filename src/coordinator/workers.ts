@@ -1,4 +1,4 @@
-import { withoutWorker } from '../market/auction.ts'
+import { removeBidder } from '../market/auction.ts'
 import { LIMITS } from '../model/limits.ts'
 import { machineName, type OfferView, type Isolation } from '../model/machine.ts'
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
@@ -8,6 +8,7 @@ import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
 import { MACHINES, OWN_MACHINES } from './tables.ts'
 import type { Turn } from './turn.ts'
+import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 
 export function newWorker(peer: string, connected: boolean): WorkerView {
   return {
@@ -27,6 +28,17 @@ export function slotsOf({ offer }: WorkerView): number {
   return Math.max(1, offer?.slotsTotal ?? 1)
 }
 
+export function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {
+  return worker !== undefined && worker.inFlight.size < slotsOf(worker)
+}
+
+/** Call when a worker's capacity may have grown: makes it a candidate in this turn, and indexes its free slot. */
+export function wakeWorker({ state, woken }: Turn, worker: WorkerView): void {
+  woken.push(worker.peer)
+  if (!hasFreeSlot(worker)) return
+  for (const { awards } of state.openJobs) if (awards.has(worker.peer)) awards.free.add(worker.peer)
+}
+
 /** @param network its host network, if that is known */
 export function onWorkerUp({ state, now }: Turn, peer: string, network?: string): void {
   const worker = state.workers.get(peer) ?? newWorker(peer, true)
@@ -44,6 +56,7 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
 function setHost(state: CoordinatorState, worker: WorkerView): void {
   if (worker.sourceNetwork === undefined || isOwnOrAllowlisted(state, worker.peer)) delete worker.network
   else worker.network = worker.sourceNetwork
+  invalidatePoolFacts(state)
 }
 
 /** Leases survive until they expire, so a worker that reconnects in time loses nothing. */
@@ -53,6 +66,7 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   if (worker === undefined) return
   noteMachineLeft(turn, peer)
   worker.connected = false
+  invalidatePoolFacts(state)
   state.delayed.take(peer)
   if (worker.offer !== undefined && worker.offer.speed > 0) delete state.usualSpeed
   delete worker.offer
@@ -78,11 +92,12 @@ export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: s
 }
 
 /** Cancels a worker's awards and has every job ask for bids again. */
-export function endAwards({ jobs }: CoordinatorState, peer: string): void {
-  for (const job of jobs.values()) {
+export function endAwards(state: CoordinatorState, peer: string): void {
+  invalidatePoolFacts(state)
+  for (const job of state.jobs.values()) {
     job.awards.delete(peer)
     job.extraAwards.delete(peer)
-    if (job.round !== undefined) job.round = withoutWorker(job.round, peer)
+    if (job.round !== undefined) removeBidder(job.round, peer)
     job.nextRoundAt = 0
   }
 }
@@ -100,6 +115,8 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   // its owner cancelled the drain
   if (offer.suspended === undefined) worker.draining = false
   worker.offer = viewOf(offer, now)
+  wakeWorker(turn, worker)
+  if (before?.numericClass !== worker.offer.numericClass) invalidatePoolFacts(state)
   if (before?.speed !== offer.speed) delete state.usualSpeed
   if (before !== undefined) return
   for (const job of state.jobs.values())

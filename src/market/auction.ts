@@ -18,11 +18,11 @@ export interface Round {
   readonly number: number
   readonly endsAt: number
   /** workers that have not answered yet */
-  readonly waiting: ReadonlySet<string>
-  readonly bids: ReadonlyMap<string, BidView>
-  readonly refusals: ReadonlyMap<string, Reason>
+  readonly waiting: Set<string>
+  readonly bids: Map<string, BidView>
+  readonly refusals: Map<string, Reason>
   /** the excess of bids above the price ceiling */
-  readonly overCeiling: ReadonlyMap<string, { readonly byUnits: bigint; readonly byPerMille: number }>
+  readonly overCeiling: Map<string, { readonly byUnits: bigint; readonly byPerMille: number }>
 }
 
 export const ROUND_MS = 2000
@@ -48,31 +48,27 @@ export function priceTooHigh(price: bigint, ceiling: bigint): Reason {
   )
 }
 
-export function withBid(round: Round, bid: BidView, maxPrice: bigint): Round {
-  if (!round.waiting.has(bid.worker)) return round
-  const answered = without(round.waiting, bid.worker)
-  if (bid.price > maxPrice) {
-    const byUnits = bid.price - maxPrice
-    const over = { byUnits, byPerMille: maxPrice === 0n ? 0 : Number((byUnits * 1000n + maxPrice - 1n) / maxPrice) }
-    return {
-      ...round,
-      waiting: answered,
-      refusals: new Map(round.refusals).set(bid.worker, priceTooHigh(bid.price, maxPrice)),
-      overCeiling: new Map(round.overCeiling).set(bid.worker, over)
-    }
+/** Ignores a worker that was not invited or has responded. */
+export function addBid(round: Round, bid: BidView, maxPrice: bigint): void {
+  if (!round.waiting.delete(bid.worker)) return
+  if (bid.price <= maxPrice) {
+    round.bids.set(bid.worker, bid)
+    return
   }
-  return { ...round, waiting: answered, bids: new Map(round.bids).set(bid.worker, bid) }
+  const byUnits = bid.price - maxPrice
+  const byPerMille = maxPrice === 0n ? 0 : Number((byUnits * 1000n + maxPrice - 1n) / maxPrice)
+  round.refusals.set(bid.worker, priceTooHigh(bid.price, maxPrice))
+  round.overCeiling.set(bid.worker, { byUnits, byPerMille })
 }
 
-export function withRefusal(round: Round, worker: string, why: Reason): Round {
-  if (!round.waiting.has(worker)) return round
-  return { ...round, waiting: without(round.waiting, worker), refusals: new Map(round.refusals).set(worker, why) }
+export function addRefusal(round: Round, worker: string, why: Reason): void {
+  if (round.waiting.delete(worker)) round.refusals.set(worker, why)
 }
 
-/** The round as if this worker had not been asked. */
-export function withoutWorker(round: Round, worker: string): Round {
-  const bids = new Map([...round.bids].filter(([peer]) => peer !== worker))
-  return { ...round, waiting: without(round.waiting, worker), bids }
+/** Withdraws a worker's invitation and bid. */
+export function removeBidder(round: Round, worker: string): void {
+  round.waiting.delete(worker)
+  round.bids.delete(worker)
 }
 
 export function roundIsOver(round: Round, now: number): boolean {
@@ -123,14 +119,8 @@ export function closeRound(round: Round, scoreOf: (bid: BidView) => ScoreTerms, 
   return { ranking: scored.map(({ bid }) => bid), refusals, outcomes }
 }
 
-function without(set: ReadonlySet<string>, value: string): ReadonlySet<string> {
-  const copy = new Set(set)
-  copy.delete(value)
-  return copy
-}
-
 /** Power of three choices: enough to find a good worker, and few enough to avoid herding among coordinators. */
-const SAMPLE_SIZE = 3
+export const SAMPLE_SIZE = 3
 
 /**
  * Index of the cheapest of up to three random candidates.

@@ -2,7 +2,6 @@ import { join } from 'node:path'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
 import { readHardware } from '../../src/runtime/hardware/hardware.ts'
 import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
-import type { Store } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { openTransport } from '../../src/network/transport.ts'
 import { systemClock, systemRandom } from '../../src/node/system-services.ts'
@@ -21,6 +20,7 @@ import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../../src/worker/w
 import { memoryBlobs } from '../network/support/memory-blobs.ts'
 import { answer } from './peer-process.ts'
 import { coordinatorPolicy } from '../../src/worker/coordinator-policy.ts'
+import { memoryStore } from '../support/memory-store.ts'
 
 /**
  * Hosts many real workers in one process, each with its own connection. They use in-memory stores and share one
@@ -165,24 +165,4 @@ async function startWorker(dataDir: string): Promise<void> {
     await transport.close()
   })
   while (state.coordinators.get(coordinator)?.admitted !== true) await new Promise(resolve => setTimeout(resolve, 100))
-}
-
-function memoryStore(): Store {
-  const data = new Map<string, string>()
-  return {
-    get: key => Promise.resolve(data.get(key)),
-    range: async function* ({ gte, lt, limit = Infinity, reverse = false }) {
-      const keys = [...data.keys()].filter(key => key >= gte && key < lt).sort()
-      if (reverse) keys.reverse()
-      for (const key of keys.slice(0, limit)) yield await Promise.resolve([key, data.get(key) ?? ''] as const)
-    },
-    batch: writes => {
-      for (const { key, value } of writes) {
-        if (value === undefined) data.delete(key)
-        else data.set(key, value)
-      }
-      return Promise.resolve()
-    },
-    close: () => Promise.resolve()
-  }
 }

@@ -7,8 +7,8 @@ import {
   roundIsOver,
   scoreTerms,
   total,
-  withBid,
-  withRefusal
+  addBid,
+  addRefusal
 } from '../../src/market/auction.ts'
 import { prefetchDepth } from '../../src/market/estimate.ts'
 import { chunkPrice, mismatches } from '../../src/market/pricing.ts'
@@ -98,22 +98,23 @@ describe('an auction round', () => {
   const bid = (worker: string, price: bigint) => ({ worker, price, slots: 1, validUntil: 0 })
 
   it('ends when all invited workers respond, or on timeout', () => {
-    let round = openRound(1, 0, ['a', 'b', 'c'])
-    round = withBid(round, bid('a', 10n), 100n)
-    round = withRefusal(round, 'b', { code: 'BUSY', text: 'busy' })
+    const round = openRound(1, 0, ['a', 'b', 'c'])
+    addBid(round, bid('a', 10n), 100n)
+    addRefusal(round, 'b', { code: 'BUSY', text: 'busy' })
     expect(roundIsOver(round, 100)).toBe(false)
     expect(roundIsOver(round, 2000)).toBe(true)
-    expect(roundIsOver(withBid(round, bid('c', 20n), 100n), 100)).toBe(true)
+    addBid(round, bid('c', 20n), 100n)
+    expect(roundIsOver(round, 100)).toBe(true)
   })
 
   const byPrice = (entry: { price: bigint }) => ({ price: Number(entry.price), time: 0, failure: 0, executions: 0 })
 
   it('ranks bids by expected cost and gives each loser a reason', () => {
-    let round = openRound(1, 0, ['dear', 'cheap', 'silent', 'over'])
-    round = withBid(round, bid('dear', 90n), 100n)
-    round = withBid(round, bid('cheap', 10n), 100n)
-    round = withBid(round, bid('over', 150n), 100n)
-    round = withBid(round, bid('uninvited', 1n), 100n)
+    const round = openRound(1, 0, ['dear', 'cheap', 'silent', 'over'])
+    addBid(round, bid('dear', 90n), 100n)
+    addBid(round, bid('cheap', 10n), 100n)
+    addBid(round, bid('over', 150n), 100n)
+    addBid(round, bid('uninvited', 1n), 100n)
     const { ranking, refusals, outcomes } = closeRound(round, byPrice, 1)
     expect(ranking.map(entry => entry.worker)).toEqual(['cheap', 'dear'])
     expect(refusals.get('over')?.text).toMatch(/^asks 0\.\d+ BYC a chunk, the job pays at most 0\.\d+ BYC$/)

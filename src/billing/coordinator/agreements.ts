@@ -4,17 +4,19 @@ import { COALITION, independentAmong } from '../../verification/collusion/hosts.
 import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
 import { type AgreedPay, agreedPay, cappedPay } from '../../market/pricing.ts'
 import { MAX_UNITS } from '../../model/bytechip.ts'
-import { type Attempt, attemptsIn, hostOf } from '../../coordinator/attempt.ts'
+import type { Attempt } from '../../coordinator/attempt.ts'
 import type { Award } from '../../coordinator/awards.ts'
 import { presentWorkers } from '../../verification/collusion/credit.ts'
 import { participants } from '../../coordinator/scheduling/eligibility.ts'
 import { workMs } from '../../coordinator/scheduling/estimates.ts'
-import { chunksAt, type Job } from '../../coordinator/job-state.ts'
+import type { Job } from '../../coordinator/job-state.ts'
+import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { fundsOf, fundEscrow } from './funds.ts'
 import { billingOf, billingPolicy } from './policy.ts'
 import { askedPrice } from './prices.ts'
 import { releaseUnused } from './settlement.ts'
+import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
 // A lease holds the pay for the longest possible run, and an untrusted worker can tie it up that long. So half of a
 // job's funds is open to all, and the rest is rationed among more hosts than can collude.
@@ -26,16 +28,32 @@ export function canAfford(turn: Turn, job: Job, award: Award): boolean {
 
 /** True if the job can afford at most half the hosts. A coalition could bid zero and be left to verify itself. */
 export function cannotAffordMajority(turn: Turn, job: Job): boolean {
-  const { state } = turn
-  const all = presentWorkers(state, job)
-  const afforded = all.filter(worker => {
-    const { peer } = worker
-    const award = job.awards.get(peer) ?? job.extraAwards.get(peer)
-    if (award !== undefined) return canAfford(turn, job, award)
-    const price = job.round?.bids.get(peer)?.price ?? askedPrice(state, job, worker)
-    return canAfford(turn, job, { worker: peer, price, estimatedMs: workMs(job), slots: 1, validUntil: turn.now })
-  })
+  const all = presentWorkers(turn.state, job)
+  if (all.length > 0 && isUnrationed(turn, job, largestHold(turn, job))) return false
+  const afforded = all.filter(worker => canAfford(turn, job, expectedAward(turn, job, worker)))
   return 2 * independentAmong(afforded) <= independentAmong(all)
+}
+
+/** The worker's award, or the one that its bid or offer would get. */
+function expectedAward({ state, now }: Turn, job: Job, worker: WorkerView): Award {
+  const { peer } = worker
+  const award = job.awards.get(peer) ?? job.extraAwards.get(peer)
+  if (award !== undefined) return award
+  const price = job.round?.bids.get(peer)?.price ?? askedPrice(state, job, worker)
+  return { worker: peer, price, estimatedMs: workMs(job), slots: 1, validUntil: now }
+}
+
+function largestHold(turn: Turn, job: Job): bigint {
+  return poolFact(turn.state, job, largestHold, () =>
+    presentWorkers(turn.state, job)
+      .map(worker => longestRun(job, expectedAward(turn, job, worker)).price)
+      .reduce((max, price) => (price > max ? price : max), 0n)
+  )
+}
+
+/** Whether a hold fits in the half of the funds that is open to all. */
+function isUnrationed(turn: Turn, job: Job, hold: bigint, funds = fundsOf(turn, job)): boolean {
+  return 2n * hold + turn.state.ledger.account(escrowAccount(job.record.id)).debitsPending <= funds
 }
 
 /** Releases surplus holds if a worker is waiting for funds. Returns true if any were released. */
@@ -58,59 +76,39 @@ function longestRun({ record }: Job, { price, estimatedMs }: Award, limit = reco
 
 /** Maximum hold for the worker's next lease, in units; undefined if it must wait. */
 function maxHoldFor(turn: Turn, job: Job, award: Award): bigint | undefined {
-  const { ledger, workers } = turn.state
+  const { workers } = turn.state
   const funds = fundsOf(turn, job)
   const { price } = longestRun(job, award)
-  if (2n * price + ledger.account(escrowAccount(job.record.id)).debitsPending <= funds) return price
+  if (isUnrationed(turn, job, price, funds)) return price
   if (funds < award.price) return undefined
-  const { held, total, shares } = sharesOf(turn, job)
-  const own = held.get(workers.get(award.worker)?.network ?? award.worker)
-  const missing = BigInt(shares - held.size)
+  const { hosts, total } = job.runningHolds
+  const shares = sharesOf(turn, job)
+  const own = job.runningHolds.ofHost(workers.get(award.worker)?.network ?? award.worker)
+  const missing = BigInt(shares - hosts)
   if (own === undefined && missing > 0n) return funds / missing > award.price ? funds / missing : award.price
   const isInShare = own === undefined || (missing <= 0n && (own + price) * BigInt(shares) <= funds + total)
   return isInShare && price <= funds ? price : undefined
 }
 
-interface Shares {
-  /** holds of running attempts by host; results awaiting comparison do not count */
-  readonly held: ReadonlyMap<string, bigint>
-  readonly total: bigint
-  /** number of hosts that share the funds */
-  readonly shares: number
-}
-
-/** Cached per turn: every worker is queried, and shares change only with the ledger. */
-const lastShares = new WeakMap<Job, { readonly turn: Turn; readonly seq: number; readonly shares: Shares }>()
-
-function sharesOf(turn: Turn, job: Job): Shares {
-  const { seq } = turn.state.ledger.head
-  const last = lastShares.get(job)
-  const shares = last?.turn === turn && last.seq === seq ? last.shares : countShares(turn, job)
-  lastShares.set(job, { turn, seq, shares })
-  return shares
-}
-
-function countShares({ state }: Turn, job: Job): Shares {
-  const held = new Map<string, bigint>()
-  let total = 0n
-  for (const chunk of chunksAt(job, job.active))
-    for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING')) {
-      if (attempt.holdId === '') continue
-      held.set(hostOf(attempt), (held.get(hostOf(attempt)) ?? 0n) + attempt.price)
-      total += attempt.price
-    }
-  const hosts = independentAmong(
-    participants(state, job).filter(({ peer }) => billingPolicy(state, job, peer).usesEscrow)
-  )
+/** Number of hosts that share the funds. */
+function sharesOf(turn: Turn, job: Job): number {
+  const hosts = paidHostCount(turn, job)
   const beyondCoalition = Math.min(hosts, Math.max(2, Math.floor(COALITION * hosts) + 1))
   // +1 for a speculative copy of the next run
-  const runs = held.size + Math.max(1, executionsWanted(job)) + 1
-  return { held, total, shares: Math.max(1, Math.min(beyondCoalition, runs)) }
+  const runs = job.runningHolds.hosts + Math.max(1, executionsWanted(job)) + 1
+  return Math.max(1, Math.min(beyondCoalition, runs))
+}
+
+function paidHostCount({ state }: Turn, job: Job): number {
+  return poolFact(state, job, paidHostCount, () =>
+    independentAmong(participants(state, job).filter(({ peer }) => billingPolicy(state, job, peer).usesEscrow))
+  )
 }
 
 /** Reserves the price of a new attempt in the job's escrow account. */
 export function holdPayment(turn: Turn, job: Job, id: AttemptId, attempt: Attempt): void {
   if (!billingOf(attempt).usesEscrow) return
+  job.runningHolds.add(attempt)
   fundEscrow(turn, job, attempt.price)
   turn.book({
     key: `lease:${attemptKey(id)}`,

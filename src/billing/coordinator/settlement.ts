@@ -1,6 +1,6 @@
 import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
 import { isAdaptive } from '../../verification/policy.ts'
-import { escrowAccount, MINT, peerAccount, sumIdOf } from '../ledger/accounts.ts'
+import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
 import type { Transfer } from '../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../ledger/payment-channel.ts'
 import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
@@ -22,6 +22,8 @@ import { SHORT_LIST } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { billingOf } from './policy.ts'
 import { workerPolicy } from '../../coordinator/worker-policy.ts'
+import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
+import { addOwnWork, takeOwnWork } from './own-work.ts'
 
 /** Maximum delay before a verified result is paid. */
 export const SETTLE_AFTER_MS = 15 * 60_000
@@ -101,11 +103,17 @@ const GUARANTEED_SHARE = 1 / 3
  * they stop extending credit.
  */
 function guaranteedPaidMs(state: CoordinatorState, job: Job, ran: number): number {
-  const all = presentWorkers(state, job)
-  const shown = hostDurations(job, all)
-  // unlike `robustDurationMs`, take the lower median: the slower host may have slept
-  const usual = shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
+  const usual = lowerMedianMs(state, job)
   return usual === undefined ? GUARANTEED_SHARE * ran : MAX_MEDIAN_MULTIPLE * usual
+}
+
+function lowerMedianMs(state: CoordinatorState, job: Job): number | undefined {
+  return poolFact(state, job, lowerMedianMs, () => {
+    const all = presentWorkers(state, job)
+    const shown = hostDurations(job, all)
+    // unlike `robustDurationMs`, take the lower median: the slower host may have slept
+    return shown[Math.floor(Math.max((shown.length - 1) / 2, COALITION * independentAmong(all)))]
+  })
 }
 
 /**
@@ -113,16 +121,25 @@ function guaranteedPaidMs(state: CoordinatorState, job: Job, ran: number): numbe
  * worker could sleep until the task timeout and bill for it.
  */
 function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
-  const paceAt = (worker: string, host: string): number =>
-    Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
-  const pace = paceAt(attempt.worker, hostOf(attempt))
+  const pace = paceAt(state, job, attempt.worker, hostOf(attempt))
   // pace samples are clamped, so a rare extreme run would barely show in the pace
   const tookMs = Math.min(ranMs(attempt), PACE_RANGE[1] * Math.max(1, job.durations.value))
   if (pace <= MAX_MEDIAN_MULTIPLE) return tookMs
-  // one sample per host, not per key
-  const hosts = new Map(presentWorkers(state, job).map(worker => [hostOf(worker), paceAt(worker.peer, hostOf(worker))]))
-  const usual = [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)] ?? pace
-  return tookMs * Math.min(1, usual / pace)
+  return tookMs * Math.min(1, (medianPace(state, job) ?? pace) / pace)
+}
+
+function paceAt(state: CoordinatorState, job: Job, worker: string, host: string): number {
+  return Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
+}
+
+/** Takes one sample per host, not per key. */
+function medianPace(state: CoordinatorState, job: Job): number | undefined {
+  return poolFact(state, job, medianPace, () => {
+    const hosts = new Map(
+      presentWorkers(state, job).map(worker => [hostOf(worker), paceAt(state, job, worker.peer, hostOf(worker))])
+    )
+    return [...hosts.values()].sort((a, b) => a - b)[Math.floor((hosts.size - 1) / 2)]
+  })
 }
 
 /**
@@ -130,12 +147,20 @@ function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
  * the same chunks and justify each other's pay.
  */
 function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
-  const meanAt = (host: string): number => job.paidTimes.get(host)?.meanMs ?? job.durations.value
-  const mean = meanAt(hostOf(attempt))
+  const mean = meanMsAt(job, hostOf(attempt))
   if (mean <= MAX_MEDIAN_MULTIPLE * job.durations.value) return observedMs(attempt)
-  const means = [...new Set(presentWorkers(state, job).map(hostOf))].map(meanAt).sort((a, b) => a - b)
-  const usual = means[Math.floor(means.length / 2)] ?? mean
-  return observedMs(attempt) * Math.min(1, usual / mean)
+  return observedMs(attempt) * Math.min(1, (medianMeanMs(state, job) ?? mean) / mean)
+}
+
+function meanMsAt({ paidTimes, durations }: Job, host: string): number {
+  return paidTimes.get(host)?.meanMs ?? durations.value
+}
+
+function medianMeanMs(state: CoordinatorState, job: Job): number | undefined {
+  return poolFact(state, job, medianMeanMs, () => {
+    const means = [...new Set(presentWorkers(state, job).map(hostOf))].map(host => meanMsAt(job, host))
+    return means.sort((a, b) => a - b)[Math.floor(means.length / 2)]
+  })
 }
 
 function observedMs(attempt: Attempt): number {
@@ -248,25 +273,7 @@ export function settleDue(turn: Turn, job: Job): void {
 /** Pays everything a job owes. */
 export function settleJob(turn: Turn, job: Job): void {
   settleChunks(turn, job, unpaidOf(job))
-  countOwnWork(turn, job)
-}
-
-/** Books own workers' free work as one minted sum per worker rather than per chunk. */
-function countOwnWork(turn: Turn, job: Job): void {
-  const { record } = job
-  const { seq } = turn.state.ledger.head
-  const transfers = Object.entries(record.ownUncounted).flatMap(([worker, amount]): Transfer[] => {
-    const holdId = sumIdOf(record.id, worker, seq)
-    const ref = { job: record.id, note: 'own machine' }
-    return [
-      { kind: 'hold', holdId, debit: MINT, credit: peerAccount(worker), amount, ref },
-      { kind: 'post', holdId, ref }
-    ]
-  })
-  if (transfers.length === 0) return
-  turn.book({ key: `own:${record.id}:${seq}`, transfers })
-  record.ownUncounted = {}
-  turn.saveJob(job)
+  bookInParts(turn, `own:${job.record.id}`, takeOwnWork(turn, job))
 }
 
 /** Pays everything a worker is owed, whatever the job. */
@@ -280,7 +287,7 @@ export function settleWorker(turn: Turn, worker: string): void {
       job,
       unpaidOf(job).filter(chunk => attemptsToPay(chunk).some(attempt => attempt.worker === worker))
     )
-    if (job.record.ownUncounted[worker] !== undefined) countOwnWork(turn, job)
+    bookInParts(turn, `own:${job.record.id}`, takeOwnWork(turn, job, [worker]))
   }
 }
 
@@ -303,9 +310,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
       if (attempt.result.value === chunk.value) delete attempt.result.files
       record.spent += attempt.price
       if (attempt.network !== undefined) turn.hostsPaid.set(attempt.worker, attempt.network)
-      if (billingOf(attempt).usesEscrow) continue
-      record.ownWork += attempt.price
-      record.ownUncounted[attempt.worker] = (record.ownUncounted[attempt.worker] ?? 0n) + attempt.price
+      if (!billingOf(attempt).usesEscrow) addOwnWork(turn, job, attempt.worker, attempt.price)
     }
     setChunkState(job, chunk, 'DECIDED')
     record.decided++

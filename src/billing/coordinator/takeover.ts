@@ -20,6 +20,7 @@ import type { CoordinatorState } from '../../coordinator/state.ts'
 import { HAS_ADOPTED, INCARNATION, UNKNOWN_RECEIPTS } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { channelOf, ledgerIsBehind, postedTo, resendReceipts, resetChannel } from './receipts.ts'
+import { invalidatePoolFacts } from '../../coordinator/scheduling/pool-scans.ts'
 
 /** Rate limit for a worker's handshakes: verifying them and resending receipts is expensive. */
 const MIN_HANDSHAKE_INTERVAL_MS = 1000
@@ -81,6 +82,7 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   if (view === undefined) return
   view.rejection = reasonFromWire(refusal.reason)
   delete view.offer
+  invalidatePoolFacts(turn.state)
   for (const job of turn.state.openJobs) {
     // other jobs may not suit this worker at all; their next round explains
     if (job.awards.has(worker)) recordExclusionReason(turn.state, job, worker, [view.rejection])

@@ -8,6 +8,7 @@ import { queuedJobClaims, machineMsLeft, measuredRuns, pendingChunks } from '../
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
+import { poolFact } from '../scheduling/pool-scans.ts'
 
 /**
  * Milliseconds until a running job's last result, rounded up. Based on its run times, its eligible workers and the
@@ -17,13 +18,21 @@ export function timeLeft(state: CoordinatorState, job: Job, now: number): number
   const runMs = measuredRuns(job)?.mean
   if (job.record.state !== 'RUNNING' || runMs === undefined) return undefined
   if (pendingChunks(job) === 0) return roundedUp(Math.max(0, ...runsLeft(job, runMs, now)))
-  let speed = 0
-  for (const worker of state.workers.values()) {
-    if (!job.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0)
-      speed += slotsOf(worker) / paceOf(state, job, worker)
-  }
+  const speed = poolSpeed(state, job, now)
   if (speed === 0) return undefined
   return roundedUp((msBefore(state, job, now) + machineMsLeft(job)) / speed + runMs / 2)
+}
+
+/** Slots of the eligible workers, weighted by their pace. */
+function poolSpeed(state: CoordinatorState, job: Job, now: number): number {
+  return poolFact(state, job, poolSpeed, () => {
+    let speed = 0
+    for (const worker of state.workers.values()) {
+      if (!job.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0)
+        speed += slotsOf(worker) / paceOf(state, job, worker)
+    }
+    return speed
+  })
 }
 
 /** A snapshot of the job queue, with the machine time ahead of each job. */

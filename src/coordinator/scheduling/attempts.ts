@@ -24,7 +24,7 @@ import type { CoordinatorState } from '../state.ts'
 import { LONG_LISTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { noteMissed } from '../../verification/collusion/unable-hosts.ts'
-import { slotsOf } from '../workers.ts'
+import { slotsOf, wakeWorker } from '../workers.ts'
 import { chunkNumericClass } from '../../verification/comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
 import { earnLeases } from './lease-quota.ts'
@@ -126,11 +126,13 @@ export function recallSuperseded(turn: Turn, found: AttemptContext): void {
 export function releaseAttemptSlot(turn: Turn, found: AttemptContext): void {
   const key = attemptKey(idOf(found))
   const worker = turn.state.workers.get(found.attempt.worker)
+  found.job.runningHolds.delete(found.attempt)
   if (found.attempt.worker === turn.state.self) turn.state.referenceRuns.delete(key)
   else if (worker !== undefined) {
     const begunAt = worker.inFlight.begunAt(key)
     if (begunAt !== undefined) found.attempt.queuedMs = begunAt - found.attempt.leasedAt
     const overMs = worker.inFlight.delete(key, slotsOf(worker), turn.now)
+    wakeWorker(turn, worker)
     if (overMs > 0) turn.state.jobQueue.noteOverrun(found.job.record.user, overMs)
   }
 }

@@ -7,8 +7,8 @@ import {
   type Round,
   roundIsOver,
   type ScoreTerm,
-  withBid,
-  withRefusal
+  addBid,
+  addRefusal
 } from '../../market/auction.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { reason } from '../../model/reasons.ts'
@@ -24,6 +24,7 @@ import { recordExclusionReason, truncatedWorkerReason } from './explanations.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, pendingChunks } from './work-left.ts'
+import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
 
 /** Caps the validity that a bid declares. */
 const MAX_BID_MS = 60_000
@@ -32,6 +33,7 @@ const MAX_BID_MS = 60_000
 export function runAuction(turn: Turn, job: Job): void {
   if (job.round !== undefined && roundIsOver(job.round, turn.now)) endRound(turn, job)
   if (job.round !== undefined || turn.now < job.nextRoundAt) return
+  if (isLargePool(turn.state)) job.nextRoundAt = turn.now + scanIntervalMs(turn.state)
   dropStaleAwards(turn, job)
   const pending = pendingChunks(job)
   // a fully leased job may still need a speculative copy
@@ -48,6 +50,7 @@ export function runAuction(turn: Turn, job: Job): void {
   job.askedAt = turn.now
   job.announcedMs = timeToAnnounce(turn.state, job, asked)
   job.round = openRound(job.roundNumber, turn.now, asked)
+  invalidatePoolFacts(turn.state, job)
   const whose = submitterFields(turn.state, job)
   for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
 }
@@ -105,7 +108,7 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
     turn.send(worker, { roundResult: tooLate(job, bid.round) })
     return
   }
-  job.round = withBid(
+  addBid(
     job.round,
     {
       worker,
@@ -121,13 +124,15 @@ export function onBid(turn: Turn, worker: string, bid: Bid): void {
 /** Records a refusal immediately: excluded workers count as hosts, and any bidder can delay the end of the round. */
 function explainRefusal({ state }: Turn, job: Job, worker: string): void {
   const why = job.round?.refusals.get(worker)
-  if (why !== undefined) recordExclusionReason(state, job, worker, [why])
+  if (why === undefined) return
+  recordExclusionReason(state, job, worker, [why])
+  invalidatePoolFacts(state, job)
 }
 
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job?.round?.number !== refusal.round || !job.round.waiting.has(worker)) return
-  job.round = withRefusal(job.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
+  addRefusal(job.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
   explainRefusal(turn, job, worker)
   const price = refusal.extraPrice
   if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
@@ -175,6 +180,7 @@ function endRound(turn: Turn, job: Job): void {
   // first round only, or workers that never respond would be awaited repeatedly
   const silent = job.roundNumber === 1 ? job.round.waiting : []
   delete job.round
+  invalidatePoolFacts(turn.state, job)
   countHosts(turn, job, silent)
   job.nextRoundAt = turn.now + (ranking.length > 0 && refusals.size === 0 ? 0 : REOPEN_MS)
 }

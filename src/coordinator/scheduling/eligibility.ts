@@ -4,6 +4,7 @@ import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { fitsClassOf } from '../../verification/comparability.ts'
 import { isAuthoritative } from '../../verification/attempt-policy.ts'
+import { poolFact } from './pool-scans.ts'
 
 /**
  * Whether the worker may lease this chunk now: it has not run it, no worker on its host holds or failed it, its
@@ -34,7 +35,9 @@ function blocks(attempt: Attempt, now: number): boolean {
 }
 
 export function awardedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...job.awards.keys()].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
+  return poolFact(state, job, awardedWorkers, () =>
+    [...job.awards.keys()].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
+  )
 }
 
 /**
@@ -42,10 +45,12 @@ export function awardedWorkers(state: CoordinatorState, job: Job): readonly Work
  * colluders.
  */
 export function participants(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  const { round } = job
-  if (round === undefined) return awardedWorkers(state, job)
-  const peers = new Set([...job.awards.keys(), ...round.waiting, ...round.bids.keys()])
-  return [...peers].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
+  return poolFact(state, job, participants, () => {
+    const { round } = job
+    if (round === undefined) return awardedWorkers(state, job)
+    const peers = new Set([...job.awards.keys(), ...round.waiting, ...round.bids.keys()])
+    return [...peers].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
+  })
 }
 
 /** True when a connected worker with an award may take this chunk, now or later. */

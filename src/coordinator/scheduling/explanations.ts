@@ -2,6 +2,7 @@ import { type Reason, shortened } from '../../model/reasons.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { isOwnOrAllowlisted } from '../../verification/trust.ts'
+import { invalidatePoolFacts } from './pool-scans.ts'
 
 /** A shared text budget: every untrusted key can send kilobytes to each of thousands of jobs. */
 const TEXT_BUDGET = { ofAll: 4_000_000, min: 64 } as const
@@ -23,5 +24,6 @@ export function recordExclusionReason(
 ): void {
   // decisions use only the first reason; reports recompute the rest
   const kept = reasons.slice(0, 1).map(why => truncatedWorkerReason(state, worker, why))
+  if (job.explanations.get(worker)?.[0]?.code !== kept[0]?.code) invalidatePoolFacts(state, job)
   job.explanations.set(worker, kept)
 }

@@ -2,6 +2,7 @@ import { reason, type Reason } from '../../model/reasons.ts'
 import { backoff, type Backoff } from '../../util/backoff.ts'
 import type { Expiries, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
+import { invalidatePoolFacts } from './pool-scans.ts'
 
 /** Consecutive expiries after which a worker enters backoff for the job. */
 const MAX_CONSECUTIVE_EXPIRIES = 3
@@ -16,6 +17,7 @@ export function recordLeaseExpiry(turn: Turn, job: Job, worker: string, pauses =
   const inARow = (before?.inARow ?? 0) + 1
   const pause = inARow < MAX_CONSECUTIVE_EXPIRIES ? 0 : backoff(pauses, inARow - MAX_CONSECUTIVE_EXPIRIES + 1, 0.5)
   job.expiries.set(worker, { inARow, lastAt: turn.now, until: turn.now + pause })
+  invalidatePoolFacts(turn.state, job)
   if (pause > 0) job.awards.delete(worker)
 }
 

@@ -10,7 +10,7 @@ import { canSkipCommitment, prepareVerification } from '../../verification/pipel
 import { decidesItsClass, isAdaptive, isOnProbation, verificationPolicy } from '../../verification/policy.ts'
 import { lotHash, auditSecretOf } from '../../verification/rules/audit-draw.ts'
 import { type Attempt, revealedAttempts } from '../attempt.ts'
-import { agreementFor, reclaimFunds, holdPayment } from '../../billing/coordinator/agreements.ts'
+import { agreementFor, holdPayment } from '../../billing/coordinator/agreements.ts'
 import type { Award } from '../awards.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
@@ -26,12 +26,13 @@ import { provenAwards } from '../../verification/collusion/verifiers.ts'
 import { nextChunk } from './next-chunk.ts'
 import { canTakeLease, selectAward } from './placement.ts'
 import { queuedJobClaims } from './work-left.ts'
+import { LeaseCandidates } from './candidates.ts'
+import { poolFact } from './pool-scans.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
   readonly job: Job
-  /** awards whose workers had capacity at the last check */
-  readonly open: Award[]
+  readonly candidates: LeaseCandidates
   /** see `decisiveClasses` */
   readonly classes: () => ReadonlySet<string>
   readonly proven: () => readonly WorkerView[]
@@ -71,9 +72,9 @@ export function leaseChunks(turn: Turn): void {
 }
 
 /** Awards of workers that have capacity and were drawn to verify a chunk. */
-function drawnAwards({ job, open }: SchedulableJob): readonly Award[] {
+function drawnAwards({ job, candidates }: SchedulableJob): readonly Award[] {
   const drawn = new Set([...job.drawnVerifiers.values()].map(({ peer }) => peer))
-  return open.filter(({ worker }) => drawn.has(worker))
+  return candidates.current().filter(({ worker }) => drawn.has(worker))
 }
 
 /**
@@ -89,13 +90,12 @@ function leaseCheck(turn: Turn, { job, proven }: SchedulableJob, award: Award): 
 }
 
 function schedulableJob(turn: Turn, job: Job): SchedulableJob | undefined {
-  const findOpen = (): Award[] => [...job.awards.values()].filter(award => canTakeLease(turn, job, award))
-  let open = findOpen()
-  if (open.length === 0 && reclaimFunds(turn, job)) open = findOpen()
+  const candidates = new LeaseCandidates(turn, job)
+  const open = candidates.current()
   if (open.length === 0) return undefined
   // recount now: hosts may have left since the last tick, and colluders need less than a tick
   if (job.record.mostHosts !== undefined) countHosts(turn, job)
-  const classes = once(() => decisiveClasses(turn, job))
+  const classes = once(() => poolFact(turn.state, job, decisiveClasses, () => decisiveClasses(turn, job)))
   if (!open.some(({ worker }) => decidesItsClass(turn, job, worker)) && classes().size === 0) return undefined
   const value = valuePerMs(job, job.awards.slots, turn.now)
   return {
@@ -103,7 +103,7 @@ function schedulableJob(turn: Turn, job: Job): SchedulableJob | undefined {
     user: job.record.user,
     runMs: workMs(job),
     job,
-    open,
+    candidates,
     classes,
     proven: once(() => provenAwards(turn, job)),
     value,
@@ -112,8 +112,8 @@ function schedulableJob(turn: Turn, job: Job): SchedulableJob | undefined {
 }
 
 /** Leases one chunk; false when no worker can have one. */
-function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: SchedulableJob): boolean {
-  while (open.length > 0) {
+function leaseNext(turn: Turn, { job, candidates, classes, proven, value, costs }: SchedulableJob): boolean {
+  for (let open = candidates.current(); open.length > 0; open = candidates.current()) {
     const index = selectAward(turn, job, open, value, costs)
     const award = open[index] as Award
     const worker = turn.state.workers.get(award.worker)
@@ -131,11 +131,10 @@ function leaseNext(turn: Turn, { job, open, classes, proven, value, costs }: Sch
       lease(turn, job, chunk, award, worker)
       // its queue is longer now
       costs.delete(award.worker)
+      candidates.sample()
       return true
     }
-    // swap-remove; order is irrelevant
-    const last = open.pop() as Award
-    if (index < open.length) open[index] = last
+    candidates.remove(index)
   }
   return false
 }

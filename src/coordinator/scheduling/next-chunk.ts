@@ -3,7 +3,13 @@ import { isOnProbation } from '../../verification/policy.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { winsDraw, mayCheck, provenAwards, isReservedForProven } from '../../verification/collusion/verifiers.ts'
+import {
+  winsDraw,
+  mayCheck,
+  provenAwards,
+  isReservedForProven,
+  waitingChunksFor
+} from '../../verification/collusion/verifiers.ts'
 import { chunkNumericClass } from '../../verification/comparability.ts'
 import { mayStartTimingRun, needsCreditForChecks } from '../../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
@@ -38,7 +44,8 @@ export function nextChunk(
   const isUnprovenWorker = isOnProbation(turn, job, worker)
   const hasCapacity = !isAtParallelLimit(job)
   let examined = 0
-  for (const index of isUnprovenWorker ? waitingForUnproven(turn, job, worker, proven) : job.needsAttempt) {
+  const waiting = isUnprovenWorker ? waitingForUnproven(turn, job, worker, proven) : waitingChunksFor(turn, job, worker)
+  for (const index of waiting) {
     const chunk = job.chunks[index]
     if (chunk === undefined) continue
     const isOpen = (canStart || chunkNumericClass(chunk) !== undefined) && (hasCapacity || job.active.has(index))
@@ -64,7 +71,7 @@ function* waitingForUnproven(
   proven: () => readonly WorkerView[]
 ): Generator<number> {
   let refused = 0
-  for (const index of job.needsAttempt) {
+  for (const index of waitingChunksFor(turn, job, worker)) {
     if (mayBegin(turn, job, job.chunks[index] as Chunk, worker, proven)) yield index
     else if (++refused >= LOOK_AHEAD) break
   }

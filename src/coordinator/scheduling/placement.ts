@@ -26,7 +26,7 @@ import {
 
 // Placement is filters, then scorers:
 //   1. `obstacles` filters the workers that may bid for a job. A valid bid becomes an award (auction.ts).
-//   2. `canTakeLease` filters the awards that can take a chunk now.
+//   2. `canTakeLease` filters the awards that can take a chunk now. candidates.ts finds them without a scan.
 //   3. `costTerms` scores them, and `selectAward` picks one. next-chunk.ts then picks its chunk.
 
 /** The order matters: users see the first rejection, and the collusion rules count hosts by its code. */

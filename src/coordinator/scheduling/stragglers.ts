@@ -12,7 +12,7 @@ import type { Turn } from '../turn.ts'
 import { onResultsStored } from '../../verification/pipeline/apply.ts'
 import { overdueFiles } from '../../verification/pipeline/awaited-files.ts'
 import { startReferenceRun } from '../../verification/pipeline/reference-runs.ts'
-import { slotsOf } from '../workers.ts'
+import { hasFreeSlot } from '../workers.ts'
 import { drawVerifier } from '../../verification/collusion/check-draws.ts'
 import { chunkNumericClass, comparesBytes, isComparable, workerClass } from '../../verification/comparability.ts'
 import { presentHostCount, runsOnCredit, presentWorkers } from '../../verification/collusion/credit.ts'
@@ -24,6 +24,7 @@ import { mayCheck, provenAwards, provenVerifiers } from '../../verification/coll
 import { mayBegin } from '../../verification/collusion/unproven-workers.ts'
 import { maxVerifierTimeout } from '../../verification/collusion/turn-facts.ts'
 import { isAtParallelLimit } from './work-left.ts'
+import { isLargePool } from './pool-scans.ts'
 
 /**
  * Speculative execution: near the end of a job, or when most hosts are idle, copies stragglers to free slots. The
@@ -46,6 +47,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   // they could also exhaust honest workers' credit with copies
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
   const runMs = (isOnCredit ? robustDurationMs(job, present) : undefined) ?? job.durations.value
+  let draws = 0
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
     for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
@@ -64,7 +66,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
       if (copies > 0) budget--
       continue
     }
-    if (budget <= 0) continue
+    if (budget <= 0 || !mayDraw(turn, ++draws)) continue
     const award = drawCopyWorker(turn, job, chunk, idle, checks.length > 0)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) {
@@ -81,6 +83,16 @@ export function copyStragglers(turn: Turn, job: Job): void {
       worker: worker.peer
     })
   }
+}
+
+const CERTAIN_DRAWS = 16
+
+/**
+ * Each draw visits all idle workers, so a large pool handles the oldest stragglers and a logarithmic sample of the
+ * rest in each scan. A fixed limit would let chunks that no worker can take block the others.
+ */
+function mayDraw({ state }: Turn, position: number): boolean {
+  return !isLargePool(state) || state.chance() * position < CERTAIN_DRAWS
 }
 
 /**
@@ -105,10 +117,6 @@ function areMostIdle({ state }: Turn, job: Job): boolean {
   const workers = participants(state, job)
   const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.awards.has(peer))
   return 2 * independentAmong(idle) > presentHostCount(state, job)
-}
-
-function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerView {
-  return worker !== undefined && worker.inFlight.size < slotsOf(worker)
 }
 
 /** Workers with stragglers. They get no copies, or a few with many slots could withhold all chunks. */

@@ -223,6 +223,7 @@ export const JOB_SCHEMAS = {
   cuts: opaque,
   removed: number,
   uncleaned: marker,
+  'own-work': object({ worker: text, units }),
   batch: object({
     worker: text,
     draw: object({ results: list(tuple([number, number, text])), drawn: list(number), passes: number }),

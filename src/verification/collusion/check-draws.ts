@@ -19,19 +19,20 @@ const FREE_SKIPS = 1
  * Draws a verifier among all hosts, redrawing until a ready one is selected.
  * @param all candidates; workers in lease backoff are added
  * @param ready candidates that can take the chunk now
+ * @param first the outcome of the first draw, if the caller has sampled it
  */
 export function drawVerifier(
   turn: Turn,
   job: Job,
   chunk: Chunk,
   all: readonly WorkerView[],
-  ready: readonly WorkerView[]
+  ready: readonly WorkerView[],
+  first?: WorkerView
 ): WorkerView | undefined {
   const { state } = turn
   if (ready.length === 0) return undefined
   if (revealedAttempts(chunk).length === 0) {
-    delete chunk.drawn
-    delete chunk.wasDrawnAmongFew
+    forgetDraws(chunk)
     return drawByHost(ready, state.chance)
   }
   recordExcludedShare(state, job, chunk)
@@ -42,13 +43,10 @@ export function drawVerifier(
     worker => !readyHosts.has(hostOf(worker)) && mayRun(job, chunk, worker, Infinity)
   )
   const candidates = [...ready, ...others]
-  // keep one key per remaining host, since keys are free
-  const drawn = new Map(workersOf(state, chunk.drawn).map(worker => [hostOf(worker), worker.peer]))
-  for (;;) {
-    const worker = drawByHost([...ready, ...others], state.chance) as WorkerView
-    drawn.set(hostOf(worker), worker.peer)
+  for (let next = first; ; next = undefined) {
+    const worker = next ?? (drawByHost([...ready, ...others], state.chance) as WorkerView)
+    recordDraw(state, chunk, worker)
     if (readyHosts.has(hostOf(worker))) {
-      chunk.drawn = [...drawn.values()]
       const skipped = skippedWorkers(state, job, chunk, [hostOf(worker)])
       if (skipped.length > 0 && skipped.length > freeSkipsOf(turn, job, chunk, candidates, ready))
         chunk.wasDrawnAmongFew = true
@@ -56,6 +54,28 @@ export function drawVerifier(
     }
     others = others.filter(other => hostOf(other) !== hostOf(worker))
   }
+}
+
+/** Records the draw of a ready worker. Returns false if hosts were skipped, which `drawVerifier` must then weigh. */
+export function acceptDraw(state: CoordinatorState, job: Job, chunk: Chunk, worker: WorkerView): boolean {
+  if (revealedAttempts(chunk).length === 0) {
+    forgetDraws(chunk)
+    return true
+  }
+  recordExcludedShare(state, job, chunk)
+  recordDraw(state, chunk, worker)
+  return skippedWorkers(state, job, chunk, [hostOf(worker)]).length === 0
+}
+
+/** Keeps one key per remaining host, since keys are free. */
+function recordDraw(state: CoordinatorState, chunk: Chunk, latest: WorkerView): void {
+  const workers = [...workersOf(state, chunk.drawn), latest]
+  chunk.drawn = [...new Map(workers.map(worker => [hostOf(worker), worker.peer])).values()]
+}
+
+function forgetDraws(chunk: Chunk): void {
+  delete chunk.drawn
+  delete chunk.wasDrawnAmongFew
 }
 
 /** Minimum look-back in chunk durations, as the wait for a drawn host may have ended early. */

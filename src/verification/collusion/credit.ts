@@ -11,7 +11,8 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { awardedWorkers, mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { isProven } from '../trust.ts'
-import { COALITION, independentAmong } from './hosts.ts'
+import { COALITION, independentAmong, HostIndex } from './hosts.ts'
+import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
 // Workers extend limited credit, and only verified results are paid. With long chunks, all could exhaust their credit
 // before anything is verified, stalling the job or leaving it to a coalition.
@@ -97,8 +98,10 @@ function unprovenQuorum({ policy: { epsilon } }: Job): number {
 
 /** Workers that stopped bidding until they are paid. They still count as present. */
 export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...job.explanations].flatMap(([peer, [why]]) =>
-    why?.code === 'CREDIT_LIMIT' && hasPendingPay(state, peer) ? (state.workers.get(peer) ?? []) : []
+  return poolFact(state, job, outOfCredit, () =>
+    [...job.explanations].flatMap(([peer, [why]]) =>
+      why?.code === 'CREDIT_LIMIT' && hasPendingPay(state, peer) ? (state.workers.get(peer) ?? []) : []
+    )
   )
 }
 
@@ -136,12 +139,18 @@ export function workersAwaitingPay(state: CoordinatorState, job: Job): readonly 
 
 /** Workers that take part, or will once they are paid. */
 export function presentWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...new Set([...participants(state, job), ...workersAwaitingPay(state, job)])]
+  return poolFact(state, job, presentWorkers, () => [
+    ...new Set([...participants(state, job), ...workersAwaitingPay(state, job)])
+  ])
+}
+
+export function presentHosts(state: CoordinatorState, job: Job): HostIndex {
+  return poolFact(state, job, presentHosts, () => new HostIndex(presentWorkers(state, job)))
 }
 
 /** Number of present hosts. The coalition bound refers to these, since it may be all the bidders. */
 export function presentHostCount(state: CoordinatorState, job: Job): number {
-  return independentAmong(presentWorkers(state, job))
+  return poolFact(state, job, presentHostCount, () => independentAmong(presentWorkers(state, job)))
 }
 
 /**

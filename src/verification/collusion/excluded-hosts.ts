@@ -7,7 +7,8 @@ import { isAdaptive } from '../policy.ts'
 import { hasPendingPay, presentWorkers } from './credit.ts'
 import { robustDurationMs } from '../../coordinator/scheduling/estimates.ts'
 import { reputationOf } from '../trust.ts'
-import { COALITION, independentAmong } from './hosts.ts'
+import { COALITION, independentAmong, HostIndex } from './hosts.ts'
+import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
 // A coalition becomes proven first and can bid any price. A job restricted to proven or cheap workers may therefore
 // get only colluders, even if they are a minority of the capable hosts.
@@ -24,19 +25,21 @@ const TEMPORARY_FAILURES: readonly (ReasonCode | undefined)[] = [
 
 /** Capable workers that are excluded by reputation, price, credit, quota or a temporary failure. */
 export function excludedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return [...job.explanations].flatMap(([peer, [why]]) => {
-    const worker = state.workers.get(peer)
-    // one that has rejected the coordinator for its debts makes no offer
-    if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPendingPay(state, peer) ? [] : [worker]
-    const isAtQuota = QUOTAS.includes(why?.code)
-    const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TEMPORARY_FAILURES.includes(why?.code)
-    // require a past result, or peers could stall a job just by connecting
-    const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
-    if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
-    return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
-      ? [worker]
-      : []
-  })
+  return poolFact(state, job, excludedWorkers, () =>
+    [...job.explanations].flatMap(([peer, [why]]) => {
+      const worker = state.workers.get(peer)
+      // one that has rejected the coordinator for its debts makes no offer
+      if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPendingPay(state, peer) ? [] : [worker]
+      const isAtQuota = QUOTAS.includes(why?.code)
+      const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TEMPORARY_FAILURES.includes(why?.code)
+      // require a past result, or peers could stall a job just by connecting
+      const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
+      if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
+      return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
+        ? [worker]
+        : []
+    })
+  )
 }
 
 /**
@@ -85,13 +88,21 @@ function excludedShare(state: CoordinatorState, job: Job, chunk: Chunk): number 
 
 /** Host count and currently excluded share; zeros if none is or was excluded. */
 function hostsOf(state: CoordinatorState, job: Job, chunk: Chunk, expected: number) {
-  const out = new Set(excludedWorkers(state, job))
-  if (out.size + expected === 0 && chunk.leftOutShare === undefined) return { hosts: 0, share: 0 }
-  // overpriced workers count as participants while a round polls them
-  const taking = presentWorkers(state, job).filter(worker => !out.has(worker))
-  const there = new Set([...taking, ...revealedAttempts(chunk)].map(hostOf))
-  const hosts = Math.max(expected, new Set([...there, ...[...out].map(hostOf)]).size)
-  return { hosts, share: (hosts - there.size) / hosts }
+  if (excludedWorkers(state, job).length + expected === 0 && chunk.leftOutShare === undefined)
+    return { hosts: 0, share: 0 }
+  const { included, all } = hostIndexes(state, job)
+  const voters = revealedAttempts(chunk).map(hostOf)
+  const hosts = Math.max(expected, all.countWith(voters))
+  return { hosts, share: (hosts - included.countWith(voters)) / hosts }
+}
+
+function hostIndexes(state: CoordinatorState, job: Job): Readonly<Record<'included' | 'all', HostIndex>> {
+  return poolFact(state, job, hostIndexes, () => {
+    const excluded = new Set(excludedWorkers(state, job))
+    // overpriced workers count as participants while a round polls them
+    const included = presentWorkers(state, job).filter(worker => !excluded.has(worker))
+    return { included: new HostIndex(included), all: new HostIndex([...included, ...excluded]) }
+  })
 }
 
 /** After an outage, excluded hosts may not have returned, and none counts as missing before a round ends. */

@@ -7,6 +7,7 @@ import { presentWorkers } from './credit.ts'
 import { COALITION, independentAmong } from './hosts.ts'
 import { excludedWorkers } from './excluded-hosts.ts'
 import { isOwnOrAllowlisted } from '../trust.ts'
+import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
 // A coalition reconnects first after a coordinator outage, and may alone keep its awards during a slowdown. One second
 // of verifying itself can forge a whole job. So while half the hosts are missing, untrusted workers verify nothing
@@ -21,13 +22,9 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const { state, now } = turn
   const { record } = job
   if (!isAdaptive(job)) return
-  const taking = presentWorkers(state, job)
-  const present = [...taking, ...excludedWorkers(state, job)]
-  const hosts = untrustedHostCount(state, present)
-  const expected = untrustedHostCount(state, [
-    ...present,
-    ...[...silent].flatMap(peer => state.workers.get(peer) ?? [])
-  ])
+  const { present, hosts, out } = censusOf(state, job)
+  const awaited = [...silent].flatMap(peer => state.workers.get(peer) ?? [])
+  const expected = awaited.length === 0 ? hosts : untrustedHostCount(state, [...present, ...awaited])
   if (job.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
   // the grace period starts when the first host reconnects
   const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.responsiveSince)
@@ -37,7 +34,6 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
     record.mostHosts = peak
     turn.saveJob(job)
   }
-  const out = present.length === taking.length ? 0 : hosts - untrustedHostCount(state, taking)
   if (out > COALITION * hosts && record.leftManyOut !== true) {
     record.leftManyOut = true
     turn.saveJob(job)
@@ -67,6 +63,24 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
  * that the remaining hosts might all collude, as after an outage.
  */
 const PAUSE_COOLDOWN_MS = 600_000
+
+interface Census {
+  /** participating and excluded workers */
+  readonly present: readonly WorkerView[]
+  /** their untrusted hosts */
+  readonly hosts: number
+  /** those hosts that have only excluded workers */
+  readonly out: number
+}
+
+function censusOf(state: CoordinatorState, job: Job): Census {
+  return poolFact(state, job, censusOf, () => {
+    const taking = presentWorkers(state, job)
+    const present = [...taking, ...excludedWorkers(state, job)]
+    const hosts = untrustedHostCount(state, present)
+    return { present, hosts, out: present.length === taking.length ? 0 : hosts - untrustedHostCount(state, taking) }
+  })
+}
 
 function untrustedHostCount(state: CoordinatorState, workers: readonly WorkerView[]): number {
   return independentAmong(workers.filter(({ peer }) => !isOwnOrAllowlisted(state, peer)))

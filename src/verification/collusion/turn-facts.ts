@@ -14,12 +14,21 @@ import {
   presentWorkers
 } from './credit.ts'
 import { awardedWorkers, participants } from '../../coordinator/scheduling/eligibility.ts'
-import { COALITION, independentAmong } from './hosts.ts'
+import { COALITION, independentAmong, type HostIndex } from './hosts.ts'
 import { usualCheckMs } from './excluded-hosts.ts'
 import { passesFor } from '../trust.ts'
 import { isFreeWithin } from '../../coordinator/scheduling/work-left.ts'
+import { isLargePool, poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
-/** Values computed once per job and turn. */
+/** The workers among which verifiers are drawn. */
+export interface DrawPool {
+  readonly hosts: HostIndex
+  readonly candidates: ReadonlySet<WorkerView>
+  /** busy and paused workers that stay in the draw */
+  readonly unavailable: ReadonlySet<WorkerView>
+}
+
+/** Values computed once per job and turn; in a large pool, cached as a `poolFact`. */
 interface Facts {
   /** undecided chunks started by unproven workers, by host */
   readonly begun: Map<string, number>
@@ -39,8 +48,12 @@ interface Facts {
   readonly areEnoughFree: boolean
   /** see `provenOfClass`; by numeric class */
   readonly checkers: Map<string | undefined, readonly WorkerView[]>
-  /** see `affordsTooFew`; unset until it is asked for */
-  affordsTooFew?: boolean
+  /** entries of `Job.drawnVerifiers` that were found to be pending */
+  readonly pendingDraws: WeakSet<object>
+  /** see `drawPoolOf`; by list of candidates */
+  readonly drawPools: WeakMap<readonly WorkerView[], DrawPool>
+  /** see `checksAwaitFunds`; unset until it is asked for */
+  affordsTooFew?: { readonly turn: Turn; readonly value: boolean }
   /** see `isUnprovenShareUsed`; unset until it is asked for */
   isHalfProven?: boolean
   /** see `beginners`; unset until it is asked for */
@@ -51,6 +64,7 @@ interface Facts {
 const factsOfTurns = new WeakMap<Turn, Map<Job, Facts>>()
 
 export function factsOf(turn: Turn, job: Job): Facts {
+  if (isLargePool(turn.state)) return poolFact(turn.state, job, factsOf, () => newFacts(turn, job))
   const ofJobs = factsOfTurns.get(turn) ?? new Map<Job, Facts>()
   factsOfTurns.set(turn, ofJobs)
   const facts = ofJobs.get(job) ?? newFacts(turn, job)
@@ -71,7 +85,9 @@ function newFacts(turn: Turn, job: Job): Facts {
     isHandedAround: handedAroundOf(turn.state, job),
     verifierWaitMs: isFree ? computeVerifierTimeout(turn, job) : maxVerifierTimeout(job),
     areEnoughFree: isFree,
-    checkers: new Map()
+    checkers: new Map(),
+    pendingDraws: new WeakSet(),
+    drawPools: new WeakMap()
   }
 }
 
@@ -82,7 +98,8 @@ export function hasRunsLeft(turn: Turn, job: Job, worker: WorkerView): boolean {
 
 /** Counts a lease granted in this turn. */
 export function countRun(turn: Turn, job: Job, worker: WorkerView): void {
-  const left = factsOfTurns.get(turn)?.get(job)?.runsLeft
+  if (!needsCreditForChecks(turn.state, job)) return
+  const left = (isLargePool(turn.state) ? factsOf(turn, job) : factsOfTurns.get(turn)?.get(job))?.runsLeft
   left?.set(hostOf(worker), (left.get(hostOf(worker)) ?? 1) - 1)
 }
 

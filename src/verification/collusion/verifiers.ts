@@ -1,30 +1,33 @@
-import { openAttempts, resultsDiffer } from '../../coordinator/attempt.ts'
+import { openAttempts, resultsDiffer, revealedAttempts } from '../../coordinator/attempt.ts'
 import { cannotAffordMajority } from '../../billing/coordinator/agreements.ts'
 import type { Chunk, Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { isAdaptive, mayCollude } from '../policy.ts'
-import { drawVerifier, pausedWorkers } from './check-draws.ts'
+import { drawVerifier, pausedWorkers, acceptDraw } from './check-draws.ts'
 import { chunkNumericClass, fitsClassOf } from '../comparability.ts'
 import { outOfCredit, wasHandedAround } from './credit.ts'
 import { mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
-import { independentAmong } from './hosts.ts'
+import { independentAmong, HostIndex } from './hosts.ts'
 import { excludedWorkers } from './excluded-hosts.ts'
 import { hostsAreMissing } from './missing-hosts.ts'
 import { mayBegin } from './unproven-workers.ts'
 import { isProven } from '../trust.ts'
-import { CHUNK_TIMES, factsOf, hasRunsLeft, verifierTimeoutFor, worksElsewhere } from './turn-facts.ts'
+import { CHUNK_TIMES, factsOf, hasRunsLeft, verifierTimeoutFor, worksElsewhere, type DrawPool } from './turn-facts.ts'
+import { isLargePool, poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
 /**
  * Proven participants that act as verifiers. Only trusted ones qualify until half the hosts are proven: a fast
  * coalition is proven first and would verify itself.
  */
 export function provenAwards(turn: Turn, job: Job): readonly WorkerView[] {
-  const { state, now } = turn
-  if (!isAdaptive(job)) return []
-  const workers = participants(state, job)
-  const proven = workers.filter(worker => isProven(state, job, worker.peer, now) && hasRunsLeft(turn, job, worker))
-  return halfOrTrusted(turn, job, proven, [...workers, ...outOfCredit(state, job)])
+  return poolFact(turn.state, job, provenAwards, () => {
+    const { state, now } = turn
+    if (!isAdaptive(job)) return []
+    const workers = participants(state, job)
+    const proven = workers.filter(worker => isProven(state, job, worker.peer, now) && hasRunsLeft(turn, job, worker))
+    return halfOrTrusted(turn, job, proven, [...workers, ...outOfCredit(state, job)])
+  })
 }
 
 function halfOrTrusted(turn: Turn, job: Job, proven: readonly WorkerView[], all: readonly WorkerView[]) {
@@ -82,7 +85,10 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
 /** True while untrusted workers may not verify at any price. See `cannotAffordMajority`. */
 export function checksAwaitFunds(turn: Turn, job: Job, { peer }: WorkerView): boolean {
   if (!isAdaptive(job) || !mayCollude(turn, job, peer)) return false
-  return (factsOf(turn, job).affordsTooFew ??= cannotAffordMajority(turn, job))
+  const facts = factsOf(turn, job)
+  // funds can run out between two scans
+  if (facts.affordsTooFew?.turn !== turn) facts.affordsTooFew = { turn, value: cannotAffordMajority(turn, job) }
+  return facts.affordsTooFew.value
 }
 
 /**
@@ -105,16 +111,65 @@ export function winsDraw(
   const before = pendingDraw(turn, job, chunk)
   if (before?.ofProven === ofProven) return before.peer === worker.peer
   const candidates = ofProven ? provenVerifiers(turn, job, chunk, proven) : participants(turn.state, job)
-  const able = candidates.filter(
+  const drawn = drawAmong(
+    turn,
+    job,
+    chunk,
+    candidates,
     candidate =>
       mayRun(job, chunk, candidate, turn.now) &&
       takesPart(turn, job, candidate.peer) &&
       mayBegin(turn, job, chunk, candidate, proven)
   )
-  const drawn = drawVerifier(turn, job, chunk, [...able, ...busyMajority(turn, job, candidates)], able)
   if (drawn === undefined) return true
   job.drawnVerifiers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
+  turn.woken.push(drawn.peer)
   return drawn.peer === worker.peer
+}
+
+/** Draws a verifier. A large pool is scanned only in a dispute, or if the first host drawn is unavailable. */
+export function drawAmong(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  candidates: readonly WorkerView[],
+  isReady: (worker: WorkerView) => boolean
+): WorkerView | undefined {
+  let first: WorkerView | undefined
+  if (isLargePool(turn.state) && !resultsDiffer(chunk)) {
+    const pool = drawPoolOf(turn, job, candidates)
+    const canTake = (worker: WorkerView): boolean => pool.candidates.has(worker) && isReady(worker)
+    const wouldBeSkipped = (worker: WorkerView): boolean =>
+      pool.unavailable.has(worker) && revealedAttempts(chunk).length > 0 && mayRun(job, chunk, worker, Infinity)
+    first = pool.hosts.sample(group => group.filter(group.some(canTake) ? canTake : wouldBeSkipped), turn.state.chance)
+    if (first !== undefined && canTake(first) && acceptDraw(turn.state, job, chunk, first)) return first
+  }
+  const ready = candidates.filter(isReady)
+  return drawVerifier(turn, job, chunk, [...ready, ...busyMajority(turn, job, candidates)], ready, first)
+}
+
+function drawPoolOf(turn: Turn, job: Job, candidates: readonly WorkerView[]): DrawPool {
+  const { drawPools } = factsOf(turn, job)
+  const known = drawPools.get(candidates)
+  if (known !== undefined) return known
+  const unavailable = new Set([...busyMajority(turn, job, candidates), ...pausedWorkers(turn.state, job)])
+  const hosts = new HostIndex(new Set([...candidates, ...unavailable]))
+  const pool = { hosts, candidates: new Set(candidates), unavailable }
+  drawPools.set(candidates, pool)
+  return pool
+}
+
+/** Chunks that need an attempt. A large pool omits those known since the last scan to await another worker. */
+export function waitingChunksFor(turn: Turn, job: Job, { peer }: WorkerView): Iterable<number> {
+  const { needsAttempt, drawnVerifiers } = job
+  if (!isLargePool(turn.state) || drawnVerifiers.size === 0) return needsAttempt
+  const { pendingDraws } = factsOf(turn, job)
+  return (function* () {
+    for (const index of needsAttempt) {
+      const draw = drawnVerifiers.get(index)
+      if (draw === undefined || draw.peer === peer || !pendingDraws.has(draw)) yield index
+    }
+  })()
 }
 
 /** The chunk's latest draw, while its worker is still awaited. */
@@ -122,6 +177,7 @@ function pendingDraw(turn: Turn, job: Job, { index }: Chunk) {
   const draw = job.drawnVerifiers.get(index)
   const stands =
     draw !== undefined && turn.now - draw.at < verifierTimeoutFor(turn, job) && takesPart(turn, job, draw.peer)
+  if (stands) factsOf(turn, job).pendingDraws.add(draw)
   return stands ? draw : undefined
 }
 

@@ -13,7 +13,7 @@ import {
   revealedAttempts
 } from '../../coordinator/attempt.ts'
 import { skippedWorkers, pausedWorkers, presentOrPaused } from './check-draws.ts'
-import { workersAwaitingPay, presentWorkers } from './credit.ts'
+import { workersAwaitingPay, presentWorkers, presentHosts, presentHostCount } from './credit.ts'
 import { ableClasses, hasOtherClass, needsReferenceCheck } from './decisive-classes.ts'
 import { mayRun, participants } from '../../coordinator/scheduling/eligibility.ts'
 import { COALITION, independentAmong } from './hosts.ts'
@@ -55,12 +55,12 @@ export function hasIndependentQuorum(
   )
   if (checks > 0 && areProven) return true
   // voters may have left to shrink the host count
-  const hosts = new Set([...presentWorkers(state, job).map(hostOf), ...voters.map(hostOf)])
+  const hosts = presentHosts(state, job).countWith(voters.map(hostOf))
   const first = voters.filter(voter => voter.isCheck !== true && countedValue(voter) === value).length
   const forEpsilon = hasManyTries(job, voters)
-    ? checksForEpsilon(job, Math.max(hosts.size, job.record.mostHosts ?? 0), first)
+    ? checksForEpsilon(job, Math.max(hosts, job.record.mostHosts ?? 0), first)
     : 0
-  const needed = Math.max(minChecksForUnproven(job, hosts.size), forEpsilon)
+  const needed = Math.max(minChecksForUnproven(job, hosts), forEpsilon)
   // waived near the run limit: each key that gets itself penalized undoes the checks so far
   const isChecked =
     ((checks >= needed || voters.length >= MAX_CONTESTED_RUNS) && isSignificant(state, job, chunk, value, checks)) ||
@@ -83,6 +83,7 @@ export function hasIndependentQuorum(
 function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   if (spansRecentOutage(state, chunk, now) || hostsAreMissing(job)) return false
   const voters = revealedAttempts(chunk)
+  if (voters.length <= COALITION * presentHostCount(state, job)) return false
   const there = presentOrPaused(state, job)
   const colluders = maxColluders(state, job, [...there, ...voters])
   const agreeing = new Set(voters.filter(voter => countedValue(voter) === value).map(hostOf))

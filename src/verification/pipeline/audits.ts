@@ -34,6 +34,7 @@ import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
+import { scansPool } from '../../coordinator/scheduling/pool-scans.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
 // workers to rerun. If these match, the whole batch is accepted.
@@ -70,10 +71,14 @@ export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
 export function closeBatches(turn: Turn, job: Job): void {
   // with `parallel`, batched results block further chunks. Close only when idle: each batch costs an audit
   const isAtRest =
+    scansPool(turn) &&
     job.openBatches.size > 0 &&
     isAtParallelLimit(job) &&
     chunksAt(job, job.active).every(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING').length === 0)
-  for (const [worker, { since, members }] of job.openBatches) {
+  for (const worker of scansPool(turn) ? job.openBatches.keys() : turn.woken) {
+    const batch = job.openBatches.get(worker)
+    if (batch === undefined) continue
+    const { since, members } = batch
     const isLast = isAtRest || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
     if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
     job.openBatches.delete(worker)

@@ -14,6 +14,7 @@ import { awardedWorkers, mayRun } from '../../coordinator/scheduling/eligibility
 import { mayCheck } from '../collusion/verifiers.ts'
 import { attestationOf } from '../../coordinator/scheduling/task.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
+import type { CoordinatorState } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { reviewChunk } from './apply.ts'
 import { hasResultChecker } from './checker-verdicts.ts'
@@ -24,17 +25,20 @@ import { isRepeatDue, referenceResult } from './repeat-runs.ts'
 import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import { scansPool, isLargePool } from '../../coordinator/scheduling/pool-scans.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
   if (provedNondeterministic(job)) for (const chunk of recallUnverifiable(turn, job)) reviewChunk(turn, job, chunk)
-  if (!canRunReference(turn.state, job) || !mayRunReference(turn.state, job)) return
+  if (!canRunReference(turn.state, job)) return
+  if (isLargePool(turn.state)) queueReferenceRuns(turn, job)
+  if (!mayRunReference(turn.state, job)) return
+  if (!scansPool(turn)) return startQueuedRun(turn, job)
   const active = chunksAt(job, job.active)
   // repeats first: until one is done, workers may get chunks that they cannot be paid for
-  const contradicted = active.find(chunk => chunk.state === 'ACTIVE' && isRepeatDue(turn.state, job, chunk))
+  const contradicted = active.find(chunk => needsRepeat(turn.state, job, chunk))
   if (contradicted !== undefined) return startReferenceRun(turn, job, contradicted)
-  for (const chunk of active)
-    if ((chunk.disputed || chunk.audit === 'trusted') && chunk.state === 'ACTIVE') startReferenceRun(turn, job, chunk)
+  for (const chunk of active) if (awaitsReference(chunk)) startReferenceRun(turn, job, chunk)
   for (const chunk of active)
     if (mayRunReference(turn.state, job) && lacksChecks(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
   if (runsHere(turn.state, job)) runNextChunk(turn, job)
@@ -42,6 +46,35 @@ export function startReferenceRuns(turn: Turn, job: Job): void {
     runMissingChecks(turn, job)
     runOverdueCheck(turn, job, active)
   }
+}
+
+function awaitsReference({ state, disputed, audit }: Chunk): boolean {
+  return state === 'ACTIVE' && (disputed || audit === 'trusted')
+}
+
+function needsReferenceRun({ state }: Turn, job: Job, chunk: Chunk): boolean {
+  return awaitsReference(chunk) || needsRepeat(state, job, chunk) || lacksChecks(state, job, chunk)
+}
+
+function needsRepeat(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return chunk.state === 'ACTIVE' && isRepeatDue(state, job, chunk)
+}
+
+function queueReferenceRuns(turn: Turn, job: Job): void {
+  for (const chunk of scansPool(turn) ? chunksAt(job, job.active) : turn.changedChunks(job)) {
+    if (needsRepeat(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
+    if (!job.referenceQueue.has(chunk.index) && needsReferenceRun(turn, job, chunk)) job.referenceQueue.add(chunk.index)
+  }
+}
+
+function startQueuedRun(turn: Turn, job: Job): void {
+  for (const index of job.referenceQueue) {
+    job.referenceQueue.delete(index)
+    const chunk = job.chunks[index]
+    if (chunk !== undefined && needsReferenceRun(turn, job, chunk)) startReferenceRun(turn, job, chunk)
+    if (!mayRunReference(turn.state, job)) return
+  }
+  if (runsHere(turn.state, job)) runNextChunk(turn, job)
 }
 
 /** Runs the next requeued or fresh chunk. */

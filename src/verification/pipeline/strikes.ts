@@ -1,5 +1,5 @@
 import { peerAccount } from '../../billing/ledger/accounts.ts'
-import { withoutWorker } from '../../market/auction.ts'
+import { removeBidder } from '../../market/auction.ts'
 import { type Reason, reason, type ReasonCode } from '../../model/reasons.ts'
 import { attemptIsLive, jobFinal } from '../../model/states.ts'
 import { countsOf } from '../../util/counts.ts'
@@ -41,6 +41,7 @@ import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import { invalidatePoolFacts } from '../../coordinator/scheduling/pool-scans.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -94,7 +95,7 @@ export function chargeHost(
   if (chargeRejectedResult(turn, job, attempt, verdict)) return
   const { state, now } = turn
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
-  turn.saveReputation(withoutPasses(reputationOf(state, attempt.worker), job.appClass))
+  savePenalty(turn, withoutPasses(reputationOf(state, attempt.worker), job.appClass))
   for (const worker of awardedWorkers(state, job))
     if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
   // spare keys with accepted results: they may be honest neighbors
@@ -127,7 +128,7 @@ export function demoteWorker(turn: Turn, { job, chunk: audited, attempt }: Attem
   const reputation = reputationOf(state, worker)
   // other jobs need one review only: they have not relied on its reputation since
   const jobs = passesOf(reputation, job.appClass, now) === 0 ? [job] : jobsLike(state, job)
-  turn.saveReputation(withoutPasses(reputation, job.appClass))
+  savePenalty(turn, withoutPasses(reputation, job.appClass))
   for (const each of jobs) {
     penalizeHost(turn, each, { worker, hosts }, accuserIn(state, job), each === job ? audited.index : undefined)
     for (const chunk of chunksAt(each, [...each.unpaid, ...each.active]))
@@ -183,13 +184,13 @@ function penalizeHost(
   penalizedAt: number | undefined
 ): void {
   for (const host of hosts) {
-    turn.saveReputation(withHostPenalty(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
+    savePenalty(turn, withHostPenalty(reputationOf(turn.state, hostName(host)), job.appClass, turn.now, accuser))
     for (const chunk of chunksAt(job, [...job.unpaid, ...job.active])) {
       const other = attemptsIn(chunk, 'VERIFIED').find(({ network }) => network === host)
       if (other === undefined || other.worker === worker || chunk.state !== 'VERIFIED' || chunk.index === penalizedAt)
         continue
       if (passesOf(reputationOf(turn.state, other.worker), job.appClass, turn.now) > 0)
-        turn.saveReputation(withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
+        savePenalty(turn, withoutPasses(reputationOf(turn.state, other.worker), job.appClass))
       reviewOnce(turn, job, chunk, other)
     }
     doubtPaidResults(turn, job, host)
@@ -238,7 +239,7 @@ export function strike(turn: Turn, incident: Incident): void {
   for (const job of turn.state.openJobs)
     hosts.set(job.appClass, new Set([...(hosts.get(job.appClass) ?? []), ...provenHostsOf(turn, job, worker)]))
   const reputation = withStrike(reputationOf(turn.state, worker), turn.now, accuser)
-  turn.saveReputation(reputation)
+  savePenalty(turn, reputation)
   turn.saveIncident(incident)
   turn.warn(`worker struck: ${incident.reason.text}`, { worker, job: jobId, chunk, account: peerAccount(worker) })
   const isFirstAccusation = (reputation.struckBy?.times ?? 1) === 1
@@ -298,7 +299,8 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   for (const job of turn.state.jobs.values()) {
     if (!isBanned(reputation, turn.now, accuserIn(turn.state, job))) continue
     job.awards.delete(worker)
-    if (job.round !== undefined) job.round = withoutWorker(job.round, worker)
+    if (job.round !== undefined) removeBidder(job.round, worker)
+    invalidatePoolFacts(turn.state, job)
     const why = reason('BANNED', 'this worker is banned here for wrong results')
     recallUndecided(turn, job, chunksAt(job, [...job.active, ...job.late]), attempt => attempt.worker === worker, why)
   }
@@ -363,4 +365,10 @@ function evidenceAgainst(turn: Turn, found: AttemptContext<RevealedAttempt>, acc
     attested(witness),
     witness.result.attestation
   )
+}
+
+/** A penalized worker must stop counting as proven at once, not at the next scan. */
+function savePenalty(turn: Turn, reputation: WorkerReputation): void {
+  turn.saveReputation(reputation)
+  invalidatePoolFacts(turn.state)
 }

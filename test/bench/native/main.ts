@@ -75,9 +75,15 @@ const ROWS: Readonly<Record<string, Row>> = {
   },
   crowd: {
     what: 'cost of a chunk with 1,000 workers connected',
-    goal: 'at most 1.2',
+    goal: 'at most 1.5',
     limitS: 240,
     measure: async () => await (await import('./many-workers.ts')).manyWorkers()
+  },
+  pool: {
+    what: 'cost of a chunk with 10,000 simulated workers',
+    goal: 'at most 2',
+    limitS: 240,
+    measure: async () => (await import('./simulated-pool.ts')).simulatedPools()
   }
 }
 

@@ -25,8 +25,8 @@ export async function manyChunks(): Promise<readonly Line[]> {
   }
 }
 
-export function costLine(what: string, more: SmallChunks, less: SmallChunks): Line {
+export function costLine(what: string, more: SmallChunks, less: SmallChunks, goal = 1.2): Line {
   const ratio = more.coordinatorMs / less.coordinatorMs
   const seen = `${more.coordinatorMs.toFixed(2)} ms to ${less.coordinatorMs.toFixed(2)} ms: ${ratio.toFixed(2)}`
-  return atMost(1.2, '', what, ratio, seen)
+  return atMost(goal, '', what, ratio, seen)
 }

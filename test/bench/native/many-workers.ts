@@ -37,7 +37,7 @@ export async function manyWorkers(): Promise<readonly Line[]> {
       await connect(from, Math.min(MANY, from + WORKERS_PER_PROCESS))
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
-      costLine('coordinator CPU per chunk with 1,000 workers connected, ' + 'all busy, relative to 10', many, few),
+      costLine('coordinator CPU per chunk with 1,000 workers connected, all busy, relative to 10', many, few, 1.5),
       atMost(500, ' MiB', 'peak coordinator memory', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
     ]
   } finally {

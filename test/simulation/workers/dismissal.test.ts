@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { openRound, withBid } from '../../../src/market/auction.ts'
+import { addBid, openRound } from '../../../src/market/auction.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 
@@ -39,7 +39,8 @@ it('a worker dismissed while its bid is pending gets no award', () => {
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
   const bid = { worker: 'laptop', price: 1n, slots: 1, validUntil: Infinity }
-  job.round = withBid(openRound(++job.roundNumber, net.now, ['laptop', 'silent']), bid, 1n)
+  job.round = openRound(++job.roundNumber, net.now, ['laptop', 'silent'])
+  addBid(job.round, bid, 1n)
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true })
   while (job.round !== undefined) net.quiet(100)
   expect(job.awards.has('laptop')).toBe(false)
@@ -73,7 +74,8 @@ it('a worker banned while its bid is pending gets no award', () => {
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
   const bid = { worker: 'liar', price: 1n, slots: 1, validUntil: Infinity }
-  job.round = withBid(openRound(++job.roundNumber, net.now, ['liar', 'silent']), bid, 1n)
+  job.round = openRound(++job.roundNumber, net.now, ['liar', 'silent'])
+  addBid(job.round, bid, 1n)
   net.run(10_000, ({ round }) => round === undefined)
   expect([job.record.strikes, job.awards.has('liar')]).toEqual([2, false])
 })

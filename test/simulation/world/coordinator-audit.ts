@@ -15,6 +15,7 @@ import { auditChannels } from './channel-audit.ts'
 import type { SimulatedCoordinator, Submission } from './coordinator.ts'
 import { isRight } from './truth.ts'
 import { must } from './violation.ts'
+import { auditIndexes } from './index-audit.ts'
 
 /** Turns between comparisons of memory and disk. */
 const DISK_CHECK_INTERVAL = 8
@@ -62,6 +63,7 @@ export class CoordinatorAudit {
       this.#ledger.onDisk(state.ledger, key => this.#node.disk.peek(key))
     }
     this.#ledger.onTurn(state.ledger)
+    auditIndexes(state)
     auditChannels(this.#node.world, state)
     const holds = new Map([...state.ledger.holds()].map(hold => [hold.id, hold]))
     const inFlight = new Set<string>()

@@ -34,6 +34,8 @@ export class World {
   readonly #schedule = new Schedule()
   readonly #memories = new Map<string, { peer: string; message: Message }[]>()
   readonly #behaviours = new Map<string, WorkerBehaviour>()
+  /** Every third seed schedules its few workers as a large pool. */
+  readonly #isLargePool: boolean
   #touched = false
   #failure: Violation | undefined
   #reentries = 0
@@ -41,6 +43,7 @@ export class World {
   constructor(seed: number, trace: Trace) {
     this.dice = new Prng(seed)
     this.trace = trace
+    this.#isLargePool = seed % 3 === 0
     this.network = new SimulatedNetwork(this)
   }
 
@@ -60,6 +63,7 @@ export class World {
         defaultBudget: 10n ** 9n,
         leaseTtlMs: 10_000,
         platforms: plan.runsReference ? ['wasm'] : [],
+        ...(this.#isLargePool ? { maxSmallPool: 0 } : {}),
         // often enough for the journal to be pruned within a seed
         checkpointEvery: 20
       },
