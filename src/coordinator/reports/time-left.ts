@@ -17,7 +17,7 @@ import { poolFact } from '../scheduling/pool-scans.ts'
 export function timeLeft(state: CoordinatorState, job: Job, now: number): number | undefined {
   const runMs = measuredRuns(job)?.mean
   if (job.record.state !== 'RUNNING' || runMs === undefined) return undefined
-  if (pendingChunks(job) === 0) return roundedUp(Math.max(0, ...runsLeft(job, runMs, now)))
+  if (pendingChunks(job) === 0) return roundedUp(longestRunLeft(state, job, runMs, now))
   const speed = poolSpeed(state, job, now)
   if (speed === 0) return undefined
   return roundedUp((msBefore(state, job, now) + machineMsLeft(job)) / speed + runMs / 2)
@@ -69,9 +69,11 @@ function msBefore(state: CoordinatorState, { record }: Job, now: number): number
   return cachedQueue(state, now).msBefore.get(record.id) ?? 0
 }
 
-function runsLeft(job: Job, runMs: number, now: number): readonly number[] {
-  const running = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
-  return running.map(({ leasedAt }) => remainingRunMs(now - leasedAt, runMs))
+function longestRunLeft(state: CoordinatorState, job: Job, runMs: number, now: number): number {
+  return poolFact(state, job, longestRunLeft, () => {
+    const running = chunksAt(job, job.active).flatMap(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING'))
+    return running.reduce((max, { leasedAt }) => Math.max(max, remainingRunMs(now - leasedAt, runMs)), 0)
+  })
 }
 
 /** Remaining machine time of these jobs, excluding stalled ones. */

@@ -1,7 +1,7 @@
 import { isStraggler, maxSpeculativeCopies } from '../../market/auction.ts'
 import { attemptIsLive } from '../../model/states.ts'
 import { once } from '../../util/once.ts'
-import { drawByHost, independentAmong } from '../../verification/collusion/hosts.ts'
+import { drawByHost, independentAmong, HostIndex } from '../../verification/collusion/hosts.ts'
 import { canRunReference } from '../../verification/local-checks.ts'
 import { type Attempt, isOfHost, openAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
@@ -47,7 +47,8 @@ export function copyStragglers(turn: Turn, job: Job): void {
   // they could also exhaust honest workers' credit with copies
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
   const runMs = (isOnCredit ? robustDurationMs(job, present) : undefined) ?? job.durations.value
-  let draws = 0
+  const sampleCopyWorker = once(() => copySampler(turn, job, idle))
+  let scans = 0
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
     for (const event of overdueFiles(turn, job, chunk, idlePeers)) onResultsStored(turn, job, event)
@@ -66,8 +67,10 @@ export function copyStragglers(turn: Turn, job: Job): void {
       if (copies > 0) budget--
       continue
     }
-    if (budget <= 0 || !mayDraw(turn, ++draws)) continue
-    const award = drawCopyWorker(turn, job, chunk, idle, checks.length > 0)
+    if (budget <= 0) continue
+    const sampled = isLargePool(turn.state) && checks.length === 0 ? sampleCopyWorker()(chunk) : undefined
+    if (sampled === undefined && !mayScanIdle(turn, ++scans)) continue
+    const award = sampled ?? drawCopyWorker(turn, job, chunk, idle, checks.length > 0)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) {
       if (isStraggler(ageMs / COPY_BACKOFF_FACTOR, workMs(job))) copyOnCoordinator(turn, job, chunk, idle)
@@ -85,13 +88,13 @@ export function copyStragglers(turn: Turn, job: Job): void {
   }
 }
 
-const CERTAIN_DRAWS = 16
+const CERTAIN_DRAWS = 8
 
 /**
- * Each draw visits all idle workers, so a large pool handles the oldest stragglers and a logarithmic sample of the
- * rest in each scan. A fixed limit would let chunks that no worker can take block the others.
+ * `drawCopyWorker` visits all idle workers, so a large pool calls it for the oldest stragglers and a logarithmic sample
+ * of the rest. A fixed limit would let chunks that no worker can take block the others.
  */
-function mayDraw({ state }: Turn, position: number): boolean {
+function mayScanIdle({ state }: Turn, position: number): boolean {
   return !isLargePool(state) || state.chance() * position < CERTAIN_DRAWS
 }
 
@@ -121,10 +124,11 @@ function areMostIdle({ state }: Turn, job: Job): boolean {
 
 /** Workers with stragglers. They get no copies, or a few with many slots could withhold all chunks. */
 function lateWorkers({ now }: Turn, { active, chunks, durations }: Job): ReadonlySet<string> {
-  const attempts = [...active].flatMap(index => chunks[index]?.attempts ?? [])
-  return new Set(
-    attempts.filter(attempt => isStraggler(waitedFor(attempt, now) ?? 0, durations.value)).map(({ worker }) => worker)
-  )
+  const late = new Set<string>()
+  for (const index of active)
+    for (const attempt of chunks[index]?.attempts ?? [])
+      if (isStraggler(waitedFor(attempt, now) ?? 0, durations.value)) late.add(attempt.worker)
+  return late
 }
 
 /** How long a running attempt or requested reveal has been outstanding. */
@@ -151,14 +155,34 @@ function drawCopyWorker(
   const allProven = once(() => provenAwards(turn, job))
   const eligible = idle.flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
-    // it may have got a copy just now
-    if (!hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return []
-    const isAllowed = mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, allProven)
-    return isAllowed && canAfford(turn, job, award) ? [worker] : []
+    return worker !== undefined && mayCopy(turn, job, chunk, worker, allProven) ? [worker] : []
   })
   const verifiers = new Set(eligible.length > 1 ? provenVerifiers(turn, job, chunk, allProven) : [])
   const proven = eligible.filter(worker => verifiers.has(worker))
   const [all, ready] = proven.length > 0 ? [[...verifiers], proven] : [participants(turn.state, job), eligible]
   const drawn = isCheck ? drawVerifier(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
   return drawn === undefined ? undefined : job.awards.get(drawn.peer)
+}
+
+/** Like `drawCopyWorker` for a copy that is no check, by rejection sampling. It may miss a rare eligible worker. */
+function copySampler(turn: Turn, job: Job, idle: readonly Award[]): (chunk: Chunk) => Award | undefined {
+  const hosts = new HostIndex(idle.flatMap(({ worker }) => turn.state.workers.get(worker) ?? []))
+  const allProven = once(() => provenAwards(turn, job))
+  const sets = new Map<readonly WorkerView[], ReadonlySet<WorkerView>>()
+  return chunk => {
+    const verifiers = provenVerifiers(turn, job, chunk, allProven)
+    const preferred = sets.get(verifiers) ?? new Set(verifiers)
+    sets.set(verifiers, preferred)
+    const isEligible = (worker: WorkerView): boolean =>
+      (preferred.size === 0 || preferred.has(worker)) && mayCopy(turn, job, chunk, worker, allProven)
+    const drawn = hosts.sample(group => group.filter(isEligible), turn.state.chance)
+    return drawn === undefined ? undefined : job.awards.get(drawn.peer)
+  }
+}
+
+function mayCopy(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView, proven: () => readonly WorkerView[]): boolean {
+  const award = job.awards.get(worker.peer)
+  // it may have got a copy just now
+  if (award === undefined || !hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return false
+  return mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, proven) && canAfford(turn, job, award)
 }

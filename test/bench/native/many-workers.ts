@@ -33,8 +33,10 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     await connect(0, FEW)
     await cluster.run({ chunks: 500 })
     const few = await cluster.run({ chunks: CHUNKS, between: MEASURED })
+    const connecting: Promise<void>[] = []
     for (let from = FEW; from < MANY; from += WORKERS_PER_PROCESS)
-      await connect(from, Math.min(MANY, from + WORKERS_PER_PROCESS))
+      connecting.push(connect(from, Math.min(MANY, from + WORKERS_PER_PROCESS)))
+    await Promise.all(connecting)
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
       costLine('coordinator CPU per chunk with 1,000 workers connected, all busy, relative to 10', many, few, 1.5),
