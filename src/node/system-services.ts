@@ -1,4 +1,4 @@
-import { randomBytes } from 'node:crypto'
+import { randomBytes, randomInt } from 'node:crypto'
 import type { Clock, Random } from '../model/services.ts'
 
 /** Maximum lag behind the wall clock before jumping forward. */
@@ -28,5 +28,6 @@ export const systemClock: Clock = steadyClock(
 /** The operating system's randomness. */
 export const systemRandom: Random = {
   bytes: length => randomBytes(length),
-  fraction: () => randomBytes(6).readUIntBE(0, 6) / 2 ** 48
+  // unlike randomBytes, randomInt buffers its entropy
+  fraction: () => randomInt(2 ** 47) / 2 ** 47
 }

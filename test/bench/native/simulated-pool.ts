@@ -12,8 +12,8 @@ const TASK_MS = 1000
 const FEW = 10
 /** Untrusted pools are capped by the connection limit. Their range of leases spans a whole cycle of audit batches. */
 const POOLS = [
-  { kind: 'own', many: 10_000, leases: [20_000, 50_000] },
-  { kind: 'untrusted', many: 300, leases: [3000, 15_000] }
+  { kind: 'own', many: 10_000, leases: [20_000, 40_000] },
+  { kind: 'untrusted', many: 300, leases: [3000, 12_000] }
 ] as const
 
 interface Recorded {
@@ -34,7 +34,7 @@ class RecordingNetwork extends SimulatedNetwork {
 /** Compares the core's cost with few and with many simulated workers, at one event per turn. */
 export function simulatedPools(): readonly Line[] {
   return POOLS.map(({ kind, many, leases }) => {
-    const fewMs = msPerLease(kind, FEW, [3000, 9000])
+    const fewMs = msPerLease(kind, FEW, [1500, 4500])
     const manyMs = msPerLease(kind, many, leases)
     const what = `core CPU per lease, ${many.toLocaleString('en')} simulated ${kind} workers relative to ${FEW}`
     const ratio = manyMs / fewMs
@@ -43,7 +43,7 @@ export function simulatedPools(): readonly Line[] {
 }
 
 /** Simulates a job, then replays the coordinator's events alone, so that the workers' CPU time is not counted. */
-export function msPerLease(kind: 'own' | 'untrusted', workers: number, [from, to]: readonly [number, number]): number {
+function msPerLease(kind: 'own' | 'untrusted', workers: number, [from, to]: readonly [number, number]): number {
   const { events, reputations, leases } = simulate(kind, workers, to)
   const state = new SimulatedNetwork(1).coordinator
   for (const [peer, reputation] of reputations) state.reputations.set(peer, reputation)
