@@ -1,6 +1,6 @@
 import fc from 'fast-check'
-import { expect, it } from 'vitest'
-import type { JobMachine } from '../../src/coordinator/commands/placement.ts'
+import { expect, it, vi } from 'vitest'
+import { JobMachine } from '../../src/coordinator/commands/placement.ts'
 import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 
@@ -149,4 +149,48 @@ it("moves commands that another machine has not started to the caller's idle one
   other!.offer = { ...other!.offer, isSuspended: true }
   run.finish()
   expect(run.results.map(({ machine }) => machine)).toEqual(Array(4).fill('local'))
+})
+
+function joinPool(run: ReturnType<typeof simulate>, size: number): JobMachine[] {
+  return Array.from({ length: size }, (_, i) => run.join(i === 0 ? 'local' : `node${i}`))
+}
+
+it('keeps 1,000 machines busy between scans, on distinct slots', () => {
+  const run = simulate({}, Array<number>(6000).fill(10))
+  joinPool(run, 1000)
+  run.step()
+  expect(run.busySlots().sort((a, b) => a - b)).toEqual(Array.from({ length: 2000 }, (_, i) => i + 1))
+  expect(run.finish()).toBeLessThan(40)
+  expect(new Set(run.results.map(({ seq }) => seq)).size).toBe(6000)
+})
+
+it('examines no more machines per command in a larger pool', () => {
+  const [few, many] = [50, 500].map(size => {
+    const run = simulate({}, [])
+    joinPool(run, size)
+    run.step()
+    const reads = vi.spyOn(JobMachine.prototype, 'idleSlots', 'get')
+    for (let seq = 0; seq < 50; seq++) {
+      run.scheduler.submit([{ seq, argv: ['true'] }])
+      expect(run.scheduler.plan(2, true)).toMatchObject([{ message: { type: 'run' } }])
+    }
+    const count = reads.mock.calls.length
+    reads.mockRestore()
+    return count
+  })
+  expect(many).toBe(few)
+})
+
+it('gives each command one result while machines of a large pool fail, pause and leave', () => {
+  const durations = Array.from({ length: 600 }, (_, seq) => 1 + (seq % 9))
+  const run = simulate({}, durations, (_, { peer }) => peer === 'node1')
+  for (const [i, machine] of joinPool(run, 60).slice(40).entries()) {
+    run.step(30)
+    if (i % 2 === 0) run.leave(machine)
+    else run.pause(machine, true)
+  }
+  for (const ms of [250, 61_000]) run.step(ms)
+  run.finish()
+  expect(run.results.map(({ seq }) => seq).sort((a, b) => a - b)).toEqual([...durations.keys()])
+  expect(run.results.filter(({ exitCode }) => exitCode !== 0)).toEqual([])
 })

@@ -11,6 +11,8 @@ export interface CommandTask {
   readonly command: CommandSpec
   attempts: number
   assignedAt?: number
+  /** every machine that it was ever assigned to */
+  sentTo?: Set<JobMachine>
   /** its longest run that the end of a worker's lifetime cut off */
   cutOffMs?: number
   /** failures that count against its tries */
@@ -118,7 +120,10 @@ export function queueDepth({ slots, meanMs }: JobMachine, spec: CommandJobSpec):
   return slots.size * Math.min(MAX_PREFETCH_PER_SLOT, round(PREFETCH_MS / meanMs))
 }
 
-/** A command that has failed goes to a machine that has not tried it, the caller's first. */
+/**
+ * A command that has failed goes to a machine that has not tried it, preferably the caller's.
+ * @param active includes `machine`, and has the caller's first
+ */
 export function isEligibleFor(
   { command, failedOn, needsCaller }: CommandTask,
   machine: JobMachine,
@@ -127,7 +132,7 @@ export function isEligibleFor(
   if (machine.assigned.has(command.seq)) return false
   if (needsCaller === true) return machine.isLocal
   if (failedOn === undefined) return true
-  const untried = active.filter(other => !failedOn.has(other))
-  const candidates = untried.length > 0 ? untried : active
-  return candidates.includes(machine) && (machine.isLocal || !candidates.some(({ isLocal }) => isLocal))
+  const untried = active.find(other => !failedOn.has(other))
+  if (untried !== undefined && failedOn.has(machine)) return false
+  return machine.isLocal || (untried ?? active[0])?.isLocal !== true
 }

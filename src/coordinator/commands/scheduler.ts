@@ -4,6 +4,9 @@ import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { describeFailure, resultOfFailure, isSuspectReply, missedSomething } from './results.ts'
 import { SeqSet } from './seq-set.ts'
+import { MachineIndex } from './machine-index.ts'
+import { resizeSlots, unusedSlots } from './slots.ts'
+import { MAX_SMALL_POOL } from '../scheduling/pool-scans.ts'
 
 const DEFAULT_TRIES = 2
 /** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
@@ -37,6 +40,9 @@ export class CommandScheduler {
   nextStartAt = 0
   readonly #spec: CommandJobSpec
   readonly #known = new SeqSet()
+  readonly #index = new MachineIndex()
+  /** in lockstep: the machine whose slot each result occupies */
+  readonly #unacknowledged = new Map<number, JobMachine>()
   /** a queue as two stacks */
   #incoming: CommandTask[] = []
   #fresh: CommandTask[] = []
@@ -112,7 +118,7 @@ export class CommandScheduler {
     machine.gpus = gpus
     machine.state = 'ready'
     machine.isLocal = isLocal
-    this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
+    if (isLocal) this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
   }
 
   /** For a machine that is still preparing. */
@@ -147,7 +153,11 @@ export class CommandScheduler {
   }
 
   acknowledge(seq: number): void {
-    for (const machine of this.machines) machine.unacknowledged.delete(seq)
+    const machine = this.#unacknowledged.get(seq)
+    if (machine === undefined) return
+    this.#unacknowledged.delete(seq)
+    machine.unacknowledged.delete(seq)
+    this.#index.wake(machine)
   }
 
   result(machine: JobMachine, result: CommandResult, busyMs: number): void {
@@ -177,18 +187,28 @@ export class CommandScheduler {
 
   /** @param mayStart false while the client is behind, or a more urgent job waits */
   plan(now: number, mayStart: boolean): readonly SchedulerEffect[] {
-    this.#assignSlots(now)
-    const { active } = this
-    if (this.#spec.persistent !== undefined) this.#giveUpOnCaller(now)
-    if (mayStart && !this.#isDraining) {
-      this.#duplicateSuspended(active, now)
-      this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
-      this.#dispatch(active, now, () => 0)
-      this.#dispatch(active, now, machine => queueDepth(machine, this.#spec))
-      this.#steal(active, now)
-      this.#recallStalled(active, now)
+    const isStarting = mayStart && !this.#isDraining
+    if (this.#index.isScanDue(this.machines.length, now)) this.#scan(now, isStarting)
+    else if (isStarting && this.queued > 0) {
+      this.#dispatch(this.#index.idle(), now, () => 0)
+      this.#prefetch(this.#index.takeWoken(), now)
     }
     return this.#effects.splice(0)
+  }
+
+  /** Visits every machine: adjusts slots, fills them, and moves waiting commands. */
+  #scan(now: number, isStarting: boolean): void {
+    this.#assignSlots(now)
+    const { active } = this
+    this.#index.rebuild(active, now)
+    if (this.#spec.persistent !== undefined) this.#giveUpOnCaller(now)
+    if (!isStarting) return
+    this.#duplicateSuspended(active, now)
+    this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
+    this.#dispatch(active, now, () => 0)
+    this.#prefetch(active, now)
+    this.#steal(active, now)
+    this.#recallStalled(active, now)
   }
 
   /** What happens on the caller's machine is final, as in a process pool. Elsewhere only a clean run counts. */
@@ -220,10 +240,13 @@ export class CommandScheduler {
   #isMachineAtFault(machine: JobMachine, task: CommandTask, result: CommandResult): boolean {
     const code = result.failure?.code
     if (this.#spec.inPlace === true || (code === undefined && machine.isLocal)) return false
-    const others = this.active.filter(other => other !== machine && task.failedOn?.has(other) !== true)
-    if (code === undefined) return others.some(({ isLocal }) => isLocal) && missedSomething(result)
-    if (code !== 'MEMORY_EXCEEDED') return code !== 'TIMEOUT' && others.length > 0
-    return this.#spec.memoryMiB === undefined && others.some(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
+    const hasOther = (isBetter: (other: JobMachine) => boolean): boolean =>
+      this.machines.some(
+        other => other !== machine && other.slots.size > 0 && task.failedOn?.has(other) !== true && isBetter(other)
+      )
+    if (code === undefined) return missedSomething(result) && hasOther(({ isLocal }) => isLocal)
+    if (code !== 'MEMORY_EXCEEDED') return code !== 'TIMEOUT' && hasOther(() => true)
+    return this.#spec.memoryMiB === undefined && hasOther(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
   }
 
   #contradict(failedOn: ReadonlyMap<JobMachine, string>, by: JobMachine): void {
@@ -250,15 +273,19 @@ export class CommandScheduler {
     if (task.held !== undefined && task.held.result !== result)
       this.#effects.push({ kind: 'discard', result: task.held.result })
     if (result !== undefined) this.#effects.push({ kind: 'deliver', result: { ...result, attempts: task.attempts } })
-    if (this.#spec.lockstep === true) from?.unacknowledged.add(seq)
+    if (this.#spec.lockstep === true && from !== undefined) {
+      from.unacknowledged.add(seq)
+      this.#unacknowledged.set(seq, from)
+    }
     if (task.copies > 1) this.#requeued = this.#requeued.filter(other => other !== task)
-    for (const machine of this.machines) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
+    for (const machine of task.sentTo ?? []) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
   }
 
   #unassign(machine: JobMachine, seq: number): CommandTask | undefined {
     const task = machine.assigned.get(seq)
     machine.assigned.delete(seq)
     machine.recalled.delete(seq)
+    this.#index.wake(machine)
     return task
   }
 
@@ -276,34 +303,30 @@ export class CommandScheduler {
     const retries = this.queued > this.#requeued.length ? [] : this.#requeued
     for (const machine of ready) machine.expiring = this.#lifetimes.whyNoneFits(machine, now, retries)
     const quotas = slotQuotas(this.machines, this.#spec, now)
-    const isTaken = (slot: number): boolean => ready.some(({ slots, revoked }) => slots.has(slot) || revoked.has(slot))
+    const unused = unusedSlots(ready, this.#spec.parallel)
     for (const machine of ready) {
       const quota = quotas.get(machine) ?? 0
       if (quota === 0) this.#recall(machine, [...machine.assigned.keys()])
-      for (const slot of [...machine.slots].slice(quota)) {
-        machine.slots.delete(slot)
-        machine.revoked.add(slot)
-        this.#send(machine, { type: 'revoke', slot })
-      }
-      for (
-        let slot = 1;
-        machine.slots.size + machine.revoked.size < quota && slot <= (this.#spec.parallel ?? Infinity);
-        slot++
-      ) {
-        if (isTaken(slot)) continue
-        machine.slots.add(slot)
-        this.#send(machine, { type: 'grant', slot })
-      }
+      for (const message of resizeSlots(machine, quota, unused)) this.#send(machine, message)
     }
   }
 
-  #dispatch(active: readonly JobMachine[], now: number, depth: (machine: JobMachine) => number): void {
-    for (const machine of active) {
+  /** A large pool steals work only in its scans, so no machine may queue more than its share of the commands. */
+  #prefetch(machines: readonly JobMachine[], now: number): void {
+    const isLarge = this.machines.length > MAX_SMALL_POOL
+    const perSlot = isLarge ? Math.ceil(this.unfinished / this.#index.slots) - 1 : Infinity
+    this.#dispatch(machines, now, machine => Math.min(queueDepth(machine, this.#spec), perSlot * machine.slots.size))
+  }
+
+  #dispatch(machines: Iterable<JobMachine>, now: number, depth: (machine: JobMachine) => number): void {
+    const { active } = this.#index
+    for (const machine of machines) {
       while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
         const task = this.#next(machine, active, now)
         if (task === undefined) break
         machine.assigned.set(task.command.seq, task)
         task.assignedAt = now
+        task.sentTo = (task.sentTo ?? new Set<JobMachine>()).add(machine)
         this.#send(machine, {
           type: 'run',
           assignment: { command: task.command, attempt: ++task.attempts, maxCalls: task.maxCalls }
@@ -319,7 +342,7 @@ export class CommandScheduler {
     )
     if (index >= 0) return this.#requeued.splice(index, 1)[0]
     if (this.#fresh.length === 0) this.#fresh = this.#incoming.splice(0).reverse()
-    return this.#fresh.pop()
+    return this.#lifetimes.fits(machine, now) ? this.#fresh.pop() : undefined
   }
 
   /** Takes back half of each queue for machines that have run dry. */

@@ -5,7 +5,7 @@ import type { Turn } from '../turn.ts'
 // A small pool is scanned in every turn. A large one is scanned periodically, to notice what changes with time alone,
 // such as an expired lease. Between scans, a turn visits only the workers and chunks that its events concern.
 
-const MAX_SMALL_POOL = 32
+export const MAX_SMALL_POOL = 32
 /** The interval grows with the pool, which keeps the scans' share of the CPU constant up to the maximum. */
 const SCAN_INTERVAL = { msPerWorker: 1, maxMs: 1000 } as const
 

@@ -27,7 +27,7 @@ import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
 import { ProjectFiles } from './project-files.ts'
-import type { WorkerLinks } from './worker-links.ts'
+import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 
 /** How long an in-place job waits for other machines to look for their nonce files. */
 const MAX_PROBE_MS = 1000
@@ -62,6 +62,8 @@ export class RunningCommandJob {
   readonly #files: ProjectFiles
   readonly #python: JobPython
   readonly #members = new Map<ChannelToWorker, Member>()
+  readonly #channels = new Map<JobMachine, ChannelToWorker>()
+  #lastJoinAt = -Infinity
   /** why a blob is incomplete */
   readonly #brokenBlobs = new Map<string, string>()
   /** or why there is none */
@@ -166,27 +168,38 @@ export class RunningCommandJob {
   /** Follows the workers that have come, gone or changed their offer. */
   syncWorkers(): void {
     if (this.hasEnded) return
-    const { usable } = this.#links
-    for (const [channel, member] of this.#members) {
-      if (usable.some(link => link.channel === channel)) continue
+    const usable = new Map(this.#links.usable.map(link => [link.channel, link]))
+    for (const channel of new Set([...this.#members.keys(), ...usable.keys()]))
+      this.syncWorker(channel, usable.get(channel))
+    this.#planSoon()
+  }
+
+  /** @param link undefined if the worker has gone */
+  syncWorker(channel: ChannelToWorker, link: WorkerLink | undefined): void {
+    if (this.hasEnded) return
+    const member = this.#members.get(channel)
+    if (member === undefined) {
+      if (link !== undefined) this.#join(link)
+    } else if (link !== undefined) member.machine.offer = offerForJob(link.offer, this.spec)
+    else {
+      this.#channels.delete(member.machine)
       this.#members.delete(channel)
       this.#removeNonce(member)
       this.#scheduler.leave(member.machine, Date.now())
     }
-    for (const { peer, channel, offer: general } of usable) {
-      const offer = offerForJob(general, this.spec)
-      const known = this.#members.get(channel)
-      if (known !== undefined) known.machine.offer = offer
-      else {
-        const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
-        const member = { machine: this.#scheduler.join(peer, offer, Date.now()), to, uploads: Promise.resolve() }
-        this.#members.set(channel, member)
-        if (this.persistent !== undefined && offer.runsPersistent !== true)
-          this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
-        else to.send({ type: 'open', spec: this.spec, origin: this.origin })
-      }
-    }
     this.#planSoon()
+  }
+
+  #join({ peer, channel, offer: general }: WorkerLink): void {
+    const offer = offerForJob(general, this.spec)
+    const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
+    const member = { machine: this.#scheduler.join(peer, offer, Date.now()), to, uploads: Promise.resolve() }
+    this.#members.set(channel, member)
+    this.#channels.set(member.machine, channel)
+    this.#lastJoinAt = Date.now()
+    if (this.persistent !== undefined && offer.runsPersistent !== true)
+      this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
+    else to.send({ type: 'open', spec: this.spec, origin: this.origin })
   }
 
   reportStatus(): void {
@@ -370,6 +383,7 @@ export class RunningCommandJob {
   }
 
   #isProbing(now: number): boolean {
+    if (now - this.#lastJoinAt >= MAX_PROBE_MS) return false
     return this.#scheduler.machines.some(
       ({ state, joinedAt }) => state === 'preparing' && now - joinedAt < MAX_PROBE_MS
     )
@@ -383,7 +397,8 @@ export class RunningCommandJob {
       return this.events.push({ type: 'result', result: effect.result })
     }
     const { machine, message } = effect
-    const member = [...this.#members.values()].find(other => other.machine === machine)
+    const channel = this.#channels.get(machine)
+    const member = channel && this.#members.get(channel)
     if (member === undefined) return
     const { to } = member
     if (this.persistent !== undefined && !machine.isLocal) {

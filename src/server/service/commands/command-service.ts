@@ -62,7 +62,7 @@ export class CommandService {
     this.#links = new WorkerLinks(
       { workers: () => this.#workers(), dial },
       {
-        onChange: () => this.#jobs.forEach(({ job }) => job.syncWorkers()),
+        onChange: (channel, link) => this.#jobs.forEach(({ job }) => job.syncWorker(channel, link)),
         onMessage: (channel, message, payload) => this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
       }
     )

@@ -36,7 +36,8 @@ interface LinkState {
 }
 
 interface LinkEvents {
-  readonly onChange: () => void
+  /** @param link undefined if the worker is gone or cannot run commands */
+  readonly onChange: (channel: ChannelToWorker, link: WorkerLink | undefined) => void
   readonly onMessage: (
     channel: ChannelToWorker,
     message: WorkerJobMessage & { readonly jobId: string },
@@ -56,10 +57,7 @@ export class WorkerLinks {
   }
 
   get usable(): readonly WorkerLink[] {
-    return [...this.#links.values()].flatMap(({ worker: { peer, isDismissed }, channel, offer }) => {
-      if (channel === undefined || offer === undefined || offer.unsupported !== undefined) return []
-      return { peer, channel, offer: isDismissed ? { ...offer, slots: 0, reason: 'it was dismissed' } : offer }
-    })
+    return [...this.#links.values()].flatMap(link => usableLink(link) ?? [])
   }
 
   get unsupported(): CommandCapacity['unsupported'] {
@@ -106,7 +104,7 @@ export class WorkerLinks {
         const { offer, sentAt = Date.now() } = message
         link.offer = { ...offer, freeUntil: offer.freeUntil && offer.freeUntil + Date.now() - sentAt }
         link.settled.resolve()
-        this.#events.onChange()
+        this.#events.onChange(channel, this.#links.get(worker.peer) === link ? usableLink(link) : undefined)
       })
       link.redialAt = Date.now() + REDIAL_MS
     } catch (error) {
@@ -114,10 +112,16 @@ export class WorkerLinks {
         link.error = `it did not accept commands from this coordinator: ${errorMessage(error)}`
       link.redialAt = Date.now() + REDIAL_MS
     } finally {
-      link.channel?.close()
+      const { channel } = link
+      channel?.close()
       delete link.channel
       link.settled.resolve()
-      this.#events.onChange()
+      if (channel !== undefined) this.#events.onChange(channel, undefined)
     }
   }
+}
+
+function usableLink({ worker: { peer, isDismissed }, channel, offer }: LinkState): WorkerLink | undefined {
+  if (channel === undefined || offer === undefined || offer.unsupported !== undefined) return undefined
+  return { peer, channel, offer: isDismissed ? { ...offer, slots: 0, reason: 'it was dismissed' } : offer }
 }
