@@ -94,18 +94,19 @@ describe("a job's environment", () => {
     [`${name}-1.dist-info/METADATA`]: `Name: ${name}\nVersion: 1\n${extra}`
   })
 
-  async function provision(site: Files, files: Files, argv: string[]) {
+  async function provision(site: Files, files: Files, argv: string[], more = {}) {
     const cwd = directory(files)
     execFileSync('/usr/bin/python3', ['-m', 'venv', '--without-pip', '.venv'], { cwd })
     writeFiles(join(cwd, '.venv/lib', ...readdirSync(join(cwd, '.venv/lib')), 'site-packages'), site)
     const env = { PATH: `${cwd}/.venv/bin:/usr/bin`, HOME: cwd, PIP_CONFIG_FILE: '/dev/null', UV_OFFLINE: '1' }
-    const request = await describePython({ name: 'test', cwd, env }, [{ argv }], [], signal)
+    const commandEnv = { ...env, ...more }
+    const request = await describePython({ name: 'test', cwd, env: commandEnv }, [{ argv }], [], signal)
     if (request === undefined) throw new Error('no Python was found')
     const cache = new VenvCache(directory())
     const withFiles: PythonProvision['withFiles'] = async (entries, use) => {
       await use(entries)
     }
-    return { cwd, request, env, cache, signal, withFiles, callerHome: cwd, notify: () => undefined }
+    return { cwd, request, env, commandEnv, cache, signal, withFiles, callerHome: cwd, notify: () => undefined }
   }
 
   it('needs what is declared or imported, with optional dependencies', async () => {
@@ -132,6 +133,33 @@ describe("a job's environment", () => {
     const venv = await JobVenv.create(job, { dir: directory(), layout, isSandboxed: false })
     const env = venv?.activate({ ...job.env, NIGHTSHIFT_JOB_DIR: directory({ 'src/study.py': 'print("copy")' }) })
     expect(execFileSync('python', ['-c', 'import frames, study'], { env, encoding: 'utf8' })).toBe('copy\n')
+  })
+
+  it("uses the packages that a cluster's modules put on PYTHONPATH", async () => {
+    const PYTHONPATH = directory({ ...installed('frames'), 'frames.py': 'print("module")' })
+    const job = await provision({}, {}, ['python', '-m', 'frames'], { PYTHONPATH })
+    const layout = { cwd: job.cwd, recorded: [job.cwd], hidden: [] }
+    const venv = await JobVenv.create(job, { dir: directory(), layout, isSandboxed: false })
+    const env = venv?.activate(job.commandEnv)
+    expect(execFileSync('python', ['-m', 'frames'], { env, encoding: 'utf8' })).toBe('module\n')
+  })
+
+  it('accepts local packages for an interpreter that a script names only if their files are shared', async () => {
+    const PYTHONPATH = directory({ 'mine.py': '' })
+    const job = await provision({}, { 'x.py': '#!/usr/bin/python3\nimport mine' }, ['./x.py'], { PYTHONPATH })
+    await checkHardCodedPython(job)
+    writeFiles(PYTHONPATH, { 'mine.py': 'another = "checkout"' })
+    await expect(checkHardCodedPython(job)).rejects.toThrow('mine.py')
+  })
+
+  it("lets each machine use the system's Python for the standard library, unless it was chosen", async () => {
+    const cwd = directory()
+    const spec = { name: 'test', cwd, env: { PATH: '/usr/bin', HOME: cwd } }
+    const requestOf = async (more: object) =>
+      await describePython({ ...spec, ...more }, [{ argv: ['python3', '-c', 'import json'] }], [], signal)
+    expect(await requestOf({})).toBeUndefined()
+    expect(await requestOf({ env: { ...spec.env, NIGHTSHIFT_PYTHON: 'python3' } })).toBeDefined()
+    expect(await requestOf({ python: { executable: '/usr/bin/python3' } })).toBeDefined()
   })
 
   it('accepts an interpreter that a script names only if it matches', async () => {

@@ -97,7 +97,7 @@ export class WorkerJob {
     const directories = jobDirectories(spec, env, [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])])
     const viewKind = this.#bestView(isLocal)
     const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
-    const venv = python && (await JobVenv.create(this.#provision(python), place))
+    const venv = python && (await JobVenv.create(this.#provision(python, env), place))
     const snapshot = entries && (await this.#stageSnapshot(venv?.extendSnapshot(entries) ?? entries, dir))
     const layout = {
       ...directories,
@@ -123,13 +123,14 @@ export class WorkerJob {
     })
   }
 
-  #provision(request: PythonRequest): PythonProvision {
+  #provision(request: PythonRequest, commandEnv: NodeJS.ProcessEnv): PythonProvision {
     return {
       request,
       callerHome: this.#spec.env['HOME'],
       cache: this.#host.venvs,
       // an interpreter may need the libraries that its commands get
-      env: { ...process.env, LD_LIBRARY_PATH: commandEnvironment(this.#spec, false)['LD_LIBRARY_PATH'] },
+      env: { ...process.env, LD_LIBRARY_PATH: commandEnv['LD_LIBRARY_PATH'] },
+      commandEnv,
       signal: this.#closed.signal,
       notify: message => this.#to.send({ type: 'notice', message }),
       withFiles: async (entries, use) => {

@@ -13,7 +13,7 @@ const PREFIX = /^(\w+=.*|if|then|elif|else|while|until|do|!|\{)$/s
 /** The command is one of the arguments. */
 const WRAPPER = /^(env|exec|command|time|timeout|nice|ionice|nohup|stdbuf|taskset|flock|xargs|xvfb-run)$/
 /** The operating system's tools are each machine's own, even those written in Python. */
-const SYSTEM_PROGRAMS = ['/usr/bin', '/usr/sbin', '/bin', '/sbin', '/snap']
+export const SYSTEM_PROGRAMS = ['/usr/bin', '/usr/sbin', '/bin', '/sbin', '/snap']
 const TOKEN = /#.*|[;&|()`\n]|(?:[^\s;&|()`<>'"\\]|\\.|'[^']*'|"(?:[^"\\]|\\[^])*")+/g
 
 interface Word {

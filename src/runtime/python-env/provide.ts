@@ -3,12 +3,14 @@ import { realpathSync } from 'node:fs'
 import { copyFile, mkdir } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, dirname, join, relative } from 'node:path'
+import { tryStat } from '../../fs/entries.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { PythonInstallation } from '../../model/python-env.ts'
 import type { PythonRequest, SnapshotEntry } from '../../protocol/commands.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
-import type { SourcedEntry } from '../commands/staging-area.ts'
+import { isSameEntry, type SourcedEntry } from '../commands/staging-area.ts'
+import { entryAt } from '../commands/tree.ts'
 import type { VenvCache } from './cache.ts'
 import { pythonMismatch } from './pins.ts'
 import { findInstalled, isExecutableFile, probePython } from './tools.ts'
@@ -20,6 +22,8 @@ export interface PythonProvision {
   readonly cache: VenvCache
   /** the worker's */
   readonly env: NodeJS.ProcessEnv
+  /** what the job's commands get; on a cluster its PYTHONPATH leads to the packages of loaded modules */
+  readonly commandEnv: NodeJS.ProcessEnv
   /** aborts when the job ends */
   readonly signal: AbortSignal
   readonly notify: (message: string) => void
@@ -51,9 +55,10 @@ export async function providePython(job: PythonProvision): Promise<PythonInstall
 /** For a job that cannot be redirected to another interpreter. Rejects unless the one at the caller's path matches. */
 export async function checkHardCodedPython(job: PythonProvision): Promise<void> {
   const { request } = job
-  const found = await tryProbe(request.executable, job)
+  const found = await tryProbe(request.executable, job, job.commandEnv)
   const mismatch = found === undefined ? 'no such Python' : pythonMismatch(request, found)
-  const problem = mismatch ?? (request.files.length > 0 ? 'none of your local packages' : undefined)
+  const unshared = request.files.find(entry => !isSameEntry(entry, entryAt(entry.path, tryStat(entry.path))))
+  const problem = mismatch ?? (unshared && `no access to your ${unshared.path}`)
   if (problem !== undefined)
     throw new Error(
       `a script names ${request.hardCoded}, and there it has ${problem}; ` +
@@ -65,7 +70,7 @@ async function matchOrBuild(job: PythonProvision, key: string): Promise<PythonIn
   const { request, cache, env } = job
   let closest: PythonInstallation | undefined
   for (const executable of candidates(job)) {
-    const found = await tryProbe(executable, job)
+    const found = await tryProbe(executable, job, executable === request.executable ? job.commandEnv : undefined)
     if (found?.interpreter !== request.interpreter) continue
     if (pythonMismatch(request, found) === undefined) return found
     closest ??= found
@@ -112,12 +117,20 @@ function candidates({ request: { executable, interpreter }, callerHome = '/', en
   return new Set(existing.filter(path => existing.find(other => identity(other) === identity(path)) === path))
 }
 
-async function probe(executable: string, { env, cache }: PythonProvision): Promise<PythonInstallation> {
-  return await probePython(executable, { cwd: '/', env: withoutImportPath(env), signal: cache.closed })
+async function probe(
+  executable: string,
+  job: PythonProvision,
+  env = withoutImportPath(job.env)
+): Promise<PythonInstallation> {
+  return await probePython(executable, { cwd: '/', env, signal: job.cache.closed })
 }
 
-async function tryProbe(executable: string, job: PythonProvision): Promise<PythonInstallation | undefined> {
-  const found = await probe(executable, job).catch(() => undefined)
+async function tryProbe(
+  executable: string,
+  job: PythonProvision,
+  env?: NodeJS.ProcessEnv
+): Promise<PythonInstallation | undefined> {
+  const found = await probe(executable, job, env).catch(() => undefined)
   job.cache.closed.throwIfAborted()
   return found
 }

@@ -7,7 +7,7 @@ import type { PythonInstallation } from '../../model/python-env.ts'
 import type { PythonRequest } from '../../protocol/commands.ts'
 import { yieldIfBusy } from '../commands/yield.ts'
 import { isWithin } from '../host/machine-programs.ts'
-import { PythonUsage } from './detect.ts'
+import { PythonUsage, SYSTEM_PROGRAMS } from './detect.ts'
 import { PackageFiles } from './package-files.ts'
 import { selectPackages } from './pins.ts'
 import { PythonProject } from './project.ts'
@@ -51,6 +51,10 @@ export async function describePython(
   })
   for (const entry of copies) await files.addInstalled(entry)
   const needed = pins.filter(({ need }) => need !== 'optional')
+  const isChosen = spec.python !== undefined || (env['NIGHTSHIFT_PYTHON'] ?? '') !== ''
+  const needsOnlyStdlib = needed.length + copies.length + found.paths.length === 0
+  // then it is a system tool like awk, and machines with another OS release can take part
+  if (!isChosen && needsOnlyStdlib && isWithin(found.executable, SYSTEM_PROGRAMS)) return undefined
   for (const directory of project.indexes.findLinks.filter(isAbsolute)) await archives.addArchives(directory, needed)
 
   const prefix = inRealParent(found.prefix)
