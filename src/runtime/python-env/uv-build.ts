@@ -17,7 +17,7 @@ interface Build extends PythonToolOptions {
 export async function buildWithUv(request: PythonRequest, { uv, cacheDir, base, ...options }: Build): Promise<void> {
   const run = async (args: readonly string[], settings: NodeJS.ProcessEnv = {}): Promise<void> => {
     const env = { ...options.env, ...settings, UV_CACHE_DIR: cacheDir }
-    await runPythonTool(['nice', uv, '--quiet', '--color=never', ...args], { ...options, env }, LIMITS.pythonBuildMs)
+    await runPythonTool([uv, '--quiet', '--color=never', ...args], { ...options, env }, LIMITS.pythonBuildMs)
   }
   const write = async (file: string, pins: readonly PythonPin[]): Promise<void> =>
     await writeFile(join(options.cwd, file), pins.map(({ name, version }) => `${name}==${version}\n`).join(''))
