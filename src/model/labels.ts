@@ -3,11 +3,11 @@ import type { AttemptState, JobState } from './states.ts'
 /** Display labels of job states. JSON uses the enum names. */
 const JOB: Readonly<Record<JobState, string>> = {
   SUBMITTED: 'accepted',
-  PARTITIONING: 'cutting the input',
+  PARTITIONING: 'partitioning',
   RUNNING: 'running',
   STALLED: 'waiting',
   SETTLING: 'paying the workers',
-  ASSEMBLING: 'joining the results',
+  ASSEMBLING: 'assembling',
   DELIVERING: 'storing the result',
   COMPLETED: 'completed',
   FAILED: 'failed',
