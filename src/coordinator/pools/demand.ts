@@ -20,6 +20,8 @@ export interface JobDemand {
   readonly minimum: WorkerSize
   /** whether this worker can run the job; undefined while that is unknown */
   readonly fits: (peer: string) => boolean | undefined
+  /** workers that the job leaves out, even if they fitted at first */
+  readonly dropped?: readonly string[]
 }
 
 /** A connected worker of an autoscaled group. */
@@ -82,8 +84,9 @@ export function commandDemand(
     if (machine === undefined || machine.state === 'preparing') return undefined
     return machine.state === 'ready'
   }
+  const dropped = present.flatMap(machine => (machine.dropped === undefined ? [] : machine.peer))
   // a command that asks for more cores or memory than a machine has gets the whole machine
-  return { jobId, isOwners: true, waiting: Math.max(0, waiting), task, minimum: { gpus }, fits }
+  return { jobId, isOwners: true, waiting: Math.max(0, waiting), task, minimum: { gpus }, fits, dropped }
 }
 
 function tasksPerWorker(task: Required<WorkerSize>, size: WorkerSize): number {
@@ -94,21 +97,28 @@ function tasksPerWorker(task: Required<WorkerSize>, size: WorkerSize): number {
 
 /** Computes how many workers a group of similar ones should have. */
 export class DemandEstimator {
-  /** Whether any worker has accepted a job. A rejection outlasts the worker, or each exit would start another. */
-  readonly #accepted = new Map<string, boolean>()
+  /** By job, the workers that can run it. A rejection outlasts the worker, or each exit would start another. */
+  readonly #accepted = new Map<string, Set<string>>()
 
   canRun({ jobId, minimum }: JobDemand, size: WorkerSize): boolean {
     const offered = { ...size, cores: Math.max(1, size.cores ?? Infinity) }
-    return this.#accepted.get(jobId) ?? RESOURCES.every(name => (minimum[name] ?? 0) <= (offered[name] ?? Infinity))
+    const accepted = this.#accepted.get(jobId)
+    if (accepted !== undefined) return accepted.size > 0
+    return RESOURCES.every(name => (minimum[name] ?? 0) <= (offered[name] ?? Infinity))
   }
 
   estimate(jobs: readonly JobDemand[], workers: readonly GroupWorker[], size: WorkerSize): Scaling {
     const open = new Set(jobs.map(({ jobId }) => jobId))
     for (const id of this.#accepted.keys()) if (!open.has(id)) this.#accepted.delete(id)
-    for (const { jobId, fits } of jobs) {
-      if (this.#accepted.get(jobId) === true) continue
-      if (workers.some(({ peer }) => fits(peer) === true)) this.#accepted.set(jobId, true)
-      else if (workers.some(({ peer }) => fits(peer) === false)) this.#accepted.set(jobId, false)
+    for (const { jobId, fits, dropped = [] } of jobs) {
+      const accepted = this.#accepted.get(jobId) ?? new Set<string>()
+      for (const { peer } of workers) {
+        const canRun = accepted.has(peer) || fits(peer)
+        if (canRun === undefined) continue
+        if (canRun) accepted.add(peer)
+        this.#accepted.set(jobId, accepted)
+      }
+      for (const peer of dropped) accepted.delete(peer)
     }
     const runnable = jobs.filter(job => this.canRun(job, size))
     const more = runnable.reduce((sum, { waiting, task }) => sum + waiting / tasksPerWorker(task, size), 0)

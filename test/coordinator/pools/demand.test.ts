@@ -42,3 +42,18 @@ it('wants no worker for a job that the group rejected, even after that worker ha
   scheduler.leave(machine, 0)
   expect(estimator.estimate(demand(), [], SIZE).workersWanted).toBe(0)
 })
+
+it('stops replacing workers once the job has dropped all that it had', () => {
+  const { scheduler, demand } = jobOf40()
+  const estimator = new DemandEstimator()
+  const machines = ['a', 'b'].map(peer => scheduler.join(peer, OFFER, 0))
+  const workers = machines.map(({ peer }) => ({ peer, isBusy: false }))
+  for (const machine of machines) scheduler.ready(machine, false)
+  for (const machine of machines) {
+    expect(estimator.estimate(demand(), workers, SIZE).workersWanted).toBe(10)
+    machine.dropped = 'it failed commands that the laptop completed'
+  }
+  expect(estimator.estimate(demand(), workers, SIZE).workersWanted).toBe(0)
+  for (const machine of machines) scheduler.leave(machine, 0)
+  expect(estimator.estimate(demand(), [], SIZE).workersWanted).toBe(0)
+})
