@@ -44,7 +44,7 @@ export function drawVerifier(
   )
   const candidates = [...ready, ...others]
   for (let next = first; ; next = undefined) {
-    const worker = next ?? (drawByHost([...ready, ...others], state.chance) as WorkerView)
+    const worker = (next ?? drawByHost([...ready, ...others], state.chance)) as WorkerView
     recordDraw(state, chunk, worker)
     if (readyHosts.has(hostOf(worker))) {
       const skipped = skippedWorkers(state, job, chunk, [hostOf(worker)])
