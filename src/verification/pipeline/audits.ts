@@ -3,14 +3,12 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { fromHex } from '../../util/hex.ts'
 import { merkleRoot } from '../../util/merkle-tree.ts'
 import { canRunReference } from '../local-checks.ts'
-import { isAdaptive } from '../policy.ts'
 import {
   BATCH_MS,
   BATCH_SIZE,
   type BatchResult,
   drawBatch,
   drawnNumber,
-  isAuditedThoughTrusted,
   isTrustedAudit,
   auditSecretOf
 } from '../rules/audit-draw.ts'
@@ -26,14 +24,13 @@ import {
   revealedAttempts
 } from '../../coordinator/attempt.ts'
 import { requeue } from '../../coordinator/scheduling/attempts.ts'
-import { chunkNumericClass, comparesBytes, isVerifiable } from '../comparability.ts'
+import { chunkNumericClass } from '../comparability.ts'
 import { isProven, passesFor, reputationLevelOf } from '../trust.ts'
 import { type Batch, chunksAt, type AttemptContext, idOf, type Job } from '../../coordinator/job-state.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { BATCHES, type StoredBatch } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
-import { attemptPolicy } from '../attempt-policy.ts'
 import { scansPool } from '../../coordinator/scheduling/pool-scans.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
@@ -346,28 +343,6 @@ function membersOf(job: Job, members: ReadonlyMap<number, number>): Member[] {
     if (attempt !== undefined) found.push({ job, chunk, attempt: attempt as Member['attempt'] })
   }
   return found
-}
-
-/**
- * Draws 1 % of trusted workers' results for a reference run, if one is possible: they can be faulty or compromised.
- * Drawn only after the reveal, or the worker could detect an audit and withhold just that result.
- */
-export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
-  const { job, chunk, attempt } = found
-  if (
-    attemptPolicy(attempt).audit !== 'single' ||
-    attempt.commitment === undefined ||
-    chunk.audit !== undefined ||
-    !isAdaptive(job) ||
-    !comparesBytes(job) ||
-    !isVerifiable(job) ||
-    !canRunReference(turn.state, job, chunkNumericClass(chunk)) ||
-    !isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), hashOf(attempt))
-  )
-    return
-  attempt.commitment.auditBy = 'trusted'
-  chunk.audit = 'trusted'
-  job.record.checks.audits++
 }
 
 /** Persists the draw for disclosure to the worker and for the job receipt. */
