@@ -48,7 +48,8 @@ class _Batch:
 
 class Dispatcher:
     def __init__(self, endpoint: Endpoint, options: Mapping[str, Any], initializer: PickledCall | None) -> None:
-        self.slots = count_slots(endpoint)
+        self.slots, pool_slots = count_slots(endpoint)
+        self._min_slots = 1 if options.get("placement") == "local" else max(pool_slots, 1)
         self.broken: BrokenExecutorError | None = None
         self._data_dir = endpoint.data_dir
         self._options = options
@@ -76,7 +77,7 @@ class Dispatcher:
 
     @property
     def concurrency(self) -> int:
-        return int(self._options.get("parallel", max(self.slots, 1)))
+        return int(self._options.get("parallel", max(self.slots, self._min_slots)))
 
     def submit(self, call: Invocation, like: Invocation | None = None, reducer: Reducer | None = None) -> Future[Any]:
         """Takes the arguments of `dump_call`."""

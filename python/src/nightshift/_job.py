@@ -20,11 +20,11 @@ MAX_STORED_VALUES = 1024
 MAX_UNACKNOWLEDGED = 64
 
 
-def count_slots(endpoint: Endpoint) -> int:
+def count_slots(endpoint: Endpoint) -> tuple[int, int]:
+    """Those of connected machines, and those of worker pools at full size. A pool grows only if calls wait."""
     with contextlib.closing(Http(endpoint)) as http:
         capacity = http.json("GET", f"{ROUTE}/capacity")
-    # A worker pool grows only if calls wait for the slots that it could have.
-    return int(max(sum(machine["slots"] for machine in capacity["machines"]), capacity.get("poolSlots", 0)))
+    return sum(machine["slots"] for machine in capacity["machines"]), capacity.get("poolSlots", 0)
 
 
 class CommandJob:

@@ -50,8 +50,9 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         n_jobs = n_jobs or self.default_n_jobs
         if n_jobs > 0:
             return min(n_jobs, MAX_WORKERS)
+        slots = max(count_slots(find_local(self._options.get("data_dir"))))
         # With one job, joblib would run everything in this process.
-        return max(count_slots(find_local(self._options.get("data_dir"))) + 1 + n_jobs, 2 if n_jobs == -1 else 1)
+        return max(slots + 1 + n_jobs, 2 if n_jobs == -1 else 1)
 
     def configure(self, n_jobs: int | None = 1, parallel: Any = None, **options: Any) -> int:
         count = self.effective_n_jobs(n_jobs)
