@@ -42,7 +42,8 @@ ip link set lo up
 # getaddrinfo resolves nothing on a host with only a loopback address
 ip address add 10.88.0.1/32 dev lo
 mount --rbind "$0" "program files"
-for file in passwd group hosts; do mount --bind $file /etc/$file; done
+# a bind mount on /etc/passwd would vanish when another test adds a user
+mount -t overlay -o lowerdir=etc:/etc overlay /etc
 munged --force --socket="$PWD/munge.socket" --key-file="$PWD/munge.key" --pid-file="$PWD/munge.pid" \\
   --log-file="$PWD/munge.log" --seed-file="$PWD/munge.seed"
 slurmctld
@@ -75,14 +76,14 @@ export class SlurmCluster {
   static async start(): Promise<SlurmCluster> {
     const dir = await mkdtemp('/home/nightshift-slurm-')
     await chmod(dir, 0o755)
-    for (const name of ['bin', 'program files', 'state', 'spool']) await mkdir(join(dir, name))
+    for (const name of ['bin', 'etc', 'program files', 'state', 'spool']) await mkdir(join(dir, name))
     const launcher = `#!/bin/sh\nexec '${process.execPath}' '${dir}/program files/dist/cli/main.js' "$@"\n`
     await writeFile(join(dir, 'bin/nightshift'), launcher, { mode: 0o755 })
     await writeFile(join(dir, 'munge.key'), randomBytes(128), { mode: 0o600 })
     await writeFile(join(dir, 'slurm.conf'), configuration(dir))
-    await writeFile(join(dir, 'passwd'), `root:x:0:0::/root:/bin/sh\nada:x:${UID}:${UID}::/:/bin/sh\n`)
-    await writeFile(join(dir, 'group'), `root:x:0:\nada:x:${UID}:\n`)
-    await writeFile(join(dir, 'hosts'), '127.0.0.1 localhost login compute\n')
+    await writeFile(join(dir, 'etc/passwd'), `root:x:0:0::/root:/bin/sh\nada:x:${UID}:${UID}::/:/bin/sh\n`)
+    await writeFile(join(dir, 'etc/group'), `root:x:0:\nada:x:${UID}:\n`)
+    await writeFile(join(dir, 'etc/hosts'), '127.0.0.1 localhost login compute\n')
     const cluster = new SlurmCluster(dir)
     await cluster.#boot().catch(async (error: unknown) => {
       await cluster.close()

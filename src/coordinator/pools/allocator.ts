@@ -199,7 +199,8 @@ export class PoolAllocator {
   }
 
   /** The next actions follow without delay, because the owner is waiting. */
-  remove(): void {
+  remove(now: number): void {
+    this.#changedAt = now
     this.state.status = 'removing'
     this.#mustPoll = false
     this.#polledAt = -Infinity

@@ -131,7 +131,7 @@ it('adopts a job whose id a crash lost', () => {
 
 it('cancels a timed-out submission that reaches the queue after the pool was removed', () => {
   const pool = new Simulation().run(1).run(3, { wanted: 1, controller: 'down' })
-  pool.allocator.remove()
+  pool.allocator.remove(pool.now)
   pool.run(30, { controller: 'up' }).queue.set('1', 'queued')
   expect([pool.run(300).isDeleted, pool.queue.size]).toEqual([true, 0])
 })
@@ -151,7 +151,7 @@ it('stays within the maximum and leaks nothing under any sequence of faults', ()
       pool.run(seconds, change)
       if (restarts) pool.restart()
     }
-    pool.allocator.remove()
+    pool.allocator.remove(pool.now)
     pool.run(20).run(300, { controller: 'up' })
     expect([pool.isDeleted, pool.queue.size]).toEqual([true, 0])
   })

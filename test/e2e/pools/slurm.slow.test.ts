@@ -91,7 +91,24 @@ describe('a Slurm pool', { timeout: 400_000 }, () => {
     expect(await map.ended).toMatchObject({ code: 0 })
     expect(await slurm.output('cat project/*.out')).toBe([1, 4, 9, 16, 25, 36].map(n => `${n} compute`).join('\n'))
     await expect.poll(async () => await slurm.queue(), PATIENCE).toEqual([otherJob])
-    expect(await api('machines')).toEqual({ machines: [] })
+    await expect.poll(async () => await api('machines'), PATIENCE).toEqual({ machines: [] })
+  })
+
+  it('serves a Python executor from a venv inside the project', async () => {
+    await slurm.output(`python3 -m venv --without-pip python/.venv
+      cp venv/lib/*/site-packages/square.py python/.venv/lib/*/site-packages`)
+    await slurm.asRoot(`cp -r --no-preserve=mode '../program files'/{python/src,node_modules/.cache/nightshift/executor-deps}/* \\
+      python/.venv/lib/*/site-packages`)
+    await setPartition('main', 'DOWN')
+    const program = background(`cd python; .venv/bin/python -c 'if True:
+      import nightshift, socket, square
+      with nightshift.Executor() as pool:
+        host, value = pool.submit(lambda: (socket.gethostname(), square.of(7))).result()
+      print(host, value)'`)
+    await expect.poll(program.stderr, PATIENCE).toContain('pool slurm')
+    await setPartition('main', 'UP')
+    expect(await program.ended).toMatchObject({ code: 0, stdout: 'compute 49\n' })
+    await expect.poll(pools, PATIENCE).toMatchObject([{ allocations: [] }])
   })
 
   it('allocates nothing for a map that needs a GPU, which its workers lack', async () => {
@@ -135,6 +152,13 @@ describe('a Slurm pool', { timeout: 400_000 }, () => {
     await slurm.output(`tail --pid=${(await endpoint()).pid} -f /dev/null; nightshift up`)
     await expect.poll(map.stderr, PATIENCE).toMatch(/pool slurm.*BeginTime/)
     expect((await pools())[0]?.allocations.map(({ id }) => id)).toEqual(submitted)
+  })
+
+  it('keeps track of its allocations while user lookups fail', async () => {
+    await slurm.asRoot('head -n 1 /etc/passwd > only-root; mount --bind only-root /etc/passwd')
+    const lastError = expect.stringContaining('Invalid user')
+    await expect.poll(pools, PATIENCE).toMatchObject([{ status: 'active', allocations: [{}], lastError }])
+    await slurm.asRoot('umount /etc/passwd')
   })
 
   it('cancels its allocations when the coordinator stops, and at "down" after a crash', async () => {

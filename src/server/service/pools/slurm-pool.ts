@@ -99,7 +99,7 @@ export class SlurmPool {
   /** If Slurm cannot confirm at once that nothing is left, later ticks finish the removal. */
   async remove(): Promise<void> {
     await this.#exclusive(async () => {
-      this.#allocator.remove()
+      this.#allocator.remove(this.#context.clock.now())
       while (await this.#step());
     })
   }

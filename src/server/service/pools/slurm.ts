@@ -106,9 +106,10 @@ export class SlurmClient {
     const options = { env: this.#env, cwd: '/', timeout: COMMAND_TIMEOUT_MS, maxBuffer: 16 * MIB, signal: this.#signal }
     return await new Promise((resolve, reject) => {
       const child = execFile(program, args, { ...options, killSignal: 'SIGKILL' }, (error, stdout, stderr) => {
-        if (error === null) return resolve({ stdout, stderr })
+        // while the user directory (LDAP) is down, squeue lists no jobs and still exits with 0
+        if (error === null && !/error: invalid user/i.test(stderr)) return resolve({ stdout, stderr })
         const wasKilled = child.killed || child.signalCode !== null
-        const fallback = wasKilled ? `${name} did not finish` : `${name} failed (${String(error.code)})`
+        const fallback = wasKilled ? `${name} did not finish` : `${name} failed (${String(error?.code)})`
         reject(new SlurmError(oneLine(stderr) || oneLine(stdout) || fallback, wasKilled || UNREACHABLE.test(stderr)))
       })
       child.stdin?.end()
