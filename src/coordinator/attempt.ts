@@ -214,7 +214,8 @@ export function transitionAttempt<T extends Attempt>(
   change: Partial<T> & { readonly state: T['state'] }
 ): T {
   moveAttempt(attemptKey(id), attempt.state, change.state)
-  if (attempt.state === 'COMMITTED') delete (attempt as Partial<CommittedAttempt>).reveal
+  // not `delete`, which turns the attempt into a hash table that is slow to read, copy and serialize
+  if (attempt.state === 'COMMITTED') (attempt as Partial<CommittedAttempt>).reveal = undefined
   return Object.assign(attempt as Lease, change) as T
 }
 

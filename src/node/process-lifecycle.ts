@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { pinRuntimes } from '../runtime/sandbox/runtime.ts'
 import { errorMessage } from '../model/errors.ts'
-import { limitInlining } from '../util/v8-flags.ts'
+import { limitHelperThreads } from '../util/v8-flags.ts'
 
 /** Makes new files private to this user and disables the inspector signal. */
 export function hardenProcess(): void {
@@ -42,7 +42,7 @@ export async function serveUntilStopped(node: RunningNode): Promise<void> {
 
 /** Installs a node's signal and error handlers. `stopped` resolves at the first stop signal, `hurry` at the second. */
 export function superviseProcess(say: RunningNode['say']): { stopped: Promise<undefined>; hurry: AbortSignal } {
-  limitInlining()
+  limitHelperThreads()
   surviveUncaughtErrors(say)
   // sandboxes do not get the signal, and would run on without their limits
   process.on('SIGTSTP', () =>

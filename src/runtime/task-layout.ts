@@ -39,13 +39,11 @@ export function taskLayout(task: Task): TaskLayout {
   const inputDir = SANDBOX_DIRS[task.input.directory]
   const outputDir = SANDBOX_DIRS[task.output]
   const extraDirs = extraDirsOf(task)
-  const env: Record<string, string> = {
-    ...REPRODUCIBLE_ENV,
-    ...(task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)),
-    ...task.env,
-    [task.input.directory]: inputDir,
-    [task.output]: outputDir
-  }
+  const threads = task.container === undefined ? ONE_THREAD : threadCounts(task.container.cores)
+  // on Node 20, each property added after a leading spread creates a hidden class that is never reused
+  const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads, ...task.env }
+  env[task.input.directory] = inputDir
+  env[task.output] = outputDir
   for (const { name, value } of extraDirs) env[name] = value
   return { inputDir, outputDir, extraDirs, env }
 }
@@ -78,7 +76,6 @@ function extraDirsOf({ extraFiles, extraInputs }: Task): readonly ExtraDir[] {
 
 /** Identical on every machine, for reproducible results. */
 const REPRODUCIBLE_ENV = {
-  HOME: '/tmp',
   HOSTNAME: 'nightshift',
   LANG: 'C.UTF-8',
   LC_ALL: 'C.UTF-8',

@@ -63,9 +63,13 @@ export class Median {
    */
   quantile(share: number): number {
     const counts = countsOf(this.#sources)
-    const weightAt = (index: number): number => (counts.size < 3 ? 1 : 1 / (counts.get(this.#sources[index]) ?? 1))
+    if (counts.size < 3)
+      return (
+        new Float64Array(this.#values).sort()[Math.min(this.count - 1, Math.floor(share * this.count + ROUNDING))] ?? 0
+      )
+    const weightAt = (index: number): number => 1 / (counts.get(this.#sources[index]) ?? 1)
     const sorted = [...this.#values.entries()].sort(([, a], [, b]) => a - b)
-    let left = share * (counts.size < 3 ? this.count : counts.size) + ROUNDING
+    let left = share * counts.size + ROUNDING
     for (const [index, value] of sorted) {
       left -= weightAt(index)
       if (left < 0) return value

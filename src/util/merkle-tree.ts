@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { sha256Parts } from '../model/sha256.ts'
 
 /** Root of the Merkle tree over leaves, 32 bytes. */
 export function merkleRoot(leaves: Iterable<Uint8Array | string>): Buffer {
@@ -30,16 +30,16 @@ export class MerkleTree {
   /** 32 bytes; the hash of the empty string for an empty tree. */
   root(): Buffer {
     const [smallest, ...larger] = [...this.#subtrees].reverse()
-    if (smallest === undefined) return createHash('sha256').digest()
+    if (smallest === undefined) return sha256Parts()
     return larger.reduce((hash, subtree) => innerHash(subtree.hash, hash), smallest.hash)
   }
 }
 
 // Domain separation between leaves and inner nodes prevents second-preimage attacks.
 function leafHash(leaf: Uint8Array | string): Buffer {
-  return createHash('sha256').update('\0').update(leaf).digest()
+  return sha256Parts('\0', leaf)
 }
 
 function innerHash(left: Buffer, right: Buffer): Buffer {
-  return createHash('sha256').update('\x01').update(left).update(right).digest()
+  return sha256Parts('\x01', left, right)
 }

@@ -3,8 +3,13 @@
 import { setFlagsFromString } from 'node:v8'
 
 /** V8 assumes idle cores for its optimizing compiler, which otherwise takes a third of a node's CPU during warm-up. */
-export function limitInlining(): void {
-  setFlagsFromString('--max-inlined-bytecode-size-cumulative=200')
+export const LIMITED_INLINING = '--max-inlined-bytecode-size-cumulative=200'
+
+/** Leaves more of the CPU to tasks. */
+export function limitHelperThreads(): void {
+  setFlagsFromString(LIMITED_INLINING)
+  // on busy cores, a parallel collection waits for helpers that have been descheduled
+  setFlagsFromString('--no-parallel-scavenge')
 }
 
 /**

@@ -281,7 +281,7 @@ export class Attempts extends Map<string, WorkerAttempt> {
   #sum(attempt: WorkerAttempt, by: 1 | -1): void {
     this.onCount?.(attempt, by)
     if (!isFinished(attempt)) return
-    const key = JSON.stringify([attempt.coordinator, attempt.charged, attempt.member])
+    const key = `${attempt.coordinator} ${attempt.charged}${attempt.member === undefined ? '' : `\0${attempt.member}`}`
     const kept = this.kept.get(key) ?? emptyUnsettledTotals(attempt)
     countResult(kept, attempt, by)
     if (kept.results > 0) this.kept.set(key, kept)

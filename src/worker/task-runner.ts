@@ -346,7 +346,7 @@ export class TaskRunner {
       value: resultHash({ exitCode: 0, files }),
       files,
       ran,
-      usage: { ...usage, outputBytes: totalSize(files) },
+      usage: Object.assign({}, usage, { outputBytes: totalSize(files) }),
       nonce: hex(random.bytes(32))
     }
   }

@@ -56,7 +56,7 @@ export function startReport(): (end: Pick<DoneReport, 'exit' | 'stop' | 'message
     const { user, system } = process.cpuUsage(started)
     // the node treats a negative code or oversized frame as a sandbox fault, which is blamed on the worker
     return {
-      ...end,
+      stop: end.stop,
       // a failure must never wrap to 0, which a result checker uses for "accept"
       exit: end.exit === 0 ? 0 : end.exit >>> 0 || 1,
       message: end.message?.slice(0, 1000),

@@ -44,9 +44,10 @@ export function runModule(
   const inputs = task.directories
     .filter(path => path !== task.outputDir)
     .map(path => new TaskDirectory(tree(files, path), path))
+  const env: TaskHeader['env'] = Object.assign(task.env, { PWD: APP_DIR })
   const host = new WASI(
     [task.entrypoint],
-    Object.entries({ ...task.env, PWD: APP_DIR }).map(([name, value]) => `${name}=${value}`),
+    Object.keys(env).map(name => `${name}=${env[name]}`),
     [
       new EmptyInput(),
       new ConsoleStdout(stdout),

@@ -113,21 +113,18 @@ export class RunnerProcess {
    * Must not await anything after the last byte: the app starts then, but its timer only when this resolves.
    */
   send({ header, contents }: TaskMessage): Promise<void> | undefined {
-    const head = Buffer.from(JSON.stringify(header))
-    const length = Buffer.allocUnsafe(4)
-    length.writeUInt32LE(head.byteLength)
+    const head = Buffer.from(`\0\0\0\0${JSON.stringify(header)}`)
+    head.writeUInt32LE(head.byteLength - 4)
     if (this.#sending === undefined && contents.every(({ content }) => content instanceof Uint8Array)) {
       if (this.#stdin.writableCorked === 0) {
         this.#stdin.cork()
         process.nextTick(() => this.#stdin.uncork())
       }
-      this.#stdin.write(length)
       this.#stdin.write(head)
       for (const { content } of contents) if ((content as Uint8Array).byteLength > 0) this.#stdin.write(content)
       return undefined
     }
     const sent = (this.#sending ?? Promise.resolve()).then(async () => {
-      await this.#write(length)
       await this.#write(head)
       for (const file of contents) {
         if (this.#isInputClosed) return

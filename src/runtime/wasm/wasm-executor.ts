@@ -1,5 +1,6 @@
 import { errorMessage } from '../../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
+import { LIMITED_INLINING } from '../../util/v8-flags.ts'
 import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import {
   detectIsolation,
@@ -33,7 +34,7 @@ export async function createWasmExecutor(options: SandboxedOptions): Promise<Exe
   const command = await sandboxCommand({
     kind: 'wasm-runner',
     isolation,
-    nodeFlags: [`--max-old-space-size=${HEAP_MIB}`],
+    nodeFlags: [`--max-old-space-size=${HEAP_MIB}`, LIMITED_INLINING],
     ...(options.log === undefined ? {} : { log: options.log })
   })
   return new WasmExecutor(options, isolation, {

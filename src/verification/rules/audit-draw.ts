@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { sha256Parts } from '../../model/sha256.ts'
 import type { AttemptId } from '../../model/task.ts'
 import { fromHex } from '../../util/hex.ts'
 
@@ -144,7 +144,5 @@ function number(what: string, secret: Uint8Array, commitment: Uint8Array): numbe
 }
 
 function sha256(what: string, ...parts: readonly (string | Uint8Array)[]): Uint8Array<ArrayBuffer> {
-  const hash = createHash('sha256').update(`nightshift/audit/2/${what}\0`)
-  for (const part of parts) hash.update(part)
-  return Uint8Array.from(hash.digest())
+  return new Uint8Array(sha256Parts(`nightshift/audit/2/${what}\0`, ...parts))
 }

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import type { Static, TSchema } from '@sinclair/typebox'
 import type { TypeCheck } from '@sinclair/typebox/compiler'
 import type { Signer } from '../../model/services.ts'
+import { sha256Parts } from '../../model/sha256.ts'
 import { isSignedBy, signDocument } from '../../protocol/signed-document.ts'
 
 /** Whose receipt it is. */
@@ -152,7 +153,7 @@ function broken(what: string): SealedPart {
 }
 
 function hashOf(body: string): Uint8Array {
-  return createHash('sha256').update(LINE_DOMAIN).update(body).digest()
+  return sha256Parts(LINE_DOMAIN + body)
 }
 
 /** Parses and validates JSON. Returns an error message on failure. */

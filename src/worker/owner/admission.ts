@@ -252,9 +252,8 @@ export class Admission {
     this.#awaited =
       empty > 0 ? all.filter(({ needs, enteredAtMs }) => needs === undefined && now - enteredAtMs < LATE_MS) : []
     this.#idlePart = Math.min(1, empty / this.#awaited.length)
-    const open = all
-      .filter(({ needs, isOpen }) => needs !== undefined && isOpen)
-      .sort((a, b) => Number(b.hadSlot) - Number(a.hadSlot))
+    const runnable = all.filter(({ needs, isOpen }) => needs !== undefined && isOpen)
+    const open = runnable.filter(({ hadSlot }) => hadSlot).concat(runnable.filter(({ hadSlot }) => !hadSlot))
     for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
     // the other GPU tasks may be waiting for this one's device
     const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
@@ -331,15 +330,16 @@ export class Admission {
 
   /** False if only one platform is in use and all its slots fit the limits. */
   #isLimited(): boolean {
-    const all = [...this.#entries].flatMap(({ needs }) => needs ?? [])
     const { tasks, memoryMiB } = this.#limits
-    return (
-      tasks < this.#slots ||
-      all.some(({ slots }) => slots !== undefined) ||
-      new Set(all.map(({ platform }) => platform)).size > 1 ||
-      all.some(needs => needs.memoryMiB * this.#slots > memoryMiB) ||
-      all.some(needs => this.#coresOf(needs) * this.#slots > this.#offeredCores + EPSILON)
-    )
+    let platform: string | undefined
+    for (const { needs } of this.#entries) {
+      if (needs === undefined) continue
+      platform ??= needs.platform
+      if (needs.slots !== undefined || needs.platform !== platform) return true
+      if (needs.memoryMiB * this.#slots > memoryMiB) return true
+      if (this.#coresOf(needs) * this.#slots > this.#offeredCores + EPSILON) return true
+    }
+    return tasks < this.#slots
   }
 
   get #allowsDownloads(): boolean {
@@ -380,8 +380,8 @@ export class Admission {
   }
 
   #setSuspended(entry: Entry, isSuspended: boolean): void {
-    const now = performance.now()
     if (isSuspended === (entry.suspendedSinceMs !== undefined)) return
+    const now = performance.now()
     if (isSuspended) {
       entry.suspendedSinceMs = now
       if (entry.needs?.slots === undefined)
