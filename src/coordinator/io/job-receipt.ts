@@ -44,22 +44,32 @@ interface EndedJob {
   readonly signer: Signer
 }
 
+/** Lines that one receipt may keep in memory, about 10,000 chunks. */
+const MAX_CACHED_CHARS = 4 * 1024 * 1024
+
 /**
- * Streams a finished job's receipt (verification/rules/sealed-file.ts), deterministically. Reads the batches and
- * chunks twice: for the statement, then for the lines.
+ * Streams a finished job's receipt (verification/rules/sealed-file.ts), deterministically. A large job's batches and
+ * chunks are read twice: for the statement, then for the lines.
  */
 export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
   const recipe = JSON.stringify(recipeOf(job.record))
   const numbers: Numbers = { workers: new Map(), batches: new Map() }
   const sums = new LineSums()
   const tree = new MerkleTree()
-  for await (const { leaf } of lines(job, numbers, sums)) tree.add(leaf)
+  const cached: Pick<SealedLine, 'text'>[] = []
+  let chars = 0
+  for await (const { leaf, text } of lines(job, numbers, sums)) {
+    tree.add(leaf)
+    chars += text.length
+    if (chars <= MAX_CACHED_CHARS) cached.push({ text })
+    else cached.length = 0
+  }
   const specHash = (await TASK_SPECS.get(job.store, job.record.id))?.sha256 ?? textHash('')
   const sealed = { specHash, recipeHash: textHash(recipe), root: hex(tree.root()) }
   const statement = JSON.stringify(statementOf(job, sealed, sums, [...numbers.workers.keys()]))
   yield sealHead('job', statement, recipe, job.signer)
   let before = ''
-  for await (const { text } of lines(job, numbers, new LineSums())) {
+  for await (const { text } of chars <= MAX_CACHED_CHARS ? cached : lines(job, numbers, new LineSums())) {
     yield before + text
     before = ',\n'
   }
