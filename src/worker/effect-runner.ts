@@ -50,7 +50,8 @@ export class WorkerEffectRunner {
   /** Call it once the turn's writes are on disk. */
   async runEffects(turn: WorkerTurn): Promise<void> {
     const { hook, transport } = this.#services
-    await Promise.all(turn.sends.map(async ({ message }) => await this.#addInlineContent(message)))
+    const withFiles = turn.sends.filter(({ message }) => (message.reveal?.files.length ?? 0) > 0)
+    await Promise.all(withFiles.map(async ({ message }) => await this.#addInlineContent(message)))
     for (const { peer, message } of turn.sends) if (hook.maySend?.(message) !== false) transport.send(peer, message)
     for (const effect of turn.effects) this.#runEffect(effect)
   }

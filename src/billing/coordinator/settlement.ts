@@ -90,7 +90,7 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
     const isCredible = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
     const paidMs = isCredible ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
     released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
-    delete attempt.mostMs
+    attempt.mostMs = undefined
   }
   if (released.length > 0) turn.book({ key: `pay:${job.record.id}/${chunk.index}`, transfers: released })
 }

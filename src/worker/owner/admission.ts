@@ -107,7 +107,8 @@ export interface AdmissionPermit {
 export class Admission {
   readonly #slots: number
   readonly #maxSuspendedMs: number
-  readonly #entries = new Set<Entry>()
+  /** Oldest first. Copied on change, since listeners may add or remove entries during a scan. */
+  #entries: readonly Entry[] = []
   readonly #dutyCycle = new DutyCycleGate()
   readonly #runnerThrottle = new CpuThrottle(() => this.#runnerCores * this.runShare)
   readonly #containerThrottle = new CpuThrottle(() => this.#offeredCores)
@@ -140,7 +141,7 @@ export class Admission {
 
   /** Offered memory that other tasks leave for warm processes, busy or idle. */
   get warmMemoryMiB(): number {
-    const others = [...this.#entries].filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
+    const others = this.#entries.filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
     return this.#limits.suspended ? 0 : this.#limits.memoryMiB - memoryOf(others)
   }
 
@@ -164,8 +165,7 @@ export class Admission {
       withdraw: why => this.#withdraw(entry, why),
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.enteredAtMs - entry.slotMs }),
       leave: () => {
-        entry.close()
-        if (this.#entries.delete(entry)) this.#decide()
+        if (this.#remove(entry)) this.#decide()
       }
     }
   }
@@ -186,8 +186,7 @@ export class Admission {
       withdraw: why => this.#withdraw(entry, why),
       idleMs: () => Math.min(LATE_MS, entry.slotMs),
       leave: () => {
-        entry.close()
-        if (this.#entries.delete(entry)) this.#countSlotTime()
+        if (this.#remove(entry)) this.#countSlotTime()
       }
     }
   }
@@ -223,8 +222,15 @@ export class Admission {
         return () => listeners.delete(listener)
       }
     }
-    this.#entries.add(entry)
+    this.#entries = [...this.#entries, entry]
     return entry
+  }
+
+  #remove(entry: Entry): boolean {
+    entry.close()
+    if (!this.#entries.includes(entry)) return false
+    this.#entries = this.#entries.filter(other => other !== entry)
+    return true
   }
 
   set(admitted: AdmissionLimits): void {
@@ -247,7 +253,7 @@ export class Admission {
     for (const entry of this.#inSlots) entry.slotMs += now - this.#countedAtMs
     for (const entry of this.#awaited) entry.slotMs += (now - this.#countedAtMs) * this.#idlePart
     this.#countedAtMs = now
-    const all = [...this.#entries]
+    const all = this.#entries
     const empty = Math.min(this.#slots, this.#limits.tasks) - all.filter(({ needs }) => needs !== undefined).length
     this.#awaited =
       empty > 0 ? all.filter(({ needs, enteredAtMs }) => needs === undefined && now - enteredAtMs < LATE_MS) : []
@@ -267,13 +273,13 @@ export class Admission {
   #noteRun(entry: Entry): void {
     entry.hasRun = true
     if (entry.hadSlot || !entry.isOpen) return
-    const overtaken = [...this.#entries].find(({ hadSlot, hasRun }) => hadSlot && !hasRun)
+    const overtaken = this.#entries.find(({ hadSlot, hasRun }) => hadSlot && !hasRun)
     if (overtaken !== undefined) overtaken.hadSlot = false
     entry.hadSlot = true
   }
 
   #setGates(isByOwner: boolean): void {
-    const all = [...this.#entries]
+    const all = this.#entries
     if (this.#limits.suspended) {
       for (const entry of all) this.#setOpen(entry, entry.needs === undefined && this.#allowsDownloads)
       return
