@@ -90,7 +90,8 @@ export class PeerLinks implements PeerConnector {
       status === 'open' && remotePeer.toString() === peer && !isRelayed(remoteAddr)
     const isConnected = (): boolean => this.#node.getConnections().some(isDirect)
     let failure = new Error('it has no address')
-    for (const address of parseAddresses(addresses)) {
+    // the likeliest gets a second try: a busy worker times out handshakes, and a failure separates the pair
+    for (const address of [...parseAddresses(addresses), ...parseAddresses(addresses.slice(0, 1))]) {
       if (isConnected()) return
       this.#policy.allowOwnWorker(address)
       const options = { signal: deadline(DIAL_TIMEOUT_MS), priority: CONFIGURED_DIAL_PRIORITY, force: true }

@@ -1,6 +1,9 @@
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { expect, it, vi } from 'vitest'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { pipeline } from 'node:stream'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { PeerUploads } from '../../src/node/peer-content/uploads.ts'
 import { until } from '../network/support/nodes.ts'
 import { startSwarm } from './swarm.ts'
@@ -80,6 +83,22 @@ it('serves only the granted content, to that peer, while its transfer lasts', as
   await expect(fetching).rejects.toMatchObject({ code: 'NS_E_ABORTED' })
   await until(() => holder.peers.granted(receiver.transport.self, blob.sha256) === undefined)
   await expectDenied(receiver)
+})
+
+it('dials a holder again that dropped the first handshake', async () => {
+  const { addWorker } = await startSwarm()
+  const [holder, receiver] = [await addWorker(), await addWorker()]
+  const port = Number(/\/tcp\/(\d+)/.exec(holder.address)?.[1])
+  let dials = 0
+  const proxy = createServer(socket => {
+    if (++dials === 1) socket.destroy()
+    else pipeline(socket, connect(port, '127.0.0.1'), socket, () => undefined)
+  })
+  onTestFinished(() => void proxy.close())
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  const address = `/ip4/127.0.0.1/tcp/${(proxy.address() as AddressInfo).port}`
+  await receiver.transport.peerLinks.connect(holder.transport.self, [address])
+  expect(dials).toBeGreaterThan(1)
 })
 
 it('declines a grant for content that it did not fetch for that coordinator', async () => {
