@@ -48,6 +48,7 @@ import { CommandWorker } from './commands/command-worker.ts'
 import { claimDataDir, openNodeBlobs, openNodeStore, requireNoCoordinator } from './data-dir.ts'
 import { baseTransportOptions } from './node-options.ts'
 import { systemClock, systemRandom } from './system-services.ts'
+import { watchStopWarning } from './ephemeral/stop-warning.ts'
 import { EventLoop } from './event-loop.ts'
 import { clampToHardware, MachineWatch, ownNumericClass, readMeasured, ToolsWatch } from './machine-watch.ts'
 import { PeerContent } from './peer-content/peer-content.ts'
@@ -217,9 +218,13 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
     const peers = new PeerContent({ transport: () => transport, mayUpload: () => !hasNoTrafficLeft(state), log })
     opened.add('peer content', peers)
+    const beforeResult =
+      options.ephemeral?.signalReachesTasks === true
+        ? opened.add('signals', watchStopWarning()).beforeResult
+        : undefined
     const commands = opened.add(
       'commands',
-      await CommandWorker.open({ dataDir, isolation, state, admission, gpus, peers, log })
+      await CommandWorker.open({ dataDir, isolation, state, admission, gpus, peers, log, beforeResult })
     )
     const transport: Transport = opened.add(
       'network',
@@ -282,6 +287,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         executors,
         hook,
         log,
+        beforeResult,
         isNeeded: (sha256, size) => state.attempts.isReferenced(sha256, size),
         post
       })

@@ -27,6 +27,8 @@ interface EffectServices {
   readonly executors: ReadonlyMap<string, Executor>
   readonly hook: TaskHook
   readonly log: Logger
+  /** awaited between the end of a task and its report */
+  readonly beforeResult?: (() => Promise<void>) | undefined
   /** whether an attempt references this blob */
   readonly isNeeded: (sha256: string, size?: number) => boolean
   readonly post: (event: WorkerEvent) => void
@@ -99,7 +101,8 @@ export class WorkerEffectRunner {
 
   #runTask(key: string, task: LeasedTask): void {
     const abort = new AbortController()
-    const done = this.#services.runner.run(key, task, abort.signal).then(result => {
+    const done = this.#services.runner.run(key, task, abort.signal).then(async result => {
+      if (this.#services.beforeResult !== undefined) await this.#services.beforeResult()
       this.#tasks.delete(key)
       this.#services.post({ kind: 'task-done', key, result, content: this.#services.locks.lockedBy(key) })
     })

@@ -32,7 +32,9 @@ it('stays within its allocation, hands a command over when preempted, and leaves
     await '[ "$(machines .slots)" = [1] ]'; machines '.cores, .memoryMiB, .own'
     CUDA_VISIBLE_DEVICES=0,1 map --retries 1 'trap "echo partial; exit 0" TERM; until [ -e ~/go ]; do sleep 60; done; echo {} $CUDA_VISIBLE_DEVICES; ! env | grep ns[j]oin' ::: a >~/out & map=$!
     await 'ps -o comm= $(tree $first) | grep -q sleep'
-    kill $(tree $first); wait $first; echo $?; jq -r .stopped ~/first
+    all=$(tree $first); task=$(ps -o ppid=,pid=,comm= $all | sed -n 's/ sleep$//p')
+    # Slurm's signals, reaching the task before its worker
+    kill -CONT $all; kill $task; sleep 0.5; kill $all; wait $first; echo $?; jq -r .stopped ~/first
     touch ~/go
     (CUDA_VISIBLE_DEVICES=3 worker --idle-timeout 10s) | jq -r .stopped
     wait $map; echo $?; cat ~/out

@@ -56,6 +56,8 @@ export interface CommandHost {
   readonly memory: MemoryPool
   readonly gpus: GpuPool
   readonly log: Logger
+  /** awaited between the end of a task and its report */
+  readonly beforeResult?: (() => Promise<void>) | undefined
 }
 
 interface QueueParts {
@@ -184,6 +186,7 @@ export class CommandQueue {
     const { host, context } = this.#parts
     if (host.state.config.ephemeral === undefined || context.spec.inPlace === true) return false
     if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
+    await host.beforeResult?.()
     return isPreempted(host.state, exitCode === 0)
   }
 
