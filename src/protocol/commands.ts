@@ -83,6 +83,8 @@ export interface WorkerOffer {
   readonly runsPersistent?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
+  /** its slots are an allocation, which `spec.parallel` must not oversubscribe */
+  readonly isEphemeral?: boolean
   /** when an ephemeral worker kills its commands; the receiver converts it to its own clock with `sentAt` */
   readonly freeUntil?: number
   /** why it never takes commands */

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
+import { commandDemand } from '../../src/coordinator/pools/demand.ts'
 
 const EMPTY = { size: 0, data: '' }
 const SUCCESS = { exitCode: 0, stdout: EMPTY, stderr: EMPTY, changes: [], machine: '', slot: 1, attempts: 1 }
@@ -38,4 +39,19 @@ it('retries a command that was cut off only with more time, and runs the others 
   scheduler.plan(101_000, true)
   expect(second.expiring).toContain('--lifetime')
   expect([...join(101_000, 400_000).assigned.keys()]).toEqual([1])
+})
+
+it('oversubscribes only permanent workers, and asks pools for the rest', () => {
+  const spec = { name: 'test', cwd: '/', env: {}, parallel: 200, cores: 2 }
+  const scheduler = new CommandScheduler(spec)
+  scheduler.submit(Array.from({ length: 300 }, (_, i) => ({ seq: i + 1, argv: ['true'] })))
+  const startedOn = (name: string, isEphemeral: boolean): number => {
+    const machine = scheduler.join(name, { name, slots: 8, memoryMiB: 1024, isSuspended: false, isEphemeral }, 0)
+    scheduler.ready(machine, false)
+    scheduler.plan(0, true)
+    return machine.assigned.size
+  }
+  expect([startedOn('first', true), startedOn('second', true)]).toEqual([4, 4])
+  expect(commandDemand('job', spec, scheduler).waiting).toBe(192)
+  expect(startedOn('desktop', false)).toBe(192)
 })

@@ -101,11 +101,16 @@ export function slotQuotas(
     return Math.min(gpuLimit(machine), Math.max(1, fitting))
   }
   const total = usable.reduce((sum, machine) => sum + capacity(machine), 0)
-  const scale = Math.max(1, (spec.parallel ?? 0) / Math.max(1, total))
+  const allocated = usable.reduce(
+    (sum, machine) => sum + (machine.offer.isEphemeral === true ? capacity(machine) : 0),
+    0
+  )
+  const scale = Math.max(1, ((spec.parallel ?? 0) - allocated) / Math.max(1, total - allocated))
   let left = spec.parallel ?? total
   return new Map(
     usable.map(machine => {
-      const quota = Math.min(left, gpuLimit(machine), Math.ceil(capacity(machine) * scale))
+      const limit = machine.offer.isEphemeral === true ? capacity(machine) : gpuLimit(machine)
+      const quota = Math.min(left, limit, Math.ceil(capacity(machine) * scale))
       left -= quota
       return [machine, machine.state === 'ready' ? quota : 0]
     })

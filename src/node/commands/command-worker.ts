@@ -89,6 +89,7 @@ export class CommandWorker implements CommandServer {
         name: state.config.name ?? '',
         memoryMiB,
         ...(Number.isFinite(freeUntil) ? { freeUntil } : {}),
+        isEphemeral: state.config.ephemeral !== undefined,
         isSuspended: suspended,
         withholdsGpus: !gpus,
         runsPersistent: true,
