@@ -1,3 +1,4 @@
+import { writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { UserMachines } from '../support/user-machines.ts'
 
@@ -12,7 +13,23 @@ coordinator() {
 }
 worker() { TMPDIR=~/scratch HOME=~/shared exec nightshift join - --ephemeral --output json "$@" <~/token; }
 map() { timeout 250 nightshift map --data ~/data "$@"; }
-tree() { for child in $(pgrep -P $1); do tree $child; done; echo $1; }`
+tree() { for child in $(pgrep -P $1); do tree $child; done; echo $1; }
+slurm_worker() {
+  NODE_OPTIONS="--require $HOME/signals.cjs" SLURM_JOB_ID=1 SLURM_CPUS_ON_NODE=1 SLURM_MEM_PER_NODE=1024 worker
+}
+preempt() {
+  await "ps -o comm= \\$(tree $1) | grep -q sleep"
+  tree $1 >~/all.pids; ps -o ppid=,pid=,comm= $(<~/all.pids) | sed -n 's/ sleep$//p' >~/task.pids
+  kill -CONT $1; wait $1
+}`
+
+// Slurm's signals, reaching the task first. The worker's own timers send them, so no stall can outlast its hold.
+const SIGNALS = `const { spawnSync } = require('node:child_process')
+const terminate = file => spawnSync('sh', ['-c', 'kill $(cat $0)', file], { cwd: __dirname })
+process.once('SIGCONT', () => {
+  terminate('task.pids')
+  setTimeout(terminate, 2000, 'all.pids')
+})`
 
 let machines: UserMachines
 async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<void> {
@@ -22,19 +39,17 @@ async function expectOutput(script: string, ...lines: readonly (string | number)
 
 beforeAll(async () => {
   machines = await UserMachines.make()
+  await writeFile(machines.path('signals.cjs'), SIGNALS)
   await expectOutput('mkdir ~/shared ~/scratch; coordinator; nightshift join-token create pool --data ~/data >~/token')
 })
 afterAll(async () => await machines.close())
 
 it('stays within its allocation, hands a command over when preempted, and leaves nothing behind', async () => {
   await expectOutput(
-    `SLURM_JOB_ID=1 SLURM_CPUS_ON_NODE=1 SLURM_MEM_PER_NODE=1024 worker >~/first & first=$!
+    `slurm_worker >~/first & first=$!
     await '[ "$(machines .slots)" = [1] ]'; machines '.cores, .memoryMiB, .own'
     CUDA_VISIBLE_DEVICES=0,1 map --retries 1 'trap "echo partial; exit 0" TERM; until [ -e ~/go ]; do sleep 60; done; echo {} $CUDA_VISIBLE_DEVICES; ! env | grep ns[j]oin' ::: a >~/out & map=$!
-    await 'ps -o comm= $(tree $first) | grep -q sleep'
-    all=$(tree $first); task=$(ps -o ppid=,pid=,comm= $all | sed -n 's/ sleep$//p')
-    # Slurm's signals, reaching the task before its worker
-    kill -CONT $all; kill $task; sleep 0.5; kill $all; wait $first; echo $?; jq -r .stopped ~/first
+    preempt $first; echo $?; jq -r .stopped ~/first
     touch ~/go
     (CUDA_VISIBLE_DEVICES=3 worker --idle-timeout 10s) | jq -r .stopped
     wait $map; echo $?; cat ~/out
@@ -45,6 +60,22 @@ it('stays within its allocation, hands a command over when preempted, and leaves
     'idle',
     0,
     'a 3'
+  )
+})
+
+it('keeps --jobs within its allocation, and fails a preempted in-place command that exits with 0', async () => {
+  await expectOutput(
+    `slurm_worker >&2 & worker=$!
+    await '[ "$(machines .slots)" = [1] ]'
+    map --jobs 200 'echo {%} {}' ::: a b c | sort
+    map --in-place 'trap "exit 0" TERM; echo {} >>runs; sleep 600' ::: a 2>~/err & map=$!
+    preempt $worker; wait $map; echo $?; cat runs; cat ~/err >&2
+    await '[ "$(machines .name)" = [] ]'`,
+    '1 a',
+    '1 b',
+    '1 c',
+    3,
+    'a'
   )
 })
 

@@ -4,6 +4,12 @@ const MISSING =
   /No such file or directory|Too many levels of symbolic links|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
 const MAX_ERROR_CHARS = 300
 
+export const LOST_IN_PLACE: CommandFailure = {
+  code: 'WORKER_LOST',
+  message: 'the machine was lost, and the command may have run in part or in full',
+  remedy: 'check its files, then use --resume-failed'
+}
+
 /** Empty for a blob. */
 export function inlineText(content: ContentRef): string {
   return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''

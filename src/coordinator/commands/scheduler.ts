@@ -1,8 +1,8 @@
-import type { CommandSpec, CommandFailure, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/command.ts'
 import { LifetimeFilter } from './lifetimes.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
-import { describeFailure, resultOfFailure, isSuspectReply, missedSomething } from './results.ts'
+import { describeFailure, resultOfFailure, isSuspectReply, LOST_IN_PLACE, missedSomething } from './results.ts'
 import { SeqSet } from './seq-set.ts'
 import { MachineIndex } from './machine-index.ts'
 import { resizeSlots, unusedSlots } from './slots.ts'
@@ -21,11 +21,6 @@ const MAX_CALLER_ABSENCE_MS = 15_000
 const SMOOTHING = 0.2
 /** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
 const LOCAL_RANK = 2
-const LOST_IN_PLACE: CommandFailure = {
-  code: 'WORKER_LOST',
-  message: 'the machine was lost, and the command may have run in part or in full',
-  remedy: 'check its files, then use --resume-failed'
-}
 
 export type SchedulerEffect =
   | { readonly kind: 'send'; readonly machine: JobMachine; readonly message: SchedulingMessage }

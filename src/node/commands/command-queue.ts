@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
+import { LOST_IN_PLACE, resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
 import type { MemoryPool } from '../../runtime/commands/memory.ts'
 import { Replies } from '../../runtime/commands/persistent/frames.ts'
 import type { CallBatch } from '../../runtime/commands/persistent/persistent-process.ts'
@@ -182,12 +182,16 @@ export class CommandQueue {
     }
   }
 
-  async #wasPreempted({ exitCode, failure }: CommandResult): Promise<boolean> {
+  /** Undefined if the worker's stop signal may have ended the command. In place it cannot run again, so it fails. */
+  async #unlessPreempted(result: CommandResult): Promise<CommandResult | undefined> {
+    const { exitCode, failure } = result
     const { host, context } = this.#parts
-    if (host.state.config.ephemeral === undefined || context.spec.inPlace === true) return false
+    if (host.state.config.ephemeral === undefined) return result
     if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
     await host.beforeResult?.()
-    return isPreempted(host.state, exitCode === 0)
+    if (!isPreempted(host.state, exitCode === 0)) return result
+    if (context.spec.inPlace !== true) return undefined
+    return exitCode === 0 ? { ...result, exitCode: 1, failure: LOST_IN_PLACE } : result
   }
 
   async #release({ slot, number }: Lane): Promise<void> {
@@ -201,9 +205,9 @@ export class CommandQueue {
     const { to, blobDir, context } = this.#parts
     const begunAt = performance.now()
     const content = new ResultContent(blobDir ?? context.dir)
-    const result = await this.#run(lane, task, content)
-    if (result === undefined || (await this.#wasPreempted(result)))
-      to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
+    const outcome = await this.#run(lane, task, content)
+    const result = outcome && (await this.#unlessPreempted(outcome))
+    if (result === undefined) to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
     else {
       if (blobDir === undefined)
         for (const blob of content.blobs)

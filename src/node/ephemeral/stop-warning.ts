@@ -14,12 +14,16 @@ export function watchStopWarning(): { readonly beforeResult: () => Promise<void>
   process.on('SIGCONT', onWarning)
   return {
     beforeResult: async () => {
-      // a signal that preceded the task's end may be dispatched only in the event loop's next poll phase
-      await nextIteration()
-      await nextIteration()
+      await pendingSignals()
       const ms = heldUntil - performance.now()
-      if (ms > 0) await delay(ms)
+      if (ms > 0) await delay(ms).then(pendingSignals)
     },
     close: () => void process.off('SIGCONT', onWarning)
   }
+}
+
+/** A signal that has already arrived may be dispatched only in the event loop's next poll phase. */
+async function pendingSignals(): Promise<void> {
+  await nextIteration()
+  await nextIteration()
 }
