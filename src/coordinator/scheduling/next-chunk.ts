@@ -21,12 +21,11 @@ import {
   wouldBegin
 } from '../../verification/collusion/unproven-workers.ts'
 import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
-import { isAtParallelLimit } from './work-left.ts'
+import { outlastsWorker } from './lifetime.ts'
+import { hasFreshChunk, isAtParallelLimit } from './work-left.ts'
 
 /** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
-/** Backpressure: no fresh chunk is leased while this many await another worker. */
-const MAX_WAITING = 256
 
 /**
  * Picks a worker's next chunk, preferring started chunks over fresh ones.
@@ -47,7 +46,7 @@ export function nextChunk(
   const waiting = isUnprovenWorker ? waitingForUnproven(turn, job, worker, proven) : waitingChunksFor(turn, job, worker)
   for (const index of waiting) {
     const chunk = job.chunks[index]
-    if (chunk === undefined) continue
+    if (chunk === undefined || outlastsWorker(turn, job, index, worker)) continue
     const isOpen = (canStart || chunkNumericClass(chunk) !== undefined) && (hasCapacity || job.active.has(index))
     if (isOpen && mayRun(job, chunk, worker, turn.now) && mayCheck(turn, job, chunk, worker)) {
       const byProven = isReservedForProven(turn, job, chunk, proven)
@@ -81,9 +80,8 @@ function* waitingForUnproven(
 }
 
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
-  const { freshFrom, chunks, needsAttempt, active } = job
-  if (freshFrom >= chunks.length || needsAttempt.size >= MAX_WAITING || exceedsWastedAttempts(turn.state, job, worker))
-    return false
+  const { freshFrom, chunks, active } = job
+  if (!hasFreshChunk(job) || exceedsWastedAttempts(turn.state, job, worker)) return false
   if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { maxUndecided, isFairDraw } = factsOf(turn, job)

@@ -94,3 +94,10 @@ export function executionsWanted(job: Job): number {
 export function isAtParallelLimit({ record, active }: Job): boolean {
   return active.size >= (record.spec.config.parallel ?? Infinity)
 }
+
+/** Backpressure: no fresh chunk is leased while this many await another worker. */
+const MAX_WAITING = 256
+
+export function hasFreshChunk({ freshFrom, chunks, needsAttempt }: Job): boolean {
+  return freshFrom < chunks.length && needsAttempt.size < MAX_WAITING
+}

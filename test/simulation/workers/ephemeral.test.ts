@@ -52,27 +52,28 @@ it('gives no work to a revoked worker that stays connected', () => {
   expect([...net.coordinator.ownMachines]).toEqual(['stays'])
 })
 
-it('stalls with a reason until a worker lives longer than the run that was cut off', () => {
+it.each([0, 5])('runs %i other chunks, then stalls until a worker outlives the run that was cut off', others => {
   const net = new SimulatedNetwork(1)
-  const join = (peer: string, lifetimeMs: number): void => {
+  const join = (peer: string, lifetimeMs: number, taskMs = 30_000): void => {
     net.onCoordinator({ kind: 'transaction', apply: turn => addEphemeralWorker(turn, peer, peer, 'token') })
-    net.addWorker(peer, { taskMs: 30_000 })
+    net.addWorker(peer, { taskMs })
     Object.assign(net.worker(peer).config, {
       own: new Set([net.coordinator.self]),
       ephemeral: { workUntil: net.now + lifetimeMs }
     })
   }
   join('first', 20_000)
-  net.submit(simulatedJob(ID, { replicas: undefined }), 1)
+  net.submit(simulatedJob(ID, { replicas: undefined, parallel: 1 }), 1 + others)
   net.quiet(20_000)
   net.onCoordinator({ kind: 'message', peer: 'first', message: { drain: {} } })
   net.onCoordinator({ kind: 'peer-down', peer: 'first' })
-  join('second', 20_000)
-  net.quiet(5000)
+  join('second', 20_000, 100)
+  net.quiet(10_000)
   const record = net.coordinator.jobs.get(ID)?.record
   expect(record).toMatchObject({
     state: 'STALLED',
-    executions: 1,
+    verified: others,
+    executions: 1 + others,
     reason: { text: expect.stringContaining('--lifetime') }
   })
   join('third', 60_000)
