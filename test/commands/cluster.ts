@@ -25,8 +25,8 @@ export const processState = async (pid: string | undefined): Promise<string> =>
 
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
 
-/** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects. */
-export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}) {
+/** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects or `hiddenFiles`. */
+export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFiles: readonly string[] = []) {
   const root = await realpath(await mkdtemp(join(tmpdir(), 'nightshift-commands-')))
   const projects = join(root, 'projects')
   await mkdir(projects)
@@ -60,6 +60,7 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}) {
     )
   }
   const blind = ['unshare', '-rm', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', projects]
+  for (const file of hiddenFiles) blind.push('sh', '-c', 'mount --bind /dev/null "$0" && exec "$@"', file)
   const [laptop, desktop] = await Promise.all([worker('laptop', []), worker('desktop', blind)])
   const api = await Api.of(coordinator.dataDir)
   const { url, token } = JSON.parse(await readFile(join(coordinator.dataDir, 'api.json'), 'utf8'))

@@ -5,6 +5,7 @@ import { dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { removeTree } from '../../src/fs/remove-tree.ts'
+import { findInstalled } from '../../src/runtime/python-env/tools.ts'
 import { type Cluster, ROUTES, shell, startCluster, text } from '../commands/cluster.ts'
 import { type Files, serveIndex, wheel, writeFiles } from './support.ts'
 
@@ -27,7 +28,8 @@ beforeAll(async () => {
   mkdirSync(dirname(workerUv), { recursive: true })
   symlinkSync(UV, workerUv)
   const env = { HOME: home, PATH: '/usr/bin:/bin', VIRTUAL_ENV: join(home, '.venv'), UV_DEFAULT_INDEX: index.url }
-  cluster = await startCluster({ ...ISOLATED, ...env, UV_HTTP_TIMEOUT: '600' })
+  const systemUvs = findInstalled('uv', env).filter(path => path !== workerUv)
+  cluster = await startCluster({ ...ISOLATED, ...env, UV_HTTP_TIMEOUT: '600' }, systemUvs)
   await vi.waitUntil(async () => (await cluster.api.call('GET', `${ROUTES}/capacity`)).machines.length === 2, PATIENT)
 })
 afterAll(async () => {
