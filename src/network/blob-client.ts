@@ -15,6 +15,7 @@ import {
 import { connectionSubnet } from './limits/connection-slots.ts'
 import { hasExcessWindow, type Incoming, incoming, applyReadAheadShare, ReadAheadShares } from './limits/read-ahead.ts'
 import { PeerFault } from './peer-faults.ts'
+import { scalePeerTimeout } from './peer-timeouts.ts'
 import { framed, toError } from './stream-io.ts'
 
 const EMPTY = new Uint8Array(0)
@@ -274,7 +275,7 @@ class BlobStreamPool {
     const connection = connectionTo(this.#node, peer)
     try {
       const stream = await connection.newStream(BLOB_PROTOCOL, {
-        signal: deadline(OPEN_TIMEOUT_MS, signal),
+        signal: deadline(scalePeerTimeout(OPEN_TIMEOUT_MS), signal),
         maxOutboundStreams: BLOB_STREAMS_PER_PEER,
         runOnLimitedConnection: true
       })

@@ -7,6 +7,7 @@ import {
 } from '../protocol/commands.ts'
 import { deadline } from '../util/deadline.ts'
 import { connectionTo } from './blob-client.ts'
+import { scalePeerTimeout } from './peer-timeouts.ts'
 import { framed, StreamReader, toError, write } from './stream-io.ts'
 
 const MAX_MESSAGE_BYTES = 256 * 1024 * 1024
@@ -43,7 +44,7 @@ export async function dialChannel<Out, In>(
   protocol: string
 ): Promise<CommandChannel<Out, In> | undefined> {
   try {
-    const options = { signal: deadline(OPEN_TIMEOUT_MS), runOnLimitedConnection: true }
+    const options = { signal: deadline(scalePeerTimeout(OPEN_TIMEOUT_MS)), runOnLimitedConnection: true }
     return new StreamChannel(await connection.newStream(protocol, options))
   } catch (error) {
     if (toError(error).name === 'UnsupportedProtocolError') return undefined

@@ -9,6 +9,7 @@ import { dialChannel, StreamChannel } from './command-stream.ts'
 import { CONFIGURED_DIAL_PRIORITY } from './libp2p/dial-queue.ts'
 import type { NetworkNode } from './libp2p/node.ts'
 import type { DialPolicy } from './limits/dial-policy.ts'
+import { scalePeerTimeout } from './peer-timeouts.ts'
 import { toError } from './stream-io.ts'
 
 const DIAL_TIMEOUT_MS = 4000
@@ -94,7 +95,8 @@ export class PeerLinks implements PeerConnector {
     for (const address of [...parseAddresses(addresses), ...parseAddresses(addresses.slice(0, 1))]) {
       if (isConnected()) return
       this.#policy.allowOwnWorker(address)
-      const options = { signal: deadline(DIAL_TIMEOUT_MS), priority: CONFIGURED_DIAL_PRIORITY, force: true }
+      const signal = deadline(scalePeerTimeout(DIAL_TIMEOUT_MS))
+      const options = { signal, priority: CONFIGURED_DIAL_PRIORITY, force: true }
       await this.#node.dial(withPeer(address, peer), options).catch((error: unknown) => (failure = toError(error)))
     }
     if (!isConnected()) throw failure

@@ -21,15 +21,17 @@ export class JoinedPool {
   readonly dir: string
   /** the program of each machine; the first has the coordinator */
   readonly #programs: string[] = []
+  readonly #env: NodeJS.ProcessEnv
 
-  private constructor(internet: Internet, dir: string) {
+  private constructor(internet: Internet, dir: string, env: NodeJS.ProcessEnv) {
+    this.#env = env
     this.internet = internet
     this.dir = dir
   }
 
-  static async make(): Promise<JoinedPool> {
+  static async make(env: NodeJS.ProcessEnv = {}): Promise<JoinedPool> {
     // not in /tmp, which commands get a private copy of
-    return new JoinedPool(await Internet.make(), await mkdtemp('/home/nightshift-test-'))
+    return new JoinedPool(await Internet.make(), await mkdtemp('/home/nightshift-test-'), env)
   }
 
   get size(): number {
@@ -55,7 +57,7 @@ export class JoinedPool {
     const prelude = `hostname ${name}; nightshift() { ${program} "$@"; }`
     const env = { HOME: home, NIGHTSHIFT_DATA: join(home, 'data'), PATH: '/usr/bin:/usr/sbin', DOCKER_HOST: 'none' }
     const args = ['--uts', ...this.internet.on(name), 'bash', '-ec', `${prelude}\n${script}`]
-    return (await execute('unshare', args, { cwd: home, env })).stdout
+    return (await execute('unshare', args, { cwd: home, env: { ...env, ...this.#env } })).stdout
   }
 
   /** Bytes that leave the coordinator's network interface until every machine has reached the barrier. */

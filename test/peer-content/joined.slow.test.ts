@@ -10,7 +10,8 @@ const BYTES = 4 * MIB
 
 let pool: JoinedPool
 beforeAll(async () => {
-  pool = await JoinedPool.make()
+  // a timeout on a busy machine would add a copy from the coordinator
+  pool = await JoinedPool.make({ NIGHTSHIFT_PEER_TIMEOUT_SCALE: '6' })
   for (let i = 0; i < 3; i++) await pool.add()
 })
 afterAll(async () => await pool.close())

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync, realpathSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { onTestFinished } from 'vitest'
+import { onTestFinished, vi } from 'vitest'
 import type { BlobRef } from '../../src/model/services.ts'
 import { Downloads, type WantedFile } from '../../src/node/commands/downloads.ts'
 import { FileCache } from '../../src/node/commands/file-cache.ts'
@@ -17,7 +17,10 @@ import { startNode, tempDir, until } from '../network/support/nodes.ts'
 const log = createLogger(process.env['NIGHTSHIFT_TEST_LOG'] ?? 'silent')
 
 /** A tracker and the content side of its workers, over libp2p on loopback. */
-export async function startSwarm({ hasTracker = true } = {}) {
+export async function startSwarm({ hasTracker = true, timeoutScale = 20 } = {}) {
+  // a timeout on a busy machine would add a copy from the coordinator
+  vi.stubEnv('NIGHTSHIFT_PEER_TIMEOUT_SCALE', String(timeoutScale))
+  onTestFinished(() => void vi.unstubAllEnvs())
   const cwd = realpathSync(await tempDir())
   const files = new ProjectFiles(cwd, [])
   const [own, leased] = [new Set<string>(), new Set<string>()]

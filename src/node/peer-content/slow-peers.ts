@@ -1,4 +1,5 @@
 import { Pace, PACE_TICK_MS } from '../../limits/pace.ts'
+import { scalePeerTimeout } from '../../network/peer-timeouts.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 
 const MAX_PEERS = 256
@@ -18,7 +19,7 @@ export class SlowPeerWatch {
   add(transfer: WatchedTransfer): void {
     this.#transfers.add(transfer)
     this.#paces.set(transfer.peer, this.#paces.get(transfer.peer) ?? new Pace())
-    this.#ticker ??= setInterval(() => this.#tick(), PACE_TICK_MS).unref()
+    this.#ticker ??= setInterval(() => this.#tick(), scalePeerTimeout(PACE_TICK_MS)).unref()
   }
 
   record(peer: string, bytes: number): void {

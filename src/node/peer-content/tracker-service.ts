@@ -16,6 +16,7 @@ import {
   type PackEntry,
   type ToTracker
 } from '../../protocol/tracker.ts'
+import { scalePeerTimeout } from '../../network/peer-timeouts.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { Logger } from '../../util/logger.ts'
 
@@ -81,7 +82,7 @@ export class TrackerService implements TrackerServer {
     if (earlier !== undefined) this.#end(earlier)
     const session: Session = { member: this.#tracker.join(peer), channel, ip, requests: new Map() }
     this.#sessions.set(peer, session)
-    this.#ticker ??= setInterval(() => this.#tick(), PACE_TICK_MS).unref()
+    this.#ticker ??= setInterval(() => this.#tick(), scalePeerTimeout(PACE_TICK_MS)).unref()
     void channel
       .receive(message => this.#handle(session, message))
       .catch((error: unknown) => this.#options.log.debug({ peer, why: errorMessage(error) }, 'a tracker stream broke'))
