@@ -205,14 +205,13 @@ def test_calls_follow_the_directory_and_environment(pool: Executor, tmp_path: Pa
     assert {future.result() for future in changed} == {(str(tmp_path), "7")}
 
 
-def test_warns_once_of_a_module_global_that_calls_miss(
-    pool: Executor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+def test_calls_see_the_globals_of_a_module_imported_later(
+    pool: Executor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write(tmp_path / "tuning.py", "SCALE = 1  # metres\nNAME = 'a'\nFAST = False\nif NAME: FAST = True")
+    write(tmp_path / "tuning.py", "SCALE = 1")
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr("tuning.SCALE", 3)
-    assert list(pool.map(lambda _: __import__("tuning").SCALE, range(2))) == [1, 1]
-    assert [record.args for record in caplog.records if "tuning" in record.message] == [("tuning", "SCALE", 1)]
+    assert list(pool.map(lambda _: __import__("tuning").SCALE, range(2))) == [3, 3]
 
 
 def test_asyncio(pool: Executor) -> None:

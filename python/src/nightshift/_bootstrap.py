@@ -4,10 +4,11 @@ import os
 import pickle
 import struct
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
-from types import CodeType
+from types import CodeType, ModuleType
 
 FRAME_HEADER = struct.Struct(">cQ")
 TASK_HEADER = struct.Struct(">II")
@@ -23,8 +24,8 @@ Sources = dict[str, tuple[str, bytes]]
 """Path and text by module name."""
 Parts = list[bytes | str]
 """A pickled call: bytes, and digests of values."""
-Task = tuple[str, bytes, Parts | None, list[Parts]]
-"""The digest of the sources, the process state, the initializer and the calls."""
+Task = tuple[str, str, bytes, Parts | None, list[Parts]]
+"""The digests of the sources and module variables, the process state, the initializer and the calls."""
 
 
 class Channel:
@@ -46,8 +47,10 @@ class Channel:
         payload = self._receive()
         start, end = TASK_HEADER.unpack_from(payload)
         task = pickle.loads(payload[TASK_HEADER.size :])
-        sources, state, initializer, calls = pickle.loads(self._request(task)) if isinstance(task, str) else task
-        return sources, state, initializer, calls[start:end]
+        sources, variables, state, initializer, calls = (
+            pickle.loads(self._request(task)) if isinstance(task, str) else task
+        )
+        return sources, variables, state, initializer, calls[start:end]
 
     def fetch(self, digest: str) -> bytes:
         """Caches bytes, not objects: a call may change its arguments."""
@@ -88,6 +91,7 @@ class SourceFinder:
     def __init__(self, sources: Sources) -> None:
         self.sources = sources
         self.root = os.getcwd()
+        self.around_import: Callable[[str], AbstractContextManager[object]] = nullcontext
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
         if name not in self.sources:
@@ -98,13 +102,18 @@ class SourceFinder:
         copy = None if os.path.exists(origin) else PathFinder.find_spec(name, path)
         if copy and copy.origin and os.path.basename(copy.origin) == os.path.basename(origin):
             origin = copy.origin
-        return spec_from_file_location(name, origin, loader=_SourceLoader(name, origin, source))
+        return spec_from_file_location(name, origin, loader=_SourceLoader(name, origin, source, self))
 
 
 class _SourceLoader(SourceFileLoader):
-    def __init__(self, name: str, path: str, source: bytes) -> None:
+    def __init__(self, name: str, path: str, source: bytes, finder: SourceFinder) -> None:
         super().__init__(name, path)
         self._source = source
+        self._finder = finder
+
+    def exec_module(self, module: ModuleType) -> None:
+        with self._finder.around_import(self.name):
+            super().exec_module(module)
 
     def get_data(self, path: str) -> bytes:
         return self._source if path == self.path else super().get_data(path)

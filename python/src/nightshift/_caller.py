@@ -1,15 +1,19 @@
 """Describes the calling process, so that a call runs with the same code, directory and environment."""
 
+import contextlib
+import logging
 import os
 import pickle
+import struct
 import sys
-from importlib.machinery import ModuleSpec
+import threading
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from typing import Any, NamedTuple
 
 from . import _bootstrap
 from ._file_access import is_installed, portable_path
+from ._module_state import ModuleSnapshot
 from ._runner import ProcessState
-from ._settings import ModuleSettings
 from ._values import Value, value_of
 
 SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
@@ -18,6 +22,7 @@ SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
 
 class Context(NamedTuple):
     sources: Value
+    variables: Value
     state: bytes
 
 
@@ -26,7 +31,6 @@ class _Source(NamedTuple):
     path: str
     modified: int
     text: bytes
-    settings: ModuleSettings
 
     def is_current(self) -> bool:
         """Editing a file does not change the imported module, unless IPython patches it in place."""
@@ -44,23 +48,31 @@ class Caller:
         self._env = dict(os.environ)
         self._modules = self._scan_modules()
         self._state: tuple[object, bytes] = None, b""
+        self.sends_variables = True
+        self._snapshot = ModuleSnapshot(self._root)
+        self._snapshot_lock = threading.RLock()
+        self._variables: tuple[list[_Source], Value] | None = None
 
     def context(self) -> Context:
         """Runs for every call, so it only compares unless something has changed."""
         count, local, sources = self._modules
         if count != len(sys.modules) or not all(map(_Source.is_current, local)):
-            _, _, sources = self._modules = self._scan_modules()
+            _, local, sources = self._modules = self._scan_modules()
         # Decoding os.environ would cost more than the rest of a submit.
         env = dict(getattr(os.environ, "_data", os.environ))
         now = os.getcwd(), list(sys.path), list(sys.argv), env, sys.getrecursionlimit(), len(sys.modules)
         known, state = self._state
         if now != known:
             _, state = self._state = now, pickle.dumps(self._process_state())
-        return Context(sources, state)
+        return Context(sources, self._variables_of(local), state)
 
-    def warn_of_changed_settings(self) -> None:
-        for source in self._modules[1]:
-            source.settings.warn_of_changes()
+    def _variables_of(self, local: list[_Source]) -> Value:
+        with self._snapshot_lock:
+            if self._variables is None or self._variables[0] is not local:
+                if self.sends_variables:
+                    self._snapshot.update({source.spec.name: source.spec for source in local})
+                self._variables = local, value_of(memoryview(pickle.dumps(self._snapshot.modules)))
+            return self._variables[1]
 
     def job_spec(self) -> dict[str, Any]:
         flags = ["-u", *["-O"] * sys.flags.optimize, *(f"-W{option}" for option in sys.warnoptions)]
@@ -115,9 +127,22 @@ def _source_of(name: str, module: object) -> _Source | None:
                 modified, text = _modified(path), file.read()
         except OSError:
             return None
-        settings = ModuleSettings(object.__getattribute__(module, "__dict__"), text)
-        _sources[name] = _Source(spec, path, modified, text, settings)
+        if name.partition(".")[0] not in SHIPPED_PACKAGES and _was_edited(spec, modified, len(text)):
+            logging.getLogger("nightshift").warning(
+                "nightshift: %s was edited after its import, and calls run the new version; reload it", path
+            )
+        _sources[name] = _Source(spec, path, modified, text)
     return _sources[name]
+
+
+def _was_edited(spec: ModuleSpec, modified: int, size: int) -> bool:
+    """The import recorded the source's time and size in the bytecode file (PEP 552), if it could write one."""
+    if sys.dont_write_bytecode or not spec.cached or type(spec.loader) is not SourceFileLoader:
+        return False
+    with contextlib.suppress(OSError, struct.error), open(spec.cached, "rb") as file:
+        flags, *recorded = struct.unpack("<4xIII", file.read(16))
+        return not flags and recorded != [modified // 10**9, size] and os.access(spec.cached, os.W_OK)
+    return False
 
 
 def _spec_of(module: object) -> ModuleSpec | None:

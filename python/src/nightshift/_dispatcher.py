@@ -54,7 +54,7 @@ class Dispatcher:
         self._data_dir = endpoint.data_dir
         self._options = options
         self._initializer = initializer
-        self._caller = Caller()
+        self.caller = Caller()
         self._pid = os.getpid()
         self._queue = CallQueue()
         self._batches: dict[int, _Batch] = {}
@@ -90,7 +90,7 @@ class Dispatcher:
             return future
         function = call[0].func if isinstance(call[0], partial) else call[0]
         name = str(getattr(function, "__qualname__", type(function).__qualname__))
-        context = self._caller.context()
+        context = self.caller.context()
         with self._submit_lock:
             self._check_open()
             self._queue.add(Call(future, pickled, context, name))
@@ -205,17 +205,19 @@ class Dispatcher:
             self._job.flush(close=self._has_ended)
 
     def _create_job(self) -> CommandJob:
-        self._job = CommandJob(find_local(self._data_dir), {**self._caller.job_spec(), **self._options})
+        self._job = CommandJob(find_local(self._data_dir), {**self.caller.job_spec(), **self._options})
         self._jobs_to_read.put(self._job)
         self._notices.clear()
         return self._job
 
     def _send(self, job: CommandJob, calls: list[Call]) -> None:
-        (sources, state), initializer = calls[0].context, self._initializer
-        if initializer is None:
-            self._caller.warn_of_changed_settings()
-        data = pickle.dumps((sources, state, initializer and initializer.parts, [call.pickled.parts for call in calls]))
-        values = {sources}.union(initializer.values if initializer else (), *(call.pickled.values for call in calls))
+        (sources, variables, state), initializer = calls[0].context, self._initializer
+        data = pickle.dumps(
+            (sources, variables, state, initializer and initializer.parts, [call.pickled.parts for call in calls])
+        )
+        values = {sources, variables}.union(
+            initializer.values if initializer else (), *(call.pickled.values for call in calls)
+        )
         if len(data) > MAX_INLINE_BYTES:
             values.add(task := Value(data))
             data = pickle.dumps(task)

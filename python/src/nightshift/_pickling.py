@@ -21,7 +21,7 @@ Reducer = Callable[[Any], Any]
 
 LARGE_CONTAINER_ITEMS = 1000
 _SCALARS = (int, float, bool, type(None))
-_GLOBAL_GENERATORS = (("random", "_inst"), ("numpy.random.mtrand", "_rand"))
+GLOBAL_GENERATORS = (("random", "_inst"), ("numpy.random.mtrand", "_rand"))
 _sent_classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
 
 
@@ -101,7 +101,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return marshal.loads, (marshal.dumps(obj),)
         if kind is MethodType or kind is BuiltinMethodType:
             # After `from random import random`, each call would get a copy of one state and draw the same numbers.
-            for module, generator in _GLOBAL_GENERATORS:
+            for module, generator in GLOBAL_GENERATORS:
                 if obj.__self__ is getattr(sys.modules.get(module), generator, NotImplemented):
                     return _generator_method, (module, generator, obj.__name__)
         elif kind is functools._lru_cache_wrapper and (obj.__module__ == "__main__" or "<" in obj.__qualname__):

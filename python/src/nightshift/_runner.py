@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._errors import SerializationError
 from ._file_access import FileAccessLog, is_installed
+from ._module_state import ModuleRestorer
 from ._pickling import dump_result, load_call
 
 if TYPE_CHECKING:
@@ -51,6 +52,9 @@ class Runner:
         self._channel = channel
         self._finder = finder
         self._sources = sources
+        self._variables = ""
+        self._modules = ModuleRestorer(finder.root)
+        finder.around_import = self._modules.importing
         self._state = b""
         self._replaced_env: dict[str, str | None] = {}
         self._own_path = list(sys.path)
@@ -71,8 +75,11 @@ class Runner:
                 stream.reconfigure(encoding="utf-8", errors=stream.errors, line_buffering=True, write_through=False)
 
     def run(self, task: Task) -> None:
-        sources, state, initializer, calls = task
+        sources, variables, state, initializer, calls = task
         self._update_sources(sources)
+        if variables != self._variables and not self._modules.update(pickle.loads(self._fetch(variables))):
+            self._channel.restart()
+        self._variables = variables
         self._report = {}
         self._is_batch_over = False
         deadline = time.monotonic() + MAX_BATCH_S
@@ -82,6 +89,7 @@ class Runner:
         reply_bytes = 0
         for number, call in enumerate(calls, 1):
             kind, reply = self._answer(state, initializer, call)
+            self._modules.warn_of_failures()
             reply_bytes += len(reply)
             with self._lock:
                 self._channel.send(b"R", kind, reply)
@@ -114,6 +122,7 @@ class Runner:
         self._classes = self._initializer_classes
         try:
             self._update_state(state)
+            self._modules.restore_imported()
             if initializer is not None and not self._is_initialized:
                 try:
                     self._initialize(initializer)

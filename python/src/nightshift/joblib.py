@@ -1,5 +1,7 @@
 """Importing this module registers the joblib backend "nightshift"."""
 
+from __future__ import annotations
+
 import mmap
 import os
 import sys
@@ -12,10 +14,12 @@ from joblib import register_parallel_backend
 from joblib._parallel_backends import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
 from . import _runner
-from ._endpoint import find_local
-from ._executor import MAX_WORKERS, Executor
-from ._job import count_slots
 from ._pickling import dump_call
+
+if not _runner.is_worker:  # There loops are sequential, and need no HTTP client.
+    from ._endpoint import find_local
+    from ._executor import MAX_WORKERS, Executor
+    from ._job import count_slots
 
 __all__ = ["NightshiftBackend"]
 
@@ -108,6 +112,8 @@ def _warm_executor(options: dict[str, Any]) -> Executor:
     last = _last_used
     if last is None or last[0] != key or last[1]._broken:
         last = _last_used = key, Executor(**options)
+        # As with joblib's default backend. Otherwise later loops would see the values of the first.
+        last[1]._dispatcher.caller.sends_variables = False
     return last[1]
 
 
