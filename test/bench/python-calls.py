@@ -66,7 +66,7 @@ def stream(count: str) -> dict[str, Any]:
 
 
 def search(backend: str) -> dict[str, Any]:
-    """The time includes starting the worker processes."""
+    """The first search includes starting the worker processes, and the second reuses them."""
     import joblib
     import nightshift.joblib  # noqa: F401
     from sklearn.datasets import load_digits
@@ -75,10 +75,13 @@ def search(backend: str) -> dict[str, Any]:
 
     grid = GridSearchCV(SVC(), {"C": [0.3, 1, 3, 10], "gamma": [0.001, 0.002, 0.004, 0.008]}, n_jobs=-1, refit=False)
     data = load_digits(return_X_y=True)
-    start = time.perf_counter()
-    with joblib.parallel_config(backend=backend):
-        grid.fit(*data)
-    return {"seconds": time.perf_counter() - start, "scores": grid.cv_results_["mean_test_score"].tolist()}
+    times = {}
+    for name in ("seconds", "warmSeconds"):
+        start = time.perf_counter()
+        with joblib.parallel_config(backend=backend):
+            grid.fit(*data)
+        times[name] = time.perf_counter() - start
+    return {**times, "scores": grid.cv_results_["mean_test_score"].tolist()}
 
 
 if __name__ == "__main__":

@@ -14,7 +14,9 @@ const PACKAGES = ['cloudpickle', 'urllib3', 'ray', 'distributed', 'sklearn']
 const FIND_PACKAGES = 'import sys, importlib.util as util; assert all(map(util.find_spec, sys.argv[1:]))'
 const PARTS = { calls, search, memory, machines: secondMachine }
 
-type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds', number> & { readonly scores?: readonly number[] }
+type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds' | 'warmSeconds', number> & {
+  readonly scores?: readonly number[]
+}
 
 /** Compares the Python executor with Ray, Dask and joblib, without root and with the nodes up. */
 export async function benchPython(wanted: readonly string[]): Promise<void> {
@@ -87,9 +89,12 @@ async function search(machines: UserMachines): Promise<Measurement[]> {
 async function secondMachine(machines: UserMachines): Promise<Measurement[]> {
   await machines.joinDesktop(`${WITH_PYTHON} taskset -c 1`)
   const loky = await measure(machines, 'search loky', 'taskset -c 0')
-  return [
-    speedup('grid search on two machines', await measure(machines, 'search nightshift', 'taskset -c 0'), loky, 1.8)
-  ]
+  const own = await measure(machines, 'search nightshift', 'taskset -c 0')
+  const ceiling = await measure(machines, 'search loky', 'taskset -c 0,1')
+  const ratios = ({ seconds, warmSeconds }: Figures): string =>
+    `cold ${(loky.seconds / seconds).toFixed(2)}, warm ${(loky.warmSeconds / warmSeconds).toFixed(2)}`
+  console.log(`ceiling (joblib's default on both cores over one): ${ratios(ceiling)}\ntwo machines: ${ratios(own)}`)
+  return [speedup('grid search on two machines', own, loky, 1.8)]
 }
 
 async function memory(machines: UserMachines): Promise<Measurement[]> {
