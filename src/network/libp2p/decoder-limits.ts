@@ -142,6 +142,7 @@ export function coalesceSmallBuffers(list: Uint8ArrayList): void {
 /** Internals of the length-prefix decoder, which only encrypted connections use. */
 interface Packets {
   encodingLength: (packetBytes: number) => number
+  lengthDecoder: (buffer: Uint8ArrayList) => number
   decode: (this: Packets, data: unknown) => unknown
 }
 
@@ -151,10 +152,19 @@ function lengthBytes(packetBytes: number): number {
   return 2
 }
 
+/**
+ * Noise signals an incomplete prefix by throwing, which builds a stack trace after every read. Any positive length
+ * also makes the decoder wait for more.
+ */
+function packetLength(buffer: Uint8ArrayList): number {
+  return buffer.length < 2 ? 1 : buffer.getUint16(0)
+}
+
 // libp2p skips empty packets before they can be metered; a megabyte of zeros costs it 300 ms.
 const packets = LengthPrefixedDecoder.prototype as unknown as Packets
 const { decode } = packets
 packets.decode = function (data) {
   this.encodingLength = lengthBytes
+  this.lengthDecoder = packetLength
   return decode.call(this, data)
 }
