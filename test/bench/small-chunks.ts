@@ -8,6 +8,8 @@ import { compileWat, NOOP, pushWasm } from '../support/wasm.ts'
 /** Measurements of a no-op job, or of part of one. */
 export interface SmallChunks {
   readonly perSecond: number
+  /** From submission to the start of the measured range. */
+  readonly warmUpMs: number
   /** CPU time per chunk. */
   readonly coordinatorMs: number
   /** CPU time per chunk of all workers and their sandboxes. */
@@ -97,6 +99,7 @@ export class SmallCluster {
   async run({ chunks, between, app }: SmallJob): Promise<SmallChunks> {
     const { api } = this
     this.#noop ??= await pushWasm(api, 'noop', await compileWat(NOOP))
+    const submittedAt = performance.now()
     const { id } = (await api.submit({
       name: `no-op ${chunks}`,
       app: app ?? this.#noop,
@@ -119,6 +122,7 @@ export class SmallCluster {
       ((end.processorMs.get(pid) ?? 0) - (start.processorMs.get(pid) ?? 0)) / done
     return {
       perSecond: (1000 * done) / (end.at - start.at),
+      warmUpMs: start.at - submittedAt,
       coordinatorMs: used(this.coordinator),
       workersMs: this.#workers.reduce((sum, worker) => sum + used(worker), 0),
       peakMiB: Number(/VmHWM:\s+(\d+) kB/.exec(status)?.[1] ?? 'NaN') / 1024

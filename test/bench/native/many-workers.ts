@@ -40,6 +40,12 @@ export async function manyWorkers(): Promise<readonly Line[]> {
     const many = await cluster.run({ chunks: CHUNKS, between: MEASURED })
     return [
       costLine('coordinator CPU per chunk with 1,000 workers connected, all busy, relative to 10', many, few, 1.5),
+      {
+        what: 'time to the first 4,000 chunks',
+        goal: 'none',
+        seen: `${(many.warmUpMs / 1000).toFixed(1)} s with 1,000 workers, ${(few.warmUpMs / 1000).toFixed(1)} s with 10`,
+        reached: true
+      },
       atMost(500, ' MiB', 'peak coordinator memory', many.peakMiB, `${many.peakMiB.toFixed(0)} MiB`)
     ]
   } finally {
