@@ -73,6 +73,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   job.awards.clear()
   job.extraAwards.clear()
+  job.invitations.clear()
   job.explanations.clear()
   job.outcomes.clear()
   job.expiries.clear()

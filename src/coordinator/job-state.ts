@@ -282,6 +282,8 @@ export interface Job {
   nextRoundAt: number
   /** when the last round was opened */
   askedAt: number
+  /** see scheduling/late-bids.ts */
+  readonly invitations: Map<string, Invitation>
   readonly awards: Awards
   /** single-run awards of workers at their credit limit */
   readonly extraAwards: Map<string, Award>
@@ -346,4 +348,11 @@ export interface Job {
   readonly resultChecksDue: Map<number, number>
   /** why the result checker last failed to run */
   resultCheckFailure?: Reason
+}
+
+/** An announcement that was unanswered when its round closed. */
+export interface Invitation {
+  readonly round: number
+  readonly sentAt: number
+  readonly announcedMs: number
 }

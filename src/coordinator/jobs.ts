@@ -236,6 +236,7 @@ export function newJob(record: JobRecord): Job {
     earnedLeases: new BoundedMap(MAX_TRACKED_WORKERS),
     unearnedLeases: new RateLimiter(LIMITS.unearnedLeaseRate, MAX_TRACKED_HOSTS),
     logQuota: new BoundedMap(MAX_TRACKED_HOSTS),
+    invitations: new Map(),
     extraAwards: new Map(),
     explanations: new Map(),
     outcomes: new Map(),

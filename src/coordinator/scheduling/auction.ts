@@ -16,12 +16,15 @@ import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import { signDocument } from '../../protocol/signed-document.ts'
 import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
+import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { wakeWorker } from '../workers.ts'
 import { estimatedMs, hostDurations, valuePerMs, workMs } from './estimates.ts'
 import { recordExclusionReason, truncatedWorkerReason } from './explanations.ts'
 import { countHosts } from '../../verification/collusion/missing-hosts.ts'
+import { dropStaleInvitations, extendInvitations, takeInvitation } from './late-bids.ts'
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, pendingChunks } from './work-left.ts'
 import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
@@ -35,6 +38,7 @@ export function runAuction(turn: Turn, job: Job): void {
   if (job.round !== undefined || turn.now < job.nextRoundAt) return
   if (isLargePool(turn.state)) job.nextRoundAt = turn.now + scanIntervalMs(turn.state)
   dropStaleAwards(turn, job)
+  dropStaleInvitations(turn, job)
   const pending = pendingChunks(job)
   // a fully leased job may still need a speculative copy
   if (pending === 0 && job.active.size === 0) return
@@ -42,8 +46,8 @@ export function runAuction(turn: Turn, job: Job): void {
   for (const worker of turn.state.workers.values()) {
     if (!worker.connected || job.awards.has(worker.peer)) continue
     const why = obstacles(turn.state, job, worker, turn.now)
-    if (why.length === 0) asked.push(worker.peer)
-    else recordExclusionReason(turn.state, job, worker.peer, why)
+    if (why.length > 0) recordExclusionReason(turn.state, job, worker.peer, why)
+    else if (!job.invitations.has(worker.peer)) asked.push(worker.peer)
   }
   if (asked.length === 0) return
   job.roundNumber++
@@ -104,21 +108,44 @@ function dropStaleAwards(turn: Turn, job: Job): void {
 export function onBid(turn: Turn, worker: string, bid: Bid): void {
   const job = turn.state.jobs.get(bid.jobId)
   if (job === undefined) return
-  if (job.round?.number !== bid.round) {
-    turn.send(worker, { roundResult: tooLate(job, bid.round) })
+  if (job.round?.number !== bid.round) return onLateBid(turn, job, worker, bid)
+  addBid(job.round, cappedBid(turn, worker, bid), priceCeilingFor(turn.state, job, worker))
+  explainRefusal(turn, job, worker)
+}
+
+function cappedBid({ state, now }: Turn, worker: string, bid: Bid): Omit<Award, 'estimatedMs'> {
+  return {
+    worker,
+    price: bid.price,
+    slots: Math.max(1, Math.min(bid.slots, state.workers.get(worker)?.offer?.slotsTotal ?? 1)),
+    validUntil: now + Math.min(bid.validForMs, MAX_BID_MS)
+  }
+}
+
+function onLateBid(turn: Turn, job: Job, peer: string, bid: Bid): void {
+  const { state, now } = turn
+  const invitation = takeInvitation(turn, job, peer, bid.round)
+  const worker = state.workers.get(peer)
+  if (
+    invitation === undefined ||
+    worker?.offer === undefined ||
+    bid.price > priceCeilingFor(state, job, peer) ||
+    obstacles(state, job, worker, now).length > 0
+  ) {
+    turn.send(peer, { roundResult: tooLate(job, bid.round) })
     return
   }
-  addBid(
-    job.round,
-    {
-      worker,
-      price: bid.price,
-      slots: Math.max(1, Math.min(bid.slots, turn.state.workers.get(worker)?.offer?.slotsTotal ?? 1)),
-      validUntil: turn.now + Math.min(bid.validForMs, MAX_BID_MS)
-    },
-    priceCeilingFor(turn.state, job, worker)
-  )
-  explainRefusal(turn, job, worker)
+  grantAward(job, { ...cappedBid(turn, peer, bid), estimatedMs: invitation.announcedMs })
+  const outcome: BidOutcome = { kind: pendingChunks(job) > 0 ? 'won' : 'unneeded' }
+  job.outcomes.set(peer, outcome)
+  turn.send(peer, { roundResult: { ...roundResultOf(job, outcome), round: bid.round } })
+  wakeWorker(turn, worker)
+}
+
+function grantAward(job: Job, award: Award): void {
+  job.awards.set(award.worker, award)
+  job.extraAwards.delete(award.worker)
+  job.explanations.delete(award.worker)
 }
 
 /** Records a refusal immediately: excluded workers count as hosts, and any bidder can delay the end of the round. */
@@ -131,6 +158,8 @@ function explainRefusal({ state }: Turn, job: Job, worker: string): void {
 
 export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
+  if (job !== undefined && takeInvitation(turn, job, worker, refusal.round) !== undefined)
+    recordExclusionReason(turn.state, job, worker, [reasonFromWire(refusal.reason)])
   if (job?.round?.number !== refusal.round || !job.round.waiting.has(worker)) return
   addRefusal(job.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
   explainRefusal(turn, job, worker)
@@ -167,9 +196,7 @@ function endRound(turn: Turn, job: Job): void {
     if (rejection !== undefined) recordExclusionReason(turn.state, job, bid.worker, [rejection])
     // without an offer it has no numeric class, so it could join any chunk and move it to a class of accomplices
     if (offer === undefined) continue
-    job.awards.set(bid.worker, { ...bid, estimatedMs: job.announcedMs })
-    job.extraAwards.delete(bid.worker)
-    job.explanations.delete(bid.worker)
+    grantAward(job, { ...bid, estimatedMs: job.announcedMs })
   }
   for (const [worker, why] of refusals) if (isConnected(worker)) recordExclusionReason(turn.state, job, worker, [why])
   for (const [worker, outcome] of outcomes) {
@@ -179,6 +206,7 @@ function endRound(turn: Turn, job: Job): void {
   }
   // first round only, or workers that never respond would be awaited repeatedly
   const silent = job.roundNumber === 1 ? job.round.waiting : []
+  extendInvitations(turn, job, job.round)
   delete job.round
   invalidatePoolFacts(turn.state, job)
   countHosts(turn, job, silent)

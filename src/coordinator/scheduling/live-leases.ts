@@ -20,17 +20,22 @@ import { recordExclusionReason } from './explanations.ts'
 import { isOwnOrAllowlisted } from '../../verification/trust.ts'
 import { DISMISSAL } from './filters.ts'
 import { recordLeaseExpiry, recordLeaseDecline } from './lease-backoff.ts'
+import { isLargePool } from './pool-scans.ts'
 import { workerPolicy } from '../worker-policy.ts'
 
 /** A worker loses its leases after this long without a heartbeat; see `endsAt`. */
 export const LEASE_TTL_MS = 10_000
 /** The grace period grows to this fraction of a lease's age, since a rerun would repeat all of that work. */
 const GRACE_FRACTION = 0.1
+/** Added for connected own workers in a large pool: load delays many heartbeats at once, and reruns would add to it. */
+const OVERLOAD_GRACE_MS = 20_000
 
 /** When a silent worker's attempt expires. A network change must not cost hours of work. */
-function endsAt({ config }: CoordinatorState, { leasedAt, expiresAt }: Attempt): number {
-  const lastFrameAt = expiresAt - config.leaseTtlMs
-  return Math.max(expiresAt, lastFrameAt + GRACE_FRACTION * (lastFrameAt - leasedAt))
+function endsAt(state: CoordinatorState, { leasedAt, expiresAt, own, worker }: Attempt): number {
+  const lastFrameAt = expiresAt - state.config.leaseTtlMs
+  const graceMs =
+    own === true && isLargePool(state) && state.workers.get(worker)?.connected === true ? OVERLOAD_GRACE_MS : 0
+  return Math.max(expiresAt + graceMs, lastFrameAt + GRACE_FRACTION * (lastFrameAt - leasedAt))
 }
 
 export function onLeaseAck(turn: Turn, worker: string, id: AttemptId | undefined): void {
@@ -187,7 +192,7 @@ export function expireAttempts(turn: Turn, job: Job): void {
     for (const attempt of chunk.attempts) {
       if (!attemptIsLive(attempt.state) || attempt.worker === turn.state.self) continue
       const isLate = isOverdue(turn, job, attempt)
-      if (endsAt(turn.state, attempt) > turn.now && !isLate) continue
+      if ((attempt.expiresAt > turn.now || endsAt(turn.state, attempt) > turn.now) && !isLate) continue
       if (chunk.state === 'FAILED') break
       if (isLate) {
         // its sandbox should have killed the task by now; leasing it again would let it hold the chunk indefinitely

@@ -48,6 +48,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const isOnCredit = runsOnCredit(turn, job) !== Infinity
   const runMs = (isOnCredit ? robustDurationMs(job, present) : undefined) ?? job.durations.value
   const sampleCopyWorker = once(() => copySampler(turn, job, idle))
+  const minOwnAgeMs = isOwnPoolOverloaded(turn, job, late) ? OVERLOADED_MIN_AGE_MS : 0
   let scans = 0
   const idlePeers = idle.map(({ worker }) => worker)
   for (const chunk of chunksAt(job, job.active))
@@ -63,7 +64,8 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const copies = Math.max(0, openAttempts(chunk).length - chunk.quorum)
     const ageMs = copies === 0 ? Math.max(...ages) : Math.min(...ages)
     const delayFactor = COPY_BACKOFF_FACTOR ** (copies + (comparesBytes(job) ? 0 : 2))
-    if (!isStraggler(ageMs / delayFactor, checks.length > 0 ? checkMs : runMs)) {
+    const isTooEarly = ageMs < minOwnAgeMs && chunk.attempts.every(({ own }) => own === true)
+    if (isTooEarly || !isStraggler(ageMs / delayFactor, checks.length > 0 ? checkMs : runMs)) {
       if (copies > 0) budget--
       continue
     }
@@ -86,6 +88,14 @@ export function copyStragglers(turn: Turn, job: Job): void {
       worker: worker.peer
     })
   }
+}
+
+const OVERLOADED_MIN_AGE_MS = 60_000
+
+/** If late own workers make up most of a large pool, they share a bottleneck, and copies would add to its load. */
+function isOwnPoolOverloaded({ state }: Turn, job: Job, late: ReadonlySet<string>): boolean {
+  if (!isLargePool(state)) return false
+  return 2 * [...late].filter(peer => state.ownMachines.has(peer)).length > job.awards.size
 }
 
 const CERTAIN_DRAWS = 8

@@ -15,6 +15,7 @@ export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
   for (const worker of job.awards.keys())
     if (!decidesAlone(turn.state, job, worker, turn.now)) job.awards.delete(worker)
   job.extraAwards.clear()
+  job.invitations.clear()
   job.drawnVerifiers.clear()
   // its bids would become awards
   delete job.round
