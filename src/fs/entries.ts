@@ -1,16 +1,9 @@
 import { lstatSync, realpathSync, type Stats, statSync } from 'node:fs'
 import { decodeOsString, osPath } from '../util/os-string.ts'
 import { foldPathSpelling } from '../model/paths.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 // These calls are synchronous: a run looks at 100,000 paths, and a trip to the thread pool costs ten times a stat.
-
-function orUndefined<T>(call: () => T): T | undefined {
-  try {
-    return call()
-  } catch {
-    return undefined
-  }
-}
 
 export function tryStat(path: string): Stats | undefined {
   return orUndefined(() => statSync(osPath(path), { throwIfNoEntry: false }))

@@ -37,6 +37,7 @@ import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
 import type { Frontend } from '../frontend.ts'
 import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
 import { saveBelow } from '../results/result-directory.ts'
+import { MIB } from '../../model/units.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -73,7 +74,6 @@ interface SandboxOptions extends Pick<RunnerOptions, 'images'> {
   readonly allowProcessIsolation: boolean
 }
 
-const MIB = 1024 * 1024
 const IO_DIRECTORIES: Readonly<Record<BlockKind, { input: Task['input']['directory']; output: Task['output'] }>> = {
   partitioner: { input: 'SOURCE_DIR', output: 'CHUNKS_DIR' },
   app: { input: 'TASK_DIR', output: 'TASK_RESULTS_DIR' },
