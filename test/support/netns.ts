@@ -4,11 +4,20 @@ import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promis
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { Api } from './nodes.ts'
 
 const run = promisify(execFile)
 const PREFIX = 'nightshift-reach'
+const ROUTER_RULES = fileURLToPath(new URL('nat-router.nft', import.meta.url))
+/** The address of every host behind a router. */
+const LAN_IP = '10.77.0.2'
+
+export interface RouterOptions {
+  /** gives each flow a random public port, which defeats hole punching; default false */
+  readonly symmetric?: boolean
+}
 
 /** Why network namespaces are unavailable, or undefined if they work. */
 export async function whyNoNetworks(): Promise<string | undefined> {
@@ -16,7 +25,7 @@ export async function whyNoNetworks(): Promise<string | undefined> {
   const probe = `${PREFIX}-${process.pid}-probe`
   try {
     await ip('netns', 'add', probe)
-    await within(probe, 'iptables', '-w', '-t', 'nat', '-L', '-n')
+    await within(probe, 'nft', '--file', ROUTER_RULES)
     return undefined
   } catch (error) {
     return (
@@ -69,8 +78,8 @@ export class Internet {
     await this.#plug(name, last)
   }
 
-  /** Adds a host behind a NAT router at `11.22.33.<last>` that drops unsolicited traffic. */
-  async hidden(name: string, last: number): Promise<void> {
+  /** Adds a host behind an nftables router at `11.22.33.<last>`, which masquerades it and drops unsolicited traffic. */
+  async hidden(name: string, last: number, { symmetric = false }: RouterOptions = {}): Promise<void> {
     const router = `${name}-nat`
     await this.#namespace(router)
     await this.#plug(router, last)
@@ -92,17 +101,30 @@ export class Internet {
     )
     await this.#in(router, 'ip', 'addr', 'add', '10.77.0.1/24', 'dev', 'lan')
     await this.#in(router, 'ip', 'link', 'set', 'lan', 'up')
-    await this.#in(name, 'ip', 'addr', 'add', '10.77.0.2/24', 'dev', 'eth')
+    await this.#in(name, 'ip', 'addr', 'add', `${LAN_IP}/24`, 'dev', 'eth')
     await this.#in(name, 'ip', 'link', 'set', 'eth', 'up')
     await this.#in(name, 'ip', 'route', 'add', 'default', 'via', '10.77.0.1')
     await this.#in(router, 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
-    const table = (...rule: string[]): Promise<string> => this.#in(router, 'iptables', '-w', ...rule)
-    await table('-t', 'nat', '-A', 'POSTROUTING', '-o', 'eth', '-j', 'MASQUERADE')
-    for (const chain of ['FORWARD', 'INPUT']) {
-      await table('-P', chain, 'DROP')
-      await table('-A', chain, '-m', 'conntrack', '--ctstate', 'ESTABLISHED,RELATED', '-j', 'ACCEPT')
-      await table('-A', chain, '-i', 'lan', '-j', 'ACCEPT')
-    }
+    await this.#in(router, 'nft', '--file', ROUTER_RULES)
+    if (symmetric) await this.#in(router, 'nft', 'insert rule ip router outbound oifname "eth" masquerade fully-random')
+  }
+
+  /** Forwards a TCP port of a hidden host's router to that host. */
+  async forward(name: string, port: number): Promise<void> {
+    const rule = `add rule ip router forwarded_ports iifname "eth" tcp dport ${port} dnat to ${LAN_IP}`
+    await this.#in(`${name}-nat`, 'nft', rule)
+  }
+
+  /** Makes a hidden host's router drop all UDP, as strict firewalls do. */
+  async blockUdp(name: string): Promise<void> {
+    await this.#in(`${name}-nat`, 'nft', 'insert rule ip router forward meta l4proto udp drop')
+  }
+
+  /** The bytes that a host, or its router, has received from the internet. */
+  async received(name: string): Promise<number> {
+    const json = await this.#in(this.#edge(name), 'ip', '-json', '-stats', 'link', 'show', 'eth')
+    const [{ stats64 }] = JSON.parse(json) as [{ stats64: { rx: { bytes: number } } }]
+    return stats64.rx.bytes
   }
 
   /** Sets the uplink of a host, or of its router, up or down. */
@@ -110,10 +132,10 @@ export class Internet {
     await this.#in('wan', 'ip', 'link', 'set', this.#port(name), state)
   }
 
-  /** Changes a host's address. Existing connections die silently. */
+  /** Changes the public address of a host, or of its router. Existing connections die silently. */
   async move(name: string, last: number): Promise<void> {
-    await this.#in(name, 'ip', 'addr', 'flush', 'dev', 'eth')
-    await this.#in(name, 'ip', 'addr', 'add', `11.22.33.${last}/24`, 'dev', 'eth')
+    await this.#in(this.#edge(name), 'ip', 'addr', 'flush', 'dev', 'eth')
+    await this.#in(this.#edge(name), 'ip', 'addr', 'add', `11.22.33.${last}/24`, 'dev', 'eth')
   }
 
   /** Command prefix that runs a program on a host. */
@@ -197,7 +219,13 @@ export class Internet {
   }
 
   #port(name: string): string {
-    return `p-${this.#names.has(`${name}-nat`) ? `${name}-nat` : name}`
+    // Interface names have at most 15 characters.
+    return `p-${[...this.#names].indexOf(this.#edge(name))}`
+  }
+
+  /** The namespace that holds a host's public address. */
+  #edge(name: string): string {
+    return this.#names.has(`${name}-nat`) ? `${name}-nat` : name
   }
 
   async #in(name: string, ...command: readonly string[]): Promise<string> {

@@ -13,7 +13,12 @@ const IS_ROOT = process.getuid?.() === 0
 const MACHINES = ['laptop', 'desktop'] as const
 
 type Contributor = `contributor${number}`
-type Machine = (typeof MACHINES)[number] | Contributor
+type Machine = (typeof MACHINES)[number] | Contributor | `host${number}`
+
+interface Placement {
+  /** behind its own NAT router; default: the machine has a public address */
+  readonly behindNat?: boolean
+}
 
 interface ShellOptions {
   /** relative to the home directory; created if missing */
@@ -29,14 +34,15 @@ export class UserMachines {
   readonly #dir: string
   readonly #internet: Internet | undefined
   readonly #contributors = new Map<Machine, DelegatedCgroups>()
+  readonly #connected: Machine[] = []
 
   private constructor(dir: string, internet: Internet | undefined) {
     this.#dir = dir
     this.#internet = internet
   }
 
-  /** Starts no node. */
-  static async make(): Promise<UserMachines> {
+  /** Starts no node. `placement` applies to `laptop` and `desktop`, and needs root. */
+  static async make(placement: Placement = {}): Promise<UserMachines> {
     // not in /tmp, which commands get a private copy of
     const dir = await mkdtemp(join(IS_ROOT ? '/home' : homedir(), 'nightshift-test-'))
     await chmod(dir, 0o755)
@@ -45,21 +51,35 @@ export class UserMachines {
     await symlink(main, join(dir, 'bin/nightshift'))
     await symlink(process.execPath, join(dir, 'bin/node'))
     if (!IS_ROOT) return new UserMachines(dir, undefined)
-    const internet = await Internet.make()
-    for (const [i, name] of MACHINES.entries()) {
-      await chown(join(dir, name), NOBODY, NOBODY)
-      await internet.host(name, i + 1)
-    }
-    return new UserMachines(dir, internet)
+    const machines = new UserMachines(dir, await Internet.make())
+    for (const name of MACHINES) await machines.addMachine(name, placement)
+    return machines
   }
 
-  /** Adds another person's machine that meets the prerequisites of `--containers-of-others`. Needs root. */
-  async addContributor(name: Contributor): Promise<void> {
+  /** The network between the machines. Needs root. */
+  get internet(): Internet {
     if (this.#internet === undefined) throw new Error('network namespaces and cgroups need root')
+    return this.#internet
+  }
+
+  /** Adds a machine whose user has no cgroups. Needs root. */
+  async addMachine(name: Machine, { behindNat = false }: Placement = {}): Promise<void> {
+    const { internet } = this
     await mkdir(join(this.#dir, name), { recursive: true })
     await chown(join(this.#dir, name), NOBODY, NOBODY)
+    const last = this.#connected.push(name)
+    await (behindNat ? internet.hidden(name, last) : internet.host(name, last))
+  }
+
+  /** Adds another person's machine with a delegated cgroup. Needs root. */
+  async addContributor(name: Contributor, placement: Placement = {}): Promise<void> {
+    await this.addMachine(name, placement)
     this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, NOBODY))
-    await this.#internet.host(name, MACHINES.length + this.#contributors.size)
+  }
+
+  /** The public address that a machine, or its router, was given. */
+  ipOf(name: Machine): string {
+    return `11.22.33.${this.#connected.indexOf(name) + 1}`
   }
 
   /** Prefix that runs a command as root on a machine. */
