@@ -2,7 +2,7 @@
 //
 //   npx tsx test/compat/make-snapshots.ts COMMIT CHECKOUT [PART...]
 //
-// Then add the commit to RELEASES in surface/surface.ts. Never edit a snapshot to make a test pass.
+// Then add it to RELEASES in ../upgrade/releases.ts. Never edit a snapshot to make a test pass.
 import { resolve } from 'node:path'
 import { declaredSurface } from './surface/declared.ts'
 import { outputSurface } from './surface/output.ts'

@@ -9,7 +9,7 @@ import { DATA_FORMAT } from '../../src/kernel/migrations/formats.ts'
 import { until } from '../support/command.ts'
 import { launch, type StartedNode } from '../support/nodes.ts'
 import { LINE_BY_LINE, numberedLines, writeCopyApp } from './copy-app.ts'
-import { buildRelease, cliOf, environmentIn, exec, mainOf, RELEASES, ROOT } from './releases.ts'
+import { builtRelease, cliOf, environmentIn, exec, mainOf, RELEASES, ROOT } from './releases.ts'
 import { storedFields } from './stored-records.ts'
 
 /** What the release itself said about its data. Each job's input is in `NAME.txt`. */
@@ -29,7 +29,7 @@ if (format === undefined) throw new Error(`add ${commit} to releases.ts first`)
 
 const scratch = await mkdtemp(join(tmpdir(), 'nightshift-fixture-'))
 const dir = join(scratch, 'fixture')
-const release = built ?? (await buildRelease(commit, join(scratch, 'release')))
+const release = built ?? (await builtRelease(commit))
 const cli = cliOf(release, dir)
 const running: StartedNode[] = []
 const peers: Record<string, string> = {}

@@ -51,9 +51,10 @@ describe.each(RELEASES)('data of release $commit', ({ commit, format }) => {
       const before = await readRecords(join(dir, node, 'state'))
       const after = await open(join(dir, node))
       expect.soft(schemaViolations(after), node).toEqual([])
-      expect(after.size).toBeGreaterThan(before.size)
+      expect(after.size).toBeGreaterThanOrEqual(before.size)
       expect(await readFile(join(dir, node, 'format-version'), 'utf8')).toBe(`${DATA_FORMAT}\n`)
-      expect(sorted(await readRecords(join(dir, node, `state.backup-format-${format}`)))).toEqual(sorted(before))
+      const kept = format < DATA_FORMAT ? await readRecords(join(dir, node, `state.backup-format-${format}`)) : after
+      expect(sorted(kept)).toEqual(sorted(before))
     }
   })
 

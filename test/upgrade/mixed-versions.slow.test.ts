@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { Internet } from '../support/netns.ts'
 import { LINE_BY_LINE, numberedLines, writeCopyApp } from './copy-app.ts'
-import { buildRelease, environmentIn, exec, mainOf, ROOT } from './releases.ts'
+import { builtRelease, environmentIn, exec, mainOf, ROOT } from './releases.ts'
 
 const TIMEOUT_MS = 900_000
 const INPUT = numberedLines('line', 6)
@@ -17,7 +17,7 @@ let hosts = 0
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'nightshift-mixed-'))
   internet = await Internet.make()
-  release = await buildRelease('2ca80cbd', join(dir, 'release'))
+  release = await builtRelease('2ca80cbd')
 }, TIMEOUT_MS)
 
 afterAll(async () => {

@@ -1,31 +1,52 @@
 import { execFile } from 'node:child_process'
-import { mkdir, readFile, symlink } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { mkdir, readFile, realpath, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { lock } from 'proper-lockfile'
 
 export const exec = promisify(execFile)
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
+const RELEASE_CACHE = join(ROOT, 'node_modules/.cache/nightshift/releases')
+const BUILT = '.built'
+
 /** Every release, oldest first. */
 export const RELEASES = [
-  { commit: '7e27023', format: 1 },
-  { commit: '2ca80cbd', format: 2 }
+  { version: '0.1', commit: '7e27023', format: 1 },
+  { version: '0.2', commit: '2ca80cbd', format: 2 },
+  { version: '0.3', commit: '1d3daaf0', format: 3 }
 ] as const
 
 export const mainOf = (installation: string): string => join(installation, 'dist/cli/main.js')
 
-/** Builds a release from git history in `dir`. It borrows our node_modules while its direct dependencies are there. */
-export async function buildRelease(commit: string, dir: string): Promise<string> {
-  await mkdir(dir, { recursive: true })
-  await exec('git', ['archive', '--output', `${dir}.tar`, commit], { cwd: ROOT })
-  await exec('tar', ['-xf', `${dir}.tar`, '--no-same-permissions', '-C', dir])
+/** The directory of a release, built from git history once per checkout. */
+export async function builtRelease(commit: string): Promise<string> {
+  await mkdir(RELEASE_CACHE, { recursive: true })
+  const dir = join(await realpath(RELEASE_CACHE), commit)
+  const unlock = await lock(dir, { realpath: false, stale: 120_000, retries: { forever: true, maxTimeout: 1000 } })
+  try {
+    if (existsSync(join(dir, BUILT))) return dir
+    await rm(dir, { recursive: true, force: true })
+    await buildRelease(commit, dir)
+    await writeFile(join(dir, BUILT), '')
+    return dir
+  } finally {
+    await unlock()
+  }
+}
+
+/** The release gets hard links to our packages if its direct dependencies are among them. */
+async function buildRelease(commit: string, dir: string): Promise<void> {
+  await mkdir(dir)
+  await exec('sh', ['-c', 'git archive "$0" | tar -x --no-same-permissions -C "$1"', commit, dir], { cwd: ROOT })
   const installed = new Set(await directDependencies(ROOT))
-  if ((await directDependencies(dir)).every(name => installed.has(name)))
-    await symlink(join(ROOT, 'node_modules'), join(dir, 'node_modules'))
-  else await exec('npm', ['ci', '--ignore-scripts', '--include=dev', '--prefer-offline', '--no-audit'], { cwd: dir })
+  if ((await directDependencies(dir)).every(name => installed.has(name))) {
+    await mkdir(join(dir, 'node_modules'))
+    await exec('sh', ['-c', 'cp -al node_modules/* node_modules/.bin "$0"', join(dir, 'node_modules')], { cwd: ROOT })
+  } else await exec('npm', ['ci', '--ignore-scripts', '--include=dev', '--prefer-offline', '--no-audit'], { cwd: dir })
   await exec('npm', ['run', 'build'], { cwd: dir })
-  return dir
 }
 
 async function directDependencies(dir: string): Promise<string[]> {

@@ -1,11 +1,12 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { RELEASES as ALL_RELEASES } from '../../upgrade/releases.ts'
 
 /** What programs can rely on: for each command, route or type, its flags, fields or members. */
 export type Surface = ReadonlyMap<string, readonly string[]>
 
 /** The commits that were released, oldest first. */
-export const RELEASES = ['7e27023', '2ca80cbd'] as const
+export const RELEASES = ALL_RELEASES.map(({ commit }) => commit)
 
 type Part = 'declared' | 'types' | 'output'
 
