@@ -8,6 +8,8 @@ const Text = Type.String({ pattern: '^[^\\u0000]*$' })
 /** absolute, or relative to the job's directory */
 const Path = Type.String({ minLength: 1, maxLength: 4096, pattern: '^[^\\u0000]*$' })
 const AbsolutePath = Type.String({ maxLength: 4096, pattern: '^/[^\\u0000]*$' })
+/** As in .gitignore, from the job's directory: `*.ckpt` matches at any depth, and a directory matches all it holds. */
+const CheckpointPatterns = Type.Array(Path, { maxItems: 100 })
 
 /** What the commands of a job share. Nodes keep it in memory only, because the environment may hold secrets. */
 export const CommandJobSpecSchema = Type.Object(
@@ -60,6 +62,18 @@ export const CommandJobSpecSchema = Type.Object(
         closed
       )
     ),
+    /** save the state of running tasks, so that the next attempt continues from it */
+    checkpoint: Type.Optional(
+      Type.Object(
+        {
+          /** which of the files that a command writes are its state. A persistent process has a directory instead */
+          patterns: Type.Optional(CheckpointPatterns),
+          /** running time between two checkpoints */
+          intervalMs: Type.Optional(Type.Number({ minimum: 100 }))
+        },
+        closed
+      )
+    ),
     /** send `output` events while commands run */
     liveOutput: Type.Optional(Type.Boolean())
   },
@@ -90,10 +104,29 @@ export const CommandSchema = Type.Object(
     /** inputs and named paths, for a machine that cannot see them. Directories travel whole; missing paths do not */
     files: Type.Optional(Type.Array(Path)),
     /** concatenated; default: empty */
-    stdin: Type.Optional(Type.Array(StdinPartSchema))
+    stdin: Type.Optional(Type.Array(StdinPartSchema)),
+    /** in addition to the job's `checkpoint.patterns` */
+    checkpointPatterns: Type.Optional(CheckpointPatterns)
   },
   closed
 )
+
+/**
+ * The fields beside `spec` that make a job outlive connections. Earlier coordinators ignore them, and answer with
+ * another id.
+ *
+ * A job whose client chose its id is resumable: workers keep its running commands and its unacknowledged results while
+ * they cannot reach it. When a request fails with NS_E_JOB_STATE or NS_E_JOB_UNKNOWN, the client creates the job again
+ * under the same id, and submits what it has not committed. The job adopts each command and checkpoint whose spec, `seq`
+ * and content are unchanged, and runs the others. Input files are not compared, so a new run needs a new id.
+ */
+export const ResumptionSchema = Type.Object({
+  /** "j-" and 16 random base32 characters. A running job of this id is replaced, as if the coordinator had restarted */
+  id: Type.Optional(Type.String({ pattern: '^j-[a-z2-7]{16}$' })),
+  /** the job is cancelled when nobody has read its events for this long, not counting sleep. Default 5 s */
+  readerTimeoutMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 7 * 86_400_000 }))
+})
+export type Resumption = Static<typeof ResumptionSchema>
 
 /** The SHA-256 of a value that several requests share. */
 export const ValueHash = Type.String({ pattern: '^[0-9a-f]{64}$' })
@@ -221,6 +254,32 @@ export interface MachineSummary {
   readonly dropped?: string
 }
 
+/** Running time whose work had to be repeated, for one machine and cause. */
+export interface LostTime {
+  readonly machine: string
+  readonly cause: 'WORKER_LOST' | 'WORKER_STOPPED' | 'EVICTED' | 'SUPERSEDED' | 'MEMORY_EXCEEDED' | 'BAD_CHECKPOINT'
+  /** the cause for the user, such as "its worker stopped" */
+  readonly reason: string
+  readonly attempts: number
+  /** since the start or the last checkpoint of each attempt */
+  readonly ms: number
+}
+
+/** The end of what a stream has printed so far: base64 `data` from `offset` on. */
+export interface OutputTail {
+  readonly offset: number
+  readonly data: string
+}
+
+/** The output of a command that is still running. `GET /commands/ID/output` answers with `{ commands }` of these. */
+export interface RunningOutput {
+  readonly seq: number
+  readonly attempt: number
+  readonly machine: string
+  readonly stdout: OutputTail
+  readonly stderr: OutputTail
+}
+
 /** One line of a job's event stream. */
 export type CommandEvent =
   | { readonly type: 'result'; readonly result: CommandResult }
@@ -237,13 +296,21 @@ export type CommandEvent =
   | { readonly type: 'partial'; readonly seq: number; readonly count: number; readonly replies?: ContentRef }
   /** another machine could help once the client has listed the project's files */
   | { readonly type: 'snapshot-wanted' }
-  /** `waiting` says why nothing runs */
-  | { readonly type: 'status'; readonly running: number; readonly slots: number; readonly waiting?: string }
+  | {
+      readonly type: 'status'
+      readonly running: number
+      readonly slots: number
+      /** why nothing runs: no machine, an unreachable one, or slots, memory or GPUs that other jobs use */
+      readonly waiting?: string
+      /** totals so far, across reopenings; absent while nothing was lost */
+      readonly lost?: readonly LostTime[]
+    }
   | { readonly type: 'notice'; readonly message: string }
   | {
       readonly type: 'end'
       readonly state: 'COMPLETED' | 'FAILED' | 'CANCELLED'
       readonly machines: readonly MachineSummary[]
+      readonly lost?: readonly LostTime[]
       /** set when commands were left without a result because no machine can run them */
       readonly error?: { readonly code: string; readonly message: string; readonly remedy: string }
     }
@@ -252,6 +319,8 @@ export interface CreatedCommandJob {
   readonly id: string
   /** holds each blob under its name; a client on this machine may read or move it instead of downloading it */
   readonly blobDir: string
+  /** it continues an earlier job of this id */
+  readonly isReopened?: boolean
 }
 
 /** The own machines that are connected. */
