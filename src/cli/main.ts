@@ -1,7 +1,8 @@
 #!/usr/bin/env node
-import { fstatSync, writeFileSync } from 'node:fs'
+import { closeSync, fstatSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
+import { isatty } from 'node:tty'
 import '../network/libp2p/polyfill.ts'
 import { builtProgram } from '../util/program-files.ts'
 import { CachedLoader } from './code-cache.ts'
@@ -22,6 +23,12 @@ if (fstatSync(1).isFile())
     }
     done()
   }
+
+// At exit Node restores the settings of its terminal, and aborts if that has hung up. It skips closed descriptors.
+const terminals = [0, 1, 2].filter(fd => isatty(fd))
+process.once('exit', () => {
+  for (const fd of terminals) if (!isatty(fd)) closeSync(fd)
+})
 
 // An empty HOME would resolve config and cache to the working directory, which may be untrusted.
 if (process.env['HOME'] === '')

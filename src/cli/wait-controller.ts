@@ -19,10 +19,13 @@ export class WaitController {
   readonly #controller = new AbortController()
   readonly #timer: NodeJS.Timeout | undefined
   readonly #timeoutS: number | undefined
+  readonly #ignoresHangup: boolean
   #reason: AbortReason = 'timeout'
 
-  constructor(timeoutS?: number) {
+  /** @param ignoresHangup by default where no output goes to a terminal, because Node undoes what `nohup` set up */
+  constructor(timeoutS?: number, ignoresHangup = !process.stdout.isTTY && !process.stderr.isTTY) {
     this.#timeoutS = timeoutS
+    this.#ignoresHangup = ignoresHangup
     for (const signal of SIGNALS) process.on(signal, this.#onSignal)
     if (timeoutS !== undefined) this.#timer = setTimeout(() => this.abort('timeout'), timeoutS * 1000)
   }
@@ -53,6 +56,7 @@ export class WaitController {
   }
 
   readonly #onSignal = (signal: NodeJS.Signals): void => {
+    if (signal === 'SIGHUP' && this.#ignoresHangup) return
     if (this.signal.aborted) process.exit(128 + constants.signals[signal])
     this.abort(signal)
   }
