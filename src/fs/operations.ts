@@ -118,22 +118,30 @@ export function setAttributes(
   }
 }
 
-/** Skips what an interrupted attempt has written already; never overwrites what someone else appended. */
+/**
+ * Skips what an interrupted attempt has written already; never overwrites what someone else appended. If a write
+ * fails, the file gets its old length back, so that the whole append can be repeated.
+ */
 function append({ path, offset, parts }: Operation & { op: 'append' }): void {
   makeDirectory(dirname(path))
   const fd = fs.openSync(osPath(path), 'a+')
+  const end = fs.fstatSync(fd).size
+  let lengthBefore = Math.min(offset, end)
   try {
-    const end = fs.fstatSync(fd).size
     let position = offset
     for (const part of parts)
       for (const bytes of readRange(part)) {
         const present = Buffer.alloc(Math.max(0, Math.min(bytes.length, end - position)))
         if (present.length > 0) fs.readSync(fd, present, 0, present.length, position)
         const isOurs = present.equals(bytes.subarray(0, present.length))
+        if (!isOurs) lengthBefore = end
         fs.writeFileSync(fd, isOurs ? bytes.subarray(present.length) : bytes)
         position = isOurs ? position + bytes.length : end
       }
     fs.fdatasyncSync(fd)
+  } catch (error) {
+    fs.ftruncateSync(fd, lengthBefore)
+    throw error
   } finally {
     fs.closeSync(fd)
   }
