@@ -12,6 +12,11 @@ export interface PythonPackage {
   readonly isSystem: boolean
   /** of the sources of a pure wheel; otherwise empty */
   readonly digest: string
+  /** of all files that its wheel recorded; empty for a system package */
+  readonly contents: string
+  /** the platform tags of its wheel, such as `any` or `manylinux_2_28_x86_64` */
+  readonly wheelPlatform: string
+  readonly fileCount: number
   readonly site: string
   /** its files and directories, relative to `site` */
   readonly roots: readonly string[]
@@ -44,9 +49,33 @@ export interface PythonInstallation {
   readonly pipOptions: Readonly<Record<string, string>>
 }
 
-export interface PythonPin extends Pick<PythonPackage, 'name' | 'version' | 'digest'> {
+/**
+ * A package that other machines need in the caller's version. A name and a version do not identify it: anyone can
+ * publish them on a public index. So a pin also carries evidence of its origin, which release 0.3 does not send.
+ */
+export interface PythonPin
+  extends
+    Pick<PythonPackage, 'name' | 'version' | 'digest'>,
+    Partial<Pick<PythonPackage, 'contents' | 'wheelPlatform'>>,
+    PackageOrigin {
   /** an optional package is visible only where it has this version */
   readonly need: 'required' | 'same-platform' | 'optional'
+}
+
+/** What a project's files say about one version of a package. */
+export interface PackageOrigin {
+  /** the only index that may be asked for it */
+  readonly index?: PackageIndex
+  /** of its wheels and source archive, as `sha256:HEX` */
+  readonly hashes?: readonly string[]
+  /** false if the project neither names it nor a package that depends on it */
+  readonly isDeclared?: boolean
+}
+
+export interface PackageIndex {
+  readonly url: string
+  /** uv takes its login from `UV_INDEX_NAME_USERNAME` and `UV_INDEX_NAME_PASSWORD` */
+  readonly name?: string
 }
 
 export interface PackageIndexes {
@@ -56,4 +85,6 @@ export interface PackageIndexes {
   readonly extraUrls: string[]
   /** URLs and absolute paths */
   readonly findLinks: string[]
+  /** the names of indexes, by URL */
+  names?: Record<string, string>
 }

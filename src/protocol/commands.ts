@@ -33,6 +33,10 @@ export interface PythonRequest extends Pick<PythonInstallation, 'interpreter' | 
   readonly usesUv: boolean
   readonly pins: readonly PythonPin[]
   readonly indexes: PackageIndexes
+  /** replaces `indexes`, which then forbids all of them: workers of release 0.3 would confuse several indexes */
+  readonly severalIndexes?: PackageIndexes
+  /** installed files of pinned packages, which a build takes instead of asking an index */
+  readonly originals?: readonly OriginalPackage[]
   /** packages that must not be looked up by name */
   readonly copies: readonly PythonPackage[]
   /** the real path of each of `paths`, and of the sources of editable installs */
@@ -45,6 +49,14 @@ export interface PythonRequest extends Pick<PythonInstallation, 'interpreter' | 
   readonly buildProducts: readonly SnapshotEntry[]
   /** from `--find-links` directories */
   readonly archives: readonly SnapshotEntry[]
+}
+
+export interface OriginalPackage {
+  readonly name: string
+  readonly site: string
+  /** needs the caller's platform */
+  readonly isCompiled: boolean
+  readonly files: readonly SnapshotEntry[]
 }
 
 /** Lets a worker tell whether it runs on the caller's machine, as the caller. */

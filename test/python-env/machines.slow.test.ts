@@ -93,7 +93,8 @@ describe('Python on another machine', { timeout: 300_000 }, () => {
     expect(all).toEqual(lines.map(() => '1.0'))
     expect(concurrent).toEqual(['1.0'])
     const lookups = index.requests.splice(0).filter(name => !name.endsWith('.whl'))
-    expect(lookups.sort()).toEqual(['frames', 'numeric'])
+    // once to verify each wheel, and once to install it
+    expect(lookups.sort()).toEqual(['frames', 'frames', 'numeric', 'numeric'])
     // this error makes the worker fall back to the copy view
     expect(await remotely('echo EXDEV >&2; python x.py')).toEqual(['1.0'])
     expect(index.requests).toEqual([])
@@ -155,7 +156,7 @@ describe('Python on another machine', { timeout: 300_000 }, () => {
     expect((await job.done).results).toMatchObject([{ machine: 'laptop', exitCode: 0 }])
     release()
     expect(await remotely('numeric-cli')).toEqual(['5.0'])
-    expect(index.requests.filter(name => name === 'numeric')).toHaveLength(1)
+    expect(index.requests.filter(name => name === 'numeric')).toHaveLength(2)
   })
 
   it('leaves no uv behind when it is killed during a build', async () => {

@@ -16,14 +16,20 @@ export function writeFiles(root: string, files: Files): void {
   }
 }
 
-/** A wheel whose module has a `value`, which its console script prints. */
-export async function wheel(name: string, version: string, { requires = '', value = version } = {}): Promise<Files> {
+/** A wheel whose module has a `value`, which its console script prints. By default it is too large to be sent. */
+export async function wheel(
+  name: string,
+  version: string,
+  { requires = '', value = version, platform = 'any', modules = 100, extra = {} } = {}
+): Promise<Files> {
   const info = `${name}-${version}.dist-info`
   const metadata = `Metadata-Version: 2.1\nName: ${name}\nVersion: ${version}\n`
   const files = Object.entries({
     [`${name}/__init__.py`]: `value = "${value}"\ndef main(): print(value)\n`,
+    ...Object.fromEntries(Array.from({ length: modules }, (_, i) => [`${name}/m${i}.py`, ''])),
+    ...extra,
     [`${info}/METADATA`]: metadata + (requires && `Requires-Dist: ${requires}\n`),
-    [`${info}/WHEEL`]: 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n',
+    [`${info}/WHEEL`]: `Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-${platform}\n`,
     [`${info}/entry_points.txt`]: `[console_scripts]\n${name}-cli = ${name}:main\n`
   })
   const zip = new ZipFile()
@@ -34,19 +40,25 @@ export async function wheel(name: string, version: string, { requires = '', valu
   }
   zip.addBuffer(Buffer.from(record), `${info}/RECORD`)
   zip.end()
-  return { [`${name}-${version}-py3-none-any.whl`]: await buffer(zip.outputStream) }
+  return { [`${name}-${version}-py3-none-${platform}.whl`]: await buffer(zip.outputStream) }
 }
 
-/** A package index on loopback. It answers once `gate` has resolved. */
-export async function serveIndex(wheels: readonly Files[]) {
+/** A package index on loopback. It answers once `gate` has resolved, and with `login` only to that `user:password`. */
+export async function serveIndex(wheels: readonly Files[], login?: string) {
   const files = new Map(wheels.flatMap(entry => Object.entries(entry)))
-  const server = createServer(({ url = '' }, response) => {
+  const hashOf = (file: string) =>
+    createHash('sha256')
+      .update(files.get(file) ?? '')
+      .digest('hex')
+  const server = createServer(({ url = '', headers: { authorization } }, response) => {
+    if (login !== undefined && authorization !== `Basic ${btoa(login)}`) return void response.writeHead(401).end()
     const name = basename(url)
     index.requests.push(name)
     index.pending++
     response.on('close', () => index.pending--)
     const links = [...files.keys()].filter(file => file.startsWith(`${name}-`))
-    const body = files.get(name) ?? links.map(file => `<a href="/${file}">${file}</a>`).join('\n')
+    const body =
+      files.get(name) ?? links.map(file => `<a href="/${file}#sha256=${hashOf(file)}">${file}</a>`).join('\n')
     const headers = { 'content-type': 'text/html', 'cache-control': 'no-store' }
     void index.gate.then(() => response.writeHead(body.length > 0 ? 200 : 404, headers).end(body))
   })

@@ -1,5 +1,5 @@
 import { basename } from 'node:path'
-import type { PythonInstallation, PythonPackage, PythonPin } from '../../model/python-env.ts'
+import type { PackageOrigin, PythonInstallation, PythonPackage, PythonPin } from '../../model/python-env.ts'
 import type { PythonRequest } from '../../protocol/commands.ts'
 import { isWithin } from '../host/machine-programs.ts'
 
@@ -10,6 +10,7 @@ const MAX_NAMED_DIFFERENCES = 3
 interface Demand {
   /** by the project's lock and requirements files */
   readonly declared: ReadonlySet<string>
+  readonly originOf: (name: string, version: string) => PackageOrigin
   readonly modules: ReadonlySet<string>
   readonly consoleScripts: ReadonlySet<string>
 }
@@ -17,7 +18,7 @@ interface Demand {
 /** Divides the caller's packages into those that other machines install and those that they get as files. */
 export function selectPackages(
   { packages, prefix, isEnvironment }: PythonInstallation,
-  { declared, modules, consoleScripts }: Demand
+  { declared, originOf, modules, consoleScripts }: Demand
 ): { readonly pins: PythonPin[]; readonly copies: PythonPackage[] } {
   const isUsed = (entry: PythonPackage): boolean =>
     entry.modules.some(name => modules.has(name)) || entry.scripts.some(path => consoleScripts.has(basename(path)))
@@ -50,9 +51,12 @@ export function selectPackages(
     roots.filter(entry => isUsed(entry) || !conditional.has(entry)),
     false
   )
+  const named = closure(packages.filter(entry => declared.has(entry.name)))
   const pins = packages.filter(isOnIndex).map((entry): PythonPin => {
     const need = portable.has(entry) ? 'required' : needed.has(entry) ? 'same-platform' : 'optional'
-    return { name: entry.name, version: entry.version, digest: entry.digest, need }
+    const { name, version, digest, contents, wheelPlatform } = entry
+    const origin = need === 'optional' ? {} : { ...originOf(name, version), isDeclared: named.has(entry) }
+    return { name, version, digest, contents, wheelPlatform, need, ...origin }
   })
   return { pins, copies: [...needed].filter(entry => !isOnIndex(entry) && !isSystemModule(entry)) }
 }
@@ -73,8 +77,25 @@ export function requiredPins(request: PythonRequest, platform: string): PythonPi
   )
 }
 
-function satisfies({ version, digest, origin }: PythonPackage, pin: PythonPin): boolean {
-  return origin === 'index' && version === pin.version && (digest === pin.digest || digest === '' || pin.digest === '')
+function satisfies(entry: PythonPackage, pin: PythonPin, isSamePlatform: boolean): boolean {
+  // a copy of a system's package may be an egg, which looks like a direct installation
+  const isComparable = entry.origin === 'index' || (entry.origin === 'direct' && pin.contents === '')
+  return isComparable && entry.version === pin.version && hasSameCode(entry, pin, isSamePlatform)
+}
+
+/** Builds for different platforms, and those of a system, cannot be compared. */
+function hasSameCode(entry: PythonPackage, pin: PythonPin, isSamePlatform: boolean): boolean {
+  if (entry.digest !== '' && pin.digest !== '') return entry.digest === pin.digest
+  if (entry.contents === '' || (pin.contents ?? '') === '') return true
+  if (isLocalBuild(entry) || isLocalBuild(pin)) return true
+  // a release may have compiled wheels, and a pure one for the remaining platforms
+  if (entry.digest !== pin.digest) return !isSamePlatform
+  return entry.wheelPlatform !== pin.wheelPlatform || entry.contents === pin.contents
+}
+
+/** It was compiled from a source archive, because indexes refuse wheels with such tags. */
+export function isLocalBuild({ wheelPlatform = '' }: Pick<PythonPin, 'wheelPlatform'>): boolean {
+  return wheelPlatform.startsWith('linux_')
 }
 
 /** What an installation has instead of what is requested; undefined if it matches. */
@@ -83,7 +104,7 @@ export function pythonMismatch(request: PythonRequest, found: PythonInstallation
   const differences = requiredPins(request, found.platform).flatMap(pin => {
     const entry = found.packages.find(({ name }) => name === pin.name)
     if (entry === undefined) return `no ${pin.name} ${pin.version}`
-    if (satisfies(entry, pin)) return []
+    if (satisfies(entry, pin, found.platform === request.platform)) return []
     const difference = entry.version === pin.version ? 'with other code' : `instead of ${pin.version}`
     return `${pin.name} ${entry.version} ${difference}`
   })
@@ -96,7 +117,7 @@ export function visiblePackages(request: PythonRequest, found: PythonInstallatio
   const pins = new Map(request.pins.map(pin => [pin.name, pin]))
   return found.packages.filter(entry => {
     const pin = pins.get(entry.name)
-    if (pin !== undefined) return satisfies(entry, pin)
+    if (pin !== undefined) return satisfies(entry, pin, found.platform === request.platform)
     if (request.copies.some(({ name }) => name === entry.name)) return false
     // on another platform packages have dependencies that the caller lacks
     return isSystemModule(entry) || (found.platform !== request.platform && entry.origin === 'index')

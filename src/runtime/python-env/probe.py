@@ -1,10 +1,12 @@
 """Prints the running interpreter and its packages as JSON: see PythonInstallation in model/python-env.ts.
 
+With a directory as its argument, prints the digest of each distribution there, computed from the files themselves.
 Needs Python 3.8 and imports none of the packages.
 """
 
 from __future__ import annotations
 
+import base64
 import configparser
 import contextlib
 import csv
@@ -79,6 +81,38 @@ def hook_targets(directory: Path, roots: set[str]) -> list[str]:
     return sorted(path for path in paths if os.path.exists(path) or os.path.exists(path + ".py"))
 
 
+def read_record(info: Path) -> dict[str, str]:
+    return {row[0]: row[1] for row in csv.reader(read(info / "RECORD").splitlines()) if len(row) > 1}
+
+
+def contents_digest(record: dict[str, str]) -> str:
+    """Leaves out what installers generate or relocate: metadata, scripts and bytecode caches."""
+    generated = re.compile(r"(\.\.)?/|bin/|[^/]+\.dist-info/|(.*/)?__pycache__/")
+    files = sorted(item for item in record.items() if not generated.match(item[0]))
+    return hashlib.sha256(json.dumps(files).encode()).hexdigest()
+
+
+def file_hash(path: Path) -> str:
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while block := file.read(1 << 20):
+            digest.update(block)
+    return "sha256=" + base64.urlsafe_b64encode(digest.digest()).decode().rstrip("=")
+
+
+def actual_contents(directory: Path) -> dict[str, str]:
+    """A wheel's RECORD proves nothing about an untrusted wheel. The key "" lists code that no RECORD admits to."""
+    digests = {}
+    unlisted = {str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()}
+    for info in directory.glob("*.dist-info"):
+        files = [file for file in read_record(info) if (directory / file).is_file()]
+        unlisted -= set(files)
+        record = {file: file_hash(directory / file) for file in files}
+        digests[normalize(info.name.split("-")[0])] = contents_digest(record)
+    unlisted = {file for file in unlisted if not re.match(r"_virtualenv\.|\.lock$|[^/]+\.dist-info/", file)}
+    return {**digests, "": ", ".join(sorted(unlisted))}
+
+
 def distribution(info: Path) -> dict[str, Any] | None:
     headers = (read(info / "METADATA") or read(info / "PKG-INFO") or read(info)).partition("\n\n")[0]
     names, versions, requires = (
@@ -87,7 +121,7 @@ def distribution(info: Path) -> dict[str, Any] | None:
     if not names or not versions:
         return None
     directory = info.parent
-    record = {row[0]: row[1] for row in csv.reader(read(info / "RECORD").splitlines()) if len(row) > 1}
+    record = read_record(info)
     roots = owned_roots(set(record))
     if not roots:
         top_level = read(info / "top_level.txt").split() or [normalize(names[0]).replace("-", "_")]
@@ -101,7 +135,8 @@ def distribution(info: Path) -> dict[str, Any] | None:
         # conda's direct_url.json names its build directory. An egg does not say where it came from.
         origin = "direct" if not is_system and (direct_url or info.suffix == ".egg-info") else "index"
     hashes = sorted(item for item in record.items() if item[0].endswith(".py") and item[0][0] not in "./")
-    is_pure = not is_system and "-none-any" in read(info / "WHEEL")
+    wheel = read(info / "WHEEL")
+    is_pure = not is_system and "-none-any" in wheel
     scripts = [file for file in record if re.fullmatch(r"(\.\.)?/(.*/)?bin/[^/]+", file)]
     return {
         "name": normalize(names[0]),
@@ -109,6 +144,9 @@ def distribution(info: Path) -> dict[str, Any] | None:
         "origin": origin,
         "isSystem": is_system,
         "digest": hashlib.sha256(json.dumps(hashes).encode()).hexdigest() if is_pure else "",
+        "contents": contents_digest(record) if record and not is_system else "",
+        "wheelPlatform": ".".join(sorted(set(re.findall(r"^Tag: *\S+-(\S+)", wheel, re.M)))),
+        "fileCount": sum("__pycache__" not in file for file in record),
         "site": str(directory),
         "roots": sorted(roots | {info.name}),
         "scripts": [os.path.normpath(directory / file) for file in scripts],
@@ -130,6 +168,9 @@ def packages_in(directory: str) -> list[dict[str, Any]]:
             "origin": "unowned",
             "isSystem": IS_CONDA or directory.startswith("/usr/lib"),
             "digest": "",
+            "contents": "",
+            "wheelPlatform": "",
+            "fileCount": 0,
             "site": directory,
             "roots": [entry],
             "scripts": [],
@@ -188,4 +229,4 @@ def installation() -> dict[str, Any]:
 
 if __name__ == "__main__":
     # on a line of its own, because sitecustomize may have printed something
-    print("\n" + json.dumps(installation()))
+    print("\n" + json.dumps(actual_contents(Path(sys.argv[1])) if len(sys.argv) > 1 else installation()))

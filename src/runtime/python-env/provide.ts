@@ -6,7 +6,7 @@ import { basename, dirname, join, relative } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { errorMessage } from '../../model/errors.ts'
-import type { PythonInstallation } from '../../model/python-env.ts'
+import type { PythonInstallation, PythonPin } from '../../model/python-env.ts'
 import type { PythonRequest, SnapshotEntry } from '../../protocol/commands.ts'
 import { SharedLoad } from '../../util/shared-load.ts'
 import { isSameEntry, type SourcedEntry } from '../commands/staging-area.ts'
@@ -14,7 +14,12 @@ import { entryAt } from '../commands/tree.ts'
 import type { VenvCache } from './cache.ts'
 import { pythonMismatch } from './pins.ts'
 import { findInstalled, isExecutableFile, probePython } from './tools.ts'
-import { buildWithUv } from './uv-build.ts'
+import { buildWithUv, isLoginRefused } from './uv-build.ts'
+
+const LOGIN_REMEDY =
+  'give that machine a login for the index, in its ~/.netrc or in UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD'
+const BUILD_REMEDY =
+  'record the index and hashes of your packages, as "uv lock" does, or start its worker in a matching environment'
 
 export interface PythonProvision {
   readonly request: PythonRequest
@@ -37,7 +42,7 @@ export interface PythonProvision {
 /** Finds or builds an installation that matches the caller's. Rejects with the reason and a remedy. */
 export async function providePython(job: PythonProvision): Promise<PythonInstallation> {
   const { request, cache, signal } = job
-  const needed = request.pins.filter(({ need }) => need !== 'optional')
+  const needed = request.pins.filter(({ need }) => need !== 'optional').map(releaseOf)
   const archives = request.archives.map(entry => entry.kind === 'file' && entry.key)
   const identity = JSON.stringify([request.interpreter, request.platform, needed, archives])
   const key = createHash('sha256').update(identity).digest('hex').slice(0, 32)
@@ -66,6 +71,11 @@ export async function checkHardCodedPython(job: PythonProvision): Promise<void> 
     )
 }
 
+/** What identifies a package's code, whichever index delivered it. */
+function releaseOf({ name, version, digest, contents, need }: PythonPin): unknown[] {
+  return [name, version, digest, contents, need]
+}
+
 async function matchOrBuild(job: PythonProvision, key: string): Promise<PythonInstallation> {
   const { request, cache, env } = job
   let closest: PythonInstallation | undefined
@@ -85,19 +95,28 @@ async function matchOrBuild(job: PythonProvision, key: string): Promise<PythonIn
   const earlier = cache.lastFailure?.key === key ? ` (the last attempt failed: ${cache.lastFailure.message})` : ''
   job.notify(`building your Python environment with uv, because ${problem}${earlier}`)
   try {
-    await job.withFiles(request.archives, async archives => {
+    const originals = (request.originals ?? []).flatMap(({ files }) => files)
+    await job.withFiles([...request.archives, ...originals], async fetched => {
+      const sources = new Map(fetched.map(({ path, source = path }) => [path, source]))
       await cache.build(key, async (cwd, signal) => {
         const options = { cwd, env: withoutImportPath(env), signal }
         await mkdir(join(cwd, 'archives'))
-        for (const { path, source = path } of archives) await copyFile(source, join(cwd, 'archives', basename(path)))
-        await buildWithUv(request, { ...options, uv, cacheDir: cache.downloadsDir, base: closest?.baseExecutable })
+        for (const { path } of request.archives)
+          await copyFile(sources.get(path) ?? path, join(cwd, 'archives', basename(path)))
+        await buildWithUv(request, {
+          ...options,
+          uv,
+          sources,
+          cacheDir: cache.downloadsDir,
+          base: closest?.baseExecutable
+        })
         await removeTree(join(cwd, 'archives'))
         const mismatch = pythonMismatch(request, await probePython(join(cwd, 'venv/bin/python'), options))
         if (mismatch !== undefined) throw new Error(`the index has ${mismatch}`)
       })
     })
   } catch (cause) {
-    const remedy = 'name your index in requirements.txt, or start its worker in a matching environment'
+    const remedy = isLoginRefused(cause) ? LOGIN_REMEDY : BUILD_REMEDY
     throw new Error(`uv could not build your Python environment (${errorMessage(cause)}); ${remedy}`, { cause })
   }
   return await probe(join(cache.directory(key), 'venv/bin/python'), job)

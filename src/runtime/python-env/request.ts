@@ -3,11 +3,12 @@ import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
 import type { CommandJobSpec, CommandSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import type { PythonInstallation } from '../../model/python-env.ts'
+import type { PythonInstallation, PythonPin } from '../../model/python-env.ts'
 import type { PythonRequest } from '../../protocol/commands.ts'
 import { yieldIfBusy } from '../commands/yield.ts'
 import { isWithin } from '../host/machine-programs.ts'
 import { PythonUsage, SYSTEM_PROGRAMS } from './detect.ts'
+import { listOriginals } from './originals.ts'
 import { PackageFiles } from './package-files.ts'
 import { selectPackages } from './pins.ts'
 import { PythonProject } from './project.ts'
@@ -46,6 +47,7 @@ export async function describePython(
   const imports = await importsOf([...named, ...projectFiles, ...files.entries.map(({ path }) => path)])
   const { pins, copies } = selectPackages(found, {
     declared: project.names,
+    originOf: (name, version) => project.originOf(name, version),
     modules: new Set([...usage.modules, ...imports, ...(spec.python?.modules ?? [])]),
     consoleScripts: usage.consoleScripts
   })
@@ -72,11 +74,22 @@ export async function describePython(
     paths: found.paths,
     sources,
     projectDirs,
-    indexes: { ...project.indexes, findLinks: project.indexes.findLinks.filter(link => !isAbsolute(link)) },
+    ...indexesOf(project, needed),
+    originals: await listOriginals(found.packages, needed),
     files: files.entries,
     buildProducts: buildProducts.entries,
     archives: archives.entries
   }
+}
+
+function indexesOf(
+  project: PythonProject,
+  needed: readonly PythonPin[]
+): Pick<PythonRequest, 'indexes' | 'severalIndexes'> {
+  const indexes = { ...project.indexes, findLinks: project.indexes.findLinks.filter(link => !isAbsolute(link)) }
+  const isBound = needed.some(({ index }) => index !== undefined && index.url !== indexes.url)
+  if (!isBound && indexes.extraUrls.length === 0) return { indexes }
+  return { indexes: { noIndex: true, extraUrls: [], findLinks: [] }, severalIndexes: indexes }
 }
 
 async function findUsage(

@@ -4,6 +4,7 @@ import { homedir } from 'node:os'
 import { isAbsolute, join, resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { tryStat } from '../../fs/entries.ts'
+import { LIMITS } from '../../model/limits.ts'
 import type { PythonInstallation } from '../../model/python-env.ts'
 import { Watchdog } from '../../util/deadline.ts'
 import { builtProgram } from '../../util/program-files.ts'
@@ -42,6 +43,18 @@ export async function probePython(executable: string, options: PythonToolOptions
   const argv = [executable, '-B', builtProgram('static/python-probe.py')]
   const lines = (await runPythonTool(argv, options, PROBE_TIMEOUT_MS)).split('\n')
   return JSON.parse(lines.find(line => line.startsWith('{"interpreter"')) ?? '') as PythonInstallation
+}
+
+/** The digests of the distributions in a directory, by name. Runs none of their code. */
+export async function hashDistributions(
+  executable: string,
+  directory: string,
+  options: PythonToolOptions
+): Promise<ReadonlyMap<string, string>> {
+  // without -S, Python would run the directory's .pth files
+  const argv = [executable, '-B', '-I', '-S', builtProgram('static/python-probe.py'), directory]
+  const digests = JSON.parse(await runPythonTool(argv, options, LIMITS.pythonBuildMs)) as Record<string, string>
+  return new Map(Object.entries(digests))
 }
 
 export function isExecutableFile(path: string): boolean {

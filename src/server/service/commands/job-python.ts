@@ -38,8 +38,8 @@ export class JobPython {
     const { describePython } = await import('../../../runtime/python-env/request.ts')
     const paths = snapshot.map(({ path }) => path)
     this.request = await describePython(this.#spec, this.#commands, paths, this.#ended.signal)
-    const { files = [], buildProducts = [], archives = [] } = this.request ?? {}
-    for (const entry of [...files, ...buildProducts, ...archives])
+    const { files = [], buildProducts = [], archives = [], originals = [] } = this.request ?? {}
+    for (const entry of [...files, ...buildProducts, ...archives, ...originals.flatMap(original => original.files)])
       if (entry.kind === 'file') this.#files.share(entry.key, entry.path)
   }
 }
