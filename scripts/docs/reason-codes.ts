@@ -158,7 +158,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   STALE_EPOCH: ['The attempt has already ended or is no longer needed.', NO_ACTION],
   LEASE_EXPIRED: [
-    'The lease was not renewed, or the task overran its timeout. The chunk is retried, up to 100 attempts, ' +
+    'The worker was offline or paused for too long, or the task overran its timeout. The chunk is retried, up to 100 attempts, ' +
       'not counting disputed results.',
     'If one worker is affected, check its connection. If all are, raise `--task-timeout`.'
   ],
@@ -167,6 +167,14 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   CHUNK_FAILED: ['The chunk failed permanently.', 'Read its error and `job logs ID --chunk N`, then run `job retry`.'],
   JOB_ENDED: ['The job completed, failed or was aborted.', NO_ACTION],
   LEASE_LOST: ['The worker reconnected without this attempt. The chunk is retried.', NO_ACTION],
+  CHECKPOINT_NOT_SAVED: [
+    'A checkpoint is too large or unreadable. The task goes on, and an interruption takes it further back.',
+    'Keep less in `CHECKPOINT_DIR`, or raise `checkpoint.max_mib` in the manifest.'
+  ],
+  CHECKPOINT_UNUSABLE: [
+    'A checkpoint is damaged or from another version of the app, or the app failed on it. The task starts afresh.',
+    'Write each file under a temporary name, then rename it.'
+  ],
   CANCELLED: ['The task was recalled, its node shut down, or a peer gave no reason.', NO_ACTION],
 
   TWO_COORDINATORS: [

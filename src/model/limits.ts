@@ -94,6 +94,10 @@ export const LIMITS = {
   resultFiles: 100_000,
   /** Total length of result paths, which stay in memory until verified | task | The task fails */
   resultPathChars: 8 * 1024 * 1024,
+  /** Checkpoint, unless the app sets another limit | task | It is not saved */
+  checkpointBytes: 2 * 1024 ** 3,
+  /** Files and directories of a checkpoint | task | It is not saved */
+  checkpointFiles: 100_000,
   /** Stdout and stderr, each | attempt | Truncated */
   attemptLogBytes: 64 * 1024,
   /** Log | job | Later lines are dropped */

@@ -70,6 +70,8 @@ export const REASON_CODES = [
   'CHUNK_FAILED',
   'JOB_ENDED',
   'LEASE_LOST',
+  'CHECKPOINT_NOT_SAVED',
+  'CHECKPOINT_UNUSABLE',
   'CANCELLED',
   // a worker rejects a coordinator, or a coordinator does not trust its own ledger
   'TWO_COORDINATORS',

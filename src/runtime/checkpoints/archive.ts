@@ -1,0 +1,251 @@
+import { createHash } from 'node:crypto'
+import { type BigIntStats, constants } from 'node:fs'
+import { chmod, lchown, lstat, lutimes, mkdir, open, opendir, readlink, symlink, writeFile } from 'node:fs/promises'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { ByteQueue } from '../../util/byte-queue.ts'
+import { hasProcfs } from '../processes.ts'
+
+// A checkpoint is one stream: a header, each entry followed by its content, and an end marker. Each of these is a JSON
+// record behind its length. Unlike a result it keeps symlinks, empty directories, modes and modification times, by
+// which programs find their latest state. Names are Latin-1 strings of their bytes, since they need not be UTF-8.
+
+interface Entry {
+  readonly kind: 'directory' | 'file' | 'symlink'
+  readonly path: string
+  readonly mode: number
+  readonly mtimeMs: number
+  readonly size: number
+  readonly target?: string
+}
+
+type ArchiveRecord = Entry | { readonly kind: 'header'; readonly identity: string } | { readonly kind: 'end' }
+
+interface Found {
+  readonly path: string
+  /** valid until the walk continues */
+  readonly hostPath: Buffer
+  readonly stats: BigIntStats
+}
+
+export interface PackOptions {
+  /** names the task and its code; only the same identity can unpack the checkpoint */
+  readonly identity: string
+  readonly maxBytes: number
+}
+
+const LENGTH_BYTES = 4
+const MAX_RECORD_BYTES = 64 * 1024
+const MAX_PATH_BYTES = 2048
+const MAX_DEPTH = 64
+const READ_BYTES = 1024 * 1024
+const PERMISSION_BITS = 0o777
+const DIRECTORY_FLAGS = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
+const FILE_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+
+/**
+ * Streams a directory as a checkpoint. Its writer should be frozen, but one that is not can only tear the copy: the
+ * walk never leaves the directory.
+ * @throws NS_E_TOO_LARGE above `maxBytes` or the limit of entries
+ */
+export async function* packCheckpoint(root: string, { identity, maxBytes }: PackOptions): AsyncGenerator<Uint8Array> {
+  let bytes = 0
+  yield encodeRecord({ kind: 'header', identity })
+  for await (const found of walk(root)) {
+    const entry = await entryOf(found)
+    if (entry === undefined) continue
+    const record = encodeRecord(entry)
+    bytes += record.length + entry.size
+    if (bytes > maxBytes) throw new NightshiftError('NS_E_TOO_LARGE', `it is larger than ${maxBytes} bytes`)
+    yield record
+    if (entry.kind === 'file') yield* readExactly(found.hostPath, entry.size)
+  }
+  yield encodeRecord({ kind: 'end' })
+}
+
+/** A value that changes whenever anything in the directory does, without reading any content. */
+export async function fingerprintOf(root: string): Promise<string> {
+  const hash = createHash('sha256')
+  for await (const { path, stats } of walk(root)) hash.update(`${path}\0${stats.ino} ${stats.size} ${stats.ctimeNs}\0`)
+  return hash.digest('hex')
+}
+
+async function* walk(root: string): AsyncGenerator<Found> {
+  let entries = 0
+  for await (const found of walkBelow(Buffer.from(root), '', 0)) {
+    if (++entries > LIMITS.checkpointFiles)
+      throw new NightshiftError('NS_E_TOO_LARGE', `it has more than ${LIMITS.checkpointFiles} files`)
+    yield found
+  }
+}
+
+/** Reads through each directory's descriptor, so that swapping a parent for a symlink cannot expose host files. */
+async function* walkBelow(dir: Buffer, prefix: string, depth: number): AsyncGenerator<Found> {
+  if (depth > MAX_DEPTH || prefix.length > MAX_PATH_BYTES)
+    throw new NightshiftError('NS_E_TOO_LARGE', 'its directories are nested too deeply')
+  const handle = await open(dir, DIRECTORY_FLAGS)
+  try {
+    const base = hasProcfs() ? Buffer.from(`/proc/self/fd/${handle.fd}`) : dir
+    for await (const { name } of await opendir(base, { encoding: 'latin1' })) {
+      const hostPath = pathBelow(base, name)
+      const stats = await lstat(hostPath, { bigint: true })
+      yield { path: prefix + name, hostPath, stats }
+      if (stats.isDirectory()) yield* walkBelow(hostPath, `${prefix}${name}/`, depth + 1)
+    }
+  } finally {
+    await handle.close()
+  }
+}
+
+/** Returns undefined for pipes and sockets, which hold no state. */
+async function entryOf({ path, hostPath, stats }: Found): Promise<Entry | undefined> {
+  const common = { path, mode: Number(stats.mode) & PERMISSION_BITS, mtimeMs: Number(stats.mtimeMs), size: 0 }
+  if (stats.isDirectory()) return { kind: 'directory', ...common }
+  if (stats.isFile()) return { kind: 'file', ...common, size: Number(stats.size) }
+  return stats.isSymbolicLink() ? { kind: 'symlink', ...common, target: await readlink(hostPath, 'latin1') } : undefined
+}
+
+async function* readExactly(path: Buffer, size: number): AsyncGenerator<Uint8Array> {
+  const handle = await open(path, FILE_FLAGS)
+  try {
+    for (let position = 0; position < size;) {
+      const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, size - position))
+      const { bytesRead } = await handle.read(buffer, 0, buffer.length, position)
+      if (bytesRead === 0) throw new Error('a file shrank while it was copied')
+      position += bytesRead
+      yield buffer.subarray(0, bytesRead)
+    }
+  } finally {
+    await handle.close()
+  }
+}
+
+function encodeRecord(record: ArchiveRecord): Buffer {
+  const text = Buffer.from(JSON.stringify(record))
+  const length = Buffer.alloc(LENGTH_BYTES)
+  length.writeUInt32LE(text.length)
+  return Buffer.concat([length, text])
+}
+
+function pathBelow(dir: Buffer, path: string): Buffer {
+  return Buffer.concat([dir, Buffer.from(`/${path}`, 'latin1')])
+}
+
+/**
+ * Restores a checkpoint into an empty directory that nothing else writes to. After an error the caller must discard
+ * the directory.
+ * @param sha256 of the whole stream
+ * @throws NS_E_BLOB_CORRUPT if it is torn, altered or from another task or version
+ */
+export async function unpackCheckpoint(
+  data: AsyncIterable<Uint8Array>,
+  root: string,
+  { identity, sha256 }: { readonly identity: string; readonly sha256: string }
+): Promise<void> {
+  const reader = new RecordReader(data)
+  try {
+    const header = await reader.record()
+    if (header.kind !== 'header') throw unusable('it has no header')
+    if (header.identity !== identity) throw unusable('it is from another version of the app or another input')
+    await restoreEntries(reader, root)
+    if ((await reader.digest()) !== sha256) throw unusable('its content is damaged')
+  } finally {
+    await reader.close()
+  }
+}
+
+async function restoreEntries(reader: RecordReader, root: string): Promise<void> {
+  const { uid, gid } = await lstat(root)
+  const directories = new Map<string, Entry>()
+  const setMetadata = async (entry: Entry): Promise<void> => {
+    const path = pathBelow(Buffer.from(root), entry.path)
+    // containers of a root node run as another user
+    if (process.getuid?.() === 0) await lchown(path, uid, gid)
+    if (entry.kind !== 'symlink') await chmod(path, entry.mode & PERMISSION_BITS)
+    await lutimes(path, entry.mtimeMs / 1000, entry.mtimeMs / 1000)
+  }
+  for (let entry = await reader.record(); entry.kind !== 'end'; entry = await reader.record()) {
+    if (entry.kind === 'header' || !isInKnownDirectory(entry.path, directories)) throw unusable('an entry is invalid')
+    const path = pathBelow(Buffer.from(root), entry.path)
+    if (entry.kind === 'directory') {
+      await mkdir(path)
+      directories.set(entry.path, entry)
+      continue
+    }
+    if (entry.kind === 'file') await writeFile(path, reader.content(entry.size), { flag: 'wx' })
+    else await symlink(Buffer.from(entry.target ?? '', 'latin1'), path)
+    await setMetadata(entry)
+  }
+  // last, because adding entries changes a directory's time and needs write permission
+  for (const entry of [...directories.values()].reverse()) await setMetadata(entry)
+}
+
+/** Parents must be directories that this restore made, so no path can lead through a symlink or out of the root. */
+function isInKnownDirectory(path: unknown, directories: ReadonlyMap<string, Entry>): boolean {
+  if (typeof path !== 'string' || /[^\u0001-\u00ff]/.test(path)) return false
+  const slash = path.lastIndexOf('/')
+  if (['', '.', '..'].includes(path.slice(slash + 1))) return false
+  return slash === -1 || directories.has(path.slice(0, slash))
+}
+
+function unusable(why: string): NightshiftError {
+  return new NightshiftError('NS_E_BLOB_CORRUPT', why)
+}
+
+/** Splits a stream into records and content, and hashes it. */
+class RecordReader {
+  readonly #pieces: AsyncIterator<Uint8Array>
+  readonly #queue = new ByteQueue()
+  readonly #hash = createHash('sha256')
+
+  constructor(data: AsyncIterable<Uint8Array>) {
+    this.#pieces = data[Symbol.asyncIterator]()
+  }
+
+  async record(): Promise<ArchiveRecord> {
+    const length = (await this.#take(LENGTH_BYTES)).readUInt32LE()
+    if (length > MAX_RECORD_BYTES) throw unusable('an entry is invalid')
+    const text = (await this.#take(length)).toString()
+    try {
+      return { ...(JSON.parse(text) as ArchiveRecord) }
+    } catch (error) {
+      throw unusable(`an entry is invalid: ${errorMessage(error)}`)
+    }
+  }
+
+  async *content(size: number): AsyncGenerator<Uint8Array> {
+    for (let left = size; left > 0;) {
+      await this.#require(1)
+      const piece = this.#queue.takeSome(left)
+      left -= piece.length
+      yield piece
+    }
+  }
+
+  /** Reads to the end, and returns the hash of the whole stream. */
+  async digest(): Promise<string> {
+    while (await this.#readMore()) this.#queue.takeAll()
+    return this.#hash.digest('hex')
+  }
+
+  async close(): Promise<void> {
+    await this.#pieces.return?.()
+  }
+
+  async #take(length: number): Promise<Buffer> {
+    await this.#require(length)
+    return Buffer.from(this.#queue.take(length))
+  }
+
+  async #require(length: number): Promise<void> {
+    while (this.#queue.length < length) if (!(await this.#readMore())) throw unusable('it is cut short')
+  }
+
+  async #readMore(): Promise<boolean> {
+    const next = await this.#pieces.next()
+    if (next.done === true) return false
+    this.#hash.update(next.value)
+    this.#queue.append(next.value)
+    return true
+  }
+}
