@@ -1,0 +1,43 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Connection, Libp2p } from '@libp2p/interface'
+import type { OpenConnectionOptions } from '@libp2p/interface-internal'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { CONFIGURED_DIAL_PRIORITY, routeOf, ROUTES } from './libp2p/dial-queue.ts'
+import { toError } from './stream-io.ts'
+
+/** How long a route is tried alone before the next one starts. */
+const HEAD_START_MS = 1000
+
+/**
+ * Dials the addresses that the user gave for one peer, racing its LAN, public and relayed routes (Happy Eyeballs).
+ * libp2p tries one address at a time, so two that drop packets would use up the timeout before it reaches a relay.
+ * A relayed address must end with the peer's id.
+ * @throws the error of the last route
+ */
+export async function dialRoutes(
+  node: Pick<Libp2p, 'dial'>,
+  addresses: readonly Multiaddr[],
+  options: OpenConnectionOptions & { readonly signal: AbortSignal }
+): Promise<Connection> {
+  const routes = ROUTES.map(route => addresses.filter(it => routeOf(it) === route)).filter(route => route.length > 0)
+  const connected = new AbortController()
+  const dials: Promise<Connection>[] = []
+  let start: Promise<unknown> = Promise.resolve()
+  for (const route of routes) {
+    const dial = start.then(async () => {
+      connected.signal.throwIfAborted()
+      const signal = routes.length === 1 ? options.signal : AbortSignal.any([options.signal, connected.signal])
+      return await node.dial(route, { ...options, signal, priority: CONFIGURED_DIAL_PRIORITY })
+    })
+    dials.push(dial)
+    const failure = new Promise(resolve => void dial.catch(resolve))
+    start = start.then(async () => await Promise.race([failure, delay(HEAD_START_MS, undefined, { ref: false })]))
+  }
+  try {
+    return await Promise.any(dials)
+  } catch (error) {
+    throw toError((error as AggregateError).errors.at(-1) ?? new Error('it has no address'))
+  } finally {
+    connected.abort(new Error('another route has connected'))
+  }
+}
