@@ -1,3 +1,4 @@
+import { freemem, totalmem } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
@@ -23,6 +24,9 @@ export interface AdmissionLimits {
 
 /** A task suspended for this long in total is evicted, so that its chunk can be reassigned. */
 const MAX_SUSPENDED_MS = 60_000
+/** One that may pause stays in memory beyond that while this share of the machine's memory is available. */
+const MIN_AVAILABLE_MEMORY_SHARE = 0.1
+const MEMORY_CHECK_MS = 5000
 /** These pauses only free the CPU, so downloads continue: a multi-gigabyte image would have to start over. */
 const CPU_ONLY_PAUSES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTHER_LOAD']
 /**
@@ -46,6 +50,8 @@ interface Needs {
   readonly hasGpus?: boolean
   /** its memory belongs to a warm process */
   readonly isWarm?: boolean
+  /** its coordinator reassigns the chunk by itself, so a long pause need not evict the task */
+  readonly mayPause?: boolean | undefined
   /** Only for the owner's commands, which have no suspension timeout: the slots taken, possibly a fraction. */
   readonly slots?: number
 }
@@ -391,13 +397,25 @@ export class Admission {
     if (isSuspended) {
       entry.suspendedSinceMs = now
       if (entry.needs?.slots === undefined)
-        entry.timer = setTimeout(() => this.#evict(entry), this.#maxSuspendedMs - entry.suspendedMs)
+        entry.timer = setTimeout(() => this.#onLongSuspension(entry), this.#maxSuspendedMs - entry.suspendedMs)
     } else {
       // pauses during a download do not accumulate
       if (entry.needs !== undefined) entry.suspendedMs += now - (entry.suspendedSinceMs ?? now)
       entry.suspendedSinceMs = undefined
       clearTimeout(entry.timer)
     }
+  }
+
+  #onLongSuspension(entry: Entry): void {
+    if (!this.#mayStayInMemory(entry)) return this.#evict(entry)
+    entry.timer = setTimeout(() => this.#onLongSuspension(entry), MEMORY_CHECK_MS)
+  }
+
+  /** A paused task keeps its progress until the owner needs its memory or GPU. */
+  #mayStayInMemory({ needs, hadSlot, isPreempted }: Entry): boolean {
+    if (needs?.mayPause !== true || !hadSlot || isPreempted || !this.#isWithinLimits(needs)) return false
+    const heldMiB = memoryOf(this.#entries.filter(other => other.hadSlot))
+    return heldMiB <= this.#limits.memoryMiB && freemem() >= MIN_AVAILABLE_MEMORY_SHARE * totalmem()
   }
 
   #withdraw(entry: Entry, why: Reason): void {
