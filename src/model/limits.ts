@@ -384,10 +384,18 @@ export const LIMITS = {
   relayReservationsPerSubnet: 8,
   /** Reservation lifetime | reservation | Expires unless renewed */
   relayReservationMs: 30 * 60_000,
-  /** Connection lifetime | connection | Closed */
+  /** Circuit lifetime | circuit | Closed; the connection resumes on another */
   relayConnectionMs: 2 * 60 * 60_000,
-  /** Traffic in both directions | connection | Closed */
+  /** Traffic in both directions | circuit | Closed; the connection resumes on another */
   relayConnectionBytes: 64 * 1024 * 1024,
+  /** Wait for a new circuit | connection | Closed */
+  relayResumeMs: 10_000,
+  /** Sent data kept for resuming | node | The connection with most cannot resume until its peer catches up */
+  relayResumeBytes: 64 * 1024 * 1024,
+  /** Attempts to go direct | relay | Rejected; the connection stays relayed */
+  holePunchRate: { perSecond: 1, burst: 16 },
+  /** STUN requests | host | Ignored */
+  stunRequestRate: { perSecond: 10, burst: 64 },
   /** Outgoing connections, including reservation requests | peer | Rejected */
   relayConnectionsFrom: 8,
   /** Incoming connections | peer | The subnet with most loses one, or the new one is rejected */
