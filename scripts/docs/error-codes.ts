@@ -146,6 +146,10 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'The local cluster is already running, is not running, or a node failed to start or stop.',
     'Read the log excerpt in the message, then run `cluster up` or `cluster down`.'
   ],
+  NS_E_INVITATION: [
+    'The invitation or login code is invalid, expired or revoked, or cannot be made or used on this machine.',
+    'Ask for a new one: `invite`, or `login --new`.'
+  ],
   NS_E_JOIN: [
     'The join code is invalid or expired, or the machine belongs to another cluster.',
     'Run `join --new` on the first machine.'

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import type { Command } from 'commander'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
@@ -18,11 +19,17 @@ interface OpenCommand extends CommandOptions {
 
 /** `nightshift open`: opens a node's dashboard with a one-time sign-in URL. */
 async function open({ output, data, worker, browser }: OpenCommand): Promise<void> {
-  const link = await requestDashboardUrl({ data, isWorker: worker === true })
+  const { forwarder, ...link } = await requestDashboardUrl({ data, isWorker: worker === true })
   printResult(output, link, link.url)
   for (const line of tunnelLines(link.url)) say(line)
-  if (!browser) return
-  const isOpened = await openInBrowser(link.url)
+  if (browser) await launchBrowser(link.url)
+  if (forwarder === undefined) return
+  say('the dashboard is served through this command: press Ctrl-C to end it')
+  await once(forwarder, 'close')
+}
+
+async function launchBrowser(url: string): Promise<void> {
+  const isOpened = await openInBrowser(url)
   say(
     isOpened
       ? 'opened in your browser; the link works once, within ten minutes'

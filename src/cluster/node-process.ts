@@ -209,6 +209,15 @@ export async function startBackgroundNode(
   }
 }
 
+/** Whether the node of this data directory was started by `startBackgroundNode`, as its log file shows. Linux only. */
+export async function isDetachedNode(dataDir: string): Promise<boolean> {
+  const pid = (await readEndpoint(dataDir).catch(() => undefined))?.pid
+  if (pid === undefined) return false
+  const paths = [`/proc/${pid}/fd/2`, logOf(dataDir)]
+  const [stderr, log] = await Promise.all(paths.map(async path => await stat(path).catch(() => undefined)))
+  return stderr !== undefined && stderr.dev === log?.dev && stderr.ino === log.ino
+}
+
 /** The last error that a node printed, with its remedy; undefined when the log has none. */
 export function lastErrorIn(
   log: string

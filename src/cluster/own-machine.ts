@@ -238,13 +238,17 @@ export async function leaveCluster(): Promise<void> {
 const CONNECT_MS = 15_000
 const POLL_MS = 30
 
-/** The local worker's status, once a coordinator has admitted it or the wait times out. */
-export async function localWorkerStatus(): Promise<ServedWorkerStatus | undefined> {
+/**
+ * The local worker's status, once a coordinator has admitted it or the wait times out.
+ * @param awaited that coordinator's peer id; default: any
+ */
+export async function localWorkerStatus(awaited?: string): Promise<ServedWorkerStatus | undefined> {
   const endpoint = await readEndpoint(dataDirectory('worker'))
   if (endpoint === undefined) return undefined
   const client = new ApiClient(endpoint, 'worker')
   for (const end = Date.now() + CONNECT_MS; ; await delay(POLL_MS)) {
     const status = await client.get<ServedWorkerStatus>('/v1/computing/status')
-    if (status.coordinators.some(({ admitted }) => admitted) || Date.now() > end) return status
+    const isAdmitted = status.coordinators.some(({ peer, admitted }) => admitted && peer === (awaited ?? peer))
+    if (isAdmitted || Date.now() > end) return status
   }
 }

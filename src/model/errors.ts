@@ -56,6 +56,7 @@ export const ERROR_CODES = [
   'NS_E_CLUSTER',
   'NS_E_POOL',
   'NS_E_JOIN',
+  'NS_E_INVITATION',
   'NS_E_CONFIG',
   'NS_E_INTERNAL'
 ] as const
@@ -120,6 +121,7 @@ const DEFAULT_REMEDY: Readonly<Record<ErrorCode, string>> = {
   NS_E_POOL: 'correct the options, and run this in a shell where sbatch works, such as on a login node',
   NS_E_CLUSTER: 'see "nightshift status", and the logs of its nodes in its directory',
   NS_E_JOIN: 'ask for another code on the machine that you want to join: "nightshift join --new" prints it there',
+  NS_E_INVITATION: "ask the coordinator's operator for a new invitation",
   NS_E_CONFIG: 'change the setting named in the message',
   NS_E_INTERNAL: "this is a defect: report it with the node's log, and with the cause that NIGHTSHIFT_DEBUG=1 prints"
 }

@@ -198,6 +198,10 @@ export const LIMITS = {
   apiKeys: 1000,
   /** Join tokens that are not revoked | coordinator | `NS_E_TOO_LARGE` */
   joinTokens: 1000,
+  /** Valid invitations | coordinator | `NS_E_TOO_LARGE` */
+  invitations: 1000,
+  /** Age of a login code | code | `NS_E_INVITATION` */
+  loginCodeMs: 600_000,
   /** Ephemeral workers, connected or not | coordinator | `NS_E_JOIN` */
   ephemeralWorkers: 20_000,
   /** Absence of an ephemeral worker without leases | worker | Removed from the machine list */

@@ -36,9 +36,13 @@ async function checkNew(dataDir: string): Promise<void> {
   })
 }
 
+/** @param seed 32 random bytes */
+export function keyFromSeed(seed: Uint8Array): Ed25519PrivateKey {
+  return privateKeyFromRaw(Uint8Array.from([...seed, ...publicKeyOf(seed)])) as Ed25519PrivateKey
+}
+
 async function create(file: string): Promise<Ed25519PrivateKey> {
-  const seed = randomBytes(32)
-  const key = privateKeyFromRaw(Uint8Array.from([...seed, ...publicKeyOf(seed)])) as Ed25519PrivateKey
+  const key = keyFromSeed(randomBytes(32))
   await replaceFile(file, privateKeyToProtobuf(key))
   return key
 }

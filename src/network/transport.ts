@@ -8,6 +8,7 @@ import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../util/hash-flooding.ts'
 import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
+import { type ApiHandler, serveApi } from './api-stream.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer, type FindGranted } from './blob-server.ts'
@@ -81,6 +82,8 @@ export interface TransportOptions extends ReachOptions {
   readonly authorize: Authorize
   /** handles join codes, and returns undefined during startup; default: joining is disabled */
   readonly joins?: () => JoinHandler | undefined
+  /** serves the HTTP API on streams; default: the protocol is not offered */
+  readonly api?: ApiHandler
   /** called for the connection of each new control session */
   readonly onConnection?: (connection: Connection) => void
   /** looks up job secrets; default none */
@@ -269,6 +272,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     await control.start()
     await server.start()
     if (options.joins !== undefined) await serveJoins(node, options.joins, log)
+    if (options.api !== undefined) await serveApi(node, options.api, connection => slots.greeted(connection))
     if (options.secretsFor !== undefined) await serveSecrets(node, options.secretsFor, log)
     if (options.commands !== undefined) await serveCommands(node, options.commands)
     if (options.tracker !== undefined) await serveTracker(node, options.tracker)

@@ -34,6 +34,7 @@ import { parseByc } from '../model/bytechip.ts'
 import { errorView } from '../model/errors.ts'
 import { imageArchitecture } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
+import type { ApiHandler } from '../network/api-stream.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { readNetworkKey } from '../network/network-key.ts'
 import { openTransport } from '../network/transport.ts'
@@ -103,6 +104,8 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly unsandboxedForOwner?: boolean
   /** allow data sources at private addresses (disables the SSRF guard); default false */
   readonly allowInnerSources?: boolean
+  /** serves the HTTP API over libp2p; default: not offered */
+  readonly peerApi?: ApiHandler
   /** for test clusters */
   readonly onTurn?: TurnHook
 }
@@ -250,7 +253,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const transport = opened.add(
       'network',
       await openTransport({
-        ...baseTransportOptions('coordinator', options),
+        ...baseTransportOptions('coordinator', options, () => ready.service?.invitations.name),
+        api: options.peerApi,
         blobs,
         isAllowlisted: peer => isOwnOrAllowlisted(state, peer),
         isKnown: peer =>

@@ -20,8 +20,9 @@ export interface CommonNodeOptions extends NetworkOptions {
 /** The transport options that do not depend on the node's state. */
 export function baseTransportOptions(
   role: TransportOptions['role'],
-  { dataDir, listen, peers, mdns, profile, reach, log, onConnection }: CommonNodeOptions
+  { dataDir, listen, peers, mdns, profile, reach, log, onConnection }: CommonNodeOptions,
+  name: () => string | undefined = () => undefined
 ): NetworkOptions & ReachOptions & Pick<TransportOptions, 'role' | 'hello'> {
-  const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}` })
+  const hello: TransportOptions['hello'] = () => ({ version: 1, role, agent: `nightshift/${VERSION}`, name: name() })
   return { dataDir, listen, peers, mdns, profile, ...reach, role, hello, log, onConnection }
 }

@@ -4,10 +4,14 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { findCoordinator, connectWorker } from './client/connect.ts'
+import { forwardToPeer } from './client/peer-sockets.ts'
 import { cacheDirectory } from '../util/paths.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 
-/** Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. */
+/**
+ * Returns a sign-in URL for the dashboard of a local node, or of the one the user has logged in to. If that one is
+ * reached over libp2p, the URL works while `forwarder` listens.
+ */
 export async function requestDashboardUrl({
   data,
   isWorker = false
@@ -19,8 +23,10 @@ export async function requestDashboardUrl({
   const { url, expiresAt } = await client.post<{ readonly url: string; readonly expiresAt: string }>(
     '/v1/auth/page_link'
   )
+  const forwarded = client.contact && (await forwardToPeer(client.contact))
   // Use only the fragment: an untrusted coordinator must not choose which site the browser opens.
-  return { url: new URL(/#.*/.exec(url)?.[0] ?? '', client.pageUrl).href, expiresAt }
+  const link = new URL(/#.*/.exec(url)?.[0] ?? '', forwarded?.url ?? client.pageUrl).href
+  return { url: link, expiresAt, ...(forwarded && { forwarder: forwarded.server }) }
 }
 
 const OPENERS: Partial<Record<NodeJS.Platform, readonly string[]>> = {

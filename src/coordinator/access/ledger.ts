@@ -1,4 +1,4 @@
-import { available, balance, checkBalances } from '../../billing/ledger/accounts.ts'
+import { available, balance, checkBalances, peerAccount, userAccount } from '../../billing/ledger/accounts.ts'
 import type { Checkpoint } from '../../billing/ledger/checkpoint.ts'
 import type { Entry } from '../../billing/ledger/journal-entry.ts'
 import { balancesLine, journalLines, newestEntries } from '../../billing/ledger/journal-lines.ts'
@@ -79,6 +79,25 @@ export class LedgerAccess {
   async linkWorker(worker: string, user: string | undefined): Promise<{ readonly available: string }> {
     await this.#io.request({ kind: 'link-worker', worker, ...(user === undefined ? {} : { user }) })
     return { available: formatByc(user === undefined ? 0n : userFunds(this.#io.state, user)) }
+  }
+
+  /** The user who spends this worker's earnings. */
+  linkedUser(worker: string): string | undefined {
+    return this.#io.state.contributors.get(worker)
+  }
+
+  /** A user's account together with the earnings of the workers linked to it. */
+  funds(user: string): { readonly balance: string; readonly available: string } {
+    const { state } = this.#io
+    const workers = [...state.contributors.keys()].filter(worker => this.linkedUser(worker) === user)
+    const accounts = [userAccount(user), ...workers.map(peerAccount)]
+    const total = accounts.reduce((sum, id) => sum + balance(state.ledger.account(id)), 0n)
+    return { balance: formatByc(total), available: formatByc(userFunds(state, user)) }
+  }
+
+  /** Whether the user's account or the worker's was ever credited. */
+  wasEverFunded(user: string, worker: string): boolean {
+    return [userAccount(user), peerAccount(worker)].some(id => this.#io.state.ledger.account(id).creditsPosted > 0n)
   }
 
   /** A user's monthly spending, newest first, and monthly limit. */

@@ -37,7 +37,8 @@ export const SERVICE_SCHEMAS = {
     createdAt: number,
     lastLogin: optional(number),
     disabled: flag,
-    profile: optional(opaque)
+    profile: optional(opaque),
+    worker: optional(text)
   }),
   'api-key': object({
     id: text,
@@ -57,6 +58,16 @@ export const SERVICE_SCHEMAS = {
     revoked: flag,
     sealed: text
   }),
+  invitation: object({
+    id: text,
+    name: text,
+    createdAt: number,
+    expiresAt: optional(number),
+    revoked: flag,
+    spending: boolean,
+    addresses: list(text)
+  }),
+  'peer-api': object({ name: optional(text) }),
   'ended-token': number,
   session: object({ id: text, proof: text, userId: text, keyId: optional(text), endsAt: number }),
   secret: object({

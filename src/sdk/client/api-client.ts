@@ -4,11 +4,13 @@ import { pipeline } from 'node:stream/promises'
 import { createParser, type EventSourceMessage } from 'eventsource-parser'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
 import type { JobView } from '../../model/job.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { linesIn } from '../../fs/text-lines.ts'
 import { STREAM_HEARTBEAT_MS } from '../../server/api/streaming-response.ts'
 import { type Endpoint, hasStopped } from '../../server/api/endpoint.ts'
+import { openPeerSocket } from './peer-sockets.ts'
 import { RESPONSE_BUDGET_BYTES, ResponseBudget } from './response-budget.ts'
 
 interface ErrorResponse {
@@ -28,6 +30,9 @@ interface Message {
 /** Streaming responses carry a heartbeat every `STREAM_HEARTBEAT_MS`, so a connection idle for this long is dead. */
 const IDLE_TIMEOUT_MS = 4 * STREAM_HEARTBEAT_MS
 
+/** Only fills the Host header of requests over libp2p. The name is reserved, and never resolves. */
+const PEER_ORIGIN = 'http://coordinator.invalid'
+
 const CERTIFICATE_ERRORS = /CERT|SELF_SIGNED|UNABLE_TO_(GET|VERIFY)/
 
 /** Client for a node's HTTP API. Error responses are thrown as `NightshiftError`. */
@@ -46,6 +51,17 @@ export class ApiClient {
 
   get url(): string {
     return this.#endpoint.url
+  }
+
+  /** Set if the coordinator is reached over libp2p. */
+  get contact(): Endpoint['contact'] {
+    return this.#endpoint.contact
+  }
+
+  /** How messages name the node: by its URL, or by name and id if it is reached over libp2p. */
+  get label(): string {
+    const { contact, url } = this.#endpoint
+    return contact === undefined ? url : coordinatorLabel(contact.peer, contact.name)
   }
 
   get pageUrl(): string {
@@ -202,6 +218,13 @@ export class ApiClient {
   }
 
   #unreachable(why: string, cause?: unknown): NightshiftError {
+    const { contact } = this.#endpoint
+    if (contact !== undefined)
+      return new NightshiftError(
+        'NS_E_NO_COORDINATOR',
+        `${this.label} does not answer at ${contact.addresses.join(' or ')}: ${why}`,
+        { remedy: 'try again later; if its address has changed, ask for a new invitation or login code', cause }
+      )
     return new NightshiftError(
       this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
       `the ${this.#role} at ${this.#endpoint.url} does not answer: ${why}`,
@@ -222,14 +245,17 @@ function jsonOf(body: unknown): Message {
 
 /** Sends a request and resolves once the response headers arrive. `fetch` would time out after 300 s. */
 async function sendRequest(
-  { url, token, ca }: Endpoint,
+  { url, token, ca, contact }: Endpoint,
   method: string,
   path: string,
   { headers, body, signal, silenceMs }: Message
 ): Promise<IncomingMessage> {
+  const socket = contact === undefined ? undefined : await openPeerSocket(contact, signal)
+  const origin = socket === undefined ? url : PEER_ORIGIN
   return await new Promise((resolve, reject) => {
-    const request = (url.startsWith('https:') ? httpsRequest : httpRequest)(url + path, {
+    const request = (origin.startsWith('https:') ? httpsRequest : httpRequest)(origin + path, {
       method,
+      ...(socket === undefined ? {} : { createConnection: () => socket }),
       ...(ca === undefined ? {} : { ca }),
       headers: { ...headers, authorization: `Bearer ${token}` },
       ...(signal === undefined ? {} : { signal })

@@ -54,7 +54,7 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
     {
       remedy:
         'start one with "nightshift up" or "nightshift coordinator", or use that of another machine ' +
-        'with "nightshift login ADDRESS"; "nightshift job run --local-cluster 3 …" needs none'
+        'with "nightshift login"; "nightshift job run --local-cluster 3 …" needs none'
     }
   )
 }
@@ -99,6 +99,6 @@ export async function hasLocalCoordinator(): Promise<boolean> {
 }
 
 /** Warns that data is leaving this machine: a stored login applies whenever no local coordinator is running. */
-export function noteRemoteCoordinator(frontend: Frontend, { isElsewhere, url }: ApiClient): void {
-  if (isElsewhere) frontend.say(`this goes to ${url}, where you are logged in`)
+export function noteRemoteCoordinator(frontend: Frontend, { isElsewhere, label }: ApiClient): void {
+  if (isElsewhere) frontend.say(`this goes to ${label}, where you are logged in`)
 }

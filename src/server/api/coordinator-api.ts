@@ -22,6 +22,7 @@ import { type Routes, taggedRoutes } from './routes/common-schemas.ts'
 import { contentRoutes } from './routes/content.ts'
 import { dataRoutes } from './routes/data.ts'
 import { imageRoutes } from './routes/images.ts'
+import { invitationRoutes } from './routes/invitations.ts'
 import { jobDetailRoutes } from './routes/job-details.ts'
 import { jobRoutes } from './routes/jobs.ts'
 import { joinTokenRoutes } from './routes/join-tokens.ts'
@@ -91,7 +92,7 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
     ['machines', joinTokenRoutes]
   ],
   customer: COMPUTING,
-  auth: [['account', accountRoutes]],
+  auth: [['account', accountRoutes, invitationRoutes]],
   dev: [['blocks', blockRoutes, imageRoutes]],
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }
@@ -135,6 +136,7 @@ export function createCoordinatorApi(
     request.tokenId = tokenId
     if (request.routeOptions.config.isForAdmins === true && request.user.role !== 'admin')
       throw new NightshiftError('NS_E_FORBIDDEN', `${request.method} ${request.url} is for administrators`)
+    if (usesResources(request)) service.invitations.requireContribution(user)
   }
   server.addHook('onRequest', authorize)
   // Check again: a client can stall its body until after its key is revoked (TOCTOU).
@@ -168,6 +170,12 @@ export function createCoordinatorApi(
     apiDocsRoutes(routes)
   })
   return server
+}
+
+/** Whether a request may store or run something. Signing in and out, and adding funds, do not count. */
+function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): boolean {
+  const isFree = /^\/v1\/(auth\/(signout|page_link|session)|wallet\/(redeem_coupon|transactions\/filter))$/.test(url)
+  return method !== 'GET' && method !== 'HEAD' && !isFree
 }
 
 /** Serves a liveness probe, and metrics at Prometheus's default path. */

@@ -4,6 +4,7 @@ import { type CoordinatorOptions, startCoordinator } from '../../node/coordinato
 import { listenOnStablePort } from '../../node/listen-port.ts'
 import type { Service } from '../service/service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
+import { PeerApi } from './peer-api.ts'
 import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
 import { createCoordinatorApi } from './coordinator-api.ts'
 
@@ -41,8 +42,9 @@ export interface ServedCoordinator {
  */
 export async function serveCoordinator(options: ServedCoordinatorOptions): Promise<ServedCoordinator> {
   const { apiPort: port, dataDir, log, metrics } = options
-  const node = await startCoordinator(options, loadBank)
-  const closers = [node.close]
+  const peerApi = new PeerApi(log)
+  const node = await startCoordinator({ ...options, peerApi }, loadBank)
+  const closers = [node.close, async () => await peerApi.close()]
   const close = async (): Promise<void> => {
     for (const end of closers.splice(0).reverse()) await end()
   }
@@ -54,6 +56,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
     const { listening: server, taken } =
       port === undefined ? await listenOnStablePort(dataDir, listenAt) : { listening: await listenAt(port) }
     closers.push(server.close)
+    peerApi.start(node.service)
     const remote = await listenRemotely(node.service, options)
     if (remote !== undefined) closers.push(remote.close)
     if (metrics !== undefined)

@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isAlive, processMark } from '../../runtime/processes.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import type { Contact } from '../../model/invitation.ts'
 import { replaceFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { isObject, tryParseJson } from '../../util/json.ts'
@@ -17,6 +18,8 @@ export interface Endpoint {
   readonly pageUrl?: string | undefined
   /** certificate to trust, if the server's is not signed by a known CA */
   readonly ca?: string
+  /** set if the API is reached over libp2p */
+  readonly contact?: Contact
   /** the node's process */
   readonly pid?: number
   /** boot id; `pid` is meaningless after a reboot */
@@ -27,6 +30,10 @@ export interface Endpoint {
   readonly file?: string
   /** set if the node was found through a local data directory */
   readonly dataDir?: string
+}
+
+export function peerEndpoint(contact: Contact, token: string): Endpoint {
+  return { url: `libp2p://${contact.peer}`, token, contact }
 }
 
 export const endpointFile = (dataDir: string): string => join(dataDir, 'api.json')
@@ -90,13 +97,14 @@ async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
     )
   })
   if (text === undefined) return undefined
-  const { url, token, pageUrl, ca, pid, boot, mark } = readObject(text, file)
+  const { url, token, pageUrl, ca, contact, pid, boot, mark } = readObject(text, file)
   // The HTTP client would leak a malformed token in its error message.
   if (typeof url !== 'string' || !URL.canParse(url) || typeof token !== 'string' || !/^[\w-]{1,256}$/.test(token)) {
     throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} has no valid URL and token`, {
       remedy: 'start the coordinator again: it replaces the file'
     })
   }
+  if (url.startsWith('libp2p:')) return peerEndpoint(contactIn(contact, file), token)
   return {
     url,
     token,
@@ -106,6 +114,14 @@ async function endpointIn(dataDir: string): Promise<Endpoint | undefined> {
     ...(typeof boot === 'string' ? { boot } : {}),
     ...(typeof mark === 'string' ? { mark } : {})
   }
+}
+
+function contactIn(value: unknown, file: string): Contact {
+  const { name, peer, addresses, networkKey = '' } = isObject(value) ? value : {}
+  const isText = (field: unknown): boolean => typeof field === 'string'
+  if ([name, peer, networkKey].every(isText) && Array.isArray(addresses) && addresses.every(isText))
+    return value as Contact
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} has no valid address`, { remedy: 'log in again' })
 }
 
 /**

@@ -18,6 +18,8 @@ export interface User {
   readonly disabled?: true
   /** self-reported: names, company, address */
   readonly profile?: Readonly<Record<string, unknown>>
+  /** set for a volunteer who logged in with an invitation: the worker whose key they proved */
+  readonly worker?: string
 }
 
 /** Only the key's hash is stored. A fast hash suffices, since the key has 256 bits of entropy. */
@@ -42,6 +44,20 @@ export interface JoinTokenRecord {
   readonly revoked?: true
   /** the secret, encrypted */
   readonly sealed: string
+}
+
+/** An invitation for volunteers. It holds no secret. */
+export interface InvitationRecord {
+  readonly id: string
+  /** the coordinator's name */
+  readonly name: string
+  readonly createdAt: number
+  readonly expiresAt?: number
+  readonly revoked?: true
+  /** whether volunteers may log in with it */
+  readonly spending: boolean
+  /** multiaddrs that the operator named */
+  readonly addresses: readonly string[]
 }
 
 /** ByteChips for the first user to redeem the code, which is not stored. */

@@ -8,6 +8,7 @@ import { Catalog } from './catalog.ts'
 import type { CommandService } from './commands/command-service.ts'
 import { ContentRights } from './content-rights.ts'
 import { Coupons } from './coupons.ts'
+import { Invitations } from './invitations.ts'
 import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
 import { JoinTokens } from './join-tokens.ts'
@@ -88,6 +89,7 @@ export interface Service extends ServiceParts {
   readonly sessions: Sessions
   readonly joinCodes: JoinCodes
   readonly joinTokens: JoinTokens
+  readonly invitations: Invitations
   readonly templates: Templates
   readonly orders: Orders
   readonly jobList: JobList
@@ -122,6 +124,7 @@ export async function openService(
     codes: joinCodes,
     workers: coordinator.ephemeral
   })
+  const invitations = await Invitations.open({ store, clock, random, people, coordinator, joinCodes })
   const templates = new Templates(records, clock, places)
   const { jobs, blocks, ledger } = coordinator
   const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
@@ -160,6 +163,7 @@ export async function openService(
     sessions,
     joinCodes,
     joinTokens,
+    invitations,
     templates,
     orders,
     jobList,

@@ -1,6 +1,7 @@
 import { stored } from '../../kernel/stored.ts'
 import type {
   ApiKey,
+  InvitationRecord,
   JoinTokenRecord,
   User,
   Coupon,
@@ -23,6 +24,10 @@ export const USERS = stored('user').collection<User>()
 export const API_KEYS = stored('api-key').collection<ApiKey>()
 /** by id */
 export const JOIN_TOKENS = stored('join-token').collection<JoinTokenRecord>()
+/** by id */
+export const INVITATIONS = stored('invitation').collection<InvitationRecord>()
+/** present once the API is served over libp2p; holds the coordinator's public name */
+export const PEER_API = stored('peer-api').value<{ readonly name?: string }>()
 /** expiry times of revoked access tokens, by token id */
 export const REVOKED_TOKENS = stored('ended-token').collection<number>()
 /** by cookie hash */

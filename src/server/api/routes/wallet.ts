@@ -9,7 +9,7 @@ import { csvOf, Transaction, TRANSACTION_ORDERINGS, transactionsOf } from './tra
 
 const Balance = Type.Object({
   accountId: Type.String(),
-  totalBalance: Type.Number({ description: 'ByteChips' }),
+  totalBalance: Type.Number({ description: 'ByteChips, with the earnings of workers linked to you' }),
   availableBalance: Type.Number({ description: 'ByteChips that no job has set aside' }),
   amountDue: Type.Number()
 })
@@ -83,7 +83,7 @@ export function balanceRoute(server: Routes, { coordinator: { ledger } }: Servic
     { schema: { hide: url !== '/balance', summary: 'Your balance', response: Balance } },
     async ({ user }) => {
       const accountId = userAccount(user.id)
-      const account = ledger.account(accountId)
+      const account = ledger.funds(user.id)
       return {
         accountId,
         totalBalance: Number(account.balance),
