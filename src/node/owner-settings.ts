@@ -1,6 +1,7 @@
 import type { OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from './owner-watch.ts'
-import { dataDirectory } from '../util/paths.ts'
+import { ensurePrivateDirectory } from '../fs/private-directory.ts'
+import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 
 /** Selects a settings file: `config`, or else the one in the data directory. */
 interface SettingsLocation {
@@ -17,6 +18,11 @@ export async function changeSettings(
   location: SettingsLocation,
   change: (settings: OwnerSettings) => object
 ): Promise<OwnerRules> {
+  // Limits can be set before the first start. A directory that the user named must exist: it may be a typo.
+  if ((location.data ?? location.config) === undefined) {
+    claimMachineRoot()
+    await ensurePrivateDirectory(dataDirectory('worker'))
+  }
   const file = settingsFile(location)
   return await writeOwnerSettings(file, change(await readRawSettings(file)))
 }
