@@ -280,19 +280,27 @@ const CONTAINER_OPT_IN =
   'a worker that is not yours runs containers only with --containers-of-others, as a hostile one can freeze its ' +
   'machine; "nightshift status" there says what is missing'
 
-/** Platform-specific explanations. */
-const NOT_OFFERED: Readonly<Record<string, string>> = {
-  host: 'none of your machines runs its own programs for jobs: "nightshift doctor" on one of them says what it lacks',
-  docker:
-    `no connected worker offers platform docker: ${CONTAINER_OPT_IN} ` +
+/** What the workers say about the containers that they do not offer. Earlier releases say nothing. */
+function containerRefusals(workers: readonly WorkerView[]): readonly string[] {
+  const lacking = workers.filter(({ offer }) => offer?.platforms.includes('docker') === false)
+  return [...new Set(lacking.map(({ offer }) => offer?.whyNoContainers ?? CONTAINER_OPT_IN))].slice(0, 3)
+}
+
+function notOffered(platform: string, workers: readonly WorkerView[]): string {
+  if (platform === 'host')
+    return 'none of your machines runs its own programs for jobs: "nightshift doctor" on one of them says what it lacks'
+  if (platform !== 'docker') return `no connected worker offers platform ${platform}`
+  return (
+    `no connected worker offers platform docker: ${containerRefusals(workers).join('; ')} ` +
     '(an app on a stock python image that needs only the standard library also runs with --allow-wasm)'
+  )
 }
 
 function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView[]): Reason {
   const { platform } = job.needs
   const someLackPlatform = why.some(({ code }) => code === 'PLATFORM_MISSING')
   if (someLackPlatform && !workers.some(({ offer }) => offer?.platforms.includes(platform) === true))
-    return reason('PLATFORM_NOT_OFFERED', NOT_OFFERED[platform] ?? `no connected worker offers platform ${platform}`)
+    return reason('PLATFORM_NOT_OFFERED', notOffered(platform, workers))
   for (const [code, remedy] of COMMON_OBSTACLES) {
     const matching = why.filter(entry => entry.code === code)
     if (matching.length > 0 && matching.length === why.length) {
@@ -303,7 +311,7 @@ function noneFits(job: Job, why: readonly Reason[], workers: readonly WorkerView
     }
   }
   const texts = [...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5)
-  if (platform === 'docker' && someLackPlatform) texts.push(CONTAINER_OPT_IN)
+  if (platform === 'docker' && containerRefusals(workers).includes(CONTAINER_OPT_IN)) texts.push(CONTAINER_OPT_IN)
   if (platform === 'docker' && why.some(({ code }) => code === 'NETWORK_REFUSED'))
     texts.push('a worker gives network access with --egress and a container engine')
   return reason('NO_MATCHING_WORKER', `no connected machine takes it: ${texts.join('; ')}`)

@@ -89,7 +89,18 @@ function isolationOf(platform: string, offer: Pick<OfferView, 'isolation'>): Iso
 /** The offer fields that requirements are matched against. */
 type OfferedMachine = Pick<
   OfferView,
-  'platforms' | 'cores' | 'memoryMiB' | 'diskMiB' | 'gpus' | 'isolation' | 'egress' | 'arch' | 'runtimes'
+  | 'platforms'
+  | 'cores'
+  | 'memoryMiB'
+  | 'diskMiB'
+  | 'gpus'
+  | 'isolation'
+  | 'egress'
+  | 'arch'
+  | 'runtimes'
+  | 'gpuMemory'
+  | 'whyNoGpus'
+  | 'whyNoContainers'
 >
 
 /**
@@ -106,13 +117,17 @@ function listed(names: readonly string[]): string {
   return text
 }
 
+function because(cause: string | undefined): string {
+  return cause === undefined ? '' : `: ${cause}`
+}
+
 /** Every reason why a machine does not fit; empty when it fits. */
 export function mismatches(needs: RequirementsView, offer: OfferedMachine): readonly Reason[] {
   const reasons: Reason[] = []
   if (!offer.platforms.includes(needs.platform)) {
-    reasons.push(
-      reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${listed(offer.platforms) || 'none'}`)
-    )
+    const offered = listed(offer.platforms) || 'none'
+    const cause = needs.platform === 'docker' ? because(offer.whyNoContainers) : ''
+    reasons.push(reason('PLATFORM_MISSING', `needs platform ${needs.platform}, offers ${offered}${cause}`))
   }
   // a fractional core satisfies a one-core requirement; the advertised speed reflects it
   if (Math.max(1, offer.cores) < needs.minCores)
@@ -124,9 +139,16 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
     reasons.push(reason('DISK_TOO_SMALL', `needs ${needs.minDiskMiB} MiB of disk, offers ${offer.diskMiB} MiB`))
   const gpus = offer.gpus.map(model => ({ model }))
   if (pickGpus(gpus, needs.gpus) === undefined)
-    reasons.push(reason('GPU_MISSING', `needs GPU ${needs.gpus.join(', ')}, offers ${listed(offer.gpus) || 'none'}`))
+    reasons.push(
+      reason(
+        'GPU_MISSING',
+        `needs GPU ${needs.gpus.join(', ')}, offers ${listed(offer.gpus) || 'none'}${because(offer.whyNoGpus)}`
+      )
+    )
   if (gpus.length < needs.gpuCount)
-    reasons.push(reason('GPU_MISSING', `needs ${needs.gpuCount} GPUs, offers ${gpus.length}`))
+    reasons.push(
+      reason('GPU_MISSING', `needs ${needs.gpuCount} GPUs, offers ${gpus.length}${because(offer.whyNoGpus)}`)
+    )
   const isolation = isolationOf(needs.platform, offer)
   if (STRENGTH[isolation] < STRENGTH[needs.isolation]) {
     reasons.push(reason('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`))

@@ -92,6 +92,11 @@ export interface OfferView {
   readonly memoryMiB: number
   readonly diskMiB: number
   readonly gpus: readonly string[]
+  /** in the order of `gpus`; absent from workers that match GPUs by a single model only */
+  readonly gpuMemory?: { readonly mib: readonly number[] }
+  /** why the machine's GPUs or containers are not offered, in the worker's words */
+  readonly whyNoGpus?: string
+  readonly whyNoContainers?: string
   readonly platforms: readonly string[]
   readonly isolation: Isolation
   /** OCI runtimes containers can have here beside the engine's own */

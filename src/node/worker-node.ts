@@ -199,6 +199,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       gpus,
       niceness,
       imageNames: () => state.owner.rules?.images,
+      isOnlyForOthers: (options.own ?? []).length === 0 && options.reach?.networkKey === undefined,
       seenAt: () => seenAt(),
       log
     })
@@ -206,7 +207,13 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     let containersWork = containerOptions.enabled && (await passesSelfTest(containers, log, signal, selfTests.record))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])
     const offered = (): Offered =>
-      offeredBy(selfTests.usable(sandboxes.keys()), containersWork && containers, isolation, options)
+      offeredBy(
+        selfTests.usable(sandboxes.keys()),
+        containersWork && containers,
+        isolation,
+        options,
+        containers.failure
+      )
     state.offered = offered()
 
     const { promise: failed, resolve: fail } = Promise.withResolvers<Error>()

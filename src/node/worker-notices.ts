@@ -48,11 +48,20 @@ export class WorkerNotices {
   }
 }
 
-/** For the banner and `status`: why containers of other people do not run here. Empty if they do. */
-export function containerNotice({ containersRefused: why }: WorkerStatus): readonly string[] {
-  return why === undefined
-    ? []
-    : [`  runs no containers of other people: ${why.text}`, `    to allow them, ${why.remedy}`]
+/** For the banner and `status`: what limits other people's use of containers and GPUs here. Empty if nothing does. */
+export function containerNotice(status: WorkerStatus): readonly string[] {
+  const { containersRefused, containersUnenforced, gpusRefused } = status
+  const lines: string[] = []
+  if (containersRefused !== undefined) {
+    lines.push(`  runs no containers of other people: ${containersRefused.text}`)
+    lines.push(`    to allow them, ${containersRefused.remedy}`)
+  }
+  if (containersUnenforced !== undefined) lines.push(`  containers: ${containersUnenforced}`)
+  if (gpusRefused !== undefined) {
+    lines.push(`  lends no GPU to other people: ${gpusRefused.text}`)
+    if (gpusRefused.remedy !== containersRefused?.remedy) lines.push(`    to lend it, ${gpusRefused.remedy}`)
+  }
+  return lines
 }
 
 /** What the worker waits for, or why it does not work. */

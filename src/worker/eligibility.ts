@@ -9,6 +9,7 @@ import type { AnnouncedRequirements } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { appDenied, imageDenied, runShareOf, whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState } from './state.ts'
+import { explainWithheld, whyNoContainerGpus, whyNoContainers, whyNoGpus } from './withheld.ts'
 
 /** Why this machine cannot run the job at any price, if so. */
 export function whyIneligible(state: WorkerState, peer: string, announce: Announce, now: number): Reason | undefined {
@@ -49,15 +50,15 @@ export function needsOf({ requirements }: Announce): RequirementsView {
 /** Restricts host programs, unsandboxed runtimes and unsafe container setups to the owner's apps. */
 function ownerOnlyRefusal(state: WorkerState, peer: string, platform: string, ofMember = false): Reason | undefined {
   if (platform === 'host') return programsRefused(state, peer, ofMember)
-  const { exposure, isPrivate, ownerOnly = [] } = state.offered
+  const { platforms, ownerOnly = [] } = state.offered
   if (ownerOnly.includes(platform) && (ofMember || !coordinatorPolicy(state, peer).hasOwnerAccess))
     return reason('NOT_OWN_MACHINE', "this machine has no sandbox, so it runs only its owner's jobs")
-  if (platform !== 'docker' || exposure === undefined) return undefined
-  if (!ofMember && (isPrivate === true || coordinatorPolicy(state, peer).hasOwnerAccess)) return undefined
+  if (platform !== 'docker' || !platforms.includes(platform)) return undefined
+  const why = whyNoContainers(state, { peer, isMember: ofMember })
+  if (why === undefined) return undefined
   return reason(
     'NOT_OWN_MACHINE',
-    `this machine runs containers only for jobs and apps of its owner: ${exposure}; ` +
-      'others need --containers-of-others there, and "nightshift status" on it says what is missing'
+    `this machine runs containers only for jobs and apps of its owner: ${why.text} (on that machine, ${why.remedy})`
   )
 }
 
@@ -71,20 +72,9 @@ function programsRefused(state: WorkerState, peer: string, ofMember: boolean): R
 /** Why a container task cannot get this machine's GPUs. */
 function gpuObstacle(state: WorkerState, peer: string, needs: RequirementsView, ofMember: boolean): Reason | undefined {
   if (needs.platform !== 'docker' || needs.gpus.length + needs.gpuCount === 0) return undefined
-  const why = state.machine.hardware.gpus.some(isLendable) ? whyNoContainerGpus(state, peer, ofMember) : undefined
-  return why === undefined ? undefined : reason('GPU_MISSING', `containers get no GPU on this machine: ${why}`)
-}
-
-function whyNoContainerGpus(state: WorkerState, peer: string, ofMember = false): string | undefined {
-  const { obstacle, ownerOnly } = state.offered.containerGpus ?? {}
-  const isRefused = ownerOnly === true && (ofMember || !coordinatorPolicy(state, peer).hasOwnerAccess)
-  return obstacle ?? (isRefused ? "other people's jobs need Docker or Podman for that" : undefined)
-}
-
-/** Whether some kind of task of this coordinator can get a GPU. */
-function deliversGpus(state: WorkerState, peer: string): boolean {
-  if (coordinatorPolicy(state, peer).hasOwnerAccess && state.offered.platforms.includes('host')) return true
-  return (ownerOnlyRefusal(state, peer, 'docker') ?? whyNoContainerGpus(state, peer)) === undefined
+  if (!state.machine.hardware.gpus.some(isLendable)) return undefined
+  const why = whyNoContainerGpus(state, { peer, isMember: ofMember })
+  return why === undefined ? undefined : reason('GPU_MISSING', `containers get no GPU on this machine: ${why.text}`)
 }
 
 function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView): Reason | undefined {
@@ -106,14 +96,14 @@ function imageObstacle(state: WorkerState, peer: string, image: string, now: num
 export function offeredResources(state: WorkerState, coordinator: string) {
   const { config, machine, offered, owner } = state
   const { allowance } = owner
+  const gpus = whyNoGpus(state, { peer: coordinator }) === undefined ? machine.hardware.gpus.filter(isLendable) : []
   return {
     cores: allowance.cores,
     memoryMiB: allowance.memoryMiB,
     diskMiB: offeredDiskMiB(state),
-    gpus:
-      allowance.gpus && deliversGpus(state, coordinator)
-        ? machine.hardware.gpus.filter(isLendable).map(({ model }) => model)
-        : [],
+    gpus: gpus.map(({ model }) => model),
+    ...(gpus.length === 0 ? {} : { gpuMemory: { mib: gpus.map(({ vramMiB }) => vramMiB) } }),
+    ...explainWithheld(state, coordinator),
     platforms: offered.platforms.filter(platform => ownerOnlyRefusal(state, coordinator, platform) === undefined),
     isolation: config.isolation,
     runtimes: [...offered.runtimes],

@@ -15,6 +15,7 @@ import { whyNoNewWork } from './owner/restrictions.ts'
 import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
 import type { Machine, WorkerState } from './state.ts'
+import { whyNoContainers, whyNoGpus } from './withheld.ts'
 import { Tally } from '../billing/worker/tally.ts'
 
 interface RunningTask {
@@ -41,8 +42,12 @@ export interface WorkerStatus {
   readonly seen: Conditions
   readonly rules?: OwnerRules
   readonly platforms: readonly string[]
-  /** why it runs containers only for its owner, and how to change that */
+  /** why it runs no containers of other people, and how to change that */
   readonly containersRefused?: { readonly text: string; readonly remedy: string }
+  /** which limits of their containers the kernel does not enforce */
+  readonly containersUnenforced?: string
+  /** why it lends them none of its GPUs, and how to change that */
+  readonly gpusRefused?: { readonly text: string; readonly remedy: string }
   /** the whole machine as it is advertised; `allowance` says how much of it may be used */
   readonly machine: Machine
   /** time until the owner's schedule ends all work, milliseconds; 0 when it does not */
@@ -64,7 +69,9 @@ export interface WorkerStatus {
 export function workerStatus(state: WorkerState, now: number, commands: readonly RunningTask[] = []): WorkerStatus {
   const { owner, coordinators } = state
   const { allowance } = owner
-  const { exposure: text, exposureRemedy: remedy = '' } = state.offered
+  const containersRefused = whyNoContainers(state, {})
+  const gpusRefused = whyNoGpus(state, {})
+  const { unenforced } = state.offered
   const handedOver = [...state.attempts.values()].filter(attempt => attempt.state === 'RUNNING')
   // tasks beyond the allowance were dispatched ahead and have not started
   const running = handedOver.slice(0, allowance.tasks)
@@ -92,7 +99,9 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     seen: owner.seen,
     ...(owner.rules === undefined ? {} : { rules: owner.rules }),
     platforms: state.offered.platforms,
-    ...(text === undefined ? {} : { containersRefused: { text, remedy } }),
+    ...(containersRefused === undefined ? {} : { containersRefused }),
+    ...(unenforced === undefined ? {} : { containersUnenforced: unenforced }),
+    ...(gpusRefused === undefined ? {} : { gpusRefused }),
     machine: state.machine,
     freeFor: freeForMs(state, now),
     running: running

@@ -31,6 +31,7 @@ import {
 import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
 import { Tally } from '../billing/worker/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
+import type { Exposure } from '../model/task.ts'
 
 /** Startup configuration. */
 export interface WorkerConfig {
@@ -150,6 +151,10 @@ export interface Offered {
   readonly containerGpus?: ContainerGpuLimits | undefined
   /** platforms that have no sandbox here, and so run only the owner's jobs */
   readonly ownerOnly?: readonly string[]
+  /** why it runs no containers at all */
+  readonly containerFailure?: Exposure
+  /** which limits of other people's containers the kernel does not enforce */
+  readonly unenforced?: string
   /** why containers are restricted to the owner's jobs */
   readonly exposure?: string
   /** how to lift that restriction */

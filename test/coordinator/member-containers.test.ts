@@ -105,7 +105,10 @@ it('a stalled job reports a missing opt-in before it reports a pause', async () 
   network.addWorker('lent', { taskMs: 100 })
   network.quiet(1000)
   const offered = { platforms: ['docker'], runtimes: [], egress: false }
-  network.onWorker('lent', { kind: 'offered', offered: { ...offered, exposure: CONTAINERS_NOT_OPTED_IN.text } })
+  network.onWorker('lent', {
+    kind: 'offered',
+    offered: { ...offered, exposure: CONTAINERS_NOT_OPTED_IN.text, exposureRemedy: CONTAINERS_NOT_OPTED_IN.remedy }
+  })
   network.onWorker('lent', {
     kind: 'owner',
     news: { rules: rulesOf({ profile: 'always' }), command: { kind: 'pause', release: false } }

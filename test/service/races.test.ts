@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { JobAccess } from '../../src/coordinator/access/jobs.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { resolveJobRequest } from '../../src/coordinator/io/submit.ts'
-import { exposureToContainers } from '../../src/runtime/containers/exposure.ts'
+import { ENGINE_WITHOUT_LIMITS } from '../../src/runtime/containers/exposure.ts'
 import type { Executor } from '../../src/model/task.ts'
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { secretsOf } from '../../src/model/block.ts'
@@ -233,7 +233,7 @@ it('rejects the container of a member if it could crash the coordinator', async 
   const { hash } = await bench.io.blocks.push({ manifest, files: [file], register: false })
   const { spec } = simulatedJob(jobId('n'))
   const request = { ...spec, source: [], app: `sha256:${hash}`, partitioner: 'passthrough', assembler: 'passthrough' }
-  const containers = { exposure: exposureToContainers(false) } as Executor
+  const containers = { exposure: ENGINE_WITHOUT_LIMITS } as Executor
   const io = { ...bench.io, executors: new Map([['docker', containers]]) }
   await expect(resolveJobRequest(io, request, { user: 'eve' })).rejects.toThrow(/containers only for its owner/)
 })

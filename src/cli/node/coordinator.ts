@@ -2,6 +2,7 @@ import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
+import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
@@ -75,6 +76,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     : undefined
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
+  if (command.containersOfOthers === true) await enterDelegatedScope()
   // Imported lazily (about a second), so that --help and usage errors are instant.
   const [serve, { savePort, findStablePort }] = await Promise.all([
     loadServer(command),

@@ -26,6 +26,8 @@ export interface NodeCommand {
   readonly profile: 'local' | 'open' | OwnerProfile
   readonly containers: boolean
   readonly containersOfOthers?: boolean
+  /** not a flag: the saved consent does not cover containers without cgroups */
+  readonly needsCgroups?: boolean
   readonly engine?: string
   readonly registry?: readonly string[]
   readonly maxImageSize?: number
@@ -160,11 +162,12 @@ function reachOptions({ announce, relay, dht, upnp, networkKey }: NodeCommand): 
   return { announce, serveRelay: relay === true, upnp: upnp === true, dht: dht ? undefined : false, networkKey }
 }
 
-function containerOptions(command: NodeCommand): ContainerOptions {
+export function containerOptions(command: NodeCommand): ContainerOptions {
   const rules = DEFAULT_IMAGE_RULES
   return {
     enabled: command.containers,
     ofOthers: command.containersOfOthers === true,
+    needsCgroups: command.needsCgroups,
     socket: command.engine?.replace(/^unix:\/\//, ''),
     rules: {
       registries: [...rules.registries, ...(command.registry ?? [])],

@@ -2,6 +2,7 @@ import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { ServedWorkerOptions } from '../../server/api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
+import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-options.ts'
 import { parseByc } from '../../model/bytechip.ts'
@@ -113,15 +114,17 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   const command = await withOwnCluster(given, dataDir)
   if (command.crew !== undefined) return await runWorkerPool(command, command.crew)
   const consent = await containerConsent(command, dataDir)
-  const options = workerOptions({ ...command, containersOfOthers: consent.isGiven })
+  if (consent.isGiven) await enterDelegatedScope()
+  const options = workerOptions({ ...command, containersOfOthers: consent.isGiven, needsCgroups: consent.needsCgroups })
   const node = await serveWorker(withLegacyFlags(options, command))
   await consent.remember?.().catch((error: unknown) => say(`the answer could not be saved: ${errorMessage(error)}`))
-  const notice = containerNotice(node.status())
-  const isOpen = notice.length === 0 && node.platforms.includes('docker')
+  const status = node.status()
+  const isOpen = status.containersRefused === undefined
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
     `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`,
-    ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : notice)
+    ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : []),
+    ...containerNotice(status)
   ])
   const stopStatusUpdates = usesTextLogs(command) ? printStatusChanges(node, command.mdns || command.dht) : undefined
   await serveUntilStopped({

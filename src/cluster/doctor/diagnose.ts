@@ -21,6 +21,7 @@ import {
   checkReachability,
   checkUnreached,
   checkVersions,
+  checkWithheld,
   checkWorker,
   type DialResult,
   type SeenAuction
@@ -127,5 +128,5 @@ async function checkRunning(api: ApiClient, hasJoined: boolean): Promise<readonl
   // own machines do not compete for work
   if (hasJoined) return findings
   const { auctions } = await api.get<{ readonly auctions: readonly SeenAuction[] }>('/v1/owner/auctions')
-  return [...findings, ...checkAuctions(auctions, Date.now())]
+  return [...findings, ...checkWithheld(status), ...checkAuctions(auctions, Date.now())]
 }

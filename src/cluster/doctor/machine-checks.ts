@@ -4,18 +4,20 @@ import { dirname, join, resolve } from 'node:path'
 import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
-import { exposureToContainers, CONTAINERS_UNKILLABLE } from '../../runtime/containers/exposure.ts'
-import { ControlGroups } from '../../runtime/programs/control-groups.ts'
+import { CONTAINERS_UNKILLABLE, ENGINE_WITHOUT_LIMITS, SAMPLED_LIMITS } from '../../runtime/containers/exposure.ts'
+import { containerGpuLimits } from '../../runtime/gpus/containers.ts'
+import { canGetCgroups } from '../../runtime/programs/systemd-scope.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
-import { isLendable } from '../../model/machine.ts'
+import { type Gpu, type Hardware, isLendable } from '../../model/machine.ts'
 import { deadline } from '../../util/deadline.ts'
 import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/hash-flooding.ts'
 import { openFileLimitOf } from '../../util/open-files.ts'
 import { formatBytes } from '../../util/format.ts'
+import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
 
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
@@ -119,7 +121,8 @@ const ENGINE_TIMEOUT_MS = 10_000
 
 /** Checks the Node version, sandbox, container support and capacity. */
 export async function checkMachine(): Promise<readonly Finding[]> {
-  return [nodeVersion(), ...(await Promise.all([isolation(), containers(), capacity()])).flat()]
+  const hardware = await readHardware()
+  return [nodeVersion(), await isolation(), ...(await containers(hardware.gpus)), ...capacity(hardware)]
 }
 
 function nodeVersion(): Finding {
@@ -146,11 +149,11 @@ async function isolation(): Promise<Finding> {
 }
 
 /** A container engine is needed only for egress and alternative OCI runtimes. */
-async function containers(): Promise<readonly Finding[]> {
+async function containers(gpus: readonly Gpu[]): Promise<readonly Finding[]> {
   const socket = findSocket()
   const runsDirectly = (await detectIsolation()) === 'namespaces'
   if (socket === undefined && runsDirectly)
-    return [ok('ENGINE', 'no container engine: containers use bubblewrap'), ...(await exposure())]
+    return [ok('ENGINE', 'no container engine: containers use bubblewrap'), ...(await exposure(gpus))]
   if (socket === undefined)
     return [
       note(
@@ -161,7 +164,7 @@ async function containers(): Promise<readonly Finding[]> {
     ]
   try {
     const { info } = await connectEngine(socket, deadline(ENGINE_TIMEOUT_MS))
-    return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(info))]
+    return [ok('ENGINE', `${info.name} ${info.version} at ${socket}`), ...(await exposure(gpus, info))]
   } catch (error) {
     if (runsDirectly)
       return [
@@ -170,7 +173,7 @@ async function containers(): Promise<readonly Finding[]> {
           `containers run in bubblewrap, because the engine at ${socket} does not work: ${errorMessage(error)}`,
           'nothing, unless apps need the internet: then give this user access to its socket'
         ),
-        ...(await exposure())
+        ...(await exposure(gpus))
       ]
     return [
       broken(
@@ -182,20 +185,38 @@ async function containers(): Promise<readonly Finding[]> {
   }
 }
 
-/** @param engine undefined: containers run in bubblewrap */
-async function exposure(engine?: EngineInfo): Promise<readonly Finding[]> {
-  const found =
-    engine?.name === 'podman' && process.platform !== 'linux'
-      ? CONTAINERS_UNKILLABLE
-      : exposureToContainers(engine?.limitsMemory ?? (await ControlGroups.open())?.limitsCpu === true)
-  if (found === undefined)
-    return [ok('EXPOSURE', 'a node here takes containers of other people only with --containers-of-others')]
-  const text = `a node here takes no containers of other people, even with --containers-of-others: ${found.text}`
-  return [note('EXPOSURE', text, found.remedy)]
+/**
+ * What other people's containers would get here.
+ * @param engine undefined: containers run in bubblewrap
+ */
+async function exposure(gpus: readonly Gpu[], engine?: EngineInfo): Promise<readonly Finding[]> {
+  return [await containerLimits(engine), ...containerGpus(gpus, engine)]
 }
 
-async function capacity(): Promise<readonly Finding[]> {
-  const { cores, memoryMiB, memoryAvailableMiB, gpus } = await readHardware()
+async function containerLimits(engine: EngineInfo | undefined): Promise<Finding> {
+  const consent = 'a node here takes containers of other people only with --containers-of-others'
+  if (engine === undefined) {
+    if (await canGetCgroups()) return ok('EXPOSURE', consent)
+    const remedy = 'for enforced limits, start it from a login session of systemd on cgroup v2, or use Docker or Podman'
+    return note('EXPOSURE', `${consent}; ${SAMPLED_LIMITS}`, remedy)
+  }
+  const isUnkillable = engine.name === 'podman' && process.platform !== 'linux'
+  if (engine.limitsMemory && !isUnkillable) return ok('EXPOSURE', consent)
+  const { text, remedy } = isUnkillable ? CONTAINERS_UNKILLABLE : ENGINE_WITHOUT_LIMITS
+  return note('EXPOSURE', `this engine takes no containers of other people, even with consent: ${text}`, remedy)
+}
+
+function containerGpus(gpus: readonly Gpu[], engine: EngineInfo | undefined): readonly Finding[] {
+  const devices = gpus.flatMap(({ access }) => access ?? [])
+  if (devices.length === 0) return []
+  const { obstacle, ownerOnly = false } = containerGpuLimits(devices, engine)
+  if (obstacle !== undefined) return [note('GPU', `containers get no GPU here: ${obstacle}`)]
+  return ownerOnly
+    ? [note('GPU', `only your own jobs get a GPU here: ${GPUS_NEED_ENGINE.text}`, GPUS_NEED_ENGINE.remedy)]
+    : []
+}
+
+function capacity({ cores, memoryMiB, memoryAvailableMiB, gpus }: Hardware): readonly Finding[] {
   const whole = Math.floor(os.totalmem() / 1024 / 1024)
   const limited = cores < os.cpus().length || memoryMiB < whole
   const has = `${cores} of ${os.cpus().length} cores, ${memoryMiB} of ${whole} MiB of memory`

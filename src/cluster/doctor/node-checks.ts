@@ -310,3 +310,12 @@ function marginText(auctions: readonly SeenAuction[]): string {
 function codeOf(reason: SeenAuction['reason']): string {
   return reason?.code ?? 'no reason given'
 }
+
+/** Reports the containers and GPUs that a running worker keeps from other people. */
+export function checkWithheld({ containersRefused: containers, gpusRefused: gpus }: WorkerStatus): readonly Finding[] {
+  const findings: Finding[] = []
+  if (containers !== undefined)
+    findings.push(note('EXPOSURE', `it runs no containers of other people: ${containers.text}`, containers.remedy))
+  if (gpus !== undefined) findings.push(note('GPU', `it lends no GPU to other people: ${gpus.text}`, gpus.remedy))
+  return findings
+}

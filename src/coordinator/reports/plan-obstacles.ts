@@ -90,11 +90,10 @@ const REMEDIES: Partial<Record<ReasonCode, string>> = {
   MEMORY_TOO_SMALL: SMALLER,
   CORES_TOO_FEW: SMALLER,
   DISK_TOO_SMALL: SMALLER,
-  GPU_MISSING: SMALLER,
+  GPU_MISSING: `${SMALLER}; "nightshift status" on a worker says why it lends no GPU`,
   PLATFORM_MISSING:
-    'start a worker that offers the platform; a docker app needs bubblewrap, ' +
-    'Docker or Podman there, and --containers-of-others unless the worker is yours; ' +
-    'one on a stock python image also runs with --allow-wasm',
+    'start a worker that offers the platform; "nightshift status" on a worker says why it runs no containers. ' +
+    'An app on a stock python image also runs with --allow-wasm',
   ARCH_MISMATCH: "start a worker of the image's architecture, or build the image for that of the workers",
   PROGRAM_MISSING: 'install it there as described; the worker notices within seconds',
   NOT_OWN_MACHINE:

@@ -3,18 +3,24 @@ import { Limiter } from '../../limits/limiter.ts'
 import { abortable } from '../../util/deadline.ts'
 import type { LocalImage } from '../images/library.ts'
 import { registryTraffic } from '../images/registry.ts'
-import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { type Image, imageArchitecture } from '../../model/machine.ts'
 import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import type { ContainerTask, Executor, Exposure, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { processMark } from '../processes.ts'
+import { detectIsolation } from '../sandbox/isolation.ts'
 import { selfTestFailure } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
 import { inputBytes } from '../task-layout.ts'
 import { DirectContainers } from './direct-containers.ts'
 import { engineIsGone, failureOf, findSocket, containerInitMark, LABEL, statusOf } from './engine.ts'
-import { exposureToContainers, CONTAINERS_NOT_OPTED_IN, CONTAINERS_UNKILLABLE } from './exposure.ts'
+import {
+  CONTAINERS_NOT_OPTED_IN,
+  CONTAINERS_UNKILLABLE,
+  ENGINE_WITHOUT_LIMITS,
+  SAMPLING_NOT_OPTED_IN
+} from './exposure.ts'
 import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
 import { containerGpuLimits } from '../gpus/containers.ts'
 import { GpuPool } from '../gpus/pool.ts'
@@ -37,6 +43,10 @@ export interface ContainerExecutorOptions {
   readonly rules: ImageRules
   /** also accept containers from members and untrusted peers; default false */
   readonly ofOthers?: boolean
+  /** `ofOthers` holds only where cgroups limit them; default false */
+  readonly needsCgroups?: boolean
+  /** none of the owner's containers will run, so an engine that is unfit for those of others is of no use */
+  readonly isOnlyForOthers?: boolean
   /** current image allowlist and denylist; default: allow all */
   readonly imageNames?: () => OwnerRules['images'] | undefined
   /** let tasks request internet access, excluding the local network; default false */
@@ -85,6 +95,7 @@ export class ContainerExecutor implements Executor {
   #hasInit = true
   /** see `CONTAINERS_UNKILLABLE` */
   #canKillAll = false
+  #failure: Exposure | undefined
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options
@@ -129,9 +140,20 @@ export class ContainerExecutor implements Executor {
   get exposure(): Exposure | undefined {
     if (this.#options.ofOthers !== true) return CONTAINERS_NOT_OPTED_IN
     const workspace = this.#workspace
-    if (workspace === undefined) return exposureToContainers(this.#direct?.hasKernelLimits === true)
+    if (workspace === undefined)
+      return this.isSampled && this.#options.needsCgroups === true ? SAMPLING_NOT_OPTED_IN : undefined
     if (!this.#canKillAll) return CONTAINERS_UNKILLABLE
-    return exposureToContainers(workspace.engine.info.limitsMemory && workspace.sockets.isEnforced)
+    return workspace.engine.info.limitsMemory && workspace.sockets.isEnforced ? undefined : ENGINE_WITHOUT_LIMITS
+  }
+
+  /** Whether containers run without cgroups; see `SAMPLED_LIMITS`. Valid after the self-test. */
+  get isSampled(): boolean {
+    return this.#direct?.hasKernelLimits === false
+  }
+
+  /** Why the latest self-test failed, if it did. */
+  get failure(): Exposure | undefined {
+    return this.#failure
   }
 
   /**
@@ -141,12 +163,25 @@ export class ContainerExecutor implements Executor {
    */
   async selfTest(signal: AbortSignal): Promise<void> {
     await this.#closeBackends()
+    try {
+      await this.#openBackend(signal)
+      this.#failure = undefined
+    } catch (error) {
+      const { message, remedy } = asNightshiftError(error, 'NS_E_PLATFORM')
+      this.#failure = { text: message, remedy }
+      throw error
+    }
+  }
+
+  async #openBackend(signal: AbortSignal): Promise<void> {
     const configured = this.#options.socket
     const socket = configured === NO_ENGINE ? undefined : (configured ?? findSocket())
     if (socket !== undefined) {
       try {
         await this.#openEngine(socket, signal)
-        return
+        if (!(await this.#prefersBubblewrap())) return
+        this.#log(`The engine at ${socket} is not used: ${this.exposure?.text}`)
+        await this.#closeBackends()
       } catch (error) {
         // no fallback from an explicitly configured engine
         if (configured !== undefined || signal.aborted) throw error
@@ -154,6 +189,14 @@ export class ContainerExecutor implements Executor {
       }
     }
     await this.#openDirect(signal)
+  }
+
+  /** Whether the engine would run nothing, while bubblewrap can do all that the owner asked for. */
+  async #prefersBubblewrap(): Promise<boolean> {
+    const { ofOthers, isOnlyForOthers, socket, egress, runtime } = this.#options
+    const isUseless = ofOthers === true && isOnlyForOthers === true && this.exposure !== undefined
+    const isAskedFor = socket !== undefined || egress === true || runtime !== undefined
+    return isUseless && !isAskedFor && (await detectIsolation()) === 'namespaces'
   }
 
   async #openDirect(signal: AbortSignal): Promise<void> {

@@ -14,7 +14,7 @@ import { ControlGroups } from '../programs/control-groups.ts'
 import { programOutcome } from '../programs/program-outcome.ts'
 import { missingProgram, runProgram } from '../programs/program-run.ts'
 import type { ResultAreas } from '../result-area.ts'
-import { detectIsolation } from '../sandbox/isolation.ts'
+import { sandboxProblem } from '../sandbox/isolation.ts'
 import { type AppDirCache, createTaskDirs, type TaskDirs } from '../task-dirs.ts'
 import { entryCommands } from '../task-layout.ts'
 import { type AppOverlay, planAppOverlay } from './app-overlay.ts'
@@ -85,11 +85,12 @@ export class DirectContainers {
   /** Cleans up after a crashed node. Throws NS_E_PLATFORM if bubblewrap does not work. */
   static async open(options: DirectOptions): Promise<DirectContainers> {
     const { scratchDir, rules, imageNames, log } = options
-    if ((await detectIsolation()) !== 'namespaces')
+    const problem = await sandboxProblem()
+    if (problem !== undefined)
       throw new NightshiftError(
         'NS_E_PLATFORM',
-        'this machine has neither a working bubblewrap nor a container engine',
-        { remedy: 'see "nightshift doctor", or install Docker or Podman' }
+        `this machine has neither a working bubblewrap nor a container engine: ${problem.cause}`,
+        { remedy: problem.remedy }
       )
     await mkdir(scratchDir, { recursive: true, mode: 0o700 })
     const shared = await openSharedDir(scratchDir)
@@ -111,9 +112,9 @@ export class DirectContainers {
     }
   }
 
-  /** Whether cgroups enforce memory and CPU limits. Otherwise usage is polled. */
+  /** Whether cgroups enforce the limits of memory and processes. Otherwise usage is sampled. */
   get hasKernelLimits(): boolean {
-    return this.#groups?.limitsCpu === true
+    return this.#groups !== undefined
   }
 
   /** For the self-test. */

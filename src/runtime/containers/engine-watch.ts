@@ -3,6 +3,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { SELF_TEST_MS, type SelfTestListener } from '../executors.ts'
 import type { ContainerExecutor } from './container-executor.ts'
+import { SAMPLED_LIMITS } from './exposure.ts'
 
 /** Health check interval. */
 const WATCH_MS = 5000
@@ -72,6 +73,8 @@ export async function passesSelfTest(
 ): Promise<boolean> {
   try {
     await executor.selfTest(deadline(SELF_TEST_MS, signal))
+    if (executor.isSampled && executor.exposure === undefined)
+      log?.warn({}, `containers of other people are accepted, but ${SAMPLED_LIMITS}`)
     return true
   } catch (error) {
     if (!signal.aborted) log?.info({ platform: 'docker', why: errorMessage(error) }, 'containers are not offered')

@@ -17,17 +17,19 @@ export const CONTAINERS_UNKILLABLE: Exposure = {
   remedy: 'use Docker, or run the node on the same Linux host as Podman, outside of a container'
 }
 
-/**
- * Undefined if containers are safe for untrusted apps. That requires kernel memory accounting, because polling cannot
- * see pipes, sockets and anonymous files.
- * @param countsMemory whether containers get a cgroup memory limit
- */
-export function exposureToContainers(countsMemory: boolean): Exposure | undefined {
-  if (countsMemory) return undefined
-  return {
-    text: 'the kernel does not count all their memory here, so an app could exceed its limit',
-    remedy:
-      'run the node with Docker or Podman on cgroup v2 (rootless: with the systemd driver), ' +
-      'or with --engine none as a user who may create cgroups'
-  }
+/** An engine's containers are not sampled, so nothing would limit them. */
+export const ENGINE_WITHOUT_LIMITS: Exposure = {
+  text: 'the container engine cannot limit all their memory here',
+  remedy: 'start the node with --engine none, which runs containers in bubblewrap'
+}
+
+/** What the owner must be told before other people's containers run without cgroups. */
+export const SAMPLED_LIMITS =
+  'this user has no cgroups here, so memory, CPU and processes are sampled, not enforced by the kernel: a container ' +
+  'can exceed its limits for a moment, and memory in pipes, sockets and shared files is not limited'
+
+/** The owner agreed to containers at a time when the kernel limited them. */
+export const SAMPLING_NOT_OPTED_IN: Exposure = {
+  text: `${SAMPLED_LIMITS}; its owner has not agreed to that`,
+  remedy: 'start the node with --containers-of-others'
 }

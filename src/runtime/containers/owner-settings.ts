@@ -12,6 +12,8 @@ export interface ContainerOptions {
   readonly enabled: boolean
   /** also accept containers from members and untrusted peers; default false */
   readonly ofOthers?: boolean
+  /** `ofOthers` holds only where cgroups limit them; default false */
+  readonly needsCgroups?: boolean
   /** the engine's socket; default: the first that exists */
   readonly socket?: string
   readonly rules: ImageRules
@@ -54,6 +56,8 @@ interface ContainerHost {
   readonly coresPerSlot?: number
   readonly gpus?: GpuPool
   readonly gpusNeedEngine?: boolean
+  /** none of the owner's containers will run; default false */
+  readonly isOnlyForOthers?: boolean
   /** scheduling priority of containers, 0 to 19 */
   readonly niceness?: () => number
   /** the owner's image allowlist and denylist; default: allow all */

@@ -106,7 +106,7 @@ export class ControlGroups {
   }
 }
 
-const REQUIRED_CONTROLLERS = ['memory', 'pids'] as const
+export const REQUIRED_CONTROLLERS = ['memory', 'pids'] as const
 
 const hasCpu = ({ controllers }: CgroupDirectory): boolean => controllers.includes('cpu')
 

@@ -47,7 +47,7 @@ interface ProgramBounds {
   readonly groups: ControlGroups | undefined
   /** current CPU limit */
   readonly cores: () => number
-  /** called only if the program has a cgroup */
+  /** receives the CPU time used since its last call */
   readonly onCpu?: TaskIo['onCpu']
   readonly onStart?: TaskIo['onStart']
   readonly isWarm?: boolean
@@ -265,6 +265,7 @@ class RunningProgram implements Watched {
     if (this.#group !== undefined) return undefined
     const now = await this.#tree.measure()
     if (await this.#evadesPause(now)) return cancelledFailure()
+    this.#bounds.onCpu?.(Math.max(0, now.cpuMs - this.#peak.cpuMs))
     this.#peak = {
       cpuMs: Math.max(this.#peak.cpuMs, now.cpuMs),
       peakBytes: Math.max(this.#peak.peakBytes, now.peakBytes)
