@@ -195,7 +195,7 @@ const LOST: Readonly<Record<string, string>> = {
   SUPERSEDED: 'not needed any more, another was quicker',
   JOB_ENDED: 'stopped with the job',
   LEASE_EXPIRED: 'lost, the worker fell silent',
-  LEASE_LOST: 'lost in a restart of the worker',
+  LEASE_LOST: 'lost while the worker was disconnected',
   EXIT_NONZERO: 'failed in the app',
   NOT_DETERMINISTIC: 'not verifiable, the app is not deterministic',
   WRONG_RESULT: 'with a wrong result',
