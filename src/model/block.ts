@@ -1,7 +1,9 @@
 import { type Static, Type } from '@sinclair/typebox'
+import { type CheckpointSettings, DEFAULT_CHECKPOINT_INTERVAL_MS, MIN_CHECKPOINT_INTERVAL_MS } from './checkpoint.ts'
 import { NightshiftError } from './errors.ts'
 import { Choice, type FileRef } from './files.ts'
 import { LIMITS } from './limits.ts'
+import { MIB } from './units.ts'
 
 export type BlockKind = 'app' | 'partitioner' | 'assembler'
 export const PLATFORMS = ['docker', 'wasm', 'python-wasm', 'host'] as const
@@ -34,6 +36,19 @@ export const WantedGpus = Type.Union([
   Type.Integer({ minimum: 0, maximum: 16 })
 ])
 
+/** `true` takes the defaults. */
+const CheckpointConfig = Type.Union([
+  Type.Boolean(),
+  Type.Object(
+    {
+      /** seconds */
+      interval: Type.Optional(Type.Number({ minimum: MIN_CHECKPOINT_INTERVAL_MS / 1000, maximum: 86_400 })),
+      max_mib: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 1_048_576 }))
+    },
+    { additionalProperties: false }
+  )
+])
+
 /** manifest.json with canonical names of fields. Its reader accepts other published spellings too. */
 export const ManifestSchema = Type.Object(
   {
@@ -54,6 +69,8 @@ export const ManifestSchema = Type.Object(
         allow_wasm: Type.Optional(Type.Boolean()),
         /** one process may handle many chunks */
         warm: Type.Optional(Type.Boolean()),
+        /** the app keeps its progress in `CHECKPOINT_DIR`, and resumes from there */
+        checkpoint: Type.Optional(CheckpointConfig),
         runtime: Type.Optional(Type.String({ maxLength: 64 })),
         /** on platform host: programs that the machine must have */
         programs: Type.Optional(Type.Array(ToolName, { maxItems: LIMITS.tools })),
@@ -100,8 +117,20 @@ export function secretsOf({ manifest }: Pick<Block, 'manifest'>): readonly strin
   return manifest.platform_config.secrets ?? []
 }
 
-export function isWarmApp({ type, platform_config }: Manifest): boolean {
-  return type === 'app' && platform_config.warm === true
+/** A checkpoint belongs to one chunk, so an app that saves them gets a process for each. */
+export function isWarmApp(manifest: Manifest): boolean {
+  return manifest.type === 'app' && manifest.platform_config.warm === true && !checkpointSettingsOf(manifest)
+}
+
+/** Returns undefined unless the block is an app that saves checkpoints. */
+export function checkpointSettingsOf({ type, platform_config }: Manifest): CheckpointSettings | undefined {
+  const { checkpoint = false } = platform_config
+  if (type !== 'app' || checkpoint === false) return undefined
+  const { interval, max_mib: maxMiB } = checkpoint === true ? { interval: undefined, max_mib: undefined } : checkpoint
+  return {
+    intervalMs: interval === undefined ? DEFAULT_CHECKPOINT_INTERVAL_MS : Math.round(interval * 1000),
+    maxBytes: maxMiB === undefined ? LIMITS.checkpointBytes : Math.ceil(maxMiB * MIB)
+  }
 }
 
 /** User-facing list of the secrets and network access with which a block could exfiltrate data. */

@@ -6,6 +6,7 @@ import type { Image } from './machine.ts'
 import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
+import type { LostTime } from './lost-time.ts'
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -184,6 +185,8 @@ export interface JobView {
   readonly replicas?: number
   readonly verification: VerificationView
   readonly warnings: readonly string[]
+  /** running time that had to be repeated, largest first; absent if there was none */
+  readonly lost?: readonly LostTime[]
   readonly chunks: { readonly total: number; readonly done: number; readonly failed: number; readonly active: number }
   /** recently decided chunks per second */
   readonly rate: number

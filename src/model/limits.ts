@@ -96,6 +96,8 @@ export const LIMITS = {
   resultPathChars: 8 * 1024 * 1024,
   /** Checkpoint, unless the app sets another limit | task | It is not saved */
   checkpointBytes: 2 * 1024 ** 3,
+  /** Checkpoint of a WebAssembly app | task | It is not saved */
+  wasmCheckpointBytes: 64 * 1024 ** 2,
   /** Files and directories of a checkpoint | task | It is not saved */
   checkpointFiles: 100_000,
   /** Stdout and stderr, each | attempt | Truncated */

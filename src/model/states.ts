@@ -93,7 +93,8 @@ const ATTEMPT_TRANSITIONS: Transitions<AttemptState> = {
   // a worker that is penalized later keeps its pay
   SETTLED: ['REVOKED'],
   DECLINED: [],
-  EXPIRED: [],
+  // when its absent worker returns; see coordinator/scheduling/adoption.ts
+  EXPIRED: ['RUNNING', 'COMMITTED'],
   FAILED: [],
   REJECTED: [],
   RECALLED: [],

@@ -78,6 +78,22 @@ export interface Task {
   readonly isWarm?: boolean
   /** On host and docker: called when its directories exist. What it returns is awaited before they are removed. */
   readonly attach?: (dirs: SandboxDirs) => Promise<() => Promise<void>>
+  /** On host and docker: returns the `CHECKPOINT_DIR`, which the caller keeps. `create` makes one of this size. */
+  readonly checkpointDir?: (create: (bytes: number) => Promise<WritableArea>) => Promise<WritableArea>
+  /** On the WebAssembly platforms: the content of `CHECKPOINT_DIR`, in the runner's encoding. */
+  readonly checkpointMemory?: {
+    readonly state: Uint8Array
+    readonly maxBytes: number
+    /** receives each new copy, or undefined if the runner could not make one */
+    readonly onState: (state: Uint8Array | undefined) => void
+  }
+}
+
+/** A host directory that a sandbox may write to. */
+export interface WritableArea {
+  readonly path: string
+  readonly isFull: () => Promise<boolean>
+  readonly remove: () => Promise<void>
 }
 
 /** `cache`: running tasks alone exceeded the quota. `cache-evicted`: older content or other caches had a part in it. */
@@ -136,6 +152,18 @@ export interface RunGate {
   readonly isOpen: boolean
   /** Calls `listener` after every change until the function it returns is called. */
   onChange: (listener: () => void) => () => void
+  /** called when the app has started behind this gate */
+  readonly attach?: (control: RunControl) => void
+}
+
+/** What checkpoints need of a running app. */
+export interface RunControl {
+  /** excludes pauses */
+  readonly ranMs: () => number
+  /** Freezes the app for the duration of `work`. Returns undefined without calling it if the app has ended. */
+  readonly whileFrozen: <T>(work: () => Promise<T>) => Promise<T | undefined>
+  /** Asks the app to exit, with SIGTERM where it can receive signals. */
+  readonly terminate: () => void
 }
 
 export interface TaskIo {

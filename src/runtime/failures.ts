@@ -112,6 +112,11 @@ export function resultQuotaFailure(what: ExceededQuota, limits: Limits): Failure
       ? appFailure('OUTPUT_EXCEEDED', message)
       : { failureClass: 'transport', code: 'DISK_FULL', message }
   }
+  if (what === 'checkpoint')
+    return appFailure(
+      'OUTPUT_EXCEEDED',
+      'wrote more into CHECKPOINT_DIR than this machine has room for, or made it unreadable'
+    )
   if (what === 'hidden') return outputInvalidFailure('wrote into directories that are unreadable or nested too deeply')
   return what === 'bytes' ? outputBytesFailure(limits) : outputFilesFailure(limits)
 }
@@ -141,4 +146,4 @@ function size(bytes: number): string {
 }
 
 /** The exceeded quota. `disk`: the node's disk is low. `hidden`: the app prevents the area from being measured. */
-export type ExceededQuota = 'bytes' | 'files' | 'disk' | 'hidden' | CacheOverflow
+export type ExceededQuota = 'bytes' | 'files' | 'disk' | 'hidden' | 'checkpoint' | CacheOverflow

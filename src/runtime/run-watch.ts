@@ -106,6 +106,8 @@ export interface Watched {
   readonly cpuMs?: number
   setPaused: (isPaused: boolean) => Promise<void>
   kill: () => Promise<void> | void
+  /** Sends SIGTERM to the app. Without it, a planned stop just waits for the kill. */
+  terminate?: () => Promise<void>
 }
 
 /** Supervises a program: pauses it while its gate is closed, and kills it on abort or when it exceeds a limit. */
@@ -143,6 +145,11 @@ export class RunWatch {
     this.#clock.restart(limits.wallMs - spentMs)
     this.#unsubscribeGate = gate?.onChange(() => this.#followGate())
     if (gate?.isOpen === false) this.#followGate()
+    gate?.attach?.({
+      ranMs: () => this.ranMs,
+      whileFrozen: async work => await this.#whileFrozen(work),
+      terminate: () => void program.terminate?.().catch(() => undefined)
+    })
     this.#repeat(async () => await checkLimiter(async () => (this.#isOver ? undefined : await program.check())))
     // separate loops, because an app can stall `check` for minutes
     this.#repeat(async () => await this.#limitCores())
@@ -198,6 +205,27 @@ export class RunWatch {
         // the owner has priority, so kill what cannot be paused
         this.#stop(cancelledFailure())
       })
+  }
+
+  /** Waits its turn among the gate's changes, so that the app cannot be resumed during `work`. */
+  async #whileFrozen<T>(work: () => Promise<T>): Promise<T | undefined> {
+    const done = this.#gateQueue.then(async () => {
+      if (this.#isOver || this.stopped !== undefined) return undefined
+      if (this.#clock.isPaused) return await work()
+      try {
+        await this.#setPaused(true)
+      } catch {
+        // it has just exited, or was frozen only in part
+        await this.#setPaused(false).catch(() => undefined)
+        return undefined
+      }
+      return await work().finally(async () => await this.#setPaused(false).catch(() => this.#stop(cancelledFailure())))
+    })
+    this.#gateQueue = done.then(
+      () => undefined,
+      () => undefined
+    )
+    return await done
   }
 
   async #setPaused(isPaused: boolean): Promise<void> {

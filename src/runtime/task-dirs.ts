@@ -6,12 +6,12 @@ import { NightshiftError } from '../model/errors.ts'
 import { countImpliedDirs, totalSize } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
 import { pathProblem } from '../model/paths.ts'
-import { type InputFile, readContent, type Task } from '../model/task.ts'
+import { type InputFile, readContent, type Task, type WritableArea } from '../model/task.ts'
 import { isDiskLow, RESERVE_BYTES } from '../fs/disk-reserve.ts'
 import { removeDirectory } from '../fs/remove-tree.ts'
 import { diskFull, TaskFailure } from './failures.ts'
 import type { ResultArea, ResultAreas } from './result-area.ts'
-import { APP_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
+import { APP_DIR, CHECKPOINT_DIR, SHARED_CACHE_DIR, taskLayout, USER_CACHE_DIR } from './task-layout.ts'
 import { fileBytes } from '../fs/read-file.ts'
 
 /** A host directory and its path in the sandbox. */
@@ -65,19 +65,25 @@ export async function createTaskDirs(
     for (const { name, files } of extraDirs) await placeFiles(join(dir, name), files, options)
     const cache = await task.userCache?.acquire()
     if (cache !== undefined) undo.push(cache.release)
+    const checkpoint = await task.checkpointDir?.(async bytes => await createCheckpointArea(areas, bytes))
     const detach = await task.attach?.({
       input: join(dir, 'input'),
       output: area.path,
       extra: name => join(dir, name),
       addInput: async file => await placeFile(join(dir, 'input', file.path), file, options.share)
     })
+    const fullness: ResultArea['fullness'] = async () => {
+      const exceeded = (await area.fullness()) ?? (await cache?.overflow())
+      return exceeded ?? ((await checkpoint?.isFull()) === true ? 'checkpoint' : undefined)
+    }
     return {
-      area: { ...area, fullness: async () => (await area.fullness()) ?? (await cache?.overflow()) },
+      area: { ...area, fullness },
       mounts: [
         { host: app, target: APP_DIR, writable: false },
         { host: join(dir, 'input'), target: inputDir, writable: false },
         { host: area.path, target: outputDir, writable: true },
         ...(cache === undefined ? [] : [{ host: cachePath(cache.path), target: USER_CACHE_DIR, writable: true }]),
+        ...(checkpoint === undefined ? [] : [{ host: checkpoint.path, target: CHECKPOINT_DIR, writable: true }]),
         ...extraDirs.map(({ name, target }) => ({ host: join(dir, name), target, writable: false }))
       ],
       env: { USER_CACHE_DIR, SHARED_CACHE_DIR, ...env },
@@ -86,6 +92,16 @@ export async function createTaskDirs(
   } catch (error) {
     await remove()
     throw error
+  }
+}
+
+async function createCheckpointArea(areas: ResultAreas, bytes: number): Promise<WritableArea> {
+  const area = await areas.acquire({ bytes, files: LIMITS.checkpointFiles })
+  return {
+    path: area.path,
+    // a full disk is the node's fault, and the task's result area reports it
+    isFull: async () => ((await area.fullness()) ?? 'disk') !== 'disk',
+    remove: async () => await areas.release(area)
   }
 }
 

@@ -4,6 +4,7 @@ import type { InputFile, Task } from '../model/task.ts'
 /** The bundle's path in the sandbox, and the working directory. */
 export const APP_DIR = '/app'
 
+export const CHECKPOINT_DIR = '/checkpoint'
 export const USER_CACHE_DIR = '/cache/user'
 export const SHARED_CACHE_DIR = '/cache/shared'
 
@@ -44,6 +45,7 @@ export function taskLayout(task: Task): TaskLayout {
   const env: Record<string, string> = { HOME: '/tmp', ...REPRODUCIBLE_ENV, ...threads, ...task.env }
   env[task.input.directory] = inputDir
   env[task.output] = outputDir
+  if (task.checkpointDir !== undefined || task.checkpointMemory !== undefined) env['CHECKPOINT_DIR'] = CHECKPOINT_DIR
   for (const { name, value } of extraDirs) env[name] = value
   return { inputDir, outputDir, extraDirs, env }
 }

@@ -24,6 +24,21 @@ import {
 
 const error = object({ code: text, message: text, remedy: optional(text) })
 
+const loss = {
+  machine: text,
+  cause: oneOf(
+    'WORKER_LOST',
+    'WORKER_STOPPED',
+    'EVICTED',
+    'SUPERSEDED',
+    'MEMORY_EXCEEDED',
+    'BAD_CHECKPOINT',
+    'FAILED',
+    'REJECTED'
+  ),
+  ms: number
+}
+
 const job = object({
   id: text,
   user: text,
@@ -62,6 +77,9 @@ const job = object({
   verified: number,
   decided: number,
   runMs: list(number),
+  lost: optional(list(object({ ...loss, attempts: number }))),
+  unsavedChunk: optional(number),
+  restartedChunk: optional(number),
   executions: number,
   referenceRuns: number,
   disputes: number,
@@ -156,6 +174,13 @@ const attempt = object({
   ahead: number,
   expectedMs: optional(number),
   expiresAt: number,
+  awayMs: optional(number),
+  pausedAt: optional(number),
+  adoptions: optional(number),
+  lapse: optional(object({ at: number, loss: optional(object(loss)) })),
+  resumedMs: optional(number),
+  savedMs: optional(number),
+  lostMs: optional(number),
   queuedMs: optional(number),
   endedAt: optional(number),
   usage: optional(usage),
@@ -191,6 +216,7 @@ const chunk = object({
   state: oneOf('PENDING', 'ACTIVE', 'VERIFIED', 'DECIDED', 'FAILED'),
   epoch: number,
   attempts: optional(list(attempt)),
+  checkpoint: optional(object({ content: blob, ranMs: number, worker: text, numericClass: optional(text) })),
   value: optional(text),
   risk: optional(number),
   storedAt: optional(number),

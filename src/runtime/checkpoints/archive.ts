@@ -1,9 +1,10 @@
 import { createHash } from 'node:crypto'
 import { type BigIntStats, constants } from 'node:fs'
 import { chmod, lchown, lstat, lutimes, mkdir, open, opendir, readlink, symlink, writeFile } from 'node:fs/promises'
+import { Readable } from 'node:stream'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { ByteQueue } from '../../util/byte-queue.ts'
+import { ByteQueue, collectBytes } from '../../util/byte-queue.ts'
 import { hasProcfs } from '../processes.ts'
 
 // A checkpoint is one stream: a header, each entry followed by its content, and an end marker. Each of these is a JSON
@@ -32,6 +33,11 @@ export interface PackOptions {
   /** names the task and its code; only the same identity can unpack the checkpoint */
   readonly identity: string
   readonly maxBytes: number
+}
+
+interface Expected extends Pick<PackOptions, 'identity'> {
+  /** of the whole stream */
+  readonly sha256: string
 }
 
 const LENGTH_BYTES = 4
@@ -134,21 +140,52 @@ function pathBelow(dir: Buffer, path: string): Buffer {
 /**
  * Restores a checkpoint into an empty directory that nothing else writes to. After an error the caller must discard
  * the directory.
- * @param sha256 of the whole stream
  * @throws NS_E_BLOB_CORRUPT if it is torn, altered or from another task or version
  */
 export async function unpackCheckpoint(
   data: AsyncIterable<Uint8Array>,
   root: string,
-  { identity, sha256 }: { readonly identity: string; readonly sha256: string }
+  expected: Expected
 ): Promise<void> {
+  await readChecked(data, expected, async reader => await restoreEntries(reader, root))
+}
+
+/** Wraps state that has an encoding of its own, as a checkpoint of one file. */
+export function packOpaque(state: Uint8Array, identity: string): AsyncIterable<Uint8Array> {
+  const entry: Entry = { kind: 'file', path: 'state', mode: 0, mtimeMs: 0, size: state.length }
+  return Readable.from([
+    encodeRecord({ kind: 'header', identity }),
+    encodeRecord(entry),
+    state,
+    encodeRecord({ kind: 'end' })
+  ])
+}
+
+/** The inverse of `packOpaque`. Throws like `unpackCheckpoint`. */
+export async function unpackOpaque(
+  data: AsyncIterable<Uint8Array>,
+  expected: Expected & Pick<PackOptions, 'maxBytes'>
+): Promise<Uint8Array> {
+  return await readChecked(data, expected, async reader => {
+    const entry = await reader.record()
+    if (entry.kind !== 'file') throw unusable('an entry is invalid')
+    return await collectBytes(reader.content(entry.size), expected.maxBytes, () => unusable('it is too large'))
+  })
+}
+
+async function readChecked<T>(
+  data: AsyncIterable<Uint8Array>,
+  { identity, sha256 }: Expected,
+  readEntries: (reader: RecordReader) => Promise<T>
+): Promise<T> {
   const reader = new RecordReader(data)
   try {
     const header = await reader.record()
     if (header.kind !== 'header') throw unusable('it has no header')
     if (header.identity !== identity) throw unusable('it is from another version of the app or another input')
-    await restoreEntries(reader, root)
+    const read = await readEntries(reader)
     if ((await reader.digest()) !== sha256) throw unusable('its content is damaged')
+    return read
   } finally {
     await reader.close()
   }

@@ -280,6 +280,10 @@ class RunningContainer implements Watched {
   }
 
   /** Errors surface through the pending `wait()`. */
+  async terminate(): Promise<void> {
+    await this.#container.kill({ signal: 'SIGTERM' })
+  }
+
   async kill(): Promise<void> {
     await Promise.allSettled([killProcesses(this.#container), this.#container.kill({ signal: 'SIGKILL' })])
   }

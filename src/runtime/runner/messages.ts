@@ -4,7 +4,19 @@
  */
 
 /** Kinds of frames. */
-export const FRAME = { ready: 1, stdout: 2, stderr: 3, file: 4, data: 5, done: 6, snapshot: 7, begun: 8 } as const
+export const FRAME = {
+  ready: 1,
+  stdout: 2,
+  stderr: 3,
+  file: 4,
+  data: 5,
+  done: 6,
+  snapshot: 7,
+  begun: 8,
+  /** a piece of a copy of the checkpoint directory; an empty one ends the copy */
+  checkpoint: 9,
+  checkpointRefused: 10
+} as const
 
 /** Bytes before a frame's payload: its length (4, little-endian) and its kind (1). */
 export const FRAME_HEADER = 5
@@ -32,6 +44,8 @@ export interface TaskHeader {
   /** absent when the runner has it from an earlier task */
   readonly bundle?: readonly PlacedFile[]
   readonly files: readonly PlacedFile[]
+  /** for an app with checkpoints: the size of its state, which follows the files */
+  readonly checkpointSize?: number
 }
 
 /** A file's path in the sandbox, and its size. */
@@ -42,6 +56,7 @@ export interface RunnerLimits {
   readonly outputBytes: number
   readonly outputFiles: number
   readonly logBytes: number
+  readonly checkpointBytes?: number
 }
 
 /** The content of a task's last frame. */

@@ -25,6 +25,8 @@ export interface EmscriptenFs {
   readonly filesystems: { MEMFS: Memfs }
   readonly ErrnoError: new (errno: number) => Error
   mkdirTree: (path: string) => void
+  close: (stream: { readonly path?: string; readonly flags: number }) => void
+  rename: (from: string, to: string) => void
   chmod: (path: string, mode: number) => void
   writeFile: (path: string, data: Uint8Array, options?: { canOwn?: boolean }) => void
   lookupPath: (path: string, options: { follow: boolean }) => { node: FsNode }
@@ -135,6 +137,22 @@ function treeBytes(root: FsNode): number {
     }
   }
   return bytes
+}
+
+const ACCESS_MODE = 3
+
+/** Calls `onChange` after the app has written or renamed a file in `dir`. */
+export function watchDirectory(fs: EmscriptenFs, dir: string, onChange: () => void): void {
+  const { close, rename } = fs
+  fs.close = stream => {
+    const wasWritable = (stream.flags & ACCESS_MODE) !== 0
+    close.call(fs, stream)
+    if (wasWritable && stream.path?.startsWith(`${dir}/`) === true) onChange()
+  }
+  fs.rename = (from, to) => {
+    rename.call(fs, from, to)
+    if (to.startsWith(`${dir}/`)) onChange()
+  }
 }
 
 /** Collects a task's results, rejecting symlinks and devices. */

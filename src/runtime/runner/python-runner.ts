@@ -1,10 +1,12 @@
-import { APP_DIR } from '../task-layout.ts'
+import { CHECKPOINT_EXIT_CODE } from '../../model/checkpoint.ts'
+import { APP_DIR, CHECKPOINT_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
+import { CheckpointSender, decodeCheckpoint } from './checkpoints.ts'
 import { keepByteOrderMarks } from './preserve-bom.ts'
 import { lockDown } from './lockdown.ts'
 import { type DoneReport, FRAME, FRAME_MAX, type TaskHeader } from './messages.ts'
 import { process } from './own-process.ts'
-import { FileQuota, useNullPrototypeDirs, resultFiles } from './python-files.ts'
+import { FileQuota, useNullPrototypeDirs, resultFiles, watchDirectory } from './python-files.ts'
 import { type Interpreter, startInterpreter, takeSnapshot } from './python-interpreter.ts'
 import { startReport } from './results.ts'
 
@@ -39,6 +41,7 @@ function runTask(
 ): DoneReport {
   const report = startReport()
   writeTaskFiles(interpreter, channel, task)
+  const checkpoints = task.checkpointSize === undefined ? undefined : watchCheckpoints(interpreter, channel, task)
   // from here on, a crash is attributed to the app
   channel.send(FRAME.begun, new Uint8Array(0), true)
   interpreter.onOutput(
@@ -57,6 +60,7 @@ function runTask(
     end = { exit: status, memory: false }
   }
   if (quota.exceeded !== undefined) return report({ exit: end.exit, stop: quota.exceeded })
+  if (end.exit === CHECKPOINT_EXIT_CODE) checkpoints?.send()
   if (end.exit !== 0) return report(end.memory ? { exit: end.exit, stop: 'memory' } : { exit: end.exit })
   const results = resultFiles(interpreter.fs, task.outputDir, task.limits)
   if ('stop' in results) return report({ exit: 0, ...results })
@@ -68,6 +72,11 @@ function runTask(
 function writeTaskFiles({ fs }: Interpreter, channel: Channel, task: TaskHeader): void {
   // read everything first so that the node's timer starts: crafted names can take hours to create
   const files = [...(task.bundle ?? []), ...task.files].map(([path, size]) => [path, channel.fileBytes(size)] as const)
+  if (task.checkpointSize !== undefined) {
+    const saved = decodeCheckpoint(channel.fileBytes(task.checkpointSize))
+    for (const [path, bytes] of saved) files.push([`${CHECKPOINT_DIR}/${path}`, bytes])
+    fs.mkdirTree(CHECKPOINT_DIR)
+  }
   const dirs = new Set<string>([APP_DIR])
   for (const directory of [APP_DIR, task.outputDir, ...task.directories]) fs.mkdirTree(directory)
   for (const [path, bytes] of files) {
@@ -80,6 +89,12 @@ function writeTaskFiles({ fs }: Interpreter, channel: Channel, task: TaskHeader)
     if (path.startsWith(`${APP_DIR}/`)) fs.chmod(path, 0o444)
   }
   for (const dir of dirs) if (dir === APP_DIR || dir.startsWith(`${APP_DIR}/`)) fs.chmod(dir, 0o555)
+}
+
+function watchCheckpoints({ fs }: Interpreter, channel: Channel, task: TaskHeader): CheckpointSender {
+  const sender = new CheckpointSender(channel, task.limits, limits => resultFiles(fs, CHECKPOINT_DIR, limits))
+  watchDirectory(fs, CHECKPOINT_DIR, () => sender.onChange())
+  return sender
 }
 
 /** Makes the growth of WebAssembly memory fail beyond a limit, which is set later. The app gets a MemoryError. */

@@ -15,7 +15,7 @@ export class WasiQuota {
     this.#inputBytes = inputBytes
   }
 
-  /** Only results can be written, so growth counts against both limits. */
+  /** Only results and checkpoints can be written, so growth counts against both limits. */
   admit(growth: number): boolean {
     if (this.#written + growth > this.#limits.outputBytes) this.exceeded ??= 'output-bytes'
     else if (this.#inputBytes + this.#written + growth + this.memoryBytes() > this.#limits.memoryBytes)

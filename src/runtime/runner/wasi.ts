@@ -1,5 +1,8 @@
 import { ConsoleStdout, Directory, Fd, Inode, WASI, WASIProcExit } from '@bjorn3/browser_wasi_shim'
-import { APP_DIR } from '../task-layout.ts'
+import { CHECKPOINT_EXIT_CODE } from '../../model/checkpoint.ts'
+import { APP_DIR, CHECKPOINT_DIR } from '../task-layout.ts'
+import type { Channel } from './channel.ts'
+import { CheckpointSender } from './checkpoints.ts'
 import type { RunnerLimits, StopKind, TaskHeader } from './messages.ts'
 import { collectFiles, type Files } from './results.ts'
 import { ReadonlyDirectory, TaskDirectory, TaskFile, WasiQuota, WritableDirectory } from './wasi-files.ts'
@@ -27,19 +30,24 @@ export function commandProblem(module: WebAssembly.Module): string | undefined {
   return undefined
 }
 
-/** Runs a fresh instance of a module to its end. */
+/**
+ * Runs a fresh instance of a module to its end.
+ * @param checkpoints for an app that has them: the files to start with, and where copies go
+ */
 export function runModule(
   module: WebAssembly.Module,
   task: TaskHeader,
   bundle: Files,
   files: Files,
   stdout: (bytes: Uint8Array) => void,
-  stderr: (bytes: Uint8Array) => void
+  stderr: (bytes: Uint8Array) => void,
+  checkpoints?: { readonly saved: Files; readonly channel: Channel }
 ): WasiEnd {
   // the library's global inode counter would be a covert channel between tasks
   Object.assign(Inode, { next_ino: 1n })
   const quota = new WasiQuota(task.limits, totalBytes(bundle) + totalBytes(files))
   const output = new WritableDirectory(new Map(), quota)
+  const state = checkpoints && writableTree(checkpoints.saved, quota)
   const app = tree(bundle, APP_DIR)
   const inputs = task.directories
     .filter(path => path !== task.outputDir)
@@ -55,10 +63,12 @@ export function runModule(
       new TaskDirectory(app, '.'),
       new TaskDirectory(app, APP_DIR),
       ...inputs,
-      new TaskDirectory(output, task.outputDir)
+      new TaskDirectory(output, task.outputDir),
+      ...(state === undefined ? [] : [new TaskDirectory(state, CHECKPOINT_DIR)])
     ],
     { debug: false }
   )
+  const sender = state && watchCheckpoints(host, state, checkpoints.channel, task.limits)
   let memory: WebAssembly.Memory | undefined
   quota.memoryBytes = () => memory?.buffer.byteLength ?? 0
   try {
@@ -68,6 +78,10 @@ export function runModule(
     // the module declares its imports' types, so this may not be a number
     const exit = Number(start(host, instance))
     if (quota.exceeded !== undefined) return { exit, stop: quota.exceeded, results: [] }
+    if (exit === CHECKPOINT_EXIT_CODE && sender !== undefined) {
+      sender.send()
+      return { exit, results: [] }
+    }
     if (exit !== 0) return { exit, ...memoryStop(quota.memoryBytes(), task.limits), results: [] }
     const results = collectFiles(output.contents, readInode, task.limits)
     return 'stop' in results ? { exit, ...results, results: [] } : { exit, results: results.files }
@@ -75,6 +89,41 @@ export function runModule(
     const stop = quota.exceeded ?? memoryStop(quota.memoryBytes(), task.limits).stop ?? 'trap'
     return { exit: 134, stop, message: describe(error), results: [] }
   }
+}
+
+/** Descriptors do not say which directory they are in, so every close and rename counts as a change. */
+function watchCheckpoints(
+  { wasiImport }: WASI,
+  state: Directory,
+  channel: Channel,
+  limits: RunnerLimits
+): CheckpointSender {
+  const sender = new CheckpointSender(channel, limits, within => collectFiles(state.contents, readInode, within))
+  for (const name of ['fd_close', 'path_rename']) {
+    const call = wasiImport[name]
+    wasiImport[name] = (...args: unknown[]) => {
+      const errno = call?.(...args)
+      sender.onChange()
+      return errno
+    }
+  }
+  return sender
+}
+
+function writableTree(files: Files, quota: WasiQuota): WritableDirectory {
+  const top = new WritableDirectory(new Map(), quota)
+  for (const [path, bytes] of files) {
+    const parts = path.split('/')
+    let dir: Directory = top
+    for (const part of parts.slice(0, -1)) {
+      const next = dir.contents.get(part) ?? new WritableDirectory(new Map(), quota)
+      dir.contents.set(part, next)
+      dir = next as Directory
+    }
+    quota.admit(bytes.byteLength)
+    dir.contents.set(parts.at(-1) ?? '', new TaskFile(bytes, quota))
+  }
+  return top
 }
 
 /**

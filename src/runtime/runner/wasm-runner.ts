@@ -1,6 +1,7 @@
 import { comparePaths } from '../../model/paths.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { Channel, logWriter } from './channel.ts'
+import { decodeCheckpoint } from './checkpoints.ts'
 import { keepByteOrderMarks } from './preserve-bom.ts'
 import { type DoneReport, FRAME, type PlacedFile, type StopKind, type TaskHeader } from './messages.ts'
 import { type Files, startReport } from './results.ts'
@@ -27,12 +28,20 @@ function main(): void {
   for (let task = channel.nextTask(); task !== undefined; task = channel.nextTask()) {
     if (task.bundle !== undefined) bundle = { files: receive(channel, task.bundle), modules: new Map() }
     const files = receive(channel, task.files)
+    const saved =
+      task.checkpointSize === undefined ? undefined : decodeCheckpoint(channel.fileBytes(task.checkpointSize))
     if (bundle === undefined) throw new Error('the node believes this runner holds a bundle that it does not')
-    channel.sendDone(runTask(channel, task, bundle, files))
+    channel.sendDone(runTask(channel, task, bundle, files, saved))
   }
 }
 
-function runTask(channel: Channel, task: TaskHeader, bundle: Bundle, files: Files): DoneReport {
+function runTask(
+  channel: Channel,
+  task: TaskHeader,
+  bundle: Bundle,
+  files: Files,
+  saved: Files | undefined
+): DoneReport {
   const report = startReport()
   const module = compiled(bundle, task)
   if (!(module instanceof WebAssembly.Module)) return report({ exit: 126, ...module })
@@ -42,7 +51,8 @@ function runTask(channel: Channel, task: TaskHeader, bundle: Bundle, files: File
     bundle.files,
     files,
     logWriter(channel, FRAME.stdout, task.limits.logBytes),
-    logWriter(channel, FRAME.stderr, task.limits.logBytes)
+    logWriter(channel, FRAME.stderr, task.limits.logBytes),
+    saved && { saved, channel }
   )
   for (const [path, bytes] of results) channel.sendFile(path, bytes)
   return report(end)

@@ -125,7 +125,9 @@ export interface TaskMessage {
  */
 export function taskMessage(task: Task, withBundle = true): TaskMessage {
   const { inputDir, outputDir, extraDirs, env } = taskLayout(task)
-  const { limits } = task
+  const { limits, checkpointMemory } = task
+  const state = checkpointMemory?.state
+  const checkpoint = state === undefined ? [] : [{ path: 'checkpoint', size: state.length, content: state }]
   return {
     header: {
       entrypoint: task.entrypoint,
@@ -136,15 +138,22 @@ export function taskMessage(task: Task, withBundle = true): TaskMessage {
         memoryBytes: limits.memoryMiB * MIB,
         outputBytes: limits.outputBytes,
         outputFiles: limits.outputFiles,
-        logBytes: limits.logBytes
+        logBytes: limits.logBytes,
+        checkpointBytes: checkpointMemory?.maxBytes
       },
+      checkpointSize: state?.length,
       ...(withBundle ? { bundle: task.bundle.map(file => placed(APP_DIR, file)) } : {}),
       files: [
         ...task.input.files.map(file => placed(inputDir, file)),
         ...extraDirs.flatMap(({ target, files }) => files.map(file => placed(target, file)))
       ]
     },
-    contents: [...(withBundle ? task.bundle : []), ...task.input.files, ...extraDirs.flatMap(({ files }) => files)]
+    contents: [
+      ...(withBundle ? task.bundle : []),
+      ...task.input.files,
+      ...extraDirs.flatMap(({ files }) => files),
+      ...checkpoint
+    ]
   }
 }
 

@@ -22,6 +22,7 @@ import { ResultStream } from './result-stream.ts'
 import { FrameError, parseDone, parseFile, type TaskMessage } from './runner-frames.ts'
 import type { RunnerExit, RunnerProcess } from './runner-process.ts'
 import { withNetworkHint } from '../network-hint.ts'
+import { ByteQueue } from '../../util/byte-queue.ts'
 
 /** Sampling interval for a runner's memory and CPU time. */
 const WATCH_MS = 100
@@ -37,6 +38,8 @@ export class TaskSession {
   readonly #maxBytes: number
   readonly #logs: LogCapture
   readonly #results: ResultStream
+  /** the pieces of a checkpoint that is arriving */
+  #checkpoint: ByteQueue | undefined
   readonly #resolve: (outcome: TaskOutcome) => void
   readonly #onAbort = (): void => this.fail(cancelledFailure())
   readonly #clock = new RunClock(() => this.fail(timeoutFailure(this.task.limits)))
@@ -105,6 +108,12 @@ export class TaskSession {
     if (this.#ended || this.#isStarted) return
     this.#isStarted = true
     this.#clock.restart(this.task.limits.wallMs)
+    this.#io.gate?.attach?.({
+      ranMs: () => this.ranMs,
+      // the runner has already made its copies while the app stood still
+      whileFrozen: async work => await work(),
+      terminate: () => this.fail(cancelledFailure())
+    })
     this.watch()
   }
 
@@ -135,6 +144,12 @@ export class TaskSession {
           return false
         case FRAME.data:
           this.#addData(payload)
+          return false
+        case FRAME.checkpoint:
+          this.#addCheckpoint(payload)
+          return false
+        case FRAME.checkpointRefused:
+          this.#checkpointMemory().onState(undefined)
           return false
         case FRAME.done:
           this.#done(parseDone(payload))
@@ -238,6 +253,19 @@ export class TaskSession {
     if (payload.byteLength === 0 || payload.byteLength !== Math.min(FRAME_MAX, this.#results.missing))
       throw new FrameError('a result data frame of unexpected size')
     this.#results.push(payload)
+  }
+
+  #addCheckpoint(payload: Buffer): void {
+    const { maxBytes, onState } = this.#checkpointMemory()
+    const pieces = (this.#checkpoint ??= new ByteQueue())
+    pieces.append(new Uint8Array(payload))
+    if (pieces.length > maxBytes) throw new FrameError('a checkpoint above its limit')
+    if (payload.byteLength === 0) onState(pieces.takeAll())
+  }
+
+  #checkpointMemory(): NonNullable<Task['checkpointMemory']> {
+    if (this.task.checkpointMemory === undefined) throw new FrameError('a checkpoint of an app that has none')
+    return this.task.checkpointMemory
   }
 
   /** A runner sends at most one byte over the limit. Anything more is a flood that would monopolize the node. */
