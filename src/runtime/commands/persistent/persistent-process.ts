@@ -34,6 +34,8 @@ type Limits = Pick<Supervision, 'signal' | 'gate' | 'memory' | 'onOutput'>
 /** The payload of an end frame, or how the process ended before it. */
 export interface BatchEnd extends Pick<Exit, 'exitCode' | 'signal' | 'failure'> {
   readonly error?: string | undefined
+  /** the process wants no further request */
+  readonly last?: boolean | undefined
   readonly paths?: Readonly<Record<string, PathAccess['state']>> | undefined
 }
 
@@ -121,8 +123,8 @@ export class PersistentProcess {
     else if (type === 'P') this.#current?.batch.onPartial?.()
     else if (type === 'V') this.#sendValue(payload).catch((error: unknown) => this.#killer.abort(error))
     else {
-      const { error, paths } = JSON.parse(payload || '{}') as Partial<BatchEnd>
-      this.#current?.end({ exitCode: 0, error: error ?? undefined, paths })
+      const { error, paths, last } = JSON.parse(payload || '{}') as Partial<BatchEnd>
+      this.#current?.end({ exitCode: 0, error: error ?? undefined, paths, last })
     }
   }
 

@@ -82,7 +82,7 @@ export class PersistentSlot {
     const { process, view } = isUsable ? warm : await this.#start(attempt)
     const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
     const [startedAt, begunAt] = [Date.now(), performance.now()]
-    const { paths, ...end } = await process.request(batch, {
+    const { paths, last, ...end } = await process.request(batch, {
       signal,
       gate,
       memory,
@@ -94,6 +94,7 @@ export class PersistentSlot {
     const wallMs = performance.now() - begunAt
     const changeSet = new ChangeSet(this.#context.spec.cwd, [], content)
     if (end.failure === undefined) await view.collect(changeSet)
+    if (last === true) await process.close()
     return {
       startedAt,
       wallMs,
