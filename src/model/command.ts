@@ -1,6 +1,9 @@
 import { type Static, Type } from '@sinclair/typebox'
 import { Choice, closed, Count } from './files.ts'
 import { LIMITS } from './limits.ts'
+import type { LostTime } from './lost-time.ts'
+
+export type { LostTime }
 
 // Paths and arguments may hold bytes that are not UTF-8: see util/os-string.ts.
 
@@ -145,7 +148,11 @@ export const ProcessRequestSchema = Type.Object(
 export type ProcessRequest = Static<typeof ProcessRequestSchema>
 
 /** In a persistent job, `request` takes the place of `argv`. */
-export type CommandSpec = Static<typeof CommandSchema> & { readonly request?: ProcessRequest }
+export type CommandSpec = Static<typeof CommandSchema> & {
+  readonly request?: ProcessRequest
+  /** set by the coordinator: identifies its content, for adoption and checkpoints */
+  readonly digest?: string
+}
 
 /** What a persistent process on another machine found at a path that it used. */
 export interface PathAccess {
@@ -224,7 +231,7 @@ export interface CommandResult {
   readonly changes: readonly PathChange[]
   /** what differed from a run in the shell, for the user */
   readonly notes?: readonly string[]
-  /** the first paths that it left in its private temporary directory */
+  /** the first paths that it left in its private temporary directory; with a `failure`, the first files it wrote */
   readonly discarded?: readonly string[]
   /** of a persistent process: a frame for each call that it completed */
   readonly replies?: ContentRef | undefined
@@ -252,17 +259,6 @@ export interface MachineSummary {
   readonly failed: number
   /** why it gets no commands of this job */
   readonly dropped?: string
-}
-
-/** Running time whose work had to be repeated, for one machine and cause. */
-export interface LostTime {
-  readonly machine: string
-  readonly cause: 'WORKER_LOST' | 'WORKER_STOPPED' | 'EVICTED' | 'SUPERSEDED' | 'MEMORY_EXCEEDED' | 'BAD_CHECKPOINT'
-  /** the cause for the user, such as "its worker stopped" */
-  readonly reason: string
-  readonly attempts: number
-  /** since the start or the last checkpoint of each attempt */
-  readonly ms: number
 }
 
 /** The end of what a stream has printed so far: base64 `data` from `offset` on. */
