@@ -1,17 +1,18 @@
-import { Box, Group, Loader, QRCode, Stack, Text } from '@mantine/core'
+import { Box, Group, Loader, QRCode, SegmentedControl, Stack, Text } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { Plus } from 'lucide-react'
 import { useState } from 'react'
 import { requestApi } from '../connection.ts'
-import { useMe } from '../data.ts'
+import { useApiQuery, useMe } from '../data.ts'
 import { useLiveState } from '../live.ts'
 import { moment } from '../format.ts'
 import { Command } from './command.tsx'
 import { DialogButton } from './dialog.tsx'
+import { InviteVolunteers } from './invite-volunteers.tsx'
 import { nameOf } from './machine-grid.tsx'
 import { QueryView, MutedText } from './states.tsx'
 
-/** Shows the join command for a new machine. Administrators only. */
+/** Shows the two ways to add a machine. Administrators only. */
 export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
   const { isAdmin } = useMe()
   if (!isAdmin) return null
@@ -22,8 +23,42 @@ export function AddMachineButton({ isMain = false }: { isMain?: boolean }) {
       size={isMain ? 'sm' : 'xs'}
       leftSection={<Plus size={isMain ? 16 : 14} />}
     >
-      {() => <HowToJoin />}
+      {() => <WaysToAdd />}
     </DialogButton>
+  )
+}
+
+type Way = 'own' | 'volunteer'
+
+const WAYS: readonly { value: Way; label: string }[] = [
+  { value: 'own', label: 'A machine of yours' },
+  { value: 'volunteer', label: "A volunteer's machine" }
+]
+
+const CONSEQUENCES: Readonly<Record<Way, string>> = {
+  own: "A join code opens the machine's files and programs to you. Its results are trusted and unpaid.",
+  volunteer: "An invitation gives no access to the machine's files. Its results are verified and paid."
+}
+
+/** A public coordinator starts with the invitation, so that a join code is not handed out by mistake. */
+function WaysToAdd() {
+  const status = useApiQuery<{ isPrivate: boolean }>('/v1/computing/status')
+  const [chosen, choose] = useState<Way>()
+  return (
+    <QueryView of={status}>
+      {({ isPrivate }) => {
+        const way = chosen ?? (isPrivate ? 'own' : 'volunteer')
+        return (
+          <Stack>
+            <SegmentedControl aria-label="Whose machine" value={way} onChange={choose} data={[...WAYS]} />
+            <Text size="sm" fw={600}>
+              {CONSEQUENCES[way]}
+            </Text>
+            {way === 'own' ? <HowToJoin /> : <InviteVolunteers isPrivate={isPrivate} />}
+          </Stack>
+        )
+      }}
+    </QueryView>
   )
 }
 

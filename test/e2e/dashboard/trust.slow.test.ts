@@ -210,6 +210,7 @@ it.skipIf(!hasBrowser)(
     const { page, close: closeAll } = await ownersPage(dir, close)
     onTestFinished(closeAll)
     await page.getByRole('button', { name: 'Add a machine' }).first().click()
+    await page.getByText('A machine of yours').click()
     await page.getByText('Waiting for it to join').waitFor()
     const { peerId } = await addWorker({ name: 'laptop' })
     await page.locator('.house', { hasText: 'laptop' }).waitFor({ state: 'attached' })

@@ -68,6 +68,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     const page = await open(coordinator)
     const answer = page.waitForResponse(/join-codes$/)
     await page.getByRole('button', { name: 'Add a machine' }).first().click()
+    await page.getByText('A machine of yours').click()
     const { endsAt } = (await (await answer).json()) as { endsAt: number }
     expect(endsAt).toBeLessThanOrEqual(Date.now() + 3_601_000)
   })

@@ -11,7 +11,10 @@ const STAGES = [
   ['Deliver', ['DELIVERING']]
 ] as const
 
-/** A job's progress through its stages, with their durations. */
+/** Shorter waits are not worth a line. */
+const MIN_WAIT_MS = 1000
+
+/** A job's progress through its stages, with their durations. Waiting for workers or funds is not run time. */
 export function Stages({ job }: { job: ListedJob }) {
   const state = stateOf(job)
   const explained = useApiQuery<Explanation>(`/v1/computing/jobs/${job.id}/explain`)
@@ -21,12 +24,14 @@ export function Stages({ job }: { job: ListedJob }) {
   return (
     <ol className="stages" aria-label="Stages of the job">
       {STAGES.map(([name, states], i) => {
-        const took = states.reduce((sum, it) => sum + (times[it] ?? 0), 0)
+        const took = states.reduce((sum, it) => sum + (it === 'STALLED' ? 0 : (times[it] ?? 0)), 0)
+        const waited = name === 'Run' ? (times['STALLED'] ?? 0) : 0
         const step = i < reached ? 'done' : i > reached ? 'todo' : at >= 0 ? 'now' : 'ended'
         return (
           <li key={name} data-step={step} aria-current={step === 'now' ? 'step' : undefined}>
             <span>{name}</span>
             <small className="numbers">{step === 'now' ? 'now' : took > 0 ? duration(took) : '\u00a0'}</small>
+            {waited >= MIN_WAIT_MS && <small className="numbers">waited {duration(waited)}</small>}
           </li>
         )
       })}

@@ -5,7 +5,9 @@ import type { ListedJob } from '../../data.ts'
 import { programsOf } from './programs.ts'
 
 /** Name of the app generated for a typed command. */
-const NAME = 'command'
+const NAME = 'filter-command'
+/** Its name in the jobs of earlier releases. */
+const FORMER_NAME = 'command'
 
 /** Debounce delay before a command is pushed. */
 const DEBOUNCE_MS = 600
@@ -73,6 +75,7 @@ export const commandOfJob = ({
 }): string | undefined =>
   templateInfo.owner === 'local' &&
   templateId === '' &&
-  ((run?.app ?? '').startsWith(`${NAME}@`) || (run === null && appId.startsWith('sha256:')))
+  ([NAME, FORMER_NAME].some(name => run?.app.startsWith(`${name}@`) === true) ||
+    (run === null && appId.startsWith('sha256:')))
     ? description
     : undefined

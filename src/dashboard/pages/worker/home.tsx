@@ -1,6 +1,6 @@
 import { Button, Group, Menu, Stack, Text } from '@mantine/core'
 import { Moon, Pause, Play } from 'lucide-react'
-import { shortPeer } from '../../../model/labels.ts'
+import { coordinatorLabel } from '../../../model/invitation.ts'
 import type { CoordinatorAccount, DayOfWork, WorkerStatus } from '../../../worker/reports.ts'
 import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
@@ -10,6 +10,7 @@ import { DataTable } from '../../parts/data-table.tsx'
 import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../format.ts'
+import { WorkHistoryPanel } from './history.tsx'
 
 const DAYS = 14
 
@@ -53,6 +54,16 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
             {sentence(containersRefused.text)} To allow them, {containersRefused.remedy}.
           </Notice>
         )}
+        {status.containersUnenforced !== undefined && (
+          <Notice tone="quiet" title="Containers run without cgroups">
+            {sentence(status.containersUnenforced)}
+          </Notice>
+        )}
+        {status.gpusRefused !== undefined && (
+          <Notice tone="quiet" title="This worker lends no GPU to other people">
+            {sentence(status.gpusRefused.text)} To lend it, {status.gpusRefused.remedy}.
+          </Notice>
+        )}
         <Panel>
           <div className="figures">
             <StatTile name="Earned today">{byc(today.earned)}</StatTile>
@@ -75,12 +86,17 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
               columns={[
                 { title: 'Job', show: ({ job }) => shortId(job) },
                 { title: 'Chunk', isNumber: true, show: ({ chunk }) => count(chunk) },
-                { title: 'Coordinator', isExtra: true, show: ({ coordinator }) => shortPeer(coordinator) },
+                {
+                  title: 'Coordinator',
+                  isExtra: true,
+                  show: ({ coordinator }) => coordinatorLabel(coordinator, status.coordinatorNames?.[coordinator])
+                },
                 { title: 'Running for', isNumber: true, show: ({ runningMs }) => duration(runningMs) }
               ]}
             />
           )}
         </Panel>
+        <WorkHistoryPanel status={status} />
         <Panel title="Resource usage">
           <ResourceUsage status={status} />
           <MutedText mt="md">
@@ -230,7 +246,7 @@ function Coordinators() {
         {({ coordinators }) =>
           coordinators.length === 0 ? (
             <Empty title="None yet">
-              It looks for coordinators in your network. Join one with <code>nightshift join CODE</code>.
+              Accept an invitation with <code>nightshift lend INVITATION</code>.
             </Empty>
           ) : (
             <DataTable
@@ -238,7 +254,7 @@ function Coordinators() {
               rows={coordinators}
               idOf={({ coordinator }) => coordinator}
               columns={[
-                { title: 'Coordinator', show: ({ coordinator }) => shortPeer(coordinator) },
+                { title: 'Coordinator', show: ({ coordinator, name }) => coordinatorLabel(coordinator, name) },
                 {
                   title: 'State',
                   show: ({ admitted, connected, unfair, rejection }) => {
