@@ -98,14 +98,26 @@ export function imageTools(frontend: Frontend) {
   return { pullImage, makeImage, bringImage, provideImage }
 }
 
+/** Whether the coordinator has an image of this name. */
+export async function holdsImage(client: ApiClient, name: string): Promise<boolean> {
+  const full = formatReference(parseReference(name))
+  const { images } = await client.get<{ images: readonly { name: string }[] }>('/v1/dev/images')
+  return images.some(image => image.name === full)
+}
+
 /**
  * Returns the recipe of a block's image, or undefined if the image is not built locally. An engine inside an app's
  * directory may use the app's recipe.
+ * @param isHeld whether the image exists already, in which case the block needs no recipe
  */
-export async function recipeOf(dir: string, container: string | undefined): Promise<Recipe | undefined> {
+export async function recipeOf(
+  dir: string,
+  container: string | undefined,
+  isHeld?: () => Promise<boolean>
+): Promise<Recipe | undefined> {
   if (container?.startsWith(LOCAL_IMAGE_PREFIX) !== true) return undefined
   const recipe = (await readRecipe(dir)) ?? (await recipeOfApp(dirname(resolve(dir)), container))
-  if (recipe !== undefined) return recipe
+  if (recipe !== undefined || (await isHeld?.()) === true) return recipe
   throw new NightshiftError('NS_E_IMAGE', `${dir} names the image ${container}, but has no recipe for it`, {
     remedy: `add a requirements.txt or image.json, or name an image that does not begin with ${LOCAL_IMAGE_PREFIX}`
   })

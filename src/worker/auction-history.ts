@@ -29,6 +29,23 @@ export function rememberAuction(
 
 const OUTCOMES = ['won', 'lost', 'unneeded'] as const
 
+/** Records a job for which this worker was not asked, because it does not meet the requirements. */
+export function onExclusion({ auctions }: WorkerState, coordinator: string, result: RoundResult, now: number): void {
+  const key = `${coordinator}/${result.jobId}`
+  if (auctions.has(key)) return
+  auctions.set(key, {
+    coordinator,
+    job: result.jobId,
+    app: '',
+    round: result.round,
+    at: now,
+    times: 0,
+    asked: { chunks: 0, workMs: 0, maxPrice: '0' },
+    state: 'no-bid',
+    reason: reasonFromWire(result.reason)
+  })
+}
+
 /** Records a bid's outcome. Ignores rounds in which this worker did not bid. */
 export function onRoundResult(
   { auctions }: WorkerState,

@@ -1,5 +1,6 @@
 import { askedPrice } from '../../billing/coordinator/prices.ts'
 import { type BidOutcome, type ScoreTerms, total } from '../../market/auction.ts'
+import { mismatches } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
@@ -81,7 +82,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
   const waiting = ended ? undefined : (record.reason ?? whyStalled(turn, job))
   const classes = decisiveClasses(turn, job)
   const refused = ended
-    ? []
+    ? unsuitedWorkers(state, job)
     : [...state.workers.values()]
         .filter(worker => !job.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
         .flatMap(worker => refusedView(state, job, worker, now))
@@ -92,6 +93,15 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
     refused,
     times: timesOf(job, now)
   }
+}
+
+/** A finished job keeps no reasons, so these are the workers whose present offers do not meet its requirements. */
+function unsuitedWorkers({ workers }: CoordinatorState, job: Job): Explanation['refused'] {
+  return [...workers.values()].flatMap(({ peer, offer }) => {
+    // A paused worker offers nothing for the moment.
+    const reasons = offer === undefined || offer.slotsTotal === 0 ? [] : mismatches(job.needs, offer)
+    return reasons.length === 0 ? [] : [{ worker: peer, reasons }]
+  })
 }
 
 function refusedView(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Explanation['refused'] {

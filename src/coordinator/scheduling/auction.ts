@@ -10,15 +10,16 @@ import {
   addBid,
   addRefusal
 } from '../../market/auction.ts'
+import { mismatches } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
-import { reason } from '../../model/reasons.ts'
+import { type Reason, reason } from '../../model/reasons.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import { signDocument } from '../../protocol/signed-document.ts'
 import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
 import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'
-import type { CoordinatorState } from '../state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
 import { wakeWorker } from '../workers.ts'
 import { estimatedMs, hostDurations, valuePerMs, workMs } from './estimates.ts'
@@ -46,7 +47,7 @@ export function runAuction(turn: Turn, job: Job): void {
   for (const worker of turn.state.workers.values()) {
     if (!worker.connected || job.awards.has(worker.peer)) continue
     const why = obstacles(turn.state, job, worker, turn.now)
-    if (why.length > 0) recordExclusionReason(turn.state, job, worker.peer, why)
+    if (why.length > 0) exclude(turn, job, worker, why)
     else if (!job.invitations.has(worker.peer)) asked.push(worker.peer)
   }
   if (asked.length === 0) return
@@ -57,6 +58,15 @@ export function runAuction(turn: Turn, job: Job): void {
   invalidatePoolFacts(turn.state, job)
   const whose = submitterFields(turn.state, job)
   for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
+}
+
+/** Records why a worker is not asked. One that lacks hardware or a platform is told, once, for its owner to see. */
+function exclude(turn: Turn, job: Job, { peer, offer }: WorkerView, reasons: readonly Reason[]): void {
+  const [why] = reasons
+  const isNews = why !== undefined && why.code !== job.explanations.get(peer)?.[0]?.code
+  recordExclusionReason(turn.state, job, peer, reasons)
+  if (!isNews || offer === undefined || why.code !== mismatches(job.needs, offer)[0]?.code) return
+  turn.send(peer, { roundResult: { ...roundResultOf(job, { kind: 'won' }), outcome: 'excluded', reason: why } })
 }
 
 /** Identifies a member to workers by a signature prefix. A plain hash would allow guessing the name. */

@@ -185,7 +185,7 @@ export class ReachabilityCheck {
     this.#hadFailedDial = hasFailedDial
     if (hasChanged && dialable !== 'unknown')
       this.#init.log.info(
-        { addresses },
+        { addresses: addresses.map(({ address }) => address).join(' ') },
         dialable ? 'this node can be dialled' : 'this node cannot be dialled: using outbound connections only'
       )
     this.#init.onChange(dialable)

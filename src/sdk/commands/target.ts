@@ -16,6 +16,11 @@ export async function commandCoordinator(
   const client = data === undefined ? await ifCoordinatorRunning(findCoordinator()) : await findCoordinator(data)
   if (client === undefined) return undefined
   noteRemoteCoordinator(frontend, client)
+  if (client.isElsewhere)
+    frontend.say(
+      'commands get only their inputs and the files that they name: ' +
+        'other project files and your environment variables stay behind'
+    )
   if (await isUnisolated(client))
     frontend.say('this cluster was started without isolation: commands can do everything you can')
   return client
@@ -42,7 +47,7 @@ export async function withCommandCluster<T>(
   { mode, jobs, ...options }: CommandClusterOptions,
   work: (client: Nightshift) => Promise<T>
 ): Promise<T> {
-  const { runsWithoutWorker } = await import('../../cluster/own-machine.ts')
+  const { localMachineRole, runsWithoutWorker } = await import('../../cluster/own-machine.ts')
   if (await runsWithoutWorker())
     throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator is stopped, and was set up with --no-worker', {
       remedy: 'start it with "nightshift up"; add --worker to run commands on this machine too'
@@ -53,7 +58,13 @@ export async function withCommandCluster<T>(
   // an isolated job exceeds the cores only with more workers
   const size =
     mode === 'isolated' ? { workers: Math.min(jobs ?? cores, MAX_WORKERS) } : { slots: cores, containers: false }
-  frontend.say('no coordinator runs: starting one for this call; "nightshift up" keeps one')
+  const role = await localMachineRole()
+  frontend.say(
+    role?.kind === 'joined'
+      ? `this call uses only this machine, which has joined ${role.coordinator} but is not logged in there: ` +
+          `"nightshift login --new" on ${role.coordinator} prints a code for that`
+      : 'no coordinator runs: starting one for this call; "nightshift up" keeps one'
+  )
   return await withTemporaryCluster(
     frontend,
     { ...size, ...options },

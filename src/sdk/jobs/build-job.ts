@@ -4,7 +4,7 @@ import type { JobRequest } from '../client/jobs-api.ts'
 import { uploadBlock } from '../client/uploads.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
-import { imageTools, recipeOf } from '../images.ts'
+import { holdsImage, imageTools, recipeOf } from '../images.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 
 export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
@@ -59,6 +59,6 @@ async function provideImageOf(
   const { container, private_image: isPrivate, allow_wasm: allowsWasm } = manifest.platform_config
   if (manifest.platform !== 'docker' || container === undefined || isPrivate === true || allowsWasm === true) return
   const { pullImage, bringImage } = imageTools(frontend)
-  const recipe = await recipeOf(dir, container)
+  const recipe = await recipeOf(dir, container, async () => await holdsImage(client, container))
   await (recipe === undefined ? pullImage(client, container, signal) : bringImage(client, container, recipe, signal))
 }
