@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { stopBackgroundNode, waitForAll } from '../cluster/node-process.ts'
 import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
+import { readLending } from '../node/lending.ts'
 import { readPools, releaseAllocations } from '../server/service/pools/pool-file.ts'
 import { dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
@@ -25,6 +26,8 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   const manager = left ? await managerOf('worker', dataDirectory('worker')) : undefined
   if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
+  const lending = await readLending(dataDirectory('worker')).catch(() => undefined)
+  const resumeWith = lending === undefined ? 'up' : 'lend'
   printResult(
     command.output,
     { stopped, left },
@@ -35,6 +38,6 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
     command.leave === true
       ? '  this machine belongs to no coordinator now: ' +
           '"nightshift join CODE" joins one, "nightshift up" starts one here'
-      : '  "nightshift up" resumes where it stopped'
+      : `  "nightshift ${resumeWith}" resumes where it stopped`
   )
 }

@@ -58,6 +58,8 @@ export function joinLines(addresses: readonly string[], ownOnly: boolean): reado
   return present(
     ...others.map(address => line('other machines join with', address)),
     ...addresses.filter(isLocal).map(address => line('workers on this machine join with', address)),
+    others.length > 0 &&
+      '  volunteers lend to this coordinator alone with an invitation: "nightshift invite" prints one',
     others.length === 0 &&
       addresses.length > 0 &&
       '  other machines cannot join: it listens on this one only. "nightshift coordinator" starts one that they can'

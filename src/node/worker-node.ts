@@ -8,6 +8,7 @@ import { closeExecutors, openExecutors } from '../runtime/executors.ts'
 import { UserCaches } from '../runtime/user-caches.ts'
 import { readHardware } from '../runtime/hardware/hardware.ts'
 import { BASE_CREDIT } from '../billing/ledger/payment-channel.ts'
+import { coordinatorName } from '../model/invitation.ts'
 import { machineName, type Reachability } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
 import { loadIdentity } from '../network/identity.ts'
@@ -57,6 +58,7 @@ import { ownerFile, OwnerWatch, readOwnerSettings } from './owner-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
+import { type JobOfWork, WorkHistory } from './work-history.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
@@ -92,6 +94,8 @@ export interface WorkerNode {
   readonly coordinatorAccounts: () => readonly CoordinatorAccount[]
   /** daily totals, newest first */
   readonly daysOfWork: () => readonly DayOfWork[]
+  /** the latest jobs that ran here, newest first */
+  readonly history: () => readonly JobOfWork[]
   /** path of the owner's settings, if any */
   readonly ownerFile?: string
   /** control frames sent and received since startup */
@@ -149,6 +153,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         operator: options.operator ?? '',
         name: machineName(options.name ?? hostname()),
         own: new Set(options.own),
+        lentTo: options.lentTo,
         ephemeral: options.ephemeral,
         hardware,
         numericClass: await ownNumericClass(hardware),
@@ -217,7 +222,8 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     state.offered = offered()
 
     const { promise: failed, resolve: fail } = Promise.withResolvers<Error>()
-    const post = (event: WorkerEvent): void => loop.post(event)
+    const history = opened.add('history', await WorkHistory.open(dataDir, log))
+    const post = history.observing(state, event => loop.post(event))
     const given = new ContentProvenance()
     const locks = new ContentLocks()
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
@@ -249,6 +255,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           (state.config.own?.has(peer) === true || !hasNoTrafficLeft(state)),
         events: {
           onPeerUp: (peer, hello, host, shared) => {
+            if (hello.name !== undefined) state.advertisedNames.set(peer, coordinatorName(hello.name))
             const network = host ?? shared
             post({ kind: 'peer-up', peer, role: hello.role, ...(network === undefined ? {} : { network }) })
           },
@@ -394,6 +401,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       status: () => workerStatus(state, systemClock.now(), commands.running()),
       coordinatorAccounts: () => coordinatorAccounts(state, systemClock.now()),
       daysOfWork: () => daysOfWork(state),
+      history: () => history.jobs(),
       ...(options.ownerSettings === undefined ? {} : { ownerFile: ownerFile(dataDir, options.ownerSettings) }),
       auctions: () => viewAuctions(state),
       introductions: transport.introductions,

@@ -1,11 +1,12 @@
-import { counted, shortPeer } from '../model/labels.ts'
+import { coordinatorLabel } from '../model/invitation.ts'
+import { counted } from '../model/labels.ts'
 import type { UnreachedPeer } from '../protocol/transport.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { formatDuration, roundedAmount } from '../util/format.ts'
 
 /** The state that terminal notices are derived from. */
 export interface WorkerNoticeInput {
-  readonly status: Pick<WorkerStatus, 'state' | 'reason' | 'coordinators' | 'today'>
+  readonly status: Pick<WorkerStatus, 'state' | 'reason' | 'coordinators' | 'coordinatorNames' | 'today'>
   readonly unreached: readonly UnreachedPeer[]
   /** whether local network discovery is enabled */
   readonly searches: boolean
@@ -69,7 +70,9 @@ function statusLine({ status, unreached, searches }: WorkerNoticeInput): string 
   const { state, reason, coordinators } = status
   if (reason !== undefined && (state === 'suspended' || state === 'finishing' || state === 'draining'))
     return `takes no work: ${withoutVolatileValues(reason.text)}`
-  const admitted = coordinators.filter(coordinator => coordinator.admitted).map(({ peer }) => shortPeer(peer))
+  const admitted = coordinators
+    .filter(coordinator => coordinator.admitted)
+    .map(({ peer }) => coordinatorLabel(peer, status.coordinatorNames?.[peer]))
   if (admitted.length > 0) return `connected to ${admitted.join(', ')}, and takes work from there`
   const rejection = coordinators.find(coordinator => coordinator.rejection !== undefined)?.rejection
   if (rejection !== undefined) return `takes no work from its coordinator: ${rejection.text}`

@@ -37,6 +37,7 @@ export interface WorkerOptions extends CommonNodeOptions {
   readonly memoryMiB?: number
   /** membership in the owner's cluster, to which it offers all cores; default: it works for others */
   readonly ownCluster?: OwnCluster
+  readonly lentTo?: WorkerConfig['lentTo']
   readonly ephemeral?: WorkerConfig['ephemeral']
   /** called at least once a second while it has tasks */
   readonly onBusy?: () => void

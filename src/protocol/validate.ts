@@ -185,6 +185,7 @@ function hello(value: Hello): void {
   text('hello.role', value.role, STATE_CHARS)
   text('hello.agent', value.agent, NAME_CHARS)
   if (value.sentAt !== undefined) integer('hello.sentAt', value.sentAt)
+  if (value.name !== undefined) text('hello.name', value.name, NAME_CHARS)
 }
 
 function offer(value: Offer): void {

@@ -56,6 +56,10 @@ export interface WorkerStatus {
   /** leases that have not begun */
   readonly queued: number
   readonly coordinators: readonly { readonly peer: string; readonly admitted: boolean; readonly rejection?: Reason }[]
+  /** names by peer id, of the coordinators that have one; absent in nodes of earlier releases */
+  readonly coordinatorNames?: Readonly<Record<string, string>>
+  /** set by `nightshift lend`: the only coordinators that it serves */
+  readonly lentTo?: readonly string[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
   /** the pricing strategy, and the price script's latest failure */
   readonly price: {
@@ -122,6 +126,8 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
       admitted,
       ...(rejection === undefined ? {} : { rejection })
     })),
+    coordinatorNames: coordinatorNames(state),
+    ...(state.config.lentTo === undefined ? {} : { lentTo: [...state.config.lentTo.keys()] }),
     today: { earned: formatByc(day.amount), accepted: day.accepted, rejected: day.rejected },
     price: {
       strategy: priceRules(state).strategy,
@@ -129,6 +135,12 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
     },
     pending: formatByc(pending)
   }
+}
+
+/** The name in an accepted invitation takes precedence over the one that a coordinator advertises. */
+function coordinatorNames({ advertisedNames, config }: WorkerState): Readonly<Record<string, string>> {
+  const invited = [...(config.lentTo ?? [])].map(([peer, { name }]) => [peer, name] as const)
+  return Object.fromEntries([...advertisedNames, ...invited])
 }
 
 function stateOf({ draining, owner: { allowance } }: WorkerState, running: number): WorkerStatus['state'] {
@@ -157,6 +169,7 @@ export function daysOfWork({ days }: WorkerState): readonly DayOfWork[] {
 /** A worker's account with one coordinator. Amounts are ByteChips as decimal strings. */
 export interface CoordinatorAccount {
   readonly coordinator: string
+  readonly name?: string
   readonly connected: boolean
   /** the handshake succeeded and the worker accepts its work */
   readonly admitted: boolean
@@ -186,6 +199,7 @@ export interface CoordinatorAccount {
 export function coordinatorAccounts(state: WorkerState, now: number): readonly CoordinatorAccount[] {
   const all = new Set([...state.records.keys(), ...state.coordinators.keys(), ...state.earnings.keys()])
   const tally = new Tally(state)
+  const names = coordinatorNames(state)
   return [...all].sort().map(coordinator => {
     const { channel, unpaidLoss: lost, proof, reputation: remembered } = recordOf(state, coordinator)
     const reputation = rounded({ ...decayedReputation(remembered, now), at: remembered.at })
@@ -194,6 +208,7 @@ export function coordinatorAccounts(state: WorkerState, now: number): readonly C
     const view = state.coordinators.get(coordinator)
     return {
       coordinator,
+      ...(names[coordinator] === undefined ? {} : { name: names[coordinator] }),
       connected: view !== undefined,
       admitted: view?.admitted ?? false,
       earned: formatByc(state.earnings.get(coordinator)?.amount ?? 0n),

@@ -50,6 +50,8 @@ export interface WorkerConfig {
   readonly name?: string
   /** the owner's coordinators; only their apps may call installed programs */
   readonly own?: ReadonlySet<string>
+  /** the only coordinators that it serves, by peer id; default: any */
+  readonly lentTo?: ReadonlyMap<string, { readonly name: string; readonly containers?: boolean }>
   /** it serves only `own`, and kills its tasks at `workUntil` (milliseconds since the epoch, or Infinity) */
   readonly ephemeral?: { readonly workUntil: number; readonly signalReachesTasks?: boolean }
   /** at startup; `WorkerState.machine` has the current values */
@@ -68,6 +70,8 @@ export interface WorkerState {
   extension?: WorkerExtension
   /** connected coordinators */
   readonly coordinators: Map<string, CoordinatorView>
+  /** the names that coordinators gave themselves when they connected */
+  readonly advertisedNames: BoundedMap<string, string>
   /** persistent records of the coordinators this worker has worked for */
   readonly records: Map<string, CoordinatorRecord>
   /** by coordinator and attempt, in lease order */
@@ -183,6 +187,7 @@ export interface Machine {
 const MAX_ENDED = 10_000
 const MAX_DUE_DRAWS = 1024
 const MAX_AUCTIONS = 200
+const MAX_NAMES = 1000
 const MAX_HOSTS = 10_000
 const MAX_FAILED_IMAGES = 1000
 
@@ -196,6 +201,7 @@ export function initialWorkerState(signer: Signer, config: WorkerConfig, offered
     signer,
     config,
     coordinators: new Map(),
+    advertisedNames: new BoundedMap(MAX_NAMES),
     records: new Map(),
     attempts: new Attempts(),
     ended: new BoundedMap(MAX_ENDED),

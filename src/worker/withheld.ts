@@ -17,10 +17,23 @@ function isOwner(state: WorkerState, { peer, isMember = false }: Requester): boo
   return peer !== undefined && !isMember && coordinatorPolicy(state, peer).hasOwnerAccess
 }
 
+const NOT_ALLOWED_BY_LENDER: Exposure = {
+  text: 'a hostile container can freeze the machine, and its owner has not agreed to that for this coordinator',
+  remedy: 'run "nightshift lend INVITATION --containers-of-others"'
+}
+
+/** `nightshift lend` asks for each coordinator. Without a peer, the question is whether any has consent. */
+function lacksLendersConsent({ config: { lentTo } }: WorkerState, { peer }: Requester): boolean {
+  if (lentTo === undefined) return false
+  const asking = peer === undefined ? [...lentTo.values()] : [lentTo.get(peer)]
+  return !asking.some(coordinator => coordinator?.containers === true)
+}
+
 /** Returns the reason if this machine runs no containers for the requester. */
 export function whyNoContainers(state: WorkerState, requester: Requester): Exposure | undefined {
   const { containerFailure, exposure, exposureRemedy = '', isPrivate = false } = state.offered
   if (containerFailure !== undefined) return containerFailure
+  if (lacksLendersConsent(state, requester)) return NOT_ALLOWED_BY_LENDER
   const isInPrivateNetwork = isPrivate && requester.peer !== undefined && requester.isMember !== true
   if (isInPrivateNetwork || isOwner(state, requester)) return undefined
   return exposure === undefined ? undefined : { text: exposure, remedy: exposureRemedy }

@@ -163,6 +163,6 @@ async function logout({ output }: CommandOptions): Promise<void> {
     { url: left?.url ?? null },
     left === undefined
       ? 'there was no login'
-      : `logged out of ${new ApiClient(left).label}; its key still works elsewhere until "nightshift key revoke" ends it`
+      : `logged out of ${new ApiClient(left).label}; its key still works until "nightshift key revoke" ends it`
   )
 }

@@ -1,9 +1,10 @@
 import type { Command } from 'commander'
-import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
+import { findCoordinator, hasLocalCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import type { EntryView, LedgerAccess } from '../../coordinator/access/ledger.ts'
 import type { MachineRecord, WorkerAccount } from '../../coordinator/reports/views.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
 import { shortPeer } from '../../model/labels.ts'
 import { readWallet } from '../../node/wallet-file.ts'
 import { dataDirectory } from '../../util/paths.ts'
@@ -66,19 +67,23 @@ async function balance(command: CommandOptions): Promise<number> {
   return EXIT.done
 }
 
+function labelOf({ coordinator, name }: CoordinatorAccount): string {
+  return coordinatorLabel(coordinator, name)
+}
+
 function printEarnings(format: Format, coordinators: readonly CoordinatorAccount[]): void {
   printRows(format, 'coordinators', coordinators, {
-    'earned at': row => shortPeer(row.coordinator),
+    'earned at': labelOf,
     earned: row => amount(row.earned),
     paid: row => amount(row.receipted),
     'not paid yet': row => amount(row.exposure)
   })
   if (format === 'json' || coordinators.length === 0) return
-  print(
-    'This is what the worker of this machine has earned. ' +
-      'The operator of each coordinator can let you run jobs there for it: nightshift wallet link'
-  )
+  print('This is what the worker of this machine has earned. To spend it there: nightshift login INVITATION')
 }
+
+/** Small earnings would otherwise be printed with an exponent. */
+const EXACT: Intl.NumberFormatOptions = { maximumFractionDigits: 9, useGrouping: false }
 
 /** Administrators see all accounts, others their own. Exits with 4 if the ledger does not balance. */
 async function printAccounts(command: CommandOptions, client: Nightshift): Promise<number> {
@@ -92,7 +97,12 @@ async function printAccounts(command: CommandOptions, client: Nightshift): Promi
     })
   if (wallet === undefined) {
     const own = await client.wallet.balance()
-    printResult(command.output, own, `you have ${own.availableBalance} BYC for jobs`)
+    const where = client.isElsewhere ? ` at ${client.label}` : ''
+    printResult(
+      command.output,
+      own,
+      `you have ${own.availableBalance.toLocaleString('en', EXACT)} BYC for jobs${where}`
+    )
     return EXIT.done
   }
   const { accounts, ledger } = wallet
@@ -184,7 +194,14 @@ async function peers(command: CommandOptions & { readonly worker?: boolean }): P
         remedy: 'name its data directory with --data'
       })
   }
-  await printWorkers(command)
+  // A worker-only machine has no ledger, and a login as a member does not show one.
+  const isWorkerOnly = dir === undefined && !(await hasLocalCoordinator())
+  const own = isWorkerOnly ? await readWallet(dataDirectory('worker')) : undefined
+  await printWorkers(command).catch((error: unknown) => {
+    if (own === undefined || !['NS_E_NO_COORDINATOR', 'NS_E_FORBIDDEN'].includes(asNightshiftError(error).code))
+      throw error
+    printCoordinators(command.output, own.coordinators)
+  })
 }
 
 const DAY_MS = 86_400_000
@@ -234,7 +251,7 @@ async function printWorkers(command: CommandOptions): Promise<void> {
 
 function printCoordinators(format: Format, coordinators: readonly CoordinatorAccount[]): void {
   printRows(format, 'coordinators', coordinators, {
-    coordinator: row => shortPeer(row.coordinator),
+    coordinator: labelOf,
     state: row =>
       row.proof !== undefined
         ? 'banned'
@@ -244,21 +261,23 @@ function printCoordinators(format: Format, coordinators: readonly CoordinatorAcc
     'not paid yet': row => amount(row.exposure),
     'in work': row => amount(row.leased),
     'may owe': row => amount(row.limit),
-    'never paid': row => amount(row.lost)
+    'written off': row => amount(row.lost)
   })
   if (format === 'json') return
+  const count = (decayed: number): string => String(Math.round(decayed))
+  print('\nRecent results; older ones count less:')
   printRows(format, 'coordinators', coordinators, {
-    coordinator: row => shortPeer(row.coordinator),
-    'results accepted': row => String(row.reputation.accepted),
-    paid: row => String(row.reputation.paid),
-    'never paid': row => String(row.reputation.unpaid),
-    'taken back': row => String(row.reputation.late),
-    'rejected without proof': row => String(row.reputation.unexplained),
-    'with proof': row => String(row.reputation.contested),
-    'fair checks': row => String(row.reputation.fairDraws),
-    'false checks': row => String(row.reputation.forged),
-    'checks not shown': row => String(row.reputation.missingDraws)
+    coordinator: labelOf,
+    'results accepted': row => count(row.reputation.accepted),
+    paid: row => count(row.reputation.paid),
+    'never paid': row => count(row.reputation.unpaid),
+    'taken back': row => count(row.reputation.late),
+    'rejected without proof': row => count(row.reputation.unexplained),
+    'with proof': row => count(row.reputation.contested),
+    'fair checks': row => count(row.reputation.fairDraws),
+    'false checks': row => count(row.reputation.forged),
+    'checks not shown': row => count(row.reputation.missingDraws)
   })
-  for (const { coordinator, unfair } of coordinators)
-    if (unfair !== undefined) print(`this worker takes no new work from ${shortPeer(coordinator)}: ${unfair.text}`)
+  for (const row of coordinators)
+    if (row.unfair !== undefined) print(`this worker takes no new work from ${labelOf(row)}: ${row.unfair.text}`)
 }

@@ -17,7 +17,7 @@ const ANSWER_TIMEOUT_MS = 60_000
 type SavedAnswer = 'no' | 'yes' | typeof YES_WITHOUT_CGROUPS
 const YES_WITHOUT_CGROUPS = 'yes, also without cgroups'
 
-interface ContainerConsent {
+export interface ContainerConsent {
   readonly isGiven: boolean
   /** it does not cover containers whose limits are only sampled */
   readonly needsCgroups?: boolean

@@ -1,3 +1,4 @@
+import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../server/api/coordinator.ts'
@@ -115,7 +116,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
       ...joinLines(addresses, command.ownCluster?.ownOnly === true),
       ...takenLines(port?.taken, `this coordinator has ${port?.port}`),
       `  API: ${apiUrl}`,
-      remoteApiUrl !== undefined && `  API for other machines: ${remoteApiUrl}`,
+      remoteApiUrl !== undefined && `  API for other machines: ${reachableUrl(remoteApiUrl, command.apiListen?.host)}`,
       ...takenLines(apiPortTaken, `the API has ${new URL(apiUrl).port}`)
     )
   )
@@ -131,6 +132,13 @@ async function loadServer({ workerSlots }: CoordinatorCommand): Promise<typeof s
   if (workerSlots === undefined) return (await import('../../server/api/coordinator.ts')).serveCoordinator
   const { serveStandalone } = await import('../../server/api/standalone.ts')
   return async options => await serveStandalone(options, workerSlots)
+}
+
+/** A server on all interfaces reports its loopback URL, which is of no use to other machines. */
+function reachableUrl(listening: string, host = ''): string {
+  const url = new URL(listening)
+  if (['0.0.0.0', '::'].includes(host)) url.hostname = hostname()
+  return url.origin
 }
 
 function takenLines(port: number | undefined, instead: string): readonly string[] {

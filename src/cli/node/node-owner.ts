@@ -1,7 +1,8 @@
 import type { Command } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import type { OwnerRules } from '../../model/owner-rules.ts'
-import { counted, shortPeer } from '../../model/labels.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
+import { counted } from '../../model/labels.ts'
 import { readOwnerRules } from '../../node/owner-watch.ts'
 import { isPeerId } from '../../protocol/signing.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
@@ -56,14 +57,17 @@ async function sendOwnerCommand({ data, output }: CommandOptions, order: string,
 async function auctions(command: CommandOptions & { readonly limit: number }): Promise<void> {
   const api = await connectWorker(command.data)
   const { auctions: all } = await api.get<{ auctions: readonly AuctionView[] }>('/v1/owner/auctions')
+  const { coordinatorNames = {} } = await api.get<WorkerStatus>('/v1/computing/status')
   printRows(command.output, 'auctions', all.slice(0, command.limit), {
     when: ({ at }) => exactTime(at),
     job: ({ job }) => job,
     app: ({ app }) => app,
-    coordinator: ({ coordinator }) => shortPeer(coordinator),
+    coordinator: ({ coordinator }) => coordinatorLabel(coordinator, coordinatorNames[coordinator]),
     asked: ({ asked, times }) =>
-      `${counted(asked.chunks, 'chunk')}, at most ${roundedAmount(asked.maxPrice)} BYC each` +
-      (times > 1 ? `, ${times} times` : ''),
+      times === 0
+        ? 'not asked'
+        : `${counted(asked.chunks, 'chunk')}, at most ${roundedAmount(asked.maxPrice)} BYC each` +
+          (times > 1 ? `, ${times} times` : ''),
     bid: ({ bid }) => (bid === undefined ? 'none' : `${roundedAmount(bid.price)} BYC, ${bid.slots} at a time`),
     result: ({ state }) => (state === 'bid' ? 'not known yet' : state),
     'lost on': ({ lostOn }) =>

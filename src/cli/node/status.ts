@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { asNightshiftError } from '../../model/errors.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
 import type { Reachability } from '../../model/machine.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
@@ -119,7 +120,8 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
   )
   for (const task of running.slice(0, MAX_LISTED_TASKS))
     lines.push(
-      `    ${task.job} chunk ${task.chunk}, for ${formatDuration(task.runningMs)}, from ${shortPeer(task.coordinator)}`
+      `    ${task.job} chunk ${task.chunk}, for ${formatDuration(task.runningMs)}, ` +
+        `from ${coordinatorLabel(task.coordinator, status.coordinatorNames?.[task.coordinator])}`
     )
   if (running.length > MAX_LISTED_TASKS) lines.push(`    and ${running.length - MAX_LISTED_TASKS} more`)
   lines.push(
@@ -139,15 +141,18 @@ function stateText({ state }: WorkerStatus): string {
   return state === 'working' || state === 'ready' ? colours.green(state) : state
 }
 
-function coordinatorsText({ coordinators }: WorkerStatus): string {
-  if (coordinators.length === 0) return 'none connected; name one with --peer, or wait for one on this network'
-  return coordinators
-    .map(({ peer, admitted, rejection }) =>
-      admitted
-        ? shortPeer(peer)
-        : `${shortPeer(peer)} (no work from it: ${rejection?.text ?? 'it has not answered yet'})`
-    )
-    .join(', ')
+function coordinatorsText(status: WorkerStatus & { readonly unreached?: readonly unknown[] }): string {
+  const { coordinators, coordinatorNames = {}, lentTo = [], unreached = [] } = status
+  const label = (peer: string): string => coordinatorLabel(peer, coordinatorNames[peer])
+  const connected = coordinators.map(({ peer, admitted, rejection }) =>
+    admitted ? label(peer) : `${label(peer)} (no work from it: ${rejection?.text ?? 'it has not answered yet'})`
+  )
+  const away = lentTo.filter(lent => !coordinators.some(({ peer }) => peer === lent))
+  const all = [...connected, ...away.map(peer => `${label(peer)} (not connected)`)]
+  if (all.length > 0) return all.join(', ')
+  return unreached.length > 0
+    ? 'none connected; it keeps dialling'
+    : 'none connected; name one with --peer, or wait for one on this network'
 }
 
 function limitsText({ rules, seen }: WorkerStatus): string {

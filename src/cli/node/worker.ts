@@ -15,7 +15,8 @@ import { DRAIN_SECONDS } from '../../node/worker-options.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { say } from '../output.ts'
-import { containerConsent } from './container-consent.ts'
+import { type ContainerConsent, containerConsent } from './container-consent.ts'
+import { audienceLine, withLending } from './lending-worker.ts'
 import { followParent, serveUntilStopped, waitForParent, hardenProcess } from '../../node/process-lifecycle.ts'
 import {
   type NodeCommand,
@@ -82,6 +83,8 @@ function hidden(flags: string, description: string): Option {
 }
 
 interface WorkerCommand extends NodeCommand, LegacyWorkerFlags {
+  /** not a flag: the coordinators that `lend` has stored */
+  readonly lentTo?: ServedWorkerOptions['lentTo']
   readonly slots?: number
   readonly priceLevel?: number
   readonly creditLimit?: string
@@ -111,9 +114,13 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   // The probe is cached, so run it while waiting.
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const dataDir = given.data ?? dataDirectory('worker')
-  const command = await withOwnCluster(given, dataDir)
+  const command = await withLending(await withOwnCluster(given, dataDir), dataDir)
   if (command.crew !== undefined) return await runWorkerPool(command, command.crew)
-  const consent = await containerConsent(command, dataDir)
+  // `lend` keeps an answer for each coordinator.
+  const consent: ContainerConsent =
+    command.lentTo === undefined
+      ? await containerConsent(command, dataDir)
+      : { isGiven: command.containersOfOthers === true, needsCgroups: command.needsCgroups }
   if (consent.isGiven) await enterDelegatedScope()
   const options = workerOptions({ ...command, containersOfOthers: consent.isGiven, needsCgroups: consent.needsCgroups })
   const node = await serveWorker(withLegacyFlags(options, command))
@@ -123,6 +130,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
     `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`,
+    audienceLine(status),
     ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : []),
     ...containerNotice(status)
   ])
@@ -182,6 +190,7 @@ function workerOptions(command: WorkerCommand & { readonly ownCluster?: OwnClust
     operator,
     name: command.name ?? ownCluster?.name,
     ownCluster,
+    lentTo: command.lentTo,
     cores,
     memoryMiB: memory === undefined ? undefined : Math.round(memory * 1024),
     own: [...(command.own ?? []), ...(ownCluster?.coordinator === undefined ? [] : [ownCluster.coordinator.peer])],

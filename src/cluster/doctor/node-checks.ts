@@ -1,6 +1,7 @@
 import type { OfflineMachine } from '../../coordinator/reports/views.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Reachability } from '../../model/machine.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
 import { ownerFile, readOwnerRules } from '../../node/owner-watch.ts'
 import type { PeerIntroduction, UnreachedPeer } from '../../protocol/transport.ts'
@@ -182,17 +183,21 @@ function checkOwnerRules({ reason, state, until }: WorkerStatus): Finding {
     : warning('OWNER_STOPS', `takes no work: ${text}`, remedy)
 }
 
-function checkCoordinators({ coordinators }: WorkerStatus, hasJoined: boolean): readonly Finding[] {
-  const admitted = coordinators.filter(coordinator => coordinator.admitted).map(({ peer }) => shortPeer(peer))
+function checkCoordinators(status: WorkerStatus, hasJoined: boolean): readonly Finding[] {
+  const { coordinators, coordinatorNames = {}, lentTo } = status
+  const label = (peer: string): string => coordinatorLabel(peer, coordinatorNames[peer])
+  const remedy =
+    lentTo === undefined
+      ? 'name one with --peer, and check that its address can be reached from here'
+      : `ask whether ${lentTo.map(label).join(' or ')} runs; after a change of address you need a new invitation`
+  const admitted = coordinators.filter(coordinator => coordinator.admitted).map(({ peer }) => label(peer))
   return [
     admitted.length > 0
       ? ok('COORDINATORS', `connected to ${counted(admitted.length, 'coordinator')}: ${admitted.join(', ')}`)
       : broken(
           'NO_COORDINATOR',
           'no coordinator to work for is connected',
-          hasJoined
-            ? 'run "nightshift up" on the first machine, and check that it can be reached from here'
-            : 'name one with --peer, and check that its address can be reached from here'
+          hasJoined ? 'run "nightshift up" on the first machine, and check that it can be reached from here' : remedy
         ),
     ...coordinators.flatMap(({ peer, rejection }) =>
       rejection === undefined
@@ -200,7 +205,7 @@ function checkCoordinators({ coordinators }: WorkerStatus, hasJoined: boolean): 
         : [
             warning(
               'COORDINATOR_REFUSED',
-              `the worker rejected coordinator ${shortPeer(peer)}: ${reasonText(rejection)}`,
+              `the worker rejected coordinator ${label(peer)}: ${reasonText(rejection)}`,
               '"nightshift wallet peers --worker" shows how each coordinator treated this worker'
             )
           ]

@@ -1,7 +1,8 @@
 import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { stopBackgroundNode } from '../node-process.ts'
+import { isDetachedNode, stopBackgroundNode } from '../node-process.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { readLending } from '../../node/lending.ts'
 import { readOwnCluster } from '../../node/own-cluster.ts'
 import { checkPersistentProgramPath } from '../../fs/private-directory.ts'
 import { dataDirectory } from '../../util/paths.ts'
@@ -59,9 +60,15 @@ export async function serviceReports(roles: readonly ServiceRole[]): Promise<Ser
   return services
 }
 
-/** The roles that `up` or `join` set up on this machine. */
+/** Whether the node was set up by `up`, `join` or `lend`, or started by `invite`. */
+async function runsInBackground(role: ServiceRole, dataDir: string): Promise<boolean> {
+  const setup = (await readOwnCluster(dataDir)) ?? (await readLending(dataDir))
+  return setup !== undefined || (role === 'coordinator' && (await isDetachedNode(dataDir)))
+}
+
+/** The roles that `up`, `join` or `lend` set up on this machine. */
 export async function configuredRoles(): Promise<ServiceRole[]> {
-  const isOwn = await Promise.all(ROLES.map(async role => (await readOwnCluster(dataDirectory(role))) !== undefined))
+  const isOwn = await Promise.all(ROLES.map(async role => await runsInBackground(role, dataDirectory(role))))
   const roles = ROLES.filter((_, i) => isOwn[i])
   if (roles.length === 0)
     throw new NightshiftError(
@@ -85,10 +92,7 @@ export async function installService(
   for (const program of [process.execPath, PACKAGE_ROOT]) await checkPersistentProgramPath(program)
   const dataDir = dataDirectoryIn(spec.command, role)
   // The service takes over from a background node.
-  if (
-    (await readOwnCluster(dataDir)) !== undefined &&
-    (await findConflictingNode(role, dataDir, await manager.state(role)))
-  )
+  if ((await runsInBackground(role, dataDir)) && (await findConflictingNode(role, dataDir, await manager.state(role))))
     await stopBackgroundNode(role, dataDir)
   const isSame = (await installedFile(manager, role)) === text
   const { active, pid } = isSame ? await manager.state(role) : { active: false }

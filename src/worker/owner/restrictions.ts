@@ -38,6 +38,8 @@ export function drainingReason(draining: NonNullable<WorkerState['draining']>): 
 export function coordinatorDenied({ owner, config }: WorkerState, peer: string): Reason | undefined {
   if (config.ephemeral !== undefined && config.own?.has(peer) !== true)
     return reason('OWNER_DENIES', 'an ephemeral worker serves only the coordinator that it joined')
+  if (config.lentTo?.has(peer) === false)
+    return reason('OWNER_DENIES', 'this machine serves only coordinators whose invitation its owner has accepted')
   return denied(owner.rules?.coordinators, peer, 'coordinator')
 }
 

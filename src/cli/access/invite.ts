@@ -1,0 +1,98 @@
+import { resolve } from 'node:path'
+import type { Command } from 'commander'
+import { runningNode, startBackgroundNode } from '../../cluster/node-process.ts'
+import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
+import { privateCoordinatorError } from '../../model/invitation.ts'
+import { readOwnCluster } from '../../node/own-cluster.ts'
+import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
+import type { InvitationView } from '../../server/service/invitations.ts'
+import { timeText } from '../../util/format.ts'
+import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
+import { addCommand, parseDurationOption, repeatable, type Run, withCoordinator, withOutput } from '../options.ts'
+import { type CommandOptions, printResult, printRows, say } from '../output.ts'
+
+const PATH = '/v1/auth/invitations'
+
+export function define(command: Command, run: Run): void {
+  withCoordinator(withOutput(command))
+    .option('--name <name>', "the coordinator's name, which volunteers see; default: the last one, or the hostname")
+    .option('--expires <time>', 'how long it can be accepted, like 30d; default: until revoked', parseDurationOption)
+    .option('--no-spending', 'volunteers can lend, but not log in to spend their earnings')
+    .option('--address <host:port>', 'address to try first, such as a DNS name; repeatable', repeatable)
+    .allowExcessArguments(false)
+    .action(run(invite))
+  withCoordinator(addCommand(command, 'list', 'list the invitations')).action(run(list))
+  withCoordinator(addCommand(command, 'revoke <id>', 'stop an invitation from being accepted')).action(run(revoke))
+}
+
+interface InviteCommand extends CommandOptions {
+  readonly name?: string
+  /** milliseconds */
+  readonly expires?: number
+  readonly spending: boolean
+  readonly address?: readonly string[]
+}
+
+async function invite({ data, output, name, expires, spending, address }: InviteCommand): Promise<void> {
+  const client = await coordinatorToInviteTo(data)
+  const made = await client.post<InvitationView>(PATH, { name, lifeMs: expires, spending, addresses: address })
+  printResult(output, made, made.invitation)
+  if (output === 'json') return
+  say(`Pass this line on, or publish it. Volunteers lend a machine to ${made.name} with:`)
+  say('  nightshift lend INVITATION')
+  if (made.spending) say('  nightshift login INVITATION      later, to spend their earnings here')
+  say(`It gives no access to files. "nightshift invite revoke ${made.id}" ends it.`)
+  await warnIfUnreachable(made.invitation)
+}
+
+/** The coordinator that commands use. If there is none, a public one is started in the background. */
+async function coordinatorToInviteTo(data: string | undefined): Promise<Nightshift> {
+  const found = await ifCoordinatorRunning(findCoordinator(data))
+  if (found?.isElsewhere === true) return found
+  const dataDir = found?.dataDir ?? resolve(data ?? dataDirectory('coordinator'))
+  if (found !== undefined && (await runningNode('coordinator', dataDir)) !== undefined) return found
+  if ((await readOwnCluster(dataDir))?.ownOnly === true) throw privateCoordinatorError()
+  if (data === undefined) claimMachineRoot()
+  await ensurePrivateDirectory(dataDir)
+  const { pid } = await startBackgroundNode('coordinator', dataDir)
+  const stop = data === undefined ? 'nightshift down' : `kill ${pid}`
+  say(`started a public coordinator in the background; "${stop}" stops it`)
+  return await findCoordinator(dataDir)
+}
+
+/** An invitation is for strangers, so addresses that work only in this network deserve a warning. */
+async function warnIfUnreachable(invitation: string): Promise<void> {
+  const [{ readInvitation }, { endpointOf, parseAddresses, scopeOf }] = await Promise.all([
+    import('../../network/invitation.ts'),
+    import('../../network/addresses.ts')
+  ])
+  const ips = parseAddresses(readInvitation(invitation).addresses).map(address => endpointOf(address)?.ip)
+  if (ips.some(ip => ip === undefined || scopeOf(ip) === 'public')) return
+  say(`It works only inside this network (${ips.join(', ')}). For others, forward the coordinator's port and add`)
+  say('--address HOST:PORT, or run the coordinator with --upnp or --peer RELAY.')
+}
+
+async function list({ data, output }: CommandOptions): Promise<void> {
+  const client = await findCoordinator(data)
+  const { invitations } = await client.get<{ readonly invitations: readonly InvitationView[] }>(PATH)
+  const time = (ms: number): string => timeText(new Date(ms).toISOString())
+  printRows(output, 'invitations', invitations, {
+    id: row => row.id,
+    name: row => row.name,
+    spending: row => (row.spending ? 'yes' : 'no'),
+    created: row => time(row.createdAt),
+    expires: ({ revoked, expiresAt }) => (revoked ? 'revoked' : expiresAt === undefined ? 'never' : time(expiresAt))
+  })
+}
+
+async function revoke(id: string, { data, output }: CommandOptions): Promise<void> {
+  const client = await findCoordinator(data)
+  await client.post(`${PATH}/${encodeURIComponent(id)}/revoke`)
+  printResult(
+    output,
+    { revoked: id },
+    `the invitation ${id} is revoked`,
+    '  those who accepted it stay: "nightshift node dismiss" and "nightshift user change --disable" end that'
+  )
+}

@@ -1,0 +1,149 @@
+import type { Command } from 'commander'
+import { applyLending, findBorrower, requireFreeWorker, runningWorkerStatus } from '../../cluster/lender.ts'
+import { localWorkerStatus } from '../../cluster/own-machine.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { coordinatorLabel } from '../../model/invitation.ts'
+import { machineName } from '../../model/machine.ts'
+import { type Borrower, type Lending, readLending } from '../../node/lending.ts'
+import { readWallet } from '../../node/wallet-file.ts'
+import { containerNotice } from '../../node/worker-notices.ts'
+import { present, reasonText, roundedAmount } from '../../util/format.ts'
+import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
+import type { WorkerStatus } from '../../worker/reports.ts'
+import { addCommand, type Run, withOutput } from '../options.ts'
+import { type CommandOptions, printResult, printRows, say } from '../output.ts'
+import { readSecret } from '../user-input.ts'
+import { askAboutContainers } from './container-consent.ts'
+
+export function define(command: Command, run: Run): void {
+  withOutput(command)
+    .argument('[invitation]', 'what "nightshift invite" printed; without it, resumes lending after "down"')
+    .option('--containers-of-others', "run this coordinator's containers; a malicious one can freeze this machine")
+    .option('--no-containers-of-others', "refuse this coordinator's containers")
+    .option('--name <name>', 'display name of this machine; default: its hostname')
+    .action(run(lend))
+  addCommand(command, 'list', 'list the coordinators that this machine lends to').action(run(list))
+  addCommand(command, 'remove <coordinator>', 'stop lending to a coordinator, by name or id').action(run(remove))
+}
+
+interface LendCommand extends CommandOptions {
+  readonly containersOfOthers?: boolean
+  readonly name?: string
+}
+
+type Consent = Pick<Borrower, 'containers' | 'needsCgroups'>
+
+async function lend(given: string | undefined, command: LendCommand): Promise<void> {
+  claimMachineRoot()
+  await requireFreeWorker()
+  const before = await currentLending()
+  if (given === undefined && (before.coordinators.length === 0 || command.containersOfOthers !== undefined))
+    throw new NightshiftError('NS_E_USAGE', 'this needs an invitation', {
+      remedy: 'ask the coordinator\'s operator for what "nightshift invite" prints'
+    })
+  const text = given === '-' ? await readSecret('invitation') : given
+  const accepted = text === undefined ? undefined : await accept(text, before, command)
+  const lending: Lending = {
+    name: machineName(command.name ?? before.name ?? '') || undefined,
+    coordinators: withBorrower(before.coordinators, accepted?.borrower)
+  }
+  if (command.output !== 'json') say('starting …')
+  await applyLending(lending)
+  const status = await localWorkerStatus(accepted?.borrower.peer)
+  if (status === undefined)
+    throw new NightshiftError('NS_E_NO_WORKER', 'the worker has ended', { remedy: '"nightshift doctor" says why' })
+  printResult(
+    command.output,
+    { coordinators: lending.coordinators, worker: status },
+    ...lending.coordinators.flatMap(borrower => borrowerLines(borrower, status)),
+    ...(lending.coordinators.some(({ containers }) => containers === true) ? containerNotice(status) : []),
+    status.reason !== undefined && `  right now: ${reasonText(status.reason)}`,
+    '',
+    '  nightshift status                  what runs, your limits and your earnings',
+    '  nightshift config list             your limits; "nightshift node pause 2h" pauses',
+    accepted?.spending === true && '  nightshift login INVITATION        spend your earnings there',
+    '  nightshift service install worker  go on after a reboot',
+    '  nightshift down                    stop; "nightshift lend" starts again'
+  )
+}
+
+async function currentLending(): Promise<Lending> {
+  return (await readLending(dataDirectory('worker'))) ?? { coordinators: [] }
+}
+
+/** Checks the invitation with its coordinator, and gets the owner's answer about containers. */
+async function accept(
+  text: string,
+  { coordinators }: Lending,
+  command: LendCommand
+): Promise<{ readonly borrower: Borrower; readonly spending: boolean }> {
+  const { checkInvitation } = await import('../../sdk/login.ts')
+  const { name, peer, addresses, spending } = await checkInvitation(text)
+  const known = coordinators.find(borrower => borrower.peer === peer)
+  const consent = await consentFor(coordinatorLabel(peer, name), known ?? {}, command)
+  return { borrower: { name, peer, addresses: [...addresses], ...consent }, spending }
+}
+
+async function consentFor(label: string, saved: Consent, command: LendCommand): Promise<Consent> {
+  if (command.containersOfOthers !== undefined) return { containers: command.containersOfOthers }
+  if (saved.containers !== undefined) return { containers: saved.containers, needsCgroups: saved.needsCgroups }
+  if (command.output === 'json' || !process.stdin.isTTY) return {}
+  const { checkContainers } = await import('../../runtime/containers/container-check.ts')
+  const check = await checkContainers()
+  const containers = await askAboutContainers(check, label)
+  return containers === true && !check.isSampled ? { containers, needsCgroups: true } : { containers }
+}
+
+/** Replaces the entry of the same coordinator, or else appends. */
+function withBorrower(coordinators: readonly Borrower[], added: Borrower | undefined): Borrower[] {
+  if (added === undefined) return [...coordinators]
+  if (!coordinators.some(({ peer }) => peer === added.peer)) return [...coordinators, added]
+  return coordinators.map(known => (known.peer === added.peer ? added : known))
+}
+
+function borrowerLines({ peer, name, containers }: Borrower, status: WorkerStatus): readonly string[] {
+  const state = connectionText(peer, status)
+  return present(
+    `this machine lends to ${coordinatorLabel(peer, name)}: ${state}`,
+    containers === true
+      ? status.containersRefused === undefined && '  runs its containers; --no-containers-of-others ends that'
+      : '  runs none of its containers; to allow them: nightshift lend INVITATION --containers-of-others'
+  )
+}
+
+function connectionText(peer: string, status: WorkerStatus | undefined): string {
+  if (status?.lentTo === undefined) return 'stopped'
+  const session = status.coordinators.find(coordinator => coordinator.peer === peer)
+  if (session?.rejection !== undefined) return `takes no work: ${reasonText(session.rejection)}`
+  return session?.admitted === true ? 'connected' : 'not connected'
+}
+
+async function list({ output }: CommandOptions): Promise<void> {
+  const { coordinators } = await currentLending()
+  const status = await runningWorkerStatus()
+  const accounts = (await readWallet(dataDirectory('worker')))?.coordinators ?? []
+  const rows = coordinators.map(borrower => ({
+    ...borrower,
+    containers: borrower.containers === true,
+    state: connectionText(borrower.peer, status),
+    earned: accounts.find(({ coordinator }) => coordinator === borrower.peer)?.earned ?? '0'
+  }))
+  printRows(output, 'coordinators', rows, {
+    coordinator: row => coordinatorLabel(row.peer, row.name),
+    containers: row => (row.containers ? 'yes' : 'no'),
+    earned: row => `${roundedAmount(row.earned)} BYC`,
+    state: row => row.state
+  })
+}
+
+async function remove(named: string, { output }: CommandOptions): Promise<void> {
+  const before = await currentLending()
+  const removed = findBorrower(before.coordinators, named)
+  const coordinators = before.coordinators.filter(borrower => borrower !== removed)
+  await applyLending({ ...before, coordinators }, { start: false })
+  printResult(
+    output,
+    { removed, coordinators },
+    `this machine no longer lends to ${coordinatorLabel(removed.peer, removed.name)}; your earnings there are kept`
+  )
+}

@@ -1,0 +1,43 @@
+import { coordinatorLabel, dialAddresses } from '../../model/invitation.ts'
+import { readLending } from '../../node/lending.ts'
+import type { WorkerOptions } from '../../node/worker-options.ts'
+import type { WorkerStatus } from '../../worker/reports.ts'
+import type { NodeCommand } from './node-command.ts'
+
+interface LendingCommand extends NodeCommand {
+  readonly name?: string
+  readonly ownCluster?: unknown
+  readonly lentTo?: WorkerOptions['lentTo']
+}
+
+/**
+ * Merges in what `lend` wrote to the data directory: the worker dials those coordinators, and looks for no others.
+ * `--peer`, a local profile and the owner's own cluster each take precedence.
+ */
+export async function withLending<T extends LendingCommand>(command: T, dataDir: string): Promise<T & LendingCommand> {
+  if (command.peer !== undefined || command.profile === 'local' || command.ownCluster !== undefined) return command
+  const lending = await readLending(dataDir)
+  if (lending === undefined) return command
+  const { containersOfOthers: flag } = command
+  const coordinators = lending.coordinators.map(saved =>
+    flag === undefined ? saved : { ...saved, containers: flag, needsCgroups: false }
+  )
+  return {
+    ...command,
+    name: command.name ?? lending.name,
+    peer: coordinators.flatMap(dialAddresses),
+    mdns: false,
+    dht: false,
+    containersOfOthers: coordinators.some(({ containers }) => containers === true),
+    needsCgroups: coordinators.some(({ needsCgroups }) => needsCgroups === true),
+    lentTo: new Map(coordinators.map(({ peer, name, containers }) => [peer, { name, containers }]))
+  }
+}
+
+/** For the banner: whose work the worker takes. */
+export function audienceLine({ lentTo, rules, coordinatorNames = {} }: WorkerStatus): string {
+  const allowed = lentTo ?? rules?.coordinators.allow ?? []
+  if (allowed.length === 0)
+    return '  accepts work from any coordinator that finds it; "nightshift lend INVITATION" lends to chosen ones only'
+  return `  works only for ${allowed.map(peer => coordinatorLabel(peer, coordinatorNames[peer])).join(', ')}`
+}

@@ -1,0 +1,81 @@
+import { ensurePrivateDirectory } from '../fs/private-directory.ts'
+import { NightshiftError } from '../model/errors.ts'
+import { coordinatorLabel } from '../model/invitation.ts'
+import { type Borrower, forgetLending, type Lending, readLending, writeLending } from '../node/lending.ts'
+import { readOwnCluster } from '../node/own-cluster.ts'
+import { ApiClient } from '../sdk/client/api-client.ts'
+import type { ServedWorkerStatus } from '../server/api/worker.ts'
+import { dataDirectory } from '../util/paths.ts'
+import { runningNode, startBackgroundNode, stopBackgroundNode } from './node-process.ts'
+import { managerOf, removeService, startService } from './service/service-node.ts'
+
+// The worker of `nightshift lend` is this machine's ordinary one, so that status, config, pause, wallet and service
+// apply to it. It reads its coordinators when it starts.
+
+const MIN_ID_SUFFIX_CHARS = 4
+
+/** The status of this machine's worker; undefined if none runs. */
+export async function runningWorkerStatus(): Promise<ServedWorkerStatus | undefined> {
+  const endpoint = await runningNode('worker', dataDirectory('worker'))
+  return endpoint && (await new ApiClient(endpoint, 'worker').get<ServedWorkerStatus>('/v1/computing/status'))
+}
+
+/** @throws NS_E_INVITATION if this machine's worker has another use */
+export async function requireFreeWorker(): Promise<void> {
+  if ((await readOwnCluster(dataDirectory('worker'))) !== undefined)
+    throw new NightshiftError('NS_E_INVITATION', 'the worker of this machine belongs to your own cluster', {
+      remedy:
+        '"nightshift down --leave" detaches it. Or run a second worker, with its own limits: ' +
+        'set NIGHTSHIFT_DATA to a new directory for "lend" and for the commands that concern it'
+    })
+  const status = await runningWorkerStatus()
+  if (status !== undefined && status.lentTo === undefined)
+    throw new NightshiftError('NS_E_INVITATION', 'a worker that accepts any coordinator runs on this machine', {
+      remedy: 'stop it first, in its terminal or with "nightshift service uninstall worker"'
+    })
+}
+
+/**
+ * Stores whom this machine lends to, and restarts its worker with that. With nobody left, the worker ends for good.
+ * @param options.start whether to start a worker that is not running; default true
+ */
+export async function applyLending(lending: Lending, { start = true } = {}): Promise<void> {
+  const dataDir = dataDirectory('worker')
+  const isLending = (await runningWorkerStatus())?.lentTo !== undefined
+  const manager = await managerOf('worker', dataDir)
+  if (lending.coordinators.length === 0) {
+    // The service goes first: without the file it would start a worker that accepts any coordinator.
+    if (manager !== undefined && (await readOwnCluster(dataDir)) === undefined) await removeService(manager, 'worker')
+    if (isLending) await stopBackgroundNode('worker', dataDir)
+    return await forgetLending(dataDir)
+  }
+  await ensurePrivateDirectory(dataDir)
+  if (isLending && JSON.stringify(await readLending(dataDir)) === JSON.stringify(lending)) return
+  if (isLending && manager === undefined) await stopBackgroundNode('worker', dataDir)
+  await writeLending(dataDir, lending)
+  if (!isLending && !start) return
+  if (manager === undefined) {
+    await startBackgroundNode('worker', dataDir)
+    return
+  }
+  const outcome = await startService(manager, 'worker', dataDir)
+  if (outcome.kind === 'trouble') throw new NightshiftError('NS_E_CLUSTER', outcome.why, { remedy: outcome.remedy })
+}
+
+/**
+ * Finds a coordinator by its peer id, the end of that id or its name. An id wins, because anyone can take any name.
+ * @throws NS_E_USAGE unless exactly one matches
+ */
+export function findBorrower(coordinators: readonly Borrower[], named: string): Borrower {
+  const byId = coordinators.filter(({ peer }) => named.length >= MIN_ID_SUFFIX_CHARS && peer.endsWith(named))
+  const byName = coordinators.filter(({ name }) => name.toLowerCase() === named.toLowerCase())
+  const matches = byId.length > 0 ? byId : byName
+  const [match, another] = matches
+  if (match !== undefined && another === undefined) return match
+  const labels = matches.map(({ peer, name }) => coordinatorLabel(peer, name)).join(' and ')
+  throw new NightshiftError(
+    'NS_E_USAGE',
+    match === undefined ? `this machine does not lend to ${named}` : `${named} could mean ${labels}`,
+    { remedy: '"nightshift lend list" shows the names and ids' }
+  )
+}

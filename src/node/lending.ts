@@ -1,0 +1,56 @@
+import { join } from 'node:path'
+import { type Static, Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
+import { readStateFile } from '../fs/read-file.ts'
+import { removeFile } from '../fs/remove-tree.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { NightshiftError } from '../model/errors.ts'
+import { ignoreMissing } from '../util/fallible.ts'
+import { tryParseJson } from '../util/json.ts'
+
+const FILE = 'lending.json'
+
+const Text = Type.String({ minLength: 1, maxLength: 4096 })
+const BorrowerSchema = Type.Object({
+  name: Type.String({ maxLength: 200 }),
+  peer: Text,
+  addresses: Type.Array(Text, { maxItems: 64 }),
+  /** the owner's answer about this coordinator's containers; absent if they were never asked */
+  containers: Type.Optional(Type.Boolean()),
+  /** the answer was given without the warning about sampled limits */
+  needsCgroups: Type.Optional(Type.Boolean())
+})
+const LendingSchema = Type.Object({
+  /** machine name; default: the host name */
+  name: Type.Optional(Text),
+  coordinators: Type.Array(BorrowerSchema)
+})
+
+/** A coordinator whose invitation the owner has accepted. */
+export type Borrower = Static<typeof BorrowerSchema>
+
+/** The only coordinators that a worker serves, as `nightshift lend` stores them in its data directory. */
+export type Lending = Static<typeof LendingSchema>
+
+/**
+ * Undefined unless the worker was set up by `lend`.
+ * @throws NS_E_DATA_CORRUPT
+ */
+export async function readLending(dataDir: string): Promise<Lending | undefined> {
+  const file = join(dataDir, FILE)
+  const text = await readStateFile(file).catch(ignoreMissing)
+  if (text === undefined) return undefined
+  const value = tryParseJson(text)
+  if (Value.Check(LendingSchema, value)) return value
+  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
+    remedy: 'remove it, then run "nightshift lend INVITATION" again; your earnings are kept'
+  })
+}
+
+export async function writeLending(dataDir: string, lending: Lending): Promise<void> {
+  await replaceFile(join(dataDir, FILE), JSON.stringify(lending, undefined, 2))
+}
+
+export async function forgetLending(dataDir: string): Promise<void> {
+  await removeFile(join(dataDir, FILE))
+}
