@@ -1,10 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import type { Command } from 'commander'
 import { formatByc } from '../model/bytechip.ts'
+import { NightshiftError } from '../model/errors.ts'
 import { counted } from '../model/labels.ts'
 import { peerVerifier } from '../protocol/signing.ts'
 import { dataDirectory } from '../util/paths.ts'
 import type { JobReceiptCheck } from '../verification/rules/check-receipt.ts'
+import { isCommandRecipe } from '../verification/rules/command-recipe.ts'
 import type { JobStatement } from '../verification/rules/job-receipt.ts'
 import type { Problems } from '../verification/rules/sealed-file.ts'
 import type { WorkerReceiptCheck, WorkerStatement } from '../verification/rules/worker-receipt.ts'
@@ -20,6 +22,8 @@ const VERIFY_HELP = `
 The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running
 them. It does not prove that the parameters are the ones you intended, that the chunks cover the whole input, or that
 the output was assembled from their results.`
+
+const UNVERIFIED = '  unverified  each command ran on an own machine, and nothing checked its result'
 
 export function define(receipt: Command, run: Run): void {
   withCoordinator(addCommand(receipt, 'verify <file>', "verify a receipt's signatures and totals, offline"))
@@ -55,6 +59,10 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   )
   if (worker !== undefined && (command.outputs ?? sample) !== undefined)
     problems.add('file', 'it is the receipt of a worker, which has no outputs to compare and no chunks to run')
+  if (sample !== undefined && isCommandRecipe(recipe))
+    throw new NightshiftError('NS_E_USAGE', 'the receipt of a "map" has no commands to run again', {
+      remedy: 'leave out --rerun; the receipt of a "map --isolated" has them'
+    })
   if (command.outputs !== undefined && job !== undefined)
     await compareOutputs(job.sums.outputs, command.outputs, problems)
   const rerun =
@@ -77,7 +85,9 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
   const lines = (): readonly string[] => {
     if (!ok) return problemLines(file, problems)
     if (worker?.statement !== undefined) return workerLines(file, worker, worker.statement)
-    return job?.statement === undefined ? [] : jobLines(file, command.outputs, job, job.statement, rerun)
+    if (job?.statement === undefined) return []
+    const unverified = isCommandRecipe(recipe) ? [UNVERIFIED] : []
+    return [...jobLines(file, command.outputs, job, job.statement, rerun), ...unverified]
   }
   printResult(command.output, { ...summary, statement, attestations, rerun }, ...lines())
   return ok ? EXIT.done : EXIT.verification

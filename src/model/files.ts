@@ -12,6 +12,9 @@ export interface FileRef {
   readonly sha256: string
 }
 
+/** An output of a job. One of `map` that has `changed` since its commit cannot be read any more. */
+export type ResultFileRef = FileRef & { readonly changed?: true }
+
 // shared schema fields
 
 /** hex */

@@ -7,7 +7,7 @@ import { counted } from '../../model/labels.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
-import { saveFiles } from '../../sdk/results/result-directory.ts'
+import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.ts'
 import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
 
 interface GetCommand extends CommandOptions {
@@ -49,6 +49,10 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
 
 async function getInput(client: Nightshift, chunk: ChunkView, command: GetCommand): Promise<void> {
   const { jobId, chunk: index, environment, app, input } = chunk
+  if ((await client.jobs.get(jobId)).isCommandJob === true)
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${jobId} read its input where it is, and stored none`, {
+      remedy: 'leave out --input'
+    })
   const { data, params } = await saveInput(TERMINAL, client, chunk, command.out)
   printResult(
     command.output,
@@ -64,6 +68,7 @@ async function getChunkResult(client: Nightshift, chunk: ChunkView, command: Get
   const [results, logs] = [join(out, 'result'), join(out, 'logs.ndjson')]
   if (result !== undefined) await saveFiles(TERMINAL, client, jobId, result, await subdirectory(out, 'result'))
   await saveLogs(client, `/v1/computing/jobs/${jobId}/logs?chunk=${index}`, logs)
+  requireUnchanged(result ?? [])
   printResult(
     command.output,
     { id: jobId, chunk: index, state, out, files: result ?? null, error },

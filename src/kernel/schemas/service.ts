@@ -138,6 +138,7 @@ export const SERVICE_SCHEMAS = {
     failed: number,
     attempts: number,
     succeededOn: optional(dictionary(number)),
+    isResumable: optional(boolean),
     warnings: list(text),
     error: optional(object({ code: text, message: text, remedy: optional(text) }))
   })

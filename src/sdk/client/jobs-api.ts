@@ -4,7 +4,7 @@ import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { AssemblyChange, JobView } from '../../model/job.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
@@ -89,11 +89,16 @@ export class Jobs {
    * untrusted.
    * @throws NS_E_PATH_UNSAFE on path traversal
    */
-  async outputs(id: string): Promise<readonly FileRef[]> {
+  async outputs(id: string): Promise<readonly ResultFileRef[]> {
     const { results } = await this.#client.get<{
-      results: readonly { readonly name: string; readonly size: string; readonly sha256: string }[]
+      results: readonly { readonly name: string; readonly size: string; readonly sha256: string; changed?: true }[]
     }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BUDGET_BYTES))
-    return results.map(({ name, size, sha256 }) => ({ path: checkRelativePath(name), size: Number(size), sha256 }))
+    return results.map(({ name, size, sha256, changed }) => ({
+      path: checkRelativePath(name),
+      size: Number(size),
+      sha256,
+      ...(changed === true ? { changed } : {})
+    }))
   }
 
   /** Explains a job's state, with a breakdown of time and cost. */

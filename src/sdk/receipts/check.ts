@@ -5,7 +5,8 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { Signer } from '../../model/services.ts'
-import { type JobReceiptCheck, ReceiptCheck } from '../../verification/rules/check-receipt.ts'
+import { type JobReceiptCheck, ReceiptCheck, type RecipeApp } from '../../verification/rules/check-receipt.ts'
+import { commandRecipeApp, isCommandRecipe } from '../../verification/rules/command-recipe.ts'
 import type { ChunkLine } from '../../verification/rules/job-receipt.ts'
 import { MAX_SEALED_LINE_CHARS, type Problems } from '../../verification/rules/sealed-file.ts'
 import type { WorkerReceiptCheck } from '../../verification/rules/worker-receipt.ts'
@@ -25,7 +26,7 @@ export async function checkReceiptFile(
   signer: Pick<Signer, 'verify'>,
   onChunk: (line: ChunkLine) => void = () => undefined
 ): Promise<CheckedReceiptFile> {
-  const check = new ReceiptCheck({ signer, recipe: readJobRecipe, onChunk })
+  const check = new ReceiptCheck({ signer, recipe: readRecipe, onChunk })
   let recipe = ''
   try {
     for await (const line of readUntrustedLines(file, MAX_SEALED_LINE_CHARS, 'NS_E_RECEIPT')) {
@@ -38,6 +39,10 @@ export async function checkReceiptFile(
   }
   const problems = check.end()
   return { job: check.job, worker: check.worker, recipe, problems }
+}
+
+function readRecipe(text: string, chunks: number): readonly RecipeApp[] {
+  return isCommandRecipe(text) ? [commandRecipeApp(text)] : readJobRecipe(text, chunks)
 }
 
 export async function compareOutputs(outputs: readonly FileRef[], dir: string, problems: Problems): Promise<void> {

@@ -11,7 +11,7 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { openNew, replaceFile, saveToUserPath } from '../../fs/replace-file.ts'
 import { sealStart } from '../../verification/rules/sealed-file.ts'
 import { fileBytes } from '../../fs/read-file.ts'
-import { downloadFiles, ensureOutputSubdir, backUpUserFile, saveResult } from './result-directory.ts'
+import { downloadFiles, ensureOutputSubdir, backUpUserFile, requireUnchanged, saveFiles } from './result-directory.ts'
 import type { Frontend } from '../frontend.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
@@ -130,9 +130,11 @@ export async function saveJob(frontend: Frontend, client: Nightshift, job: JobVi
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const [outputs, logDir] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
-  const files = await saveResult(frontend, client, job.id, outputs)
+  const made = await client.jobs.outputs(job.id)
+  const files = await saveFiles(frontend, client, job.id, made, outputs)
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logDir, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
   await saveReceipt(frontend, client, job.id, receipt)
+  requireUnchanged(made)
   return { out, outputs, logDir, files, receipt }
 }

@@ -7,7 +7,7 @@ import { backupName } from '../../fs/operations.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { FileRef } from '../../model/files.ts'
+import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { counted } from '../../model/labels.ts'
 import type { Frontend, TransferCounter } from '../frontend.ts'
@@ -42,7 +42,22 @@ export async function saveResult(
     throw new NightshiftError('NS_E_USAGE', `${dir} is not a local directory`, {
       remedy: 'pass a directory; only "job run" accepts a URL as the destination'
     })
-  return await saveFiles(frontend, client, jobId, await client.jobs.outputs(jobId), dir, signal)
+  const outputs = await client.jobs.outputs(jobId)
+  const files = await saveFiles(frontend, client, jobId, outputs, dir, signal)
+  requireUnchanged(outputs)
+  return files
+}
+
+/** @throws NS_E_BLOB_MISSING if `saveFiles` has left out any of these */
+export function requireUnchanged(outputs: readonly ResultFileRef[]): void {
+  const changed = outputs.filter(file => file.changed === true).map(({ path }) => path)
+  if (changed.length === 0) return
+  const names = changed.slice(0, MAX_LISTED_NAMES).join(', ') + (changed.length > MAX_LISTED_NAMES ? ', …' : '')
+  throw new NightshiftError(
+    'NS_E_BLOB_MISSING',
+    `left out ${counted(changed.length, 'file')} of the result, changed or removed since the job wrote it: ${names}`,
+    { remedy: 'the rest is saved; no other copy of these exists, so run their commands again' }
+  )
 }
 
 /**
@@ -54,7 +69,7 @@ export async function saveFiles(
   frontend: Frontend,
   client: Nightshift,
   jobId: string,
-  made: readonly FileRef[],
+  made: readonly ResultFileRef[],
   dir: string,
   signal?: AbortSignal
 ): Promise<readonly FileRef[]> {
@@ -62,7 +77,7 @@ export async function saveFiles(
     frontend,
     dir,
     jobId,
-    made,
+    made.filter(file => file.changed !== true),
     async (files, times) => await downloadFiles(frontend, client, files, dir, 'the result', signal, times)
   )
   const others = await unrelatedFiles(dir, files)

@@ -69,18 +69,14 @@ export class JobList {
     return this.#jobs.has(id) || this.#commands?.has(id) === true
   }
 
-  /** For requests that need a job's stored input or output. */
+  /** For a retry, which needs commands and an environment that only the client has. */
   refuseCommandJob(id: string): void {
     if (this.#commands?.has(id) === true)
-      throw new NightshiftError(
-        'NS_E_JOB_STATE',
-        `job ${id} ran commands in a directory, and its files are only there`,
-        {
-          remedy:
-            'repeat "nightshift map" there with --resume-failed to rerun failures, ' +
-            'or with --isolated for a job that has stored results and a receipt'
-        }
-      )
+      throw new NightshiftError('NS_E_JOB_STATE', `the coordinator does not store the commands of job ${id}`, {
+        remedy:
+          'if a "nightshift map" has left commands undone, use "nightshift job retry" where it ran; ' +
+          'otherwise run the program again, with the option resume of map() or the name of its Python Executor'
+      })
   }
 
   runningTasks(id: string): readonly RunningTask[] {

@@ -182,6 +182,8 @@ export interface CommandJobRecord {
   attempts: number
   /** successful attempts, by peer id */
   succeededOn?: Record<string, number>
+  /** its client opens it again after a restart of the coordinator */
+  isResumable?: boolean
   warnings: readonly string[]
   error?: JobError
 }

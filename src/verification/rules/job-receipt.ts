@@ -94,6 +94,8 @@ export type BatchLine = Omit<Static<typeof BatchLineSchema>, 'check'>
 export const ChunkLineSchema = Type.Object(
   {
     chunk: Count,
+    /** in a command job, the number of the command */
+    command: Type.Optional(Count),
     state: Type.Union([Type.Literal('decided'), Type.Literal('failed'), Type.Literal('open')]),
     /** index of its app in the recipe, `earlier` ones first; default 0 */
     app: Type.Optional(Count),

@@ -15,7 +15,11 @@ const Batch = Type.Object({
   commands: Type.Optional(Type.Array(CommandSchema, { maxItems: LIMITS.commandBatch })),
   close: Type.Optional(Type.Boolean({ description: 'no more commands follow' }))
 })
-const NewJob = Type.Object({ spec: CommandJobSpecSchema, ...Batch.properties })
+const Progress = Type.Object(
+  { succeeded: Count, failed: Count, total: Count },
+  { description: 'the commands that have ended before this request, and all that the job has' }
+)
+const NewJob = Type.Object({ spec: CommandJobSpecSchema, progress: Type.Optional(Progress), ...Batch.properties })
 const Snapshot = Type.Object({
   paths: Type.Optional(
     Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: LIMITS.snapshotPaths })
@@ -53,8 +57,9 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
     { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },
     async ({ body }) => {
       const created = await commands.create(body.spec)
+      if (body.progress !== undefined) commands.history.markResumable(created.id, body.progress)
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
-      return created
+      return { ...created, commitLog: commands.history.commitLogOf(created.id) }
     }
   )
   server.post(

@@ -19,7 +19,7 @@ const Lent = Type.Object({
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
-export function contentRoutes(server: Routes, { coordinator: { content }, rights }: Service): void {
+export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands }: Service): void {
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
     scope.put(
@@ -81,7 +81,11 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
       }
     },
     async ({ user, params: { sha256 }, headers }, reply) => {
-      const size = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
+      const stored = (await rights.has(user, sha256)) ? await content.size(sha256) : undefined
+      // Command jobs are the owner's, so only administrators see them.
+      const isCommitted = stored === undefined && user.role === 'admin'
+      const committed = isCommitted ? await commands.history.results.byHash(sha256) : undefined
+      const size = stored ?? committed?.size
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `there is no content ${sha256}`)
       const start = startOf(headers.range, size)
       return await reply
@@ -91,7 +95,9 @@ export function contentRoutes(server: Routes, { coordinator: { content }, rights
           'content-length': size - start,
           ...(start > 0 ? { 'content-range': `bytes ${start}-${size - 1}/${size}` } : {})
         })
-        .send(Readable.from(content.read(sha256, { start, end: size }), { objectMode: false }))
+        .send(
+          Readable.from(committed?.read(start) ?? content.read(sha256, { start, end: size }), { objectMode: false })
+        )
     }
   )
 }

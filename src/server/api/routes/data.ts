@@ -4,7 +4,7 @@ import type { ContentAccess } from '../../../coordinator/access/content.ts'
 import { type ArchiveEntry, zipArchive } from '../../../data/engines/archives.ts'
 import { DataLocationSchema } from '../../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
-import { type FileRef, Sha256 } from '../../../model/files.ts'
+import { type FileRef, type ResultFileRef, Sha256 } from '../../../model/files.ts'
 import { defuseGitPath } from '../../../model/paths.ts'
 import { jobEnded } from '../../../model/states.ts'
 import type { RemoteFile } from '../../../data/sources/store-types.ts'
@@ -31,7 +31,10 @@ const Result = Type.Object({
   link: Type.Optional(Type.String({ description: 'downloads it without a token, for 48 hours' })),
   url: Type.Optional(Type.String()),
   size: Type.String(),
-  sha256: Type.String()
+  sha256: Type.String(),
+  changed: Type.Optional(
+    Type.Boolean({ description: 'a file of "map" that has changed since, and cannot be downloaded' })
+  )
 })
 const Results = Type.Object({
   state: Type.String({ description: 'JOB_STATE_COMPLETE or JOB_STATE_FAILED' }),
@@ -47,12 +50,12 @@ const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.
 /** Job results, uploads and data source inspection. */
 export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places, coordinator } = service
+  const { history } = service.commands
   const links = signedFileUrls(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
   /** Returns only the id, so that a queued response does not retain a removed job. */
   const endedJob = (user: User, id: string): string => {
     const { order, job } = jobList.get(user, id)
-    jobList.refuseCommandJob(order.id)
     if (job !== undefined && jobEnded(job.state)) return order.id
     // ByteNite clients poll for as long as they see this message.
     throw new NightshiftError('NS_E_JOB_STATE', `${order.id}: job has not yet been completed`, {
@@ -73,16 +76,19 @@ export function dataRoutes(server: Routes, service: Service): void {
     async (request, reply) => {
       const id = endedJob(request.user, request.params.id)
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
-      const shown = (file: FileRef): string => {
+      // Listed before the response starts, because the job may have no results.
+      const committed = history.has(id) ? await history.results.outputs(id) : undefined
+      const shown = (file: ResultFileRef): string => {
         const link = request.query.links === false ? undefined : links.download(request, id, file)
-        return JSON.stringify({ name: file.path, link, url: link, size: String(file.size), sha256: file.sha256 })
+        const { path: name, size, sha256, changed } = file
+        return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed })
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
         yield* streamJsonList(
           { state, errorMessage, archive },
           'results',
-          await coordinator.jobs.grantOutputs(id),
+          committed ?? (await coordinator.jobs.grantOutputs(id)),
           shown
         )
       })
@@ -96,7 +102,8 @@ export function dataRoutes(server: Routes, service: Service): void {
       links.check(request, request.query)
       const { id, '*': path } = request.params
       const { sha256 } = request.query
-      const size = coordinator.jobs.has(id) ? await coordinator.content.size(sha256) : undefined
+      const committed = history.has(id) ? await history.results.byName(id, path, sha256) : undefined
+      const size = coordinator.jobs.has(id) ? await coordinator.content.size(sha256) : committed?.size
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
       const name = path.slice(path.lastIndexOf('/') + 1)
       return await reply
@@ -105,7 +112,7 @@ export function dataRoutes(server: Routes, service: Service): void {
           'content-length': size,
           'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(name)}`
         })
-        .send(Readable.from(coordinator.content.read(sha256), { objectMode: false }))
+        .send(Readable.from(committed?.read() ?? coordinator.content.read(sha256), { objectMode: false }))
     }
   )
 
@@ -116,8 +123,9 @@ export function dataRoutes(server: Routes, service: Service): void {
       links.check(request, request.query)
       const { id } = request.params
       const options = { compress: true, signal: clientDisconnectSignal(reply) }
-      const archive = archives.of(coordinator.jobs.submitted(id).user, async function* () {
-        yield* zipArchive(entriesOf(await coordinator.jobs.outputs(id), coordinator.content), options)
+      const committed = history.has(id) ? await history.results.archiveEntries(id) : undefined
+      const archive = archives.of(jobList.order(id)?.user ?? '', async function* () {
+        yield* zipArchive(committed ?? entriesOf(await coordinator.jobs.outputs(id), coordinator.content), options)
       })
       return await reply
         .headers({ 'content-type': 'application/zip', 'content-disposition': `attachment; filename="${id}.zip"` })

@@ -36,11 +36,6 @@ export function jobDetailRoutes(
     })
   }
   const sourceOf = (id: string): typeof jobs | typeof history => (history.has(id) ? history : jobs)
-  const chunkJob: typeof startedJob = request => {
-    const id = startedJob(request)
-    jobList.refuseCommandJob(id)
-    return id
-  }
   /** Closes a stream when its job is removed; a stalled reader would otherwise retain the job. */
   const endWithJob = (id: string, { raw }: FastifyReply): void => {
     if (raw.destroyed) return
@@ -61,7 +56,10 @@ export function jobDetailRoutes(
   server.get(
     '/jobs/:id/chunks/:chunk',
     { schema: { summary: 'Input, attempts and result of one chunk', params: ByChunk } },
-    async request => await jobs.chunk(chunkJob(request), request.params.chunk)
+    async request => {
+      const id = startedJob(request)
+      return await sourceOf(id).chunk(id, request.params.chunk)
+    }
   )
   server.get(
     '/jobs/:id/tasks',
@@ -85,7 +83,12 @@ export function jobDetailRoutes(
     '/jobs/:id/receipt',
     { schema: { summary: 'The signed record of an ended job', params: ById } },
     async (request, reply) => {
-      const { sha256, size } = await jobs.receipt(chunkJob(request))
+      const id = startedJob(request)
+      if (history.has(id))
+        return await reply
+          .type('application/json')
+          .send(Readable.from(await history.receipt(id), { objectMode: false }))
+      const { sha256, size } = await jobs.receipt(id)
       return await reply
         .headers({ 'content-type': 'application/json', 'content-length': size })
         .send(Readable.from(content.read(sha256), { objectMode: false }))
@@ -119,9 +122,13 @@ export function jobDetailRoutes(
       }
     },
     async (request, reply) => {
-      const id = chunkJob(request)
+      const id = startedJob(request)
+      if (history.has(id)) await history.results.requireLog(id)
       endWithJob(id, reply)
-      const results = readings.of(request.user.id, () => jobs.results(id, clientDisconnectSignal(reply)))
+      const signal = clientDisconnectSignal(reply)
+      const results = readings.of(request.user.id, () =>
+        history.has(id) ? history.results.follow(id, signal) : jobs.results(id, signal)
+      )
       return await sendStreaming(reply, 'lines', results)
     }
   )

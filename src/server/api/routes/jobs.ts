@@ -217,8 +217,10 @@ export function jobRoutes(server: Routes, service: Service): void {
     { summary: 'Stop a job, or delete one that never ran', response: GenericResponse },
     async ({ user, params }) => {
       const { id } = jobList.get(user, params.id).order
-      if (commands.history.has(id)) commands.abort(id)
-      else await orders.abort(user, id)
+      if (commands.history.has(id)) {
+        commands.abort(id)
+        commands.history.abortInterrupted(id)
+      } else await orders.abort(user, id)
       return DONE
     }
   )

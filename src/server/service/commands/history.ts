@@ -1,6 +1,6 @@
 import { appendFile, mkdir, open } from 'node:fs/promises'
-import { join } from 'node:path'
-import type { AttemptView } from '../../../coordinator/access/chunks.ts'
+import { join, resolve } from 'node:path'
+import type { AttemptView, ChunkView } from '../../../coordinator/access/chunks.ts'
 import type { CommandWork } from '../../../coordinator/access/coordinator-access.ts'
 import { linesOfJob, viewsOfJob } from '../../../coordinator/access/job-feeds.ts'
 import type { JobAccess, RunningTask } from '../../../coordinator/access/jobs.ts'
@@ -9,53 +9,125 @@ import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineTask } from '../../../coordinator/reports/machine-load.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { JobView } from '../../../model/job.ts'
+import { UNKNOWN_HASH } from '../../../model/pending-hash.ts'
+import { chunkTaskId } from '../../../model/task.ts'
 import { removeFile } from '../../../fs/remove-tree.ts'
 import { COMMAND_JOBS } from '../tables.ts'
 import { commandProfile } from './command-profile.ts'
-import { JobRecorder, type RecordedAttempt } from './job-recorder.ts'
+import { commandReceipt, type EndedCommand } from './committed/receipt.ts'
+import { CommittedResults } from './committed/results.ts'
+import { type ClientProgress, JobRecorder, type RecordedAttempt } from './job-recorder.ts'
 import type { CommandJobRecord } from '../records.ts'
 
-const SAVE_INTERVAL_MS = 5000
+const SAVE_INTERVAL_MS = 1000
+/** After a restart, a resumable job counts as failed when its client has not opened it for this long. */
+const REOPEN_TIMEOUT_MS = 120_000
 const INTERRUPTED = {
   code: 'NS_E_ABORTED',
   message: 'the coordinator stopped while the job ran',
-  remedy: 'a "nightshift map" that is still running continues in a new job; otherwise run it again with --resume'
+  remedy: 'the job continues if its program still runs; otherwise use "nightshift job retry" for a "map"'
 }
 
 /** Command jobs, running and ended, behind the same queries as other jobs. */
 export class CommandHistory {
+  readonly results = new CommittedResults(this)
   readonly #io: CoordinatorIo
   readonly #dir: string
   readonly #jobs = new Map<string, JobRecorder>()
+  /** the jobs that a restart has interrupted, until their clients open them again */
+  readonly #interrupted = new Set<JobRecorder>()
+  readonly #loadedAt = Date.now()
   #writing = Promise.resolve()
 
-  /** @param dir holds a file of attempts for each job */
+  /** @param dir holds a file of attempts and a commit log for each job */
   constructor(io: CoordinatorIo, dir: string) {
     this.#io = io
     this.#dir = dir
   }
 
   async load(): Promise<void> {
+    await mkdir(this.#dir, { recursive: true })
     for await (const record of COMMAND_JOBS.values(this.#io.store)) {
       const recorder = this.#track(record)
-      if (record.state === 'RUNNING') recorder.end({ state: 'FAILED', machines: [], error: INTERRUPTED })
+      if (record.state !== 'RUNNING') continue
+      if (record.isResumable === true) {
+        this.#interrupted.add(recorder)
+        recorder.progress([], 'the coordinator has restarted, and waits for the program that submitted the job')
+      } else recorder.end({ state: 'FAILED', machines: [], error: INTERRUPTED })
     }
   }
 
+  /** Starts the record of a job, or continues the one that has this id. */
   begin(id: string, name: string, priority: number): JobRecorder {
+    const known = this.#jobs.get(id)
+    known?.reopen()
     const counts = { total: 0, succeeded: 0, failed: 0, attempts: 0 }
-    const recorder = this.#track({
-      id,
-      name,
-      priority,
-      createdAt: Date.now(),
-      state: 'RUNNING',
-      warnings: [],
-      ...counts
-    })
+    const recorder =
+      known ?? this.#track({ id, name, priority, createdAt: Date.now(), state: 'RUNNING', warnings: [], ...counts })
+    this.#interrupted.delete(recorder)
     this.#save(recorder)
     this.#io.changes.notify(id)
     return recorder
+  }
+
+  /** Notes that a job's client will open it again after a restart, and what it has counted so far. */
+  markResumable(id: string, progress: ClientProgress | undefined): void {
+    const recorder = this.#find(id)
+    recorder.record.isResumable = true
+    if (progress !== undefined) recorder.setEarlier(progress)
+    this.#save(recorder)
+  }
+
+  /** Cancels a job if it waits for its client after a restart. The client then does not continue it. */
+  abortInterrupted(id: string): void {
+    const recorder = this.#find(id)
+    if (this.#interrupted.delete(recorder)) recorder.end({ state: 'CANCELLED', machines: [] })
+  }
+
+  /** The file in which a job's client lists what it has committed. */
+  commitLogOf(id: string): string {
+    return resolve(this.#dir, `${id}.commits.ndjson`)
+  }
+
+  /** @throws NS_E_JOB_STATE until the job has ended */
+  async receipt(id: string): Promise<Iterable<string>> {
+    const log = await this.results.finalLog(id)
+    const workers = new Map<number, string>()
+    for await (const { chunk, worker, state } of this.#attempts(id)) if (state === 'SETTLED') workers.set(chunk, worker)
+    const { signer, machines } = this.#io.state
+    const peersByName = new Map([...machines].map(([peer, { name }]) => [name, peer]))
+    const commands: EndedCommand[] = []
+    for (const [seq, { outcome }] of [...log.commands].sort(([a], [b]) => a - b)) {
+      if (outcome === undefined) continue
+      // A crash loses the last attempts. The coordinator alone vouches for own machines anyway.
+      const worker = workers.get(seq) ?? peersByName.get(outcome.machine ?? '') ?? signer.self
+      commands.push({ ...outcome, seq, worker, files: await this.results.filesOf(log, seq) })
+    }
+    return commandReceipt(this.get(id), commands, signer)
+  }
+
+  /** A command as a chunk. Its input is not stored. */
+  async chunk(id: string, seq: number): Promise<ChunkView> {
+    const log = await this.results.requireLog(id)
+    const attempts: AttemptView[] = []
+    for await (const attempt of this.#attempts(id)) if (attempt.chunk === seq) attempts.push(attempt)
+    const outcome = log.commands.get(seq)?.outcome
+    if (outcome === undefined && attempts.length === 0)
+      throw new NightshiftError('NS_E_USAGE', `command ${seq} of job ${id} has not run: they are numbered from 1`, {
+        remedy: `"nightshift job tasks ${id}" lists those that have`
+      })
+    return {
+      jobId: id,
+      chunk: seq,
+      state: outcome === undefined ? 'ACTIVE' : outcome.hasFailed ? 'FAILED' : 'DECIDED',
+      app: this.get(id).app,
+      input: { sha256: UNKNOWN_HASH, size: 0, isHere: false },
+      environment: { kind: 'app', jobId: id, taskId: chunkTaskId({ jobId: id, chunk: seq }), chunk: seq },
+      timeoutMs: 0,
+      allowWasm: false,
+      ...(outcome === undefined ? {} : { result: await this.results.filesOf(log, seq) }),
+      attempts
+    }
   }
 
   ids(): Iterable<string> {
@@ -151,12 +223,17 @@ export class CommandHistory {
       })
     this.#jobs.delete(id)
     await this.#writing
-    await Promise.all([this.#io.logs.remove(id), removeFile(this.#file(id))])
+    this.results.forget(id)
+    await Promise.all([this.#io.logs.remove(id), removeFile(this.#file(id)), removeFile(this.commitLogOf(id))])
     await this.#io.store.batch([COMMAND_JOBS.delete(id)])
     this.#io.changes.notify(id)
   }
 
   async removeExpired(): Promise<void> {
+    if (Date.now() - this.#loadedAt > REOPEN_TIMEOUT_MS) {
+      for (const recorder of this.#interrupted) recorder.end({ state: 'FAILED', machines: [], error: INTERRUPTED })
+      this.#interrupted.clear()
+    }
     const { keepJobsMs = 0 } = this.#io.state.config
     if (keepJobsMs === 0) return
     for (const [id, { record }] of this.#jobs)
@@ -185,7 +262,7 @@ export class CommandHistory {
   }
 
   /** The job does not wait for this: the client's journal, not this record, says what is done. */
-  #save({ record, attempts }: JobRecorder): void {
+  #save({ totals: record, attempts }: JobRecorder): void {
     const lines = attempts.splice(0).map(attempt => `${JSON.stringify(attempt)}\n`)
     this.#writing = this.#writing
       .then(async () => {

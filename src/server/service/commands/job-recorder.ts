@@ -16,9 +16,20 @@ export interface RecordedAttempt extends AttemptView {
   readonly limits?: Pick<CommandResources, 'memoryLimitMiB' | 'timeoutMs'>
 }
 
+/** What a client's journal says of its job, which outweighs what the coordinator has recorded. */
+export interface ClientProgress {
+  readonly succeeded: number
+  readonly failed: number
+  /** with the commands that it has not submitted yet */
+  readonly total: number
+}
+
 const keyOf = ({ chunk, attempt, worker }: RunningTask): string => `${chunk}/${attempt}/${worker}`
 
-/** Keeps what `job list`, `job tasks` and `job logs` show of one command job. */
+/**
+ * Keeps what `job list`, `job tasks` and `job logs` show of one command job. A job that is opened again submits only
+ * what is left, so the counts in `record` start from zero then, and `totals` has those of the whole job.
+ */
 export class JobRecorder {
   readonly record: CommandJobRecord
   /** not yet written */
@@ -28,6 +39,9 @@ export class JobRecorder {
   readonly #onChange: () => void
   #waiting: string | undefined
   #firstFailure = ''
+  #earlier: ClientProgress = { succeeded: 0, failed: 0, total: 0 }
+  /** whether the client has counted the earlier failures; the executor handles its own */
+  #countsFailures = false
   /** when each running attempt was first seen with a slot */
   #startTimes = new Map<string, number>()
 
@@ -35,6 +49,35 @@ export class JobRecorder {
     this.record = record
     this.#logs = logs
     this.#onChange = onChange
+  }
+
+  /** The record with the counts of all openings, as it is stored. */
+  get totals(): CommandJobRecord {
+    const { record } = this
+    const { succeeded, failed, total } = this.#earlier
+    return {
+      ...record,
+      total: Math.max(total, succeeded + failed + record.total),
+      succeeded: succeeded + record.succeeded,
+      failed: failed + record.failed
+    }
+  }
+
+  /** Continues the record of a job that was interrupted or has ended. */
+  reopen(): void {
+    const { record } = this
+    const { succeeded, failed } = this.totals
+    this.#earlier = { succeeded, failed, total: 0 }
+    Object.assign(record, { state: 'RUNNING', total: 0, succeeded: 0, failed: 0 })
+    delete record.endedAt
+    delete record.error
+    this.#firstFailure = ''
+    this.progress([], undefined)
+  }
+
+  setEarlier(progress: ClientProgress): void {
+    this.#earlier = progress
+    this.#countsFailures = true
   }
 
   attempt(worker: string, result: CommandResult): void {
@@ -72,7 +115,7 @@ export class JobRecorder {
   finished(result: CommandResult): void {
     if (result.exitCode === 0) this.record.succeeded++
     else if (this.record.failed++ === 0)
-      this.#firstFailure = `command ${result.seq} on ${result.machine}: ${describeFailure(result)}`
+      this.#firstFailure = `; command ${result.seq} on ${result.machine}: ${describeFailure(result)}`
   }
 
   progress(machines: readonly JobMachine[], waiting: string | undefined): void {
@@ -98,16 +141,17 @@ export class JobRecorder {
 
   end({ state, machines, error }: Omit<Extract<CommandEvent, { type: 'end' }>, 'type'>): void {
     const { record } = this
-    record.state = state
+    const { failed, total } = this.totals
+    record.state = state === 'COMPLETED' && this.#countsFailures && failed > 0 ? 'FAILED' : state
     record.endedAt = Date.now()
     record.warnings = machines.flatMap(({ name, dropped }) =>
       dropped === undefined ? [] : `${name} was left out: ${dropped}`
     )
-    if (state === 'FAILED')
+    if (record.state === 'FAILED')
       record.error = error ?? {
         code: 'NS_E_CHUNK_FAILED',
-        message: `${record.failed} of ${record.total} commands failed; ${this.#firstFailure}`,
-        remedy: 'fix the cause, then run "nightshift map" again with --resume-failed'
+        message: `${failed} of ${total} commands failed${this.#firstFailure}`,
+        remedy: `fix the cause, then run "nightshift job retry ${record.id}"`
       }
     this.#logs.ended(record.id)
     this.progress([], undefined)
@@ -115,7 +159,7 @@ export class JobRecorder {
 
   /** A command appears as a chunk. */
   view(): JobView {
-    const { total, succeeded, failed, attempts, succeededOn: _, ...shared } = this.record
+    const { total, succeeded, failed, attempts, succeededOn: _, isResumable: __, ...shared } = this.totals
     const rate =
       shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
     const checks = { batches: 0, audits: 0, revoked: 0, backtracked: 0, comparisons: 0, disagreements: 0 }
