@@ -13,6 +13,7 @@ import {
 import { NightshiftError } from '../model/errors.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
+import { continueDetachedJobs } from '../sdk/commands/jobs/background.ts'
 import { requestDashboardUrl } from '../sdk/dashboard-link.ts'
 import { tunnelLines } from './open.ts'
 import { type Run, withOutput } from './options.ts'
@@ -47,6 +48,7 @@ async function up(command: UpCommand): Promise<void> {
   say('starting …')
   if (place?.kind === 'joined') {
     await ensureLocalWorker()
+    for (const line of await continueDetachedJobs()) say(line)
     const status = await localWorkerStatus()
     printResult(
       command.output,
@@ -58,6 +60,7 @@ async function up(command: UpCommand): Promise<void> {
     return
   }
   await startUnlessInterrupted(command.name, hasWorker)
+  for (const line of await continueDetachedJobs()) say(line)
   const data = dataDirectory('coordinator')
   const [status, join, page] = await Promise.all([
     hasWorker ? localWorkerStatus() : undefined,

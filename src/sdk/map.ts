@@ -1,4 +1,5 @@
 import { resolve } from 'node:path'
+import type { LostTime } from '../model/command.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { JobClient } from './client/jobs-api.ts'
 import { tryRealpath, tryStat } from '../fs/entries.ts'
@@ -44,6 +45,8 @@ export interface MapSummary {
   readonly filesWritten: number
   /** backups, conflicts, reasons for reruns */
   readonly notices: readonly string[]
+  /** running time that had to be repeated; absent if there is none */
+  readonly lost?: readonly LostTime[]
   readonly results: readonly MapResult[]
 }
 
@@ -74,7 +77,7 @@ export async function map(client: JobClient, request: MapRequest): Promise<MapSu
   const results: MapResult[] = []
   const notices = [...expansion.warnings, ...plan.notices]
   const known = { total: expansion.commands.length, skipped: plan.skipped, results, notices }
-  if (plan.pending.length === 0) return { ...known, succeeded: 0, failed: 0, filesWritten: 0 }
+  if (plan.total === 0) return { ...known, succeeded: 0, failed: 0, filesWritten: 0 }
   const summary = await plan.run(client, {
     signal,
     onNotice: text => notices.push(text),

@@ -30,6 +30,11 @@ export class JobProgress {
     if (this.#live !== undefined && this.#shown !== undefined) this.show(this.#shown)
   }
 
+  /** Erases the live block until the next change, for other output. */
+  clear(): void {
+    this.#live?.clear()
+  }
+
   done(): void {
     this.#live?.done()
   }

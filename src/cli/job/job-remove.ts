@@ -2,6 +2,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { type CommandOptions, printResult } from '../output.ts'
+import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
 import { type EndedJobFilter, endedJobIds, removeEach } from '../../sdk/jobs/remove-jobs.ts'
 
 /** `nightshift job remove`: removes the given jobs, or all finished jobs that match the filters. */
@@ -16,6 +17,10 @@ export async function removeJobs(ids: readonly string[], command: CommandOptions
     )
   const client = await findCoordinator(data)
   const removed = await removeEach(client, hasFilter ? await endedJobIds(client, command) : ids)
+  for (const id of removed) {
+    const local = JobDirectory.find(id)
+    if (local?.isUnfinished === false && !local.isRunning) local.remove()
+  }
   printResult(
     output,
     { removed },

@@ -28,6 +28,8 @@ export interface WaitCommand extends CommandOptions {
 export interface AwaitedJob extends JobInProgress {
   readonly command: WaitCommand
   readonly leaving: WaitController
+  /** for `job attach`, which prints the logs meanwhile and keeps stdout for them */
+  readonly attached?: { readonly progress: JobProgress; readonly logs: Promise<void> }
 }
 
 /** `nightshift job wait`: reattaches to a job. With `--out`, downloads its result like `job run`. */
@@ -47,7 +49,8 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
   const { leaving } = waiting
   try {
     await follow(waiting)
-    if (waiting.job.state === 'COMPLETED') return await deliver(waiting)
+    await waiting.attached?.logs
+    if (waiting.job.state === 'COMPLETED') return waiting.attached === undefined ? await deliver(waiting) : EXIT.done
     return failed(waiting, await withDebugRemedy(TERMINAL, waiting, leaving.signal), EXIT.jobFailed)
   } catch (error) {
     if (!leaving.signal.aborted) throw error
@@ -58,7 +61,7 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
 /** Shows the job until it has ended. */
 async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
-  const progress = new JobProgress()
+  const progress = waiting.attached?.progress ?? new JobProgress()
   const warned = new Set<string>()
   await watchJob(job.id, {
     connect,

@@ -34,6 +34,10 @@ import { formatBytes, formatDuration, formatTime, present, roundedAmount } from 
 import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/labels.ts'
 import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
+import { endedMapJob, findMapJob, hasRecording } from './map-jobs.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import { jobEnded } from '../../model/states.ts'
+import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
 import { TERMINAL } from '../terminal.ts'
 
 /** Bounded by the maximum setTimeout delay. */
@@ -41,6 +45,8 @@ const SECONDS = numberIn(0, 2_147_483)
 
 export function define(job: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(job, spec, description))
+  // copied before the program removes relative entries from its own PATH
+  const env = { ...process.env }
   withJobOptions(command('run', 'run a job and wait for its result'))
     .option('--out <dir|address>', 'output directory, or an s3://, gs:// or az:// URL; default job-<id>/outputs')
     .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', integerInRange(1, 64))
@@ -52,7 +58,10 @@ export function define(job: Command, run: Run): void {
   command('wait <id>', 'wait for a job to finish; exit code 0 only if it has a result')
     .option('--out <dir>', 'download the result to this directory')
     .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
-    .action(run(lazyAction(async () => (await import('./job-wait.ts')).waitForJob)))
+    .action(run(lazyAction(async () => (await import('./job-attach.ts')).waitForAnyJob)))
+  command('attach [id]', "follow a job's output and progress, and exit with its status; default: the latest map")
+    .option('--timeout <s>', 'stop following after this long; the job keeps running', SECONDS)
+    .action(run(lazyAction(async () => (await import('./job-attach.ts')).attachToJob)))
   withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
     .option(
       '--chunks <n>',
@@ -97,7 +106,10 @@ export function define(job: Command, run: Run): void {
     .option('--out <dir>', 'download the result to this directory')
     .option('--timeout <s>', 'stop waiting after this long; the job keeps running', SECONDS)
     .option('--detach', 'do not wait')
-    .action(run(retry))
+    .action(run(async (id: string, options: RetryCommand) => await retry(id, options, env)))
+  withOutput(job.command('continue <id>', { hidden: true }))
+    .description('be the process of a detached map')
+    .action(run(async (id: string) => await (await import('../map/continue.ts')).continueJob(id, env)))
   withOutput(job.command('prepare', { hidden: true }))
     .description('upload the directories of a job for a client in another language')
     .action(run(lazyAction(async () => (await import('./job-prepare.ts')).printPreparedJob)))
@@ -236,6 +248,12 @@ async function logs(
   id: string,
   command: CommandOptions & { readonly chunk?: number; readonly follow?: boolean }
 ): Promise<void> {
+  const local = JobDirectory.find(id)
+  if (local !== undefined && hasRecording(local) && (await findMapJob(local, command.data)) === undefined) {
+    const { attachToJob, printRecording } = await import('./job-attach.ts')
+    await (command.follow === true ? attachToJob(id, command) : printRecording(local))
+    return
+  }
   const client = await findCoordinator(command.data)
   const path = `/v1/computing/jobs/${id}/logs?${queryOf({ chunk: command.chunk, follow: command.follow })}`
   const lines =
@@ -260,8 +278,19 @@ function withSource({ chunk, epoch, worker, text }: LogLine): string {
 }
 
 async function abort(id: string, command: CommandOptions): Promise<void> {
-  const job = await (await findCoordinator(command.data)).jobs.abort(id)
+  const local = JobDirectory.find(id)
+  const isLive = local !== undefined && local.exitCode === undefined && (local.isUnfinished || local.isRunning)
+  const job = isLive
+    ? await abortMapJob(local, command.data)
+    : await (await findCoordinator(command.data)).jobs.abort(id)
   printResult(command.output, job, `job ${job.id} is ${job.state}`)
+}
+
+async function abortMapJob(local: JobDirectory, data: string | undefined): Promise<Pick<JobView, 'id' | 'state'>> {
+  await (await import('../map/follow.ts')).abortJob(local)
+  const job = await findMapJob(local, data)
+  if (job === undefined) return endedMapJob(local)
+  return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)
 }
 
 interface RetryCommand extends WaitCommand {
@@ -273,8 +302,17 @@ interface RetryCommand extends WaitCommand {
 }
 
 /** Reruns the missing chunks of a failed job, optionally with a fixed app. */
-async function retry(id: string, command: RetryCommand): Promise<number> {
+async function retry(id: string, command: RetryCommand, env: NodeJS.ProcessEnv): Promise<number> {
   const { app, assembler, param, data, output, detach } = command
+  const local = JobDirectory.find(id)
+  // The coordinator can retry an isolated job by itself, but nobody would commit the results of a detached one.
+  if (local !== undefined && (local.record.mode !== 'isolated' || local.record.isDetached)) {
+    if ((app ?? assembler ?? param) !== undefined)
+      throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which has no app or assembler to change`, {
+        remedy: 'fix its script or input where they are, and retry without these options'
+      })
+    return await (await import('./job-attach.ts')).retryMapJob(local, command, env)
+  }
   const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
   const client = await findCoordinator(data)
   const fixedApp =

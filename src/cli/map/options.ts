@@ -74,6 +74,9 @@ export interface MapOptions extends CommandOptions {
   readonly halt?: Halt
   readonly resume?: boolean
   readonly resumeFailed?: boolean
+  readonly detach?: boolean
+  readonly checkpoint?: readonly string[]
+  readonly checkpointEvery?: number
   // output
   readonly dryRun?: boolean
   readonly v?: boolean
@@ -173,7 +176,7 @@ export function withMapOptions(command: Command): Command {
     .option('--recstart <text>', 'what starts a record', unescaped)
     .option('--recend <text>', 'what ends a record; default a newline', unescaped)
     .optionsGroup('Files and environment:')
-    .option('--isolated', 'run as a stored job, with only the named files: for "job get", "job retry" and receipts')
+    .option('--isolated', 'run as a stored job, with only the named files; the coordinator keeps a copy of the results')
     .option('--in-place', 'run in the real directory, once, without a sandbox')
     .option('--write <dir>', 'another directory that commands may write to', repeatable)
     .option('--overwrite', 'replace and remove files without keeping them as .old')
@@ -205,6 +208,9 @@ export function withMapOptions(command: Command): Command {
     )
     .option('--resume', 'skip commands that have ended, unless their files changed')
     .option('--resume-failed', 'the same, but run failed commands again')
+    .option('--detach', 'print the job id and return; the job goes on, also after a reboot')
+    .option('--checkpoint <pattern>', 'files from which a restarted command resumes, such as {.}.ckpt', repeatable)
+    .option('--checkpoint-every <time>', 'running time between two checkpoints', secondsFrom(0.1))
     .optionsGroup('Output:')
     .option('--dry-run', 'print the commands instead of running them')
     .option('-v', 'print each command before its output')

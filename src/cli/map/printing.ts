@@ -5,11 +5,12 @@ import type { CommandOutcome, LiveOutput } from '../../sdk/commands/types.ts'
 import type { MappedCommand } from '../../sdk/template/expand.ts'
 import { type Arguments, commandText, fillWord } from '../../sdk/template/replacement.ts'
 import { escapeControls } from '../output.ts'
+import type { StreamName } from './hangup.ts'
 import type { MapOptions } from './options.ts'
 import { ShownLines } from '../../sdk/commands/shown-lines.ts'
 
-type StreamName = 'stdout' | 'stderr'
 type Outcome = CommandOutcome<MappedCommand>
+type OutputWriter = (stream: StreamName, data: Uint8Array | string, seq: number) => Promise<void>
 
 /** What one attempt of a running command has printed so far. */
 interface Shown extends Readonly<Record<StreamName, ShownLines>> {
@@ -26,12 +27,14 @@ const NEWLINE = 0x0a
 export class Printer {
   readonly #options: MapOptions
   readonly #beforeWrite: (isMidLine?: boolean) => void
+  readonly #write: OutputWriter
   readonly #shown = new Map<number, Shown | 'ended'>()
   /** the line of stderr that best explains each failure, by sequence number */
   readonly causes = new Map<number, string>()
 
-  constructor(options: MapOptions, beforeWrite: (isMidLine?: boolean) => void) {
+  constructor(options: MapOptions, beforeWrite: (isMidLine?: boolean) => void, write: OutputWriter = writeOutput) {
     this.#options = options
+    this.#write = write
     this.#beforeWrite = beforeWrite
   }
 
@@ -53,16 +56,17 @@ export class Printer {
 
   /** Prints what was not shown live. */
   async print(outcome: Outcome): Promise<void> {
-    const { command, exitCode, isUntrusted } = outcome
+    const { command, isUntrusted } = outcome
     const { results, output, lineBuffer, v, verbose } = this.#options
     const shown = this.#shown.get(command.seq)
     if (lineBuffer === true) this.#shown.set(command.seq, 'ended')
     if (results !== undefined) await saveResults(results, outcome)
-    if (exitCode !== 0) this.causes.set(command.seq, await causeOf(outcome))
+    await this.noteCause(outcome)
     if (output === 'json') return
     if ((v ?? verbose) === true) {
       this.#beforeWrite()
-      await printCommands([command], v === true ? 'stdout' : 'stderr')
+      const stream = v === true ? 'stdout' : 'stderr'
+      await this.#write(stream, commandLines([command], stream), command.seq)
     }
     for (const stream of ['stdout', 'stderr'] as const) {
       if (outcome[stream].size === 0) continue
@@ -71,9 +75,13 @@ export class Printer {
       for await (const fresh of unseen) {
         if (fresh.length === 0) continue
         this.#beforeWrite(process[stream].isTTY && fresh.at(-1) !== NEWLINE)
-        await writeOutput(stream, format(fresh))
+        await this.#write(stream, format(fresh), command.seq)
       }
     }
+  }
+
+  async noteCause(outcome: Outcome): Promise<void> {
+    if (outcome.exitCode !== 0) this.causes.set(outcome.command.seq, await causeOf(outcome))
   }
 
   /** Tags consecutive parts of one stream, and keeps untrusted control characters from a terminal. */
@@ -96,9 +104,13 @@ export class Printer {
   }
 }
 
-export async function printCommands(commands: readonly MappedCommand[], stream: StreamName = 'stdout'): Promise<void> {
+export async function printCommands(commands: readonly MappedCommand[]): Promise<void> {
+  await writeOutput('stdout', commandLines(commands, 'stdout'))
+}
+
+function commandLines(commands: readonly MappedCommand[], stream: StreamName): string {
   const text = commands.map(({ words }) => `${commandText(words)}\n`).join('')
-  await writeOutput(stream, process[stream].isTTY ? escapeControls(text) : text)
+  return process[stream].isTTY ? escapeControls(text) : text
 }
 
 /** Rejects when the pipe is closed or the disk is full. */

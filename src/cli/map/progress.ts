@@ -1,48 +1,46 @@
+import { isatty } from 'node:tty'
 import { escapeControls, say } from '../output.ts'
 import { formatDuration } from '../../util/format.ts'
 import type { LiveText } from '../progress.ts'
-import type { Counts } from '../../sdk/commands/halt.ts'
 
 /** Without a terminal, a shorter run gets no progress lines. */
 const QUIET_MS = 5000
 const REFRESH_MS = 250
 
-/** Counts commands, and shows on stderr how far they are and why they wait. */
-export class MapProgress implements Counts {
+/** How far a job is. A recording stores it as JSON. */
+export interface Progress {
+  /** of the program */
+  readonly name: string
+  readonly total: number
+  succeeded: number
+  failed: number
+  /** when this run began, and how many commands had ended before; the time left is estimated from the rest */
+  readonly startedAt: number
+  earlier: number
+  /** why nothing runs */
+  waiting?: string | undefined
+  /** a coordinator has the job */
+  isAccepted?: boolean
+}
+
+/** Shows on stderr how far a job is and why it waits. */
+export class ProgressDisplay {
   #live: LiveText | undefined
   #timer: NodeJS.Timeout | undefined = setTimeout(
     () => void this.#start(),
     process.stderr.isTTY ? 2 * REFRESH_MS : QUIET_MS
   )
-  readonly #startedAt = Date.now()
-  readonly #name: string
-  #reason = ''
+  readonly #current: () => Progress | undefined
   #isVisible = false
   #isMidLine = false
-  readonly total: number
-  succeeded = 0
-  failed = 0
 
-  constructor(name: string, total: number) {
-    this.#name = name
-    this.total = total
-  }
-
-  get elapsedMs(): number {
-    return Date.now() - this.#startedAt
-  }
-
-  /** @param reason why nothing runs; empty when something does */
-  setWaiting(reason = ''): void {
-    const before = this.#reason
-    this.#reason = reason
-    if (!process.stderr.isTTY && this.elapsedMs > QUIET_MS && this.#reason !== '' && this.#reason !== before)
-      say(this.#line())
+  constructor(current: () => Progress | undefined) {
+    this.#current = current
   }
 
   /** @param isMidLine the output that follows leaves a line open, which redrawing would erase */
   clear(isMidLine = false): void {
-    if (this.#isVisible) this.#live?.clear()
+    if (this.#isVisible && isatty(2)) this.#live?.clear()
     this.#isVisible = false
     this.#isMidLine = isMidLine
   }
@@ -55,27 +53,34 @@ export class MapProgress implements Counts {
 
   /** A short run never loads the terminal code, which would add a tenth to its start-up time. */
   async #start(): Promise<void> {
+    const wasTerminal = process.stderr.isTTY
     const { LiveText, ProgressThrottle, progressBar } = await import('../progress.ts')
     if (this.#timer === undefined) return
     const pace = new ProgressThrottle()
+    let shownReason: string | undefined
     this.#live = LiveText.on(process.stderr)
     this.#timer = setInterval(() => {
-      if (this.#isMidLine) return
+      const progress = this.#current()
+      if (wasTerminal && !isatty(2)) return this.close()
+      if (this.#isMidLine || progress === undefined) return
+      const { succeeded, failed, total, waiting } = progress
+      const hasNewReason = waiting !== undefined && waiting !== shownReason
+      shownReason = waiting
       this.#isVisible = true
-      this.#live?.show(`${progressBar(this.succeeded + this.failed, this.total)}  ${this.#line()}`)
-      if (this.#live === undefined && pace.isDue(Date.now())) say(this.#line())
+      this.#live?.show(`${progressBar(succeeded + failed, total)}  ${progressLine(progress)}`)
+      if (this.#live === undefined && (pace.isDue(Date.now()) || hasNewReason)) say(progressLine(progress))
     }, REFRESH_MS)
   }
+}
 
-  #line(): string {
-    const done = this.succeeded + this.failed
-    const leftMs = done === 0 ? 0 : (this.elapsedMs * (this.total - done)) / done
-    const parts = [
-      `${this.#name}: ${done} of ${this.total}`,
-      this.failed > 0 ? `${this.failed} failed` : '',
-      leftMs === 0 ? '' : `about ${formatDuration(leftMs)} left`,
-      this.#reason
-    ]
-    return escapeControls(parts.filter(part => part !== '').join(' · '))
-  }
+function progressLine({ name, total, succeeded, failed, startedAt, earlier, waiting = '' }: Progress): string {
+  const done = succeeded + failed
+  const leftMs = done === earlier ? 0 : ((Date.now() - startedAt) * (total - done)) / (done - earlier)
+  const parts = [
+    `${name}: ${done} of ${total}`,
+    failed > 0 ? `${failed} failed` : '',
+    leftMs === 0 ? '' : `about ${formatDuration(leftMs)} left`,
+    waiting
+  ]
+  return escapeControls(parts.filter(part => part !== '').join(' · '))
 }

@@ -7,6 +7,7 @@ import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
 import { expandCommands, type ExpandRequest, type MappedCommand } from '../../sdk/template/expand.ts'
 import { notUtf8 } from '../../sdk/template/file-finder.ts'
 import { gridAxis, type InputSource, separated } from '../../sdk/template/inputs.ts'
+import { fillWord, type Syntax } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { refuseUnsupported } from '../../sdk/template/syntax-check.ts'
 import { say } from '../output.ts'
@@ -63,6 +64,8 @@ export async function commandRequestOf(
   const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, overwrite } = options
   return {
     ...expansion,
+    commands: withCheckpoints(expansion.commands, expansion.template, options.checkpoint),
+    checkpointIntervalS: options.checkpointEvery,
     cwd,
     env,
     jobs,
@@ -87,6 +90,23 @@ export async function commandRequestOf(
   }
 }
 
+/** Gives each command the patterns of `--checkpoint`, in which its values match only themselves. */
+function withCheckpoints(
+  commands: readonly MappedCommand[],
+  syntax: Syntax,
+  patterns: readonly string[] = []
+): readonly MappedCommand[] {
+  if (patterns.length === 0) return commands
+  return commands.map(command => {
+    const values = command.args.values.map(value => ({ ...value, text: value.text.replace(/[\\*?[\]!#]/g, '\\$&') }))
+    const filled = patterns.flatMap(pattern =>
+      fillWord(pattern, { ...command.args, values }, { ...syntax, repeatsContext: true })
+    )
+    // In a .gitignore, "./name" matches nothing.
+    return { ...command, checkpointPatterns: filled.map(pattern => pattern.replace(/^(\.\/)+/, '/')) }
+  })
+}
+
 function warn(text: string): void {
   say(`warning: ${text}`)
 }
@@ -109,6 +129,11 @@ function checkOptions(options: MapOptions, isPiped: boolean): void {
     throw usage('{%} is not supported in --tagstring', 'use {#}, or print {%} in the command')
   if (options.inPlace === true && retries > 1)
     throw usage('--in-place cannot retry: a failed attempt is not undone', 'leave out one of the two options')
+  if (options.checkpointEvery !== undefined && options.checkpoint === undefined)
+    throw usage('--checkpoint-every needs to know which files to save', 'add --checkpoint PATTERN')
+  const outside = options.checkpoint?.find(pattern => /^($|\/|\.\.\/)/.test(pattern))
+  if (outside !== undefined)
+    throw usage(`--checkpoint "${outside}" is not in this directory`, 'write a relative pattern, such as {.}.ckpt')
   if (!isPiped && (options.block ?? options.recstart ?? options.recend) !== undefined)
     throw usage('--block, --recstart and --recend split data into blocks', 'add --pipe or --pipepart')
   if (isPiped && (options.csv ?? options.null ?? options.delimiter) !== undefined)

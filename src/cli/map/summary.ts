@@ -4,7 +4,7 @@ import { commandText } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { withoutControls } from '../../util/terminal-text.ts'
 import { type Format, say } from '../output.ts'
-import { formatDuration } from '../../util/format.ts'
+import { formatDuration, formatShortDuration } from '../../util/format.ts'
 import { signalOf } from '../../sdk/commands/joblog.ts'
 import { writeOutput } from './printing.ts'
 
@@ -19,9 +19,17 @@ export interface Report extends CommandSummary {
   readonly causes: ReadonlyMap<number, string>
 }
 
-/** @param typed the command line after `map` */
-export async function printSummary(report: Report, format: Format, typed: readonly string[]): Promise<void> {
-  const { total, succeeded, filesWritten, notices } = report
+/**
+ * @param typed the command line after `map`
+ * @param detachedId the id of the job, if it is a detached one
+ */
+export async function printSummary(
+  report: Report,
+  format: Format,
+  typed: readonly string[],
+  detachedId?: string
+): Promise<void> {
+  const { total, succeeded, filesWritten, notices, lost } = report
   const failed = report.failed.map(outcome => ({
     seq: outcome.command.seq,
     command: commandText(outcome.command.words),
@@ -29,13 +37,15 @@ export async function printSummary(report: Report, format: Format, typed: readon
     machine: outcome.machine
   }))
   if (format === 'json') {
-    const json = JSON.stringify({ total, succeeded, failed, files: filesWritten, notices })
+    const json = JSON.stringify({ total, succeeded, failed, files: filesWritten, notices, lost })
     return await writeOutput('stdout', `${withoutControls(json)}\n`)
   }
   if (total === 0) return
   const files = filesWritten === 0 ? '' : `, ${counted(filesWritten, 'file')} written`
   say(`${succeeded} of ${total} done in ${formatDuration(report.elapsedMs)}${files}`)
   for (const notice of notices) say(notice)
+  for (const { machine, reason, attempts, ms } of lost ?? [])
+    say(`${formatShortDuration(ms)} of work was repeated: ${counted(attempts, 'attempt')} on ${machine}, as ${reason}`)
   if (failed.length > 0) say(`${failed.length} failed:`)
   for (const { command, why, machine } of failed.slice(0, MAX_LISTED_FAILURES)) {
     const shown = command.length > MAX_QUOTED_LENGTH ? `${command.slice(0, MAX_QUOTED_LENGTH)}…` : command
@@ -43,8 +53,10 @@ export async function printSummary(report: Report, format: Format, typed: readon
   }
   if (failed.length > MAX_LISTED_FAILURES)
     say(`  and ${failed.length - MAX_LISTED_FAILURES} more; --joblog FILE lists all`)
-  if (succeeded + failed.length < total) say(`to continue: ${withOption(typed, '--resume')}`)
-  else if (failed.length > 0) say(`to run only these again: ${withOption(typed, '--resume-failed')}`)
+  const again = (option: string): string =>
+    detachedId === undefined ? withOption(typed, option) : `nightshift job retry ${detachedId}`
+  if (succeeded + failed.length < total) say(`to continue: ${again('--resume')}`)
+  else if (failed.length > 0) say(`to run only these again: ${again('--resume-failed')}`)
 }
 
 function explain({ exitCode, problem }: CommandOutcome, cause = ''): string {

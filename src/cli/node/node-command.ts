@@ -6,6 +6,7 @@ import type { ContainerOptions } from '../../runtime/containers/owner-settings.t
 import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.ts'
 import type { ReachOptions } from '../../network/transport.ts'
 import { type ColocatedNode, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
+import { continueDetachedJobs } from '../../sdk/commands/jobs/background.ts'
 import { createLogger, type Logger } from '../../util/logger.ts'
 import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'
@@ -183,9 +184,10 @@ function bytesOf(gib: number | undefined): number | undefined {
   return gib === undefined ? undefined : Math.round(gib * 1024 ** 3)
 }
 
-/** Reports readiness on stdout and to the parent process. */
-export function reportReady({ output }: NodeCommand, ready: object, lines: readonly string[]): void {
+/** Reports readiness on stdout and to the parent process. A lasting node then continues the user's detached jobs. */
+export function reportReady({ output, exitWithParent }: NodeCommand, ready: object, lines: readonly string[]): void {
   const message = { event: 'ready', ...ready }
   printResult(output, message, ...lines)
   process.send?.(message)
+  if (exitWithParent !== true) void continueDetachedJobs().then(notes => notes.forEach(note => say(note)))
 }

@@ -1,5 +1,5 @@
 import { statSync } from 'node:fs'
-import { delimiter, join } from 'node:path'
+import { delimiter, isAbsolute, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
 import { LIMITS } from '../../model/limits.ts'
@@ -12,6 +12,7 @@ import type * as Wire from '../../model/command.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { directExec } from '../template/direct-exec.ts'
+import { NESTING_VARIABLE } from './nesting.ts'
 import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
@@ -27,17 +28,23 @@ const MAX_OUTSTANDING = { commands: 4000, bytes: 48 * 1024 ** 2 } as const
 const GROUP_WINDOW_MS = 100
 const MAX_GROUP = 256
 const URGENT = new Set<unknown>(['end', 'snapshot-wanted'])
-const MAX_RESUBMISSIONS = 5
+const MAX_FAILED_REOPENINGS = 5
 const CANCEL_TIMEOUT_MS = 5000
 const TIMED_OUT = 124
+/** How long the commands of a detached job are kept for a process that continues it. */
+const DETACHED_READER_TIMEOUT_MS = 7 * 86_400_000
 
 type EventOf<T> = Extract<Wire.CommandEvent, { type: T }>
 
-/** Runs commands on the user's own machines. Nodes store nothing of them: after a restart the rest is resubmitted. */
+/**
+ * Runs commands on the user's own machines. The coordinator stores nothing of them. After its restart, or one of this
+ * process, the job is created again under the same id with what is not committed, and adopts what workers still hold.
+ */
 export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
   readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
+  readonly #total: number
   readonly #following: ReconnectOptions<JobClient>
   readonly #shell: string
   readonly #directExec: ReturnType<typeof directExec>
@@ -51,13 +58,18 @@ export class CommandJob<C extends FilledCommand> {
   #outstandingBytes = 0
   #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
+  /** since the job last sent an event */
+  #failedReopenings = 0
 
+  /** @param total the commands of the whole job, with those of its earlier runs */
   constructor(
     client: JobClient,
     request: CommandRequest<C>,
     session: CommandSession<C>,
-    tasks: readonly PlannedTask<C>[]
+    tasks: readonly PlannedTask<C>[],
+    total: number
   ) {
+    this.#total = total
     this.#client = client
     this.#request = request
     this.#session = session
@@ -76,35 +88,63 @@ export class CommandJob<C extends FilledCommand> {
 
   async run(): Promise<void> {
     const session = this.#session
+    const { journal, notices } = session.context
     const spec = this.#spec()
-    for (let attemptsWithoutProgress = 0; ;) {
+    const wasSubmitted = journal.runsOfJob.some(run => journal.isOfRound(run) && run.submitted !== undefined)
+    for (;;) {
       const left = [...this.#tasks.values()].filter(task => !session.hasResult(task))
-      if (left.length === 0 || session.events.drain?.aborted === true) return
+      if (session.events.drain?.aborted === true) return await this.#cancel()
       try {
+        if ((wasSubmitted || this.wasAccepted) && (await this.#wasAborted()))
+          return notices.line(`job ${journal.job.id} was aborted`)
         return await this.#runOnce(spec, left)
       } catch (error) {
-        await this.#cancel()
         const isForgotten = ['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)
-        attemptsWithoutProgress = left.some(task => session.hasResult(task)) ? 0 : attemptsWithoutProgress + 1
-        if (!isForgotten || attemptsWithoutProgress > MAX_RESUBMISSIONS) throw error
-        if (spec.inPlace === true)
-          throw new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
-            remedy: 'run the same line with --resume; it names the commands that may have been cut short'
-          })
-        session.events.onNotice?.('the coordinator restarted: submitting the unfinished commands again')
+        const isLast = ++this.#failedReopenings > MAX_FAILED_REOPENINGS
+        // Only a coordinator that adopts commands can continue in place, and it refuses where that is not safe.
+        const isUnsafe = spec.inPlace === true && (isLast || this.#job.id !== journal.job.id)
+        if (!isForgotten || isLast || isUnsafe) {
+          await this.#cancel()
+          throw isForgotten && isUnsafe ? interruptedInPlace(error) : error
+        }
+        if (this.#failedReopenings === 1) session.events.onNotice?.('the coordinator restarted: the job continues')
       }
     }
+  }
+
+  /** Whether the user aborted the job while this client was not connected to it. */
+  async #wasAborted(): Promise<boolean> {
+    const { id } = this.#session.context.journal.job
+    const job = await requestWithReconnect(this.#following, async client => await client.jobs.get(id)).catch(
+      (error: unknown) => {
+        if (asNightshiftError(error).code !== 'NS_E_JOB_UNKNOWN') throw error
+      }
+    )
+    return job?.state === 'CANCELLED' && job.error === undefined
   }
 
   async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly PlannedTask<C>[]): Promise<void> {
     this.#unsent = tasks.toReversed()
     this.#outstanding.clear()
     this.#outstandingBytes = 0
-    this.#job = await this.#post<Wire.CreatedCommandJob>(ROUTE, { spec, ...this.#nextPage() })
-    const { events, context } = this.#session
+    const { events, context, committer, counts } = this.#session
+    const { id, isDetached } = context.journal.job
+    const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
+      spec,
+      id,
+      readerTimeoutMs: isDetached === true ? DETACHED_READER_TIMEOUT_MS : undefined,
+      progress: { ...counts, total: this.#total },
+      ...this.#nextPage()
+    })
+    const { commitLog } = created
+    this.#job = created
+    context.journal.add([{ type: 'submitted', commitLog }])
+    if (commitLog !== undefined) committer.log.open(commitLog)
+    events.onStatus?.({ jobId: this.#job.id })
     const onDrain = (): void => void this.#drain().catch(() => undefined)
     events.drain?.addEventListener('abort', onDrain)
     const end = await this.#follow(spec).finally(() => events.drain?.removeEventListener('abort', onDrain))
+    this.#session.lost = end.lost ?? this.#session.lost
     for (const { name, dropped } of end.machines)
       if (dropped !== undefined) context.notices.line(`${name} was dropped from this job: ${dropped}`)
     if (end.error !== undefined)
@@ -124,7 +164,11 @@ export class CommandJob<C extends FilledCommand> {
             seqs.push(event.result.seq)
           } else if (event.type === 'output') this.#showOutput(event)
           else if (event.type === 'notice') events.onNotice?.(event.message)
-          else if (event.type === 'status') events.onStatus?.({ jobId: this.#job.id, ...event })
+          else if (event.type === 'status') {
+            this.#failedReopenings = 0
+            this.#session.lost = event.lost ?? this.#session.lost
+            events.onStatus?.({ jobId: this.#job.id, ...event })
+          }
         }
         if (context.isSequential) await this.#session.committer.settle()
         else await this.#session.committer.flush()
@@ -148,7 +192,11 @@ export class CommandJob<C extends FilledCommand> {
     this.#decoders.delete(seq)
     const { journal, notices } = this.#session.context
     for (const note of result.notes ?? []) notices.line(note)
-    for (const path of result.discarded ?? []) notices.file('discarded', path)
+    const discarded = result.discarded ?? []
+    for (const path of discarded) notices.file(isAbsolute(path) ? 'discarded' : 'cutShort', path)
+    // Workers of earlier releases do not name the files.
+    if (failure?.code === 'TIMEOUT' && this.#request.inPlace !== true && discarded.every(isAbsolute))
+      notices.file('cutShort', 'any files that a timed-out command wrote')
     const ending: StoredCommandOutcome = {
       exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
       problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
@@ -228,18 +276,22 @@ export class CommandJob<C extends FilledCommand> {
   }
 
   #spec(): Wire.CommandJobSpec {
-    const { name, env = process.env, envNames, write = [], network, jobs, ...request } = this.#request
+    const { name, env = process.env, envNames = [], write = [], network, jobs, ...request } = this.#request
     const { context, events } = this.#session
     const cwd = context.list.root.path
+    const { id, round } = context.journal.job
+    const hasCheckpoints = request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
+    // With the round in the spec, a retry adopts no result from before the user's fix.
+    const variables = { ...env, [NESTING_VARIABLE]: `${id}/${round}` }
     const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
     return {
       name: name.slice(0, 150) || 'map',
       cwd,
       cwdInode: String(statSync(cwd, { bigint: true }).ino),
       env: Object.fromEntries(
-        Object.entries(env).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]))
+        Object.entries(variables).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]))
       ),
-      forwardEnv: envNames?.slice(),
+      forwardEnv: [...envNames, NESTING_VARIABLE],
       umask: process.umask(),
       writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
       network: network === true || network === 'implied',
@@ -255,6 +307,7 @@ export class CommandJob<C extends FilledCommand> {
       gpus: request.gpus,
       priority: request.priority,
       slotToken: request.slotToken,
+      checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
       liveOutput: events.onLiveOutput !== undefined
     }
   }
@@ -266,11 +319,12 @@ export class CommandJob<C extends FilledCommand> {
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
       const task = this.#unsent.pop()
       if (task === undefined) break
-      const { seq, words, stdin } = task.command
+      const { seq, words, stdin, checkpointPatterns } = task.command
       const command = {
         seq,
         argv: this.#directExec(words).map(word => (word === SHELL ? this.#shell : word)),
         files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
+        checkpointPatterns: checkpointPatterns?.slice(),
         stdin: stdin?.map(part =>
           part instanceof Uint8Array
             ? { data: Buffer.from(part).toString('base64') }
@@ -312,9 +366,9 @@ export class CommandJob<C extends FilledCommand> {
 
   /** Best effort: the coordinator also cancels a job whose client is gone. */
   async #cancel(): Promise<void> {
-    if (!this.wasAccepted) return
+    const id = this.wasAccepted ? this.#job.id : this.#session.context.journal.job.id
     const client = this.#client.within(deadline(CANCEL_TIMEOUT_MS))
-    await client.post(`${ROUTE}/${this.#job.id}/cancel`, {}).catch(() => undefined)
+    await client.post(`/v1/computing/jobs/${id}/abort`, {}).catch(() => undefined)
   }
 
   /** Rediscovers the coordinator only after a failure, because discovery costs more than the request. */
@@ -326,6 +380,13 @@ export class CommandJob<C extends FilledCommand> {
       client.within(signal).post<T>(path, body)
     )
   }
+}
+
+function interruptedInPlace(cause: unknown): NightshiftError {
+  return new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
+    remedy: 'run the same line with --resume; it names the commands that may have been cut short',
+    cause
+  })
 }
 
 /** The event stream tells whether the job has ended or was forgotten. */

@@ -5,6 +5,7 @@ import { createSemaphore, mapLimited } from '../../limits/semaphore.ts'
 import { osPath } from '../../util/os-string.ts'
 import { type Operation, readRange, removal } from '../../fs/operations.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { CommitLog } from './commit-log.ts'
 import type { Commit, DeferredWrite } from './journal.ts'
 import { type Author, type Change, FileTransaction, type CommitContext } from './transaction.ts'
 
@@ -19,11 +20,12 @@ interface Prepared {
 /** Commits change sets in groups, which share one write to the journal. One call at a time. */
 export class Committer {
   readonly context: CommitContext
+  readonly log: CommitLog
   filesWritten = 0
   #prepared: Prepared[] = []
   /** the paths of prepared transactions, and the directories above them */
   readonly #claimed = new Set<string>()
-  #deferred: DeferredWrite[] = []
+  #deferred: DeferredWrite[]
   readonly #appended = new Set<string>()
   /** the files of untrusted results, by the key of the command */
   readonly #revocable = new Map<string, readonly string[]>()
@@ -33,10 +35,8 @@ export class Committer {
       if (this.#claimed.has(path)) await this.flush()
     }
     this.context = { ...context, sync }
-    const { journal } = context
-    if (journal.isShared) return
-    this.#deferred = [...journal.deferred.values()]
-    journal.deferred.clear()
+    this.log = new CommitLog(context.list.root.path)
+    this.#deferred = context.journal.takeDeferred()
   }
 
   /** Stages a change set for the next `flush`. If that fails, nothing of it is applied. */
@@ -89,6 +89,11 @@ export class Committer {
         }))
       )
     )
+    this.log.add(
+      group.map(({ transaction: { author }, commit: { ending, effects } }) =>
+        problems.has(author.key) ? { ...author, hasFailed: true, ending, effects: [] } : { ...author, ending, effects }
+      )
+    )
     for (const { transaction, onCommitted } of group) {
       const { key, origin } = transaction.author
       if (problems.has(key)) transaction.discard()
@@ -124,12 +129,18 @@ export class Committer {
       })
     }
     await this.flush()
-    const joins = [...appends].map(([path, writes]) => this.#join(path, writes))
-    const [failure] = journal.commit(joins, true).values()
+    const joins = [...appends].map(([path, writes]) => ({ last: writes.at(-1), commit: this.#join(path, writes) }))
+    const failures = journal.commit(
+      joins.map(({ commit }) => commit),
+      true
+    )
+    for (const { last, commit } of joins)
+      if (last !== undefined && !failures.has(last.id)) this.log.add([{ ...last, effects: commit.effects }])
+    const [failure] = failures.values()
     const problem = failure ?? problems.find(text => text !== undefined)
     if (problem !== undefined)
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `a command ended, but ${problem}`, {
-        remedy: 'make that path writable, then run the same line with --resume-failed'
+        remedy: 'make room or make that path writable, then run the same line with --resume-failed'
       })
   }
 

@@ -1,4 +1,4 @@
-import type { CommandEvents, FilledCommand, Halt } from './types.ts'
+import type { CommandEvents, CommandOutcome, FilledCommand, Halt } from './types.ts'
 
 export interface Counts {
   readonly failed: number
@@ -26,14 +26,21 @@ export function withHalt<C extends FilledCommand>(
   if (halt === undefined) return events
   const counts = { failed: 0, succeeded: 0, total }
   const stop = { now: new AbortController(), soon: new AbortController() }
+  const count = ({ exitCode }: CommandOutcome): void => {
+    counts[exitCode === 0 ? 'succeeded' : 'failed']++
+    if (isHalted(halt, counts)) stop[halt.when].abort()
+  }
   return {
     ...events,
     signal: AbortSignal.any([stop.now.signal, events.signal].filter(signal => signal !== undefined)),
     drain: AbortSignal.any([stop.soon.signal, events.drain].filter(signal => signal !== undefined)),
     onEnded: outcome => {
       events.onEnded?.(outcome)
-      counts[outcome.exitCode === 0 ? 'succeeded' : 'failed']++
-      if (isHalted(halt, counts)) stop[halt.when].abort()
+      count(outcome)
+    },
+    onEarlier: async outcome => {
+      await events.onEarlier?.(outcome)
+      count(outcome)
     }
   }
 }

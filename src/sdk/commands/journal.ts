@@ -6,9 +6,12 @@ import { type Stamp, stampAt, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { applyOperation, type FileRange, type Operation } from '../../fs/operations.ts'
 import { errorMessage } from '../../model/errors.ts'
+import { newJobId } from '../../model/task.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { isUnfinishedJob } from './jobs/job-directory.ts'
 import { JsonLinesLog } from './json-lines-log.ts'
-import type { CommandOutcome, CommandOutput } from './types.ts'
+import type { Notice } from './notices.ts'
+import type { CommandOutcome, CommandOutput, JobRun } from './types.ts'
 
 export type Stamps = readonly (readonly [path: string, stamp: Stamp])[]
 
@@ -58,16 +61,22 @@ export interface RecordedJob {
   readonly byOthers?: true
   /** keys of the commands in each chunk */
   readonly chunks: readonly (readonly string[])[]
+  /** the id of the `JobRun` that submitted it */
+  readonly owner?: string | undefined
 }
 
 type RunNote =
-  | { readonly type: 'opened'; readonly pid: number; readonly process: string; readonly inPlace: boolean }
+  | ({ readonly type: 'opened'; readonly process: string } & Pick<EarlierRun, 'pid' | 'inPlace' | 'job' | 'round'>)
+  | { readonly type: 'submitted'; readonly commitLog?: string | undefined }
+  | { readonly type: 'notice'; readonly notice: Notice }
   | { readonly type: 'project'; readonly stamps: Stamps }
   | { readonly type: 'started'; readonly key: string; readonly reads: Stamps }
   | { readonly type: 'staging'; readonly directory: string }
   | ({ readonly type: 'commit' } & Commit)
   | { readonly type: 'applied'; readonly stamps: Stamps }
   | { readonly type: 'failed'; readonly keys: readonly string[]; readonly problem: string }
+  /** these deferred writes could not be applied, and wait for the next run */
+  | { readonly type: 'postponed'; readonly ids: readonly string[]; readonly problem: string }
   | { readonly type: 'delivered'; readonly key: string }
   | { readonly type: 'closed' }
 
@@ -81,9 +90,17 @@ type LegacyNote =
 type Note = (RunNote & { readonly run: string }) | JobNote | LegacyNote
 
 export interface EarlierRun {
+  /** its process runs, or it belongs to a detached job that will be continued */
   isActive: boolean
   readonly pid: number
   readonly inPlace: boolean
+  /** see `JobRun`; absent in the runs of earlier releases */
+  readonly job?: string | undefined
+  readonly round?: number | undefined
+  /** it is an earlier run of the journal's job, or for a retry any run since the first of those */
+  readonly isOfJob: boolean
+  /** set once a coordinator has accepted its commands */
+  submitted?: { readonly commitLog?: string | undefined }
   project: Stamps
   unapplied: Commit[]
   staging: string[]
@@ -96,9 +113,18 @@ export interface CommandRecord {
   effects: readonly Effect[]
   ending?: StoredCommandOutcome
   isDelivered?: boolean
+  /** it appended, or wrote a file that several commands share */
+  hasDeferred?: boolean
 }
 
 export const NO_RESULT = 255
+
+/** Whether the spool still has all that a command printed. */
+export function isIntact({ stdout, stderr }: StoredCommandOutcome): boolean {
+  return [stdout, stderr].every(
+    range => range === undefined || (tryStat(range.file)?.size ?? 0) >= range.start + range.size
+  )
+}
 
 /** The redo log and resume record of one command template in one directory. Its maps describe earlier runs. */
 export class Journal {
@@ -109,20 +135,26 @@ export class Journal {
   readonly openJobs = new Map<string, RecordedJob>()
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
+  /** those of the job's current round */
+  readonly notices: Notice[] = []
+  readonly job: JobRun
   readonly #runs = new Map<string, EarlierRun>()
+  /** the deferred writes of commits that may yet be postponed */
+  readonly #settling = new Map<string, DeferredWrite>()
   readonly #notes: JsonLinesLog<Note>
   readonly #run = randomBytes(6).toString('hex')
   readonly #staging = new Set<string>()
   #spool: { readonly file: string; readonly fd: number; size: number } | undefined
   #ids = 0
 
-  private constructor(notes: JsonLinesLog<Note>) {
+  private constructor(notes: JsonLinesLog<Note>, job: JobRun) {
     this.#notes = notes
+    this.job = job
   }
 
   /** Reads the journal, and completes the commits of runs that were killed. */
-  static async open(cwd: string, identity: unknown): Promise<Journal> {
-    const journal = new Journal(await JsonLinesLog.open<Note>('command', cwd, identity))
+  static async open(cwd: string, identity: unknown, job: JobRun = newJobRun()): Promise<Journal> {
+    const journal = new Journal(await JsonLinesLog.open<Note>('command', cwd, identity), job)
     for await (const note of journal.#notes.read()) journal.#load(note)
     for (const [id, run] of journal.#runs) if (!run.isActive) await journal.#recover(id, run)
     return journal
@@ -138,20 +170,28 @@ export class Journal {
 
   #loadRunNote(id: string, note: RunNote): void {
     if (note.type === 'opened') {
-      const { pid, inPlace } = note
-      const isActive = isAlive(note.process)
-      this.#runs.set(id, { isActive, pid, inPlace, project: [], unapplied: [], staging: [] })
+      const { pid, inPlace, job, round } = note
+      const isOwn = job === this.job.id
+      const isActive = !isOwn && (isAlive(note.process) || (job !== undefined && isUnfinishedJob(job)))
+      const isOfJob = isOwn || (this.job.round > 1 && this.isContinued)
+      this.#runs.set(id, { isActive, pid, inPlace, job, round, isOfJob, project: [], unapplied: [], staging: [] })
     }
     const run = this.#runs.get(id)
     if (run === undefined) return
     const keys = 'keys' in note ? note.keys : 'key' in note ? [note.key] : []
-    const entries = keys.flatMap(key => this.entries.get(key) ?? [])
+    const entries = keys.flatMap(key => (this.#isShadowed(key, run) ? [] : (this.entries.get(key) ?? [])))
     switch (note.type) {
       case 'project':
         run.project = note.stamps
         break
       case 'started':
-        this.entries.set(note.key, { run, reads: note.reads, effects: [] })
+        if (!this.#isShadowed(note.key, run)) this.entries.set(note.key, { run, reads: note.reads, effects: [] })
+        break
+      case 'submitted':
+        run.submitted = note
+        break
+      case 'notice':
+        if (this.isOfRound(run)) this.notices.push(note.notice)
         break
       case 'staging':
         run.staging.push(note.directory)
@@ -161,9 +201,13 @@ export class Journal {
         for (const entry of entries) {
           entry.effects = entry.effects.concat(note.effects)
           entry.ending = note.ending ?? entry.ending
+          entry.hasDeferred ||= (note.deferred ?? []).length > 0
         }
         for (const write of note.deferred ?? []) this.deferred.set(write.id, write)
-        for (const settled of note.settles ?? []) this.deferred.delete(settled)
+        for (const settled of note.settles ?? []) moveEntry(settled, this.deferred, this.#settling)
+        break
+      case 'postponed':
+        for (const postponed of note.ids) moveEntry(postponed, this.#settling, this.deferred)
         break
       case 'applied':
         run.unapplied = []
@@ -178,6 +222,35 @@ export class Journal {
       case 'closed':
         run.isActive = false
     }
+  }
+
+  /** Another call that ran the same command meanwhile does not replace what this round knows of it. */
+  #isShadowed(key: string, run: EarlierRun): boolean {
+    const known = this.entries.get(key)
+    return known !== undefined && this.isOfRound(known.run) && !this.isOfRound(run)
+  }
+
+  isOfRound({ job, round }: EarlierRun): boolean {
+    return job === this.job.id && round === this.job.round
+  }
+
+  /** Whether the job has had a run before. */
+  get isContinued(): boolean {
+    return this.runsOfJob.length > 0
+  }
+
+  /** Oldest first. */
+  get runsOfJob(): readonly EarlierRun[] {
+    return [...this.#runs.values()].filter(({ job }) => job === this.job.id)
+  }
+
+  /** Hands over the deferred writes that this run must apply: those of its job, or all if no other run is active. */
+  takeDeferred(): DeferredWrite[] {
+    const { isShared } = this
+    const isOwn = (id: string): boolean => this.#runs.get(id.slice(0, id.indexOf('-')))?.job === this.job.id
+    const taken = [...this.deferred.values()].filter(({ id }) => !isShared || isOwn(id))
+    for (const { id } of taken) this.deferred.delete(id)
+    return taken
   }
 
   async #recover(id: string, run: EarlierRun): Promise<void> {
@@ -195,7 +268,9 @@ export class Journal {
   }
 
   begin(inPlace: boolean): void {
-    this.add([{ type: 'opened', pid: process.pid, process: processMark() ?? String(process.pid), inPlace }])
+    const { id: job, round } = this.job
+    const mark = processMark() ?? String(process.pid)
+    this.add([{ type: 'opened', pid: process.pid, process: mark, inPlace, job, round }])
   }
 
   /** Forgets earlier runs. */
@@ -220,7 +295,7 @@ export class Journal {
   /**
    * Logs the commits, then applies them.
    * @param flush the log reaches the disk first
-   * @returns why operations failed, by the key of the command
+   * @returns why operations failed, by the key of the command or the id of the postponed write
    */
   commit(commits: readonly Commit[], flush: boolean): ReadonlyMap<string, string> {
     if (flush && this.#spool !== undefined) fdatasyncSync(this.#spool.fd)
@@ -230,7 +305,11 @@ export class Journal {
     )
     const notes = apply(commits)
     this.add(notes)
-    return new Map(notes.flatMap(note => (note.type === 'failed' ? note.keys.map(key => [key, note.problem]) : [])))
+    const problems = new Map<string, string>()
+    for (const note of notes)
+      if (note.type === 'failed') for (const key of note.keys) problems.set(key, note.problem)
+      else if (note.type === 'postponed') for (const id of note.ids) problems.set(id, note.problem)
+    return problems
   }
 
   newId(): string {
@@ -274,6 +353,16 @@ export class Journal {
   }
 }
 
+function newJobRun(): JobRun {
+  return { id: newJobId({ bytes: randomBytes }), round: 1 }
+}
+
+function moveEntry<T>(key: string, from: Map<string, T>, to: Map<string, T>): void {
+  const value = from.get(key)
+  if (value !== undefined) to.set(key, value)
+  from.delete(key)
+}
+
 const STAGED_PREFIX = '.nightshift-'
 
 async function removeStaged(run: string, directories: readonly string[]): Promise<void> {
@@ -285,11 +374,14 @@ async function removeStaged(run: string, directories: readonly string[]): Promis
 /** Returns the notes that record what happened. */
 function apply(commits: readonly Commit[]): readonly RunNote[] {
   const failures: RunNote[] = []
-  for (const { operations, keys } of commits)
+  for (const { operations, keys, settles = [] } of commits)
     try {
       for (const operation of operations) applyOperation(operation)
     } catch (error) {
-      failures.push({ type: 'failed', keys, problem: `its files could not all be written: ${errorMessage(error)}` })
+      const problem = `its files could not all be written: ${errorMessage(error)}`
+      // A failed append leaves no trace. Running its commands again would repeat their other changes.
+      const isAppend = operations[0]?.op === 'append'
+      failures.push(isAppend ? { type: 'postponed', ids: settles, problem } : { type: 'failed', keys, problem })
     }
   const stamps = commits.flatMap(({ effects }) => effects.map(({ path }) => [path, stampAt(path)] as const))
   return [...failures, { type: 'applied', stamps }]

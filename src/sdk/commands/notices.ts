@@ -22,7 +22,9 @@ const TEXTS = {
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
     'and from an image only with --overwrite',
   discarded: (files: string) =>
-    `discarded ${files} with the command's private temporary directory; --write DIR keeps what is written to DIR`
+    `discarded ${files} with the command's private temporary directory; --write DIR keeps what is written to DIR`,
+  cutShort: (files: string) =>
+    `discarded ${files}, as the command was killed; --in-place writes files at once, and --checkpoint saves state`
 } as const
 
 /** "a.txt and 2 other files" */
@@ -33,17 +35,36 @@ export function listed(paths: Iterable<string>): string {
 
 const MAX_LINES = 20
 
+/** A line, or a file to which a kind of notice applies. */
+export type Notice = readonly [kind: keyof typeof TEXTS | 'line', text: string]
+
 /** Collects what the user should know after a run, one line for each kind. */
 export class Notices {
   readonly #paths = new Map<keyof typeof TEXTS, Set<string>>()
   readonly #lines = new Set<string>()
+  readonly #onAdded: ((notice: Notice) => void) | undefined
+
+  /** @param earlier those of earlier runs of the job, which `onAdded` has stored */
+  constructor(earlier: readonly Notice[] = [], onAdded?: (notice: Notice) => void) {
+    for (const notice of earlier) this.#add(notice)
+    this.#onAdded = onAdded
+  }
 
   file(kind: keyof typeof TEXTS, path: string): void {
-    this.#paths.set(kind, (this.#paths.get(kind) ?? new Set<string>()).add(path))
+    this.#add([kind, path])
   }
 
   line(text: string): void {
-    this.#lines.add(text)
+    this.#add(['line', text])
+  }
+
+  #add(notice: Notice): void {
+    const [kind, text] = notice
+    const known = kind === 'line' ? this.#lines : (this.#paths.get(kind) ?? new Set<string>())
+    if (known.has(text)) return
+    known.add(text)
+    if (kind !== 'line') this.#paths.set(kind, known)
+    this.#onAdded?.(notice)
   }
 
   all(): readonly string[] {

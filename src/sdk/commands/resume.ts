@@ -6,7 +6,8 @@ import { projectFilter } from '../../fs/project.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
-import type { EarlierRun, CommandRecord, Journal, Stamps } from './journal.ts'
+import { type EarlierRun, type CommandRecord, isIntact, type Journal, type Stamps } from './journal.ts'
+import { isUnfinishedJob } from './jobs/job-directory.ts'
 import { listed } from './notices.ts'
 import { take, type PlannedTask, type TaskList } from './tasks.ts'
 import type { FilledCommand, CommandRunOptions } from './types.ts'
@@ -45,15 +46,17 @@ export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
  * - `continue`: the same, but a job of an earlier run may still deliver its result.
  * - `replay`: it is committed, but its output was never delivered.
  * - `uncertain`: it was interrupted in place, and may have done its work.
+ * - `counted`: an earlier run of the same job has done it, so it only counts in the summary.
  */
-export type ResumeVerdict = 'run' | 'continue' | 'replay' | 'uncertain' | 'done'
+export type ResumeVerdict = 'run' | 'continue' | 'replay' | 'uncertain' | 'counted' | 'done'
 
 type Reason = readonly [what: 'changed' | 'appeared' | 'disappeared', path: string]
 
-/** Compares the journal with the files as they are now. */
+/** Decides what is left to do, for `--resume` and for a job that continues, from the journal and the files. */
 export class Resumption<C extends FilledCommand> {
   readonly #journal: Journal
   readonly #list: TaskList<C>
+  readonly #resumes: boolean
   readonly #retriesFailed: boolean
   readonly #shared: ReadonlySet<string>
   /** how many commands had an effect on each path */
@@ -70,6 +73,7 @@ export class Resumption<C extends FilledCommand> {
   constructor(journal: Journal, list: TaskList<C>, resume: CommandRunOptions['resume']) {
     this.#journal = journal
     this.#list = list
+    this.#resumes = resume !== undefined
     this.#retriesFailed = resume === 'succeeded'
     this.#shared = new Set(list.sharedFiles())
     for (const { effects } of journal.entries.values())
@@ -86,21 +90,29 @@ export class Resumption<C extends FilledCommand> {
   /** @throws NS_E_DATA_LOCKED while another process runs the command */
   verdict(task: PlannedTask<C>, legacyKey = ''): ResumeVerdict {
     const entry = this.#journal.entries.get(task.key)
+    if (!this.#resumes && entry?.run.isOfJob !== true) return 'run'
     if (entry === undefined) return this.#isOnOwnOutput(task) ? 'done' : this.#legacyVerdict(legacyKey)
     const { ending, run } = entry
-    if (run.isActive)
-      throw new NightshiftError('NS_E_DATA_LOCKED', `process ${run.pid} is still running these commands`, {
-        remedy: 'wait for it or end it, then resume'
-      })
+    if (run.isActive) throw stillRunning(run)
+    const isRetry = run.isOfJob ? !this.#journal.isOfRound(run) : this.#retriesFailed
     if (ending === undefined) {
-      if (run.inPlace && !this.#retriesFailed && this.#hasChangedInput(task, entry)) return 'uncertain'
+      if (run.inPlace && !isRetry && this.#hasChangedInput(task, entry)) return 'uncertain'
       return (this.#changedRead(task, entry) ?? this.#changedSource(entry)) === undefined ? 'continue' : 'run'
     }
-    if (ending.exitCode !== 0 && this.#retriesFailed) return 'run'
-    const reason = this.#whyStale(task, entry)
+    if (ending.exitCode !== 0 && isRetry) return 'run'
+    const reason = run.isOfJob ? this.#whyLost(entry) : this.#whyStale(task, entry)
     if (reason !== undefined) return this.#rerun(reason)
     const isSilent = ending.exitCode === 0 && (ending.stdout?.size ?? 0) + (ending.stderr?.size ?? 0) === 0
-    return entry.isDelivered === true || isSilent ? 'done' : 'replay'
+    const stored = this.#journal.isOfRound(run) ? this.#journal.job.delivered : undefined
+    const isDelivered = stored?.has(task.command.seq) ?? entry.isDelivered === true
+    if (isDelivered || isSilent) return run.isOfJob ? 'counted' : 'done'
+    return isIntact(ending) || !onlyCreates(entry) ? 'replay' : 'run'
+  }
+
+  /** Within a job a command runs again only for a new file that is lost, and only if that repeats no other change. */
+  #whyLost(entry: CommandRecord): Reason | undefined {
+    const lost = onlyCreates(entry) ? entry.effects.find(({ path }) => this.#isLost(path)) : undefined
+    return lost === undefined ? undefined : ['disappeared', lost.path]
   }
 
   notices(): readonly string[] {
@@ -121,7 +133,7 @@ export class Resumption<C extends FilledCommand> {
    */
   undo({ key }: PlannedTask<C>): readonly Operation[] {
     const entry = this.#journal.entries.get(key)
-    if (entry === undefined) return []
+    if (entry === undefined || (!this.#resumes && !entry.run.isOfJob)) return []
     const isRestorable = (backup?: string): backup is string => backup !== undefined && tryLstat(backup) !== undefined
     // Its outputs may be all that is left of what it removed.
     if (entry.effects.some(({ path, kind, backup }) => kind === 'removed' && !isRestorable(backup) && isGone(path)))
@@ -252,6 +264,20 @@ export class Resumption<C extends FilledCommand> {
     const { written } = this.#journal
     return (written.get(path) ?? written.get(tryRealpath(path) ?? path)) === stamp
   }
+}
+
+function onlyCreates({ effects, hasDeferred }: CommandRecord): boolean {
+  return hasDeferred !== true && effects.every(({ kind }) => kind === 'created' || kind === 'touched')
+}
+
+function stillRunning({ pid, job }: EarlierRun): NightshiftError {
+  if (job === undefined || !isUnfinishedJob(job))
+    return new NightshiftError('NS_E_DATA_LOCKED', `process ${pid} is still running these commands`, {
+      remedy: 'wait for it or end it, then resume'
+    })
+  return new NightshiftError('NS_E_DATA_LOCKED', `the detached job ${job} has not finished these commands`, {
+    remedy: `follow it with "nightshift job attach ${job}", or end it with "nightshift job abort ${job}"`
+  })
 }
 
 function isGone(path: string): boolean {

@@ -7,7 +7,7 @@ import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
 import type { ChunkJobs } from './isolated/chunk-jobs.ts'
 import { Journal } from './journal.ts'
-import { Notices } from './notices.ts'
+import { type Notice, Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
 import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
 import { checkSentFiles, allowsUntrustedWorkers } from './exposure-checks.ts'
@@ -59,11 +59,28 @@ export async function planCommands<C extends FilledCommand>(
   mode: CommandMode
 ): Promise<CommandPlan<C>> {
   const { cwd, template, image = '' } = request
+  if (mode !== 'transaction' && request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined))
+    throw checkpointRefusal(mode)
   await checkSentFiles(request, allowsUntrustedWorkers(request))
-  const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image])
+  const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image], request.job)
+  const { job } = journal
+  if (job.round > 1 && !journal.isContinued)
+    throw new NightshiftError('NS_E_JOB_STATE', `it is no longer known which commands of job ${job.id} are done`, {
+      remedy: 'a later call of the same command in that directory replaced the record: run "map" on the inputs left'
+    })
   const plan = new CommandPlan(request, mode, journal)
-  if (plan.pending.length === 0 && journal.deferred.size > 0) await plan.settle()
+  if (plan.total === 0 && journal.deferred.size > 0) await plan.settle()
   return plan
+}
+
+function checkpointRefusal(mode: CommandMode): NightshiftError {
+  if (mode === 'in-place')
+    return new NightshiftError('NS_E_USAGE', '--checkpoint does not apply to --in-place', {
+      remedy: 'leave it out: in place, the files of an interrupted command stay where they are'
+    })
+  return new NightshiftError('NS_E_USAGE', '--checkpoint needs your own machines, and a coordinator on this one', {
+    remedy: 'leave out --image, --trust and --isolated; or write an app with platform_config.checkpoint'
+  })
 }
 
 const NOTES_PER_WRITE = 1000
@@ -76,7 +93,9 @@ const openChunkJobs: (typeof ChunkJobs)['open'] = async (...args) =>
 export class CommandPlan<C extends FilledCommand = FilledCommand> {
   /** the commands that `run` will report, in input order */
   readonly pending: readonly C[]
-  /** commands that an earlier run has done */
+  /** the commands of the job: the pending ones, and those that its earlier runs have ended */
+  readonly total: number
+  /** commands that an earlier job has done */
   readonly skipped: number
   /** why commands run again */
   notices: readonly string[]
@@ -93,11 +112,13 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     this.#mode = mode
     this.#journal = journal
     this.#list = new TaskList(request)
-    this.#resumption = request.resume === undefined ? undefined : new Resumption(journal, this.#list, request.resume)
+    const isFresh = request.resume === undefined && !journal.isContinued
+    this.#resumption = isFresh ? undefined : new Resumption(journal, this.#list, request.resume)
     this.#legacyKeys = journal.legacyExitCodes.size + journal.openJobs.size === 0 ? [] : this.#list.legacyKeys()
     this.#verdicts = this.#list.tasks.map((task, i) => this.#resumption?.verdict(task, this.#legacyKeys[i]) ?? 'run')
-    this.pending = request.commands.filter((_, i) => this.#verdicts[i] !== 'done')
-    this.skipped = request.commands.length - this.pending.length
+    this.pending = request.commands.filter((_, i) => this.#verdicts[i] !== 'done' && this.#verdicts[i] !== 'counted')
+    this.skipped = this.#tasks('done').length
+    this.total = request.commands.length - this.skipped
     this.notices = this.#resumption?.notices() ?? []
   }
 
@@ -108,7 +129,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const session = new CommandSession(
       this.#tasks('run', 'continue', 'replay', 'uncertain'),
       committer,
-      withHalt(events, this.#request.halt, this.pending.length)
+      withHalt(events, this.#request.halt, this.total)
     )
     let summary: CommandSummary<C> | undefined
     try {
@@ -125,11 +146,18 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     }
   }
 
-  /** Applies the deferred writes of a run that was killed after its last command. */
+  /** Instead of `run`: applies the deferred writes that a killed run has left. */
   async settle(): Promise<void> {
     const committer = await this.#newCommitter()
     this.#journal.begin(false)
-    await committer.settle().finally(async () => await this.#journal.close(false))
+    this.#reopenCommitLog(committer)
+    try {
+      await committer.settle()
+      committer.log.close(true)
+    } finally {
+      committer.log.close(false)
+      await this.#journal.close(false)
+    }
     this.notices = [...this.notices, ...committer.context.notices.all()]
   }
 
@@ -141,7 +169,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const [journal, list] = [this.#journal, this.#list]
     // The results of finished commands conflict with new ones, as if all were of one run.
     const writers = new Map<string, number>()
-    for (const { key, command } of this.#tasks('done', 'replay'))
+    for (const { key, command } of this.#tasks('done', 'counted', 'replay'))
       for (const { path, kind } of journal.entries.get(key)?.effects ?? [])
         if (kind === 'created' || kind === 'replaced') writers.set(path, command.seq)
     const done = new Set(this.#legacyKeys.filter((_, i) => this.#verdicts[i] === 'done'))
@@ -153,7 +181,21 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const { cwd, overwrite = false, jobs } = this.#request
     const placed = await PlacedFiles.open(cwd)
     const isSequential = jobs === 1 && this.#mode !== 'isolated'
-    return new Committer({ list, journal, placed, notices: new Notices(), overwrite, isSequential, writers, creators })
+    const store = (notice: Notice): void => journal.add([{ type: 'notice', notice }])
+    const notices = new Notices(journal.notices, journal.job.isDetached === true ? store : undefined)
+    return new Committer({ list, journal, placed, notices, overwrite, isSequential, writers, creators })
+  }
+
+  /** Continues the list of the job's files. An earlier run may have been killed between a commit and its line there. */
+  #reopenCommitLog(committer: Committer): void {
+    const { entries, written, runsOfJob } = this.#journal
+    const earlier = this.#tasks('counted', 'replay').flatMap(({ key, command: { seq } }) => {
+      const entry = entries.get(key)
+      return entry?.run.isOfJob === true ? { key, seq, ending: entry.ending, effects: entry.effects } : []
+    })
+    committer.filesWritten += committer.log.repeat(earlier, written)
+    const path = runsOfJob.findLast(({ submitted }) => submitted !== undefined)?.submitted?.commitLog
+    if (path !== undefined) committer.log.open(path)
   }
 
   /** Clears away what earlier runs left, and records what the commands are about to read. */
@@ -162,13 +204,20 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const inPlace = this.#mode === 'in-place'
     journal.begin(inPlace)
     if (this.#resumption === undefined && !journal.isShared) {
+      // What an interrupted call had yet to append is applied, except for the commands that now run again.
+      const settles = session.committer.dropDeferred(new Set(list.tasks.map(({ key }) => key)))
+      if (settles.length > 0) journal.commit([{ keys: [], operations: [], effects: [], settles }], false)
       await session.committer.settle()
-      if (session.committer.filesWritten > 0) for (const task of list.tasks) list.refresh(task)
+      if (session.committer.filesWritten > 0) {
+        session.context.notices.line('an interrupted call of this command had writes left, which were applied first')
+        for (const task of list.tasks) list.refresh(task)
+      }
       session.context.writers.clear()
       await journal.clear()
       journal.begin(inPlace)
     }
     if (!inPlace) this.#undo(session)
+    this.#reopenCommitLog(session.committer)
     journal.add([{ type: 'project', stamps: projectStamps(list, this.#mode !== 'isolated') }])
     const tasks = this.#tasks('run', 'continue')
     for (let first = 0; first < tasks.length; first += NOTES_PER_WRITE) {
@@ -177,6 +226,10 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     }
     for (const { key } of tasks) journal.entries.delete(key)
     journal.written.clear()
+    for (const task of this.#tasks('counted')) {
+      const ending = journal.entries.get(task.key)?.ending
+      if (ending !== undefined) await session.count(task, ending)
+    }
     for (const task of this.#tasks('replay', 'uncertain')) {
       const ending = journal.entries.get(task.key)?.ending
       if (ending !== undefined) session.end(task, replayed(ending))
@@ -200,8 +253,9 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
 
   async #execute(client: JobClient, session: CommandSession<C>): Promise<void> {
     const tasks = this.#tasks('run', 'continue')
-    if (tasks.length === 0) return
     const isIsolated = this.#mode === 'isolated'
+    // Even with nothing left, the coordinator's record of a continued job waits to be closed.
+    if (tasks.length === 0 && (isIsolated || !this.#journal.isContinued)) return
     const { image, trust, isolated } = this.#request
     if (
       isIsolated &&
@@ -211,7 +265,10 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       !client.isElsewhere
     )
       session.events.onNotice?.(`${trust === 'local' ? 'with --trust local' : 'on these nodes'} ${ISOLATED_NOTICE}`)
-    const earlier = this.#resumption === undefined || this.#journal.isShared ? [] : [...this.#journal.openJobs.values()]
+    const adoptsAll = this.#request.resume !== undefined && !this.#journal.isShared
+    const earlier = [...this.#journal.openJobs.values()].filter(
+      ({ owner }) => adoptsAll || owner === this.#journal.job.id
+    )
     if (isIsolated || earlier.length > 0) {
       const jobs = await openChunkJobs(client, this.#request, session)
       const byKey = new Map<string, PlannedTask<C>>()
@@ -220,7 +277,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       await jobs.run(isIsolated ? tasks : [], earlier, byKey)
     }
     if (isIsolated) return
-    const job = new CommandJob(client, this.#request, session, tasks)
+    const job = new CommandJob(client, this.#request, session, tasks, this.total)
     await job.run().catch(async (error: unknown) => {
       const { code, message } = asNightshiftError(error)
       const request = code === 'NS_E_PLATFORM' && !job.wasAccepted ? this.#asIsolated() : undefined
@@ -235,6 +292,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const { root, paths, constants } = this.#list
     const { inPlace, commands, base = [] } = this.#request
     const inputs = commands.flatMap(({ files }) => files)
+    if (commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)) return undefined
     if (inPlace === true || [...inputs, ...base].some(({ hostPath }) => !root.contains(hostPath))) return undefined
     const finder = new FileFinder(root.path, true)
     const named = [...constants].flatMap(path => finder.below(root.display(paths.get(path)?.typed ?? path)) ?? [])

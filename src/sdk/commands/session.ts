@@ -1,8 +1,8 @@
-import { tryStat } from '../../fs/entries.ts'
 import { type FileRange, type Operation, readRange } from '../../fs/operations.ts'
+import type { LostTime } from '../../model/command.ts'
 import { expectManyListeners } from '../../util/deadline.ts'
 import type { Committer } from './committer.ts'
-import { type Effect, type StoredCommandOutcome, NO_RESULT } from './journal.ts'
+import { type Effect, isIntact, type StoredCommandOutcome, NO_RESULT } from './journal.ts'
 import type { PlannedTask } from './tasks.ts'
 import type { Author, Change, CommitContext } from './transaction.ts'
 import type { FilledCommand, CommandEvents, CommandOutcome, CommandOutput, CommandSummary } from './types.ts'
@@ -25,6 +25,7 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   readonly committer: Committer
   /** removals of the outputs of a command's earlier run, by key; applied if this run succeeds */
   readonly cleanups = new Map<string, readonly Operation[]>()
+  lost: readonly LostTime[] = []
   readonly #stop = new AbortController()
   readonly #onAbort = (): void => this.#stop.abort(this.events.signal?.reason)
   readonly #taken = new Set<PlannedTask<C>>()
@@ -52,6 +53,11 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   /** Aborts when the caller does, or when an outcome cannot be delivered. */
   get signal(): AbortSignal {
     return this.#stop.signal
+  }
+
+  /** The commands that have ended so far, in all runs of the job. */
+  get counts(): { readonly succeeded: number; readonly failed: number } {
+    return { succeeded: this.#ended - this.#failed.size, failed: this.#failed.size }
   }
 
   /** Ends all work of the backend. With an error, `finish` throws it. */
@@ -92,6 +98,16 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.#deliverLater(false)
   }
 
+  /** Counts a command that an earlier run of the job has ended and delivered. */
+  async count(task: PlannedTask<C>, ending: StoredCommandOutcome): Promise<void> {
+    const outcome = outcomeOf(task, isIntact(ending) ? ending : { ...ending, stdout: undefined, stderr: undefined })
+    this.#taken.add(task)
+    this.#ended++
+    if (outcome.exitCode !== 0) this.#failed.set(task, outcome)
+    await this.events.onEarlier?.(outcome)
+    this.context.journal.entries.delete(task.key)
+  }
+
   /** Fails a command whose result proved wrong after it was taken. */
   revoke(task: PlannedTask<C>, problem: string): void {
     if (!this.#taken.has(task)) return
@@ -111,16 +127,19 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.events.signal?.removeEventListener('abort', this.#onAbort)
     try {
       await this.committer.settle()
+      this.committer.log.close(true)
     } finally {
+      this.committer.log.close(false)
       this.#deliverLater(true)
       await this.#delivering
     }
     if (this.#error !== undefined) throw this.#error
     return {
-      succeeded: this.#ended - this.#failed.size,
+      succeeded: this.counts.succeeded,
       failed: [...this.#failed.values()].sort((a, b) => a.command.seq - b.command.seq),
       filesWritten: this.committer.filesWritten,
-      notices: this.context.notices.all()
+      notices: this.context.notices.all(),
+      ...(this.lost.length === 0 ? {} : { lost: this.lost })
     }
   }
 
@@ -164,8 +183,5 @@ function outputOf(range: FileRange | undefined): CommandOutput {
 
 /** Returns an earlier run's outcome, or a failure if a power loss truncated its output. */
 export function replayed(ending: StoredCommandOutcome): StoredCommandOutcome {
-  const isIntact = [ending.stdout, ending.stderr].every(
-    range => range === undefined || (tryStat(range.file)?.size ?? 0) >= range.start + range.size
-  )
-  return isIntact ? ending : withoutResult('it ended in an earlier run, but a crash lost what it printed')
+  return isIntact(ending) ? ending : withoutResult('it ended in an earlier run, but a crash lost what it printed')
 }

@@ -1,3 +1,4 @@
+import type { LostTime } from '../../model/command.ts'
 import type { NightshiftError } from '../../model/errors.ts'
 
 /** As the first word of a command, stands for the worker's shell: `[SHELL, '-c', line]`. */
@@ -45,6 +46,8 @@ export interface FilledCommand {
   readonly files: readonly LocalFile[]
   /** the parts are concatenated; default: empty */
   readonly stdin?: readonly CommandStdin[] | undefined
+  /** the files that hold its state, as in .gitignore */
+  readonly checkpointPatterns?: readonly string[] | undefined
 }
 
 export interface CommandRunOptions {
@@ -87,6 +90,22 @@ export interface CommandRunOptions {
   readonly overwrite?: boolean | undefined
   /** skip commands that have `ended`, or only those that have `succeeded`, unless what they depend on changed */
   readonly resume?: 'ended' | 'succeeded' | undefined
+  /** running time between two checkpoints, for commands that have `checkpointPatterns` */
+  readonly checkpointIntervalS?: number | undefined
+}
+
+/**
+ * The job that a run belongs to. A job has a further run each time its process is started again, and a further round
+ * with each `job retry`. A run skips what the job has done before, whatever has changed since.
+ */
+export interface JobRun {
+  readonly id: string
+  /** from 1; a round runs the commands again that failed in earlier ones */
+  readonly round: number
+  /** it is continued if this process dies */
+  readonly isDetached?: boolean | undefined
+  /** the commands whose output the caller has stored in this round, where it knows that better than the journal */
+  readonly delivered?: ReadonlySet<number> | undefined
 }
 
 /** A list of commands to run in a directory. */
@@ -99,6 +118,8 @@ export interface CommandRequest<C extends FilledCommand = FilledCommand> extends
   readonly template: { readonly words: readonly string[]; readonly mark?: string | undefined }
   /** of the job */
   readonly name: string
+  /** default: a new one */
+  readonly job?: JobRun | undefined
   /** files that every command reads */
   readonly base?: readonly LocalFile[] | undefined
   /** files that the input values came from; checked before values go to untrusted workers */
@@ -152,6 +173,8 @@ export interface CommandEvents<C extends FilledCommand = FilledCommand> {
   readonly drain?: AbortSignal | undefined
   /** in completion order, as soon as the result is recorded: for progress, job logs and halting */
   readonly onEnded?: ((outcome: CommandOutcome<C>) => void) | undefined
+  /** before all else, for each command that an earlier run of the same job has ended and delivered */
+  readonly onEarlier?: ((outcome: CommandOutcome<C>) => Promise<void> | void) | undefined
   /**
    * One call at a time, in `order`. An outcome whose call did not resolve is delivered again on resume. If it throws,
    * the job is aborted and the run rejects with that error.
@@ -180,6 +203,8 @@ export interface CommandSummary<C extends FilledCommand = FilledCommand> {
   readonly filesWritten: number
   /** lines for the user: backups, conflicts, files left out, machines dropped */
   readonly notices: readonly string[]
+  /** running time that had to be repeated */
+  readonly lost?: readonly LostTime[]
 }
 
 /** When to stop early. */

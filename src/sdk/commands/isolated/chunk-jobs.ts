@@ -30,6 +30,8 @@ const TRIALS_PER_SLOT = 2
 const MAX_TRIAL_MS = 2000
 /** Long enough to amortize sandbox startup, short enough that losing a worker wastes little. */
 const [MIN_CHUNK_MS, MAX_CHUNK_MS] = [1000, 10_000]
+/** Without a trial, a chunk has about this share of the commands that are left for a slot. */
+const UNMEASURED_CHUNK_SHARE = 1 / 50
 const CHUNK_TIMEOUT_S = 86_400
 const CONCURRENT_UPLOADS = 4
 const DEFAULT_TRIES = 2
@@ -64,7 +66,10 @@ export class ChunkJobs<C extends FilledCommand> {
     request: CommandRequest<C>,
     session: CommandSession<C>
   ) {
-    const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+    const { machines } = await requestWithReconnect(
+      { connect: client.reconnect, signal: session.signal, onAway: session.events.onAway },
+      async connected => await connected.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+    )
     const own = machines.filter(({ connected, trusted }) => connected && trusted)
     const slots = Math.min(request.jobs ?? Infinity, own.reduce((sum, machine) => sum + machine.slots, 0) || 1)
     // Only own machines run commands without an image; with one, allowlisted workers of other people do too.
@@ -134,7 +139,13 @@ export class ChunkJobs<C extends FilledCommand> {
     // The log of a chunk tells its commands apart only when it has one.
     const chunk = this.#request.chunk ?? (this.#session.events.onLiveOutput === undefined ? undefined : 1)
     const trials = TRIALS_PER_SLOT * this.#cluster.slots
-    if (chunk !== undefined || tasks.length <= 2 * trials) return await this.#runJob(tasks, () => chunk ?? 1, name)
+    const id = await this.#idOfMainJob()
+    if (chunk !== undefined || tasks.length <= 2 * trials) return await this.#runJob(id, tasks, () => chunk ?? 1, name)
+    // A detached job is one job on the coordinator too, which exists as soon as its id is printed.
+    if (this.#session.context.journal.job.isDetached === true) {
+      const countFor: CountFor = left => Math.ceil((left * UNMEASURED_CHUNK_SHARE) / this.#cluster.slots)
+      return await this.#runJob(id, tasks, countFor, name)
+    }
     let begunAt = Infinity
     let onBegin = (): void => undefined
     const hasBegun = new Promise<void>(resolve => {
@@ -143,9 +154,27 @@ export class ChunkJobs<C extends FilledCommand> {
         resolve()
       }
     })
-    const trial = this.#runJob(tasks.slice(0, trials), () => 1, `${name}, the first ${trials}`, onBegin)
+    const trial = this.#runJob(newId(), tasks.slice(0, trials), () => 1, `${name}, the first ${trials}`, onBegin)
     await Promise.race([trial, hasBegun.then(async () => await delay(MAX_TRIAL_MS, undefined, { ref: false }))])
-    await Promise.all([trial, this.#runJob(tasks.slice(trials), this.#measuredCounts(Date.now() - begunAt), name)])
+    await Promise.all([trial, this.#runJob(id, tasks.slice(trials), this.#measuredCounts(Date.now() - begunAt), name)])
+  }
+
+  /** The id of the run's job, unless an earlier run has submitted other chunks under it. */
+  async #idOfMainJob(): Promise<string> {
+    const { job, isContinued } = this.#session.context.journal
+    if (!isContinued || (await this.#find(job.id)) === undefined) return job.id
+    const id = newId()
+    this.#session.events.onNotice?.(`the coordinator runs the commands that are left as job ${id}`)
+    return id
+  }
+
+  async #find(id: string): Promise<JobView | undefined> {
+    try {
+      return await requestWithReconnect(this.#following, async client => await client.jobs.get(id))
+    } catch (error) {
+      if (asNightshiftError(error).code === 'NS_E_JOB_UNKNOWN') return undefined
+      throw error
+    }
   }
 
   /** Large chunks first, because they cost least; small ones last, so that all workers end together. */
@@ -160,6 +189,7 @@ export class ChunkJobs<C extends FilledCommand> {
   }
 
   async #runJob(
+    id: string,
     tasks: readonly PlannedTask<C>[],
     countFor: CountFor,
     name: string,
@@ -172,7 +202,8 @@ export class ChunkJobs<C extends FilledCommand> {
     let next = 0
     const groups = chunks.map(({ commands }) => tasks.slice(next, (next += commands.length)))
     const job: RecordedJob = {
-      job: newJobId({ bytes: randomBytes }),
+      job: id,
+      owner: this.#session.context.journal.job.id,
       token: randomBytes(16).toString('hex'),
       byOthers: this.#cluster.byOthers,
       chunks: groups.map(group => group.map(({ key }) => key))
@@ -180,7 +211,11 @@ export class ChunkJobs<C extends FilledCommand> {
     this.#running.add(job.job)
     this.#session.context.journal.noteJob(job)
     await this.#submit(job, name, chunks)
-    const end = await this.#follow(job, groups, onBegin)
+    await this.#loseRest(await this.#follow(job, groups, onBegin), groups)
+  }
+
+  /** Fails the commands for which an ended job has no result. */
+  async #loseRest(end: JobView, groups: Groups<C>): Promise<void> {
     for (const [chunk, group] of groups.entries()) {
       let why: string | undefined
       for (const task of group.filter(task => !this.#session.hasResult(task)))
@@ -297,16 +332,18 @@ export class ChunkJobs<C extends FilledCommand> {
       (keys.every(key => unchanged.has(key)) ? keys : []).flatMap(key => unchanged.get(key) ?? [])
     )
     try {
-      const client = await this.#following.connect()
-      if (groups.some(group => group.length > 0)) {
-        const { state } = await client.jobs.get(job.job)
+      const state = (await this.#find(job.job))?.state
+      if (state !== undefined && groups.some(group => group.length > 0)) {
         events.onNotice?.(`resuming job ${job.job}, which is ${state.toLowerCase()}`)
         this.#running.add(job.job)
         // The coordinator that answers now may be less trusted than the one that got the job.
-        await this.#follow({ ...job, byOthers: job.byOthers ?? this.#cluster.byOthers }, groups)
+        const end = await this.#follow({ ...job, byOthers: job.byOthers ?? this.#cluster.byOthers }, groups)
+        // A job that continues by itself must not undo an abort.
+        const { id, round } = context.journal.job
+        if (end.state === 'CANCELLED' && job.owner === id && round === 1) await this.#loseRest(end, groups)
         return
       }
-      await client.jobs.abort(job.job)
+      await (await this.#following.connect()).jobs.abort(job.job)
     } catch (error) {
       if (!['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) throw error
     }
@@ -318,6 +355,8 @@ export class ChunkJobs<C extends FilledCommand> {
     return boundedReason(view.error?.message ?? error?.message ?? 'its job ended before it')
   }
 }
+
+const newId = (): string => newJobId({ bytes: randomBytes })
 
 /** The commands of each chunk. */
 type Groups<C extends FilledCommand> = readonly (readonly PlannedTask<C>[])[]

@@ -1,0 +1,57 @@
+import { existsSync } from 'node:fs'
+import { NightshiftError } from '../../model/errors.ts'
+import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
+import { requestWithReconnect } from '../../sdk/client/follow.ts'
+import { Nightshift } from '../../sdk/client/nightshift.ts'
+import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
+import { loadRequest, restoreRequest } from '../../sdk/commands/jobs/stored-request.ts'
+import type { MappedCommand } from '../../sdk/template/expand.ts'
+import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.ts'
+import { dataDirectory } from '../../util/paths.ts'
+import { EXIT, say } from '../output.ts'
+import { closedPipeStatus, execute, type MapSettings, watchOutput } from './execute.ts'
+import { MapJob } from './map-job.ts'
+
+/**
+ * `nightshift job continue`: the process of a detached job. It has no signal handlers, so that a shutdown interrupts
+ * the job like a crash, and does not end it.
+ */
+export async function continueJob(id: string, env: NodeJS.ProcessEnv): Promise<number> {
+  const directory = new JobDirectory(id)
+  if (!directory.isUnfinished || !directory.claim() || !directory.isUnfinished) return EXIT.done
+  const output = watchOutput()
+  const job = MapJob.detached(directory)
+  try {
+    const stored = loadRequest<MappedCommand, MapSettings>(directory)
+    process.umask(stored.umask)
+    const call = { ...stored.settings, request: restoreRequest(stored, env), job, output }
+    return await execute(call, async () => await connect(job))
+  } catch (error) {
+    return closedPipeStatus(error, output)
+  }
+}
+
+/** The coordinator that the job was started with, whichever is the default by now. Waits for one that is stopped. */
+async function connect({ record: { target }, signal }: MapJob): Promise<Nightshift | undefined> {
+  if (target.kind === 'temporary') {
+    const dataDir = dataDirectory('coordinator')
+    const endpoint = await readEndpoint(dataDir)
+    const isUp = endpoint !== undefined && !hasStopped(endpoint)
+    return isUp ? await ifCoordinatorRunning(findCoordinator(dataDir)) : undefined
+  }
+  if (target.kind === 'login') {
+    const login = await readLogin()
+    if (login?.url === target.url) return new Nightshift(login)
+    throw new NightshiftError('NS_E_UNAUTHORIZED', `you are no longer logged in to ${target.url}`, {
+      remedy: 'log in there again, then use "nightshift job retry"'
+    })
+  }
+  const { dataDir } = target
+  if (!existsSync(dataDir))
+    throw new NightshiftError('NS_E_NO_COORDINATOR', `${dataDir} was removed`, {
+      remedy: 'repeat the "nightshift map" line with --resume'
+    })
+  const onAway = (): void => say('waiting for the coordinator; "nightshift up" starts it')
+  const following = { connect: async () => await findCoordinator(dataDir), signal, onAway }
+  return await requestWithReconnect(following, async client => client)
+}
