@@ -180,19 +180,19 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
 }
 
 /** Summarizes the verification overhead. */
-function checksText({ executions, verification: { overhead, checks } }: JobView): string {
+function checksText({ executions, referenceRuns, verification: { overhead, checks } }: JobView): string {
   return present(
     `${counted(executions, 'run')}, ${overhead} for each result`,
     checks.comparisons > 0 && `${counted(checks.comparisons, 'chunk')} compared between machines`,
-    checks.audits > 0 && `${counted(checks.audits, 'result')} audited at random`
+    checks.audits > 0 && `${counted(checks.audits, 'result')} audited at random`,
+    referenceRuns > 0 && `${counted(referenceRuns, 'reference run')} on the coordinator`
   ).join('; ')
 }
 
 /** Undefined while all results agree. */
-function differencesText({ disputes, strikes, referenceRuns, verification: { checks } }: JobView): string | undefined {
+function differencesText({ disputes, strikes, verification: { checks } }: JobView): string | undefined {
   const parts = present(
     disputes > 0 && `the results of ${counted(disputes, 'chunk')}`,
-    referenceRuns > 0 && `${counted(referenceRuns, 'reference run')} on the coordinator`,
     strikes > 0 && `${counted(strikes, 'result')} found wrong`,
     checks.revoked > 0 && `${counted(checks.revoked, 'result')} withdrawn, because their worker was wrong elsewhere`
   )

@@ -4,6 +4,7 @@ import { format } from 'node:util'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { ContainerOptions } from '../../runtime/containers/owner-settings.ts'
 import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.ts'
+import { hostPortToMultiaddr } from '../../network/join-token.ts'
 import type { ReachOptions } from '../../network/transport.ts'
 import { type ColocatedNode, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
 import { continueDetachedJobs } from '../../sdk/commands/jobs/background.ts'
@@ -54,7 +55,7 @@ export function withNodeOptions(command: Command, profile: Option): Command {
       'listen address, repeatable; default: all interfaces, with a persistent port for a coordinator',
       addresses
     )
-    .option('--peer <multiaddr>', 'peer to stay connected to, repeatable', addresses)
+    .option('--peer <multiaddr>', 'peer to stay connected to, also as HOST:PORT; repeatable', addresses)
     .option(
       '--announce <multiaddr>',
       'additional address to advertise, such as a forwarded port; repeatable',
@@ -95,9 +96,10 @@ export function withNodeOptions(command: Command, profile: Option): Command {
 
 /** Validated at parse time, so that "service install" cannot install a node that never starts. */
 function addresses(value: string, before: readonly string[] | undefined): readonly string[] {
-  if (!/^\/[a-z0-9]+\/[^/]/.test(value))
-    throw new InvalidArgumentError('It must be an address like /ip4/192.0.2.7/tcp/4001.')
-  return repeatable(value, before)
+  const address = hostPortToMultiaddr(value) ?? value
+  if (!/^\/[a-z0-9]+\/[^/]/.test(address))
+    throw new InvalidArgumentError('It must be an address like /ip4/192.0.2.7/tcp/4001 or 192.0.2.7:4001.')
+  return repeatable(address, before)
 }
 
 /** Parses PEER=DIR, a co-located node of the same user. */
