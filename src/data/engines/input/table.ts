@@ -25,7 +25,7 @@ export async function openTextTable(source: Bytes, file: string, options: TableO
   const raw = await peek(source, 4)
   const isWorkbook = raw.head.toString('hex') === '504b0304'
   const text = isWorkbook
-    ? await openText((await import('./workbook.ts')).workbookAsCsv(raw.data, file, options), file)
+    ? await openText((await import('./workbook/csv.ts')).workbookAsCsv(raw.data, file, options), file)
     : await openText(raw.data, file, options)
   try {
     const delimiter = isWorkbook ? ',' : (options.delimiter ?? delimiterOf(file))

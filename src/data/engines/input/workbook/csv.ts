@@ -1,0 +1,136 @@
+import { errorMessage, NightshiftError } from '../../../../model/errors.ts'
+import { LIMITS } from '../../../../model/limits.ts'
+import { findColumn, joinFields } from '../fields.ts'
+import { MAX_RECORD_BYTES } from '../records.ts'
+import { type Bytes, peek, badInput } from '../streams.ts'
+import type { TableOptions } from '../table-options.ts'
+import { Archive } from './archive.ts'
+import { type Cell, cellsOf, openWorkbook, referenceOf, type Sheet, type Workbook } from './workbook.ts'
+
+/** The packed file and its shared strings are held in memory, so its size is limited, packed and unpacked. */
+const MAX_WORKBOOK_BYTES = LIMITS.workbookMiB * 1024 ** 2
+/** CSV has a field for every empty cell, so a sheet of more fields than this must have a value in one of a hundred. */
+const MAX_SPARSE_FIELDS = 100_000_000
+const MAX_FIELDS_PER_VALUE = 100
+/** One shared string can fill any number of cells. */
+const MAX_TEXT_CHARS = 16 * MAX_WORKBOOK_BYTES
+const PIECE_CHARS = 64 * 1024
+
+/** One sheet of an xlsx file as CSV: stored values rather than their display formats, and dates in ISO 8601. */
+export async function* workbookAsCsv(source: Bytes, file: string, options: TableOptions): Bytes {
+  const { head, close } = await peek(source, MAX_WORKBOOK_BYTES + 1)
+  await close()
+  try {
+    const archive = head.length <= MAX_WORKBOOK_BYTES ? await Archive.open(head) : undefined
+    if (archive === undefined || archive.unpackedBytes > MAX_WORKBOOK_BYTES)
+      throw new NightshiftError(
+        'NS_E_TOO_LARGE',
+        `the workbook ${file} unpacks to more than ${LIMITS.workbookMiB} MiB`,
+        { remedy: 'save the sheet as CSV' }
+      )
+    const workbook = await openWorkbook(archive)
+    const sheet = await selectSheet(workbook, file, options)
+    if (sheet === undefined) return
+    yield* linesOf(cellsOf(workbook, sheet), await widthOf(cellsOf(workbook, sheet), file, options))
+  } catch (error) {
+    if (error instanceof NightshiftError) throw error
+    throw badInput(
+      `${file} is a zip file, but no readable xlsx workbook: ${errorMessage(error)}`,
+      'save a spreadsheet as xlsx or CSV, and unpack any other zip file first'
+    )
+  }
+}
+
+async function selectSheet(
+  workbook: Workbook,
+  file: string,
+  { sheet, warn }: TableOptions
+): Promise<Sheet | undefined> {
+  const { sheets } = workbook
+  const names = sheets.map(({ name }) => name)
+  if (sheet !== undefined) {
+    const found = sheets[findColumn(names, String(sheet))] ?? sheets[Number(sheet) - 1]
+    if (found !== undefined) return found
+    throw badInput(`${file} has no sheet "${sheet}"`, `set "sheet" to one of ${names.join(', ')}`)
+  }
+  let first: Sheet | undefined
+  const seen = new Set<string | undefined>()
+  for (const each of sheets) {
+    const isNew = !seen.has(each.part)
+    seen.add(each.part)
+    if (!isNew || !(await hasValues(cellsOf(workbook, each)))) continue
+    if (first !== undefined) {
+      warn?.(`${file} has the sheets ${names.join(', ')}; only ${first.name} was read ("sheet" selects another)`)
+      break
+    }
+    first = each
+  }
+  return first
+}
+
+type Cells = AsyncIterable<readonly Cell[]>
+
+async function hasValues(batches: Cells): Promise<boolean> {
+  for await (const cells of batches) if (cells.some(({ text }) => text !== '')) return true
+  return false
+}
+
+/** A first pass over a sheet, since writers state its size wrongly or not at all. It also bounds the CSV's size. */
+async function widthOf(batches: Cells, file: string, { warn }: TableOptions): Promise<number> {
+  let rightmost: Cell | undefined
+  let unread: Cell | undefined
+  let [values, chars, height] = [0, 0, 0]
+  for await (const cells of batches)
+    for (const cell of cells) {
+      if (cell.text === '') {
+        unread ??= cell
+        continue
+      }
+      if (cell.column > (rightmost?.column ?? -1)) rightmost = cell
+      values++
+      chars += cell.text.length
+      height = cell.row + 1
+    }
+  if (unread !== undefined)
+    warn?.(
+      `${file} has cells with an error such as #N/A or with an uncalculated formula, ` +
+        `first ${referenceOf(unread)}; they are read as empty`
+    )
+  if (rightmost === undefined) return 0
+  const width = rightmost.column + 1
+  if (width * height > Math.max(MAX_SPARSE_FIELDS, MAX_FIELDS_PER_VALUE * values))
+    throw badInput(
+      `${file} has only ${values} values, but the cell ${referenceOf(rightmost)} makes it ` +
+        `a table of ${width} columns and ${height} rows`,
+      'delete that cell if it is a stray one, or save the cells that matter as CSV'
+    )
+  if (chars > MAX_TEXT_CHARS)
+    throw new NightshiftError('NS_E_TOO_LARGE', `the cells of ${file} have ${chars} characters`, {
+      remedy: 'save the sheet as CSV'
+    })
+  return width
+}
+
+/** A row without values is a blank line. */
+async function* linesOf(batches: Cells, width: number): Bytes {
+  let [row, rowChars, text] = [0, 0, '']
+  let fields: string[] | undefined
+  for await (const cells of batches)
+    for (const cell of cells) {
+      if (cell.text === '') continue
+      if (cell.row > row) {
+        text += (fields === undefined ? '' : joinFields(fields, ',')) + '\n'.repeat(cell.row - row)
+        row = cell.row
+        rowChars = 0
+        fields = undefined
+      }
+      rowChars += cell.text.length
+      if (rowChars > MAX_RECORD_BYTES) throw new Error(`row ${row + 1} has more than ${MAX_RECORD_BYTES} characters`)
+      fields ??= Array<string>(width).fill('')
+      fields[cell.column] = cell.text
+      if (text.length < PIECE_CHARS) continue
+      yield Buffer.from(text)
+      text = ''
+    }
+  if (fields !== undefined) yield Buffer.from(`${text}${joinFields(fields, ',')}\n`)
+}
