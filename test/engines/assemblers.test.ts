@@ -222,7 +222,7 @@ describe('csv', () => {
   })
 
   it('parses a header of many quotes and spaces quickly', async () => {
-    const header = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)},"\n`
+    const header = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)}"\n`
     expect(await one([`${header}1\n`, `${header}2\n`])).toBe(`${header}1\n2\n`)
   })
 

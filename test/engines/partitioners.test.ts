@@ -140,7 +140,7 @@ describe('rows and lines', () => {
   })
 
   it('parses a header of many quotes and spaces quickly', async () => {
-    const table = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)},"\n1\n`
+    const table = `"${'"x'.repeat(600_000)}${' '.repeat(1_200_000)}"\n1\n`
     expect(await texts('rows', sourceOf({ 'a.csv': table }, 65_536))).toEqual([table])
   })
 

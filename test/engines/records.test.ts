@@ -26,25 +26,33 @@ async function foundEnds(text: string, delimiter: string, piece: number): Promis
 }
 
 describe('CSV record boundaries', () => {
-  it('match a full parser for any quoting and read size', async () => {
-    const character = fc.constantFrom('"', '"', '"', ',', ';', '\t', '\n', '\r\n', ' ', 'a', 'é')
-    const text = fc.array(character, { maxLength: 40 }).map(characters => characters.join(''))
+  const textOf = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units), maxLength: 40 })
+  const delimiter = fc.constantFrom(',', ';', '\t')
+  const piece = fc.integer({ min: 1, max: 50 })
+  const anything = textOf('"', '"', '"', ',', ';', '\t', '\n', '\r\n', ' ', 'a', 'é')
+
+  it('match a full parser for valid quoting and any read size', async () => {
+    const field = fc.oneof(
+      anything.map(text => `"${text.replaceAll('"', '""')}"`),
+      textOf('a"', ' ', 'é')
+    )
+    const rows = fc.array(fc.array(field, { maxLength: 3 }), { maxLength: 4 })
     await fc.assert(
-      fc.asyncProperty(
-        text,
-        fc.constantFrom(',', ';', '\t'),
-        fc.integer({ min: 1, max: 50 }),
-        async (it, mark, piece) => {
-          const expected = parsedEnds(it, mark)
-          const rest = it.slice(expected.at(-1) ?? 0)
-          // the last record may lack its newline, but not its closing quote
-          if (rest !== '' && parsedEnds(`${rest}\n`, mark).length === 0) {
-            await expect(foundEnds(it, mark, piece)).rejects.toMatchObject({ code: 'NS_E_INPUT_UNREADABLE' })
-            return
-          }
-          expect(await foundEnds(it, mark, piece)).toEqual(rest === '' ? expected : [...expected, it.length])
-        }
-      ),
+      fc.asyncProperty(rows, delimiter, piece, async (fields, mark, size) => {
+        const text = fields.map(row => `${row.join(mark)}\n`).join('')
+        expect(await foundEnds(text, mark, size)).toEqual(parsedEnds(text, mark))
+      }),
+      { numRuns: 500, seed: 1 }
+    )
+  })
+
+  it('do not depend on the read size for broken quoting', async () => {
+    const outcome = async (text: string, mark: string, size: number): Promise<unknown> =>
+      await foundEnds(text, mark, size).catch((error: { code: string }) => error.code)
+    await fc.assert(
+      fc.asyncProperty(anything, delimiter, piece, async (text, mark, size) => {
+        expect(await outcome(text, mark, size)).toEqual(await outcome(text, mark, 1000))
+      }),
       { numRuns: 1000, seed: 1 }
     )
   })

@@ -7,6 +7,7 @@ import { builtinEngines } from '../../src/data/engines/engines.ts'
 import * as program from '../../src/data/engines/programs/program.ts'
 import { merge, sorted } from '../../src/data/engines/programs/tables/assemblers.ts'
 import { key, range, rows } from '../../src/data/engines/programs/tables/partitioners.ts'
+import { Warnings } from '../../src/data/engines/warnings.ts'
 import type { Files } from './support.ts'
 
 const ENGINES = { key, range, rows, sorted, merge }
@@ -16,7 +17,7 @@ export async function runTables(name: keyof typeof ENGINES, files: Files, params
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-tables-'))
   const [input, output, index] = [join(dir, 'in'), join(dir, 'out'), join(dir, 'index.json')]
   const warnings: string[] = []
-  const spy = vi.spyOn(program, 'warn').mockImplementation(text => void warnings.push(text))
+  const spy = vi.spyOn(program, 'warn').mockImplementation(new Warnings(text => void warnings.push(text)).warn)
   try {
     await mkdir(output)
     for (const [path, content] of Object.entries(files)) {

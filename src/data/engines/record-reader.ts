@@ -45,6 +45,7 @@ export class RecordReader {
     if (!(await this.hasMore())) return undefined
     const block = this.#block as RecordBlock
     const { bytes } = block
+    if (block.isContinued === true) return this.#taken(bytes, bytes.length, block.counts?.[0] ?? 0)
     // if the whole block fits, record boundaries are not needed
     if (this.#index === 0 && limit.records === Infinity && bytes.length <= limit.bytes)
       return this.#taken(bytes, bytes.length, this.#isBlank(bytes, 0, bytes.length) ? 0 : 1)
@@ -54,8 +55,10 @@ export class RecordReader {
     for (; this.#index < ends.length; this.#index++) {
       const next = ends[this.#index] as number
       if (!this.#isBlank(bytes, end, next)) {
-        if (records === limit.records || (next - start > limit.bytes && !(atLeastOne && records === 0))) break
-        records++
+        const count = block.counts?.[this.#index] ?? 1
+        const fits = records + count <= limit.records && next - start <= limit.bytes
+        if (!fits && !(atLeastOne && records === 0)) break
+        records += count
       }
       end = next
     }

@@ -2,7 +2,9 @@ import type { ChunkData, Partitioner, SourceFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { dataFiles, formatOf, type RowFormat } from './input/file-names.ts'
 import { inputOptions, TABLE_INPUT, TEXT_INPUT } from './input/parameters.ts'
+import { warnOfDirectoryColumns } from './input/partition-directories.ts'
 import { isBlank, lineBlocks, type RecordBlock } from './input/records.ts'
+import { hasRecordStart, sequenceBlocks, type SequenceFormat, sequenceFormatOf } from './input/sequences.ts'
 import { badInput } from './input/streams.ts'
 import { openTextTable, splitFirst } from './input/table.ts'
 import { openText, type Text } from './input/text.ts'
@@ -11,6 +13,7 @@ import { parseSize, SIZE } from './quantities.ts'
 import { type BlankTest, RecordReader } from './record-reader.ts'
 
 const DEFAULT_BYTES = 1024 * 1024
+const FASTQ_LINES = 4
 
 /** Per-chunk limits. */
 export interface Cut {
@@ -39,9 +42,9 @@ const ROW_FORMAT = {
     description: 'Repeat the first row of a file in each of its chunks; true for csv and tsv if not given'
   },
   format: {
-    enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl'],
+    enum: ['auto', 'lines', 'csv', 'tsv', 'jsonl', 'fasta', 'fastq'],
     default: 'auto',
-    description: "What a row is: lines, csv, tsv, jsonl, or auto by the file's extension, else lines"
+    description: "What a row is: lines, csv, tsv, jsonl, fasta, fastq, or auto by the file's extension, else lines"
   }
 } as const
 
@@ -50,9 +53,10 @@ export const rowsPartitioner: Partitioner = {
   ...describe({
     name: 'rows',
     data: 'tables',
-    summary: 'Whole rows of CSV, TSV, xlsx, JSON Lines, Parquet or lines, header kept',
+    summary: 'Whole rows of CSV, TSV, xlsx, JSON Lines, Parquet, FASTA/FASTQ or lines',
     about: `${ABOUT}
 A workbook becomes CSV. A file without rows but with a header is one chunk.
+FASTA and FASTQ are cut between records; count is in lines unless format is fasta or fastq.
 Parquet needs DuckDB: "nightshift engine install tables" installs it.`,
     params: { ...COUNT_OR_SIZE, ...ROW_FORMAT, ...TABLE_INPUT },
     alternatives: ['count', 'size'],
@@ -82,13 +86,15 @@ export function cutOf({ count, size }: Readonly<Record<string, unknown>>, usualB
   }
 }
 
+type Format = RowFormat | SequenceFormat
 type Params = Readonly<Record<string, unknown>>
 type Context = Parameters<Partitioner['partition']>[2]
 
 async function* cutFiles(source: readonly SourceFile[], params: Params, context: Context): AsyncIterable<ChunkData> {
   for (const file of dataFiles(source)) {
-    const { format: wanted = 'lines' } = params as { format?: RowFormat | 'auto' }
-    const format = wanted === 'auto' ? formatOf(file.path) : wanted
+    const { format: wanted = 'lines' } = params as { format?: Format | 'auto' }
+    const detected = params['header'] === true ? undefined : sequenceFormatOf(file.path)
+    const format = wanted === 'auto' ? (detected ?? formatOf(file.path)) : wanted
     if (PARQUET.test(file.path))
       throw badInput(
         `${file.path} is Parquet, which has no lines to cut at`,
@@ -98,12 +104,7 @@ async function* cutFiles(source: readonly SourceFile[], params: Params, context:
   }
 }
 
-async function* cutTable(
-  file: SourceFile,
-  format: RowFormat,
-  params: Params,
-  context: Context
-): AsyncIterable<ChunkData> {
+async function* cutTable(file: SourceFile, format: Format, params: Params, context: Context): AsyncIterable<ChunkData> {
   const options = inputOptions(params, context.warn)
   const delimiter = options.delimiter ?? (format === 'tsv' ? '\t' : undefined)
   const table = await openTextTable(file.open(), file.path, {
@@ -114,6 +115,7 @@ async function* cutTable(
   const hint = table.hasOnlyHint ? table.preamble : Buffer.alloc(0)
   try {
     if (params['header'] !== false && table.header.length === 0) return
+    warnOfDirectoryColumns(file.path, table.header, context.warn)
     yield* cutRecords(table.blocks, cutOf(params, context.usualBytes), context.signal, {
       file: file.path,
       header: Buffer.concat([hint, table.header]),
@@ -125,16 +127,18 @@ async function* cutTable(
   }
 }
 
-async function* cutLines(
-  file: SourceFile,
-  format: RowFormat,
-  params: Params,
-  context: Context
-): AsyncIterable<ChunkData> {
+async function* cutLines(file: SourceFile, format: Format, params: Params, context: Context): AsyncIterable<ChunkData> {
   const text = await openText(file.open(), file.path, inputOptions(params))
   try {
-    if (format === 'jsonl') checkJsonLines(text)
-    const all = lineBlocks(text)
+    if (format === 'jsonl') {
+      checkJsonLines(text)
+      warnOfDirectoryColumns(file.path, text.head, context.warn)
+    }
+    if (format === 'lines') warnOfSplitRecords(file.path, params, context)
+    const lines = lineBlocks(text)
+    const isAuto = params['format'] === 'auto'
+    const isSequence = (format === 'fasta' || format === 'fastq') && (!isAuto || hasRecordStart(text.head, format))
+    const all = isSequence ? sequenceBlocks(lines, format, file.path, isAuto) : lines
     const { header, blocks } = params['header'] === true ? await splitFirst(all) : { header: undefined, blocks: all }
     yield* cutRecords(blocks, cutOf(params, context.usualBytes), context.signal, {
       file: file.path,
@@ -145,6 +149,13 @@ async function* cutLines(
   } finally {
     await text.close()
   }
+}
+
+function warnOfSplitRecords(path: string, { count, size }: Params, { warn }: Context): void {
+  const format = sequenceFormatOf(path)
+  const isAligned = format === 'fastq' && size === undefined && Number(count) % FASTQ_LINES === 0
+  if (format !== undefined && !isAligned)
+    warn?.(`${path} is cut by lines, which may split its records; set "format" to ${format}`)
 }
 
 /** Refuses an array or object that spans lines. Values are not parsed, since some programs write NaN. */

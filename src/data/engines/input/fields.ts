@@ -6,10 +6,11 @@ export function splitFields(record: string, delimiter: string): string[] {
   if (!text.includes('"')) return text.split(delimiter)
   const fields: string[] = []
   for (let at = 0; at <= text.length;) {
-    if (text[at] === '"') {
-      const { closing, end } = quotedField(text, at, delimiter.charCodeAt(0))
-      fields.push(text.slice(at + 1, closing).replaceAll('""', '"'))
-      at = end + 1
+    const field = text[at] === '"' ? quotedField(text, at, delimiter.charCodeAt(0)) : undefined
+    if (field !== undefined && 'end' in field) {
+      const content = text.slice(at + 1, field.closing)
+      fields.push(field.kind === 'quoted' ? content.replaceAll('""', '"') : content)
+      at = field.end + 1
     } else {
       const next = text.indexOf(delimiter, at) + 1 || text.length + 1
       fields.push(text.slice(at, next - 1))

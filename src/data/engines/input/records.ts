@@ -7,11 +7,16 @@ import { bomLength, decodeUtf8, openText, type Text, type TextOptions } from './
 export const MAX_RECORD_BYTES = LIMITS.recordBytes
 export const [LF, CR] = [0x0a, 0x0d]
 const QUOTE = 0x22
+const TAB = 0x09
 
 /** One or more whole records, and the offsets at which they end. */
 export interface RecordBlock {
   readonly bytes: Buffer
   readonly ends: readonly number[]
+  /** how many rows each record counts as; one if not given */
+  readonly counts?: readonly number[]
+  /** true if the block is more of the last record of the block before */
+  readonly isContinued?: boolean
 }
 
 interface Syntax {
@@ -20,6 +25,8 @@ interface Syntax {
   /** whether a CR without LF ends a record */
   readonly splitsAtCr: boolean
   readonly maxRecords?: number
+  /** if given, a quote that may or may not span lines is refused instead of read as text */
+  readonly file?: string
 }
 
 /** Finds its ends on demand: cutting by size needs them only at chunk boundaries. */
@@ -49,7 +56,7 @@ export function lineBlocks({ data, head, file }: Pick<Text, 'data' | 'head' | 'f
 
 /** Table records with their quotes and line endings. */
 export function tableBlocks(data: Bytes, delimiter: string, file: string): AsyncIterable<RecordBlock> {
-  return blocks(data, file, { delimiter, splitsAtCr: true })
+  return blocks(data, file, { delimiter, splitsAtCr: true, file })
 }
 
 /** The lines of a file in batches, without line endings and byte order mark. Blank lines are included. */
@@ -112,14 +119,16 @@ async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable
   const tail = Buffer.concat([rest, ...fresh])
   if (tail.length === 0) return
   const ends = finalEnds(tail, syntax)
-  const unclosed = tail.length - (ends.at(-1) ?? 0)
-  if (unclosed > 0)
+  const unclosed = tail.subarray(ends.at(-1) ?? 0)
+  if (unclosed.length > 0)
     throw badInput(
-      `${file} ends inside a quoted field that starts within its last ${unclosed} bytes`,
+      `${file} ends inside a quoted field of the record that starts with the line ${citedLine(unclosed)}`,
       'close the quote, or cut the file by plain lines instead (format "lines")'
     )
   yield { bytes: tail, ends }
 }
+
+const citedLine = (bytes: Buffer): string => JSON.stringify(/.*/.exec(bytes.toString('utf8', 0, 100))?.[0])
 
 /** Record ends at the end of a file, where the last record needs no line ending. */
 export function finalEnds(bytes: Buffer, syntax: Syntax): number[] {
@@ -128,7 +137,7 @@ export function finalEnds(bytes: Buffer, syntax: Syntax): number[] {
 }
 
 /** `bytes` starts with a record and may end inside one. A quote opens a field only as its first character. */
-function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1 }: Syntax): number[] {
+function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1, file }: Syntax): number[] {
   const { length } = bytes
   const separator = delimiter?.charCodeAt(0) ?? 0
   const ends: number[] = []
@@ -148,22 +157,61 @@ function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1 }: S
     if (lineEnding === length || ends.length === maxRecords) return ends
     if (quote > lineEnding) ends.push((at = lineEnding + 1))
     else if (quote > start && !endsField(bytes[quote - 1], separator)) at = quote + 1
-    else at = quotedField(text, quote, separator).end
+    else {
+      const field = quotedField(text, quote, separator)
+      if (field.kind === 'open') return ends
+      if (field.kind === 'doubtful' && file !== undefined)
+        throw badInput(
+          `it is unclear where the quoted field in the line ${citedLine(bytes.subarray(ends.at(-1)))} of ${file} ends`,
+          'close its quote and double the quotes inside, or cut the file by plain lines instead (format "lines")'
+        )
+      at = 'end' in field ? field.end : quote + 1
+    }
   }
 }
 
-/** The closing quote of a field, and the delimiter or line ending after it. A quote before other text is content. */
-export function quotedField(text: string, opening: number, separator: number): { closing: number; end: number } {
-  for (let closing = text.indexOf('"', opening + 1); closing !== -1; closing = text.indexOf('"', closing + 1)) {
-    let end = closing + 1
-    if (text.charCodeAt(end) === QUOTE) {
-      closing = end
-      continue
-    }
-    while (!endsField(text.charCodeAt(end), separator) && isSpace(text.charCodeAt(end))) end++
-    if (end === text.length || endsField(text.charCodeAt(end), separator)) return { closing, end }
+/** What a field that starts with a quote turns out to be. */
+type QuotedField =
+  /** by RFC 4180, or `nested`: with inner quotes that were not doubled; `end` is the delimiter or line ending */
+  | { readonly kind: 'quoted' | 'nested'; readonly closing: number; readonly end: number }
+  /** the quote is plain text; `doubtful` if it may also open a field of several lines; `open` if the text ends first */
+  | { readonly kind: 'text' | 'doubtful' | 'open' }
+
+/** A quote that is neither doubled nor at the end of a field breaks the format. No later line is read because of it. */
+export function quotedField(text: string, opening: number, separator: number): QuotedField {
+  let quote = text.indexOf('"', opening + 1)
+  while (quote !== -1 && text.charCodeAt(quote + 1) === QUOTE) quote = text.indexOf('"', quote + 2)
+  if (quote === -1) return { kind: 'open' }
+  const end = fieldEnd(text, quote, separator)
+  if (end !== -1) return { kind: 'quoted', closing: quote, end }
+  // the first quote of `"He said "hi" to me"` encloses the field, and that of `"Heroes" single` only a word
+  const nested = /[ \\([{=:]/.test(text.charAt(quote - 1)) ? nestedField(text, quote, separator) : undefined
+  if (nested !== undefined) return nested
+  // in TSV, quotes are commonly plain text
+  const isPlain = separator === TAB || endsField(text.charCodeAt(quote - 1), separator)
+  return { kind: !isPlain && /[\r\n]/.test(text.slice(opening, quote)) ? 'doubtful' : 'text' }
+}
+
+/** Looks for the end of a field on the line of its first stray quote, after an even number of them. */
+function nestedField(text: string, stray: number, separator: number): QuotedField | undefined {
+  let isInside = true
+  for (let at = stray + 1; at < text.length; at++) {
+    const code = text.charCodeAt(at)
+    if (code === LF || code === CR) return undefined
+    if (code !== QUOTE) continue
+    const end = fieldEnd(text, at, separator)
+    if (end !== -1 && !isInside) return { kind: 'nested', closing: at, end }
+    if (text.charCodeAt(at - 1) === separator) return undefined
+    isInside = !isInside
   }
-  return { closing: text.length, end: text.length }
+  return { kind: 'open' }
+}
+
+/** The delimiter or line ending that follows a quote and any white space, else -1. */
+function fieldEnd(text: string, quote: number, separator: number): number {
+  let end = quote + 1
+  while (!endsField(text.charCodeAt(end), separator) && isSpace(text.charCodeAt(end))) end++
+  return end === text.length || endsField(text.charCodeAt(end), separator) ? end : -1
 }
 
 const endsField = (code: number | undefined, separator: number): boolean =>

@@ -37,6 +37,13 @@ export interface ColumnReader {
   readonly instant: (text: string) => Instant | undefined
 }
 
+/** What one of a column's files shows of its notation. */
+interface FileNotation {
+  readonly name: string
+  readonly delimiter: string
+  readonly examples: ColumnProfile['examples']
+}
+
 export const cited = (text = ''): string => JSON.stringify(text.slice(0, 60))
 
 /** Sees every value of a column, then decides how its numbers and dates are written. */
@@ -54,6 +61,7 @@ export class ColumnProfile {
   readonly #orders = new OrderEvidence()
   /** numbers that depend on the mark, by the separator they contain */
   readonly #ambiguous = { '.': 0, ',': 0 }
+  readonly #files: FileNotation[] = []
 
   constructor(options: ColumnOptions) {
     const { format } = options
@@ -79,6 +87,10 @@ export class ColumnProfile {
       this.#counts.unread++
       this.examples.unread ??= text
     } else this.examples.text ??= text
+  }
+
+  addFile(file: FileNotation): void {
+    this.#files.push(file)
   }
 
   /** @throws NS_E_INPUT_UNREADABLE if the column does not settle an ambiguity */
@@ -134,22 +146,53 @@ export class ColumnProfile {
 
   #mark(): DecimalMark {
     if (this.#givenMark !== undefined) return this.#givenMark
-    const { name, mayGroupWithPoints, isOnlyCompared } = this.#options
+    const { name, isOnlyCompared } = this.#options
+    const mayGroupWithPoints =
+      this.#files.length === 0
+        ? this.#options.mayGroupWithPoints
+        : this.#files.some(({ delimiter, examples }) => delimiter === ';' && examples.either !== undefined)
     const { '.': point, ',': comma, either } = this.examples
     if (point !== undefined && comma !== undefined)
       throw badInput(
         `the column "${name}" mixes decimal points and commas: ${cited(point)} and ${cited(comma)}`,
         'write all its numbers the same way, or set "format" to "text" if they are no numbers'
       )
+    if ((point ?? comma) !== undefined) this.#checkFiles(comma === undefined ? '.' : ',')
     if (comma !== undefined) return ','
     const { '.': withPoint, ',': withComma } = this.#ambiguous
     if (point !== undefined || (withComma === 0 && (withPoint === 0 || !mayGroupWithPoints))) return '.'
     // a factor of 1000 on every value does not change their order
-    if (isOnlyCompared && Math.max(withPoint, withComma) === this.#counts.numbers) return '.'
+    const isOneNotation = new Set(this.#files.map(({ delimiter }) => delimiter)).size <= 1
+    if (isOnlyCompared && isOneNotation && Math.max(withPoint, withComma) === this.#counts.numbers) return '.'
     throw badInput(
       `${cited(either)} in the column "${name}" could have a decimal mark or a thousands separator`,
       'set "format" to "1,234.5" or "1.234,5"'
     )
+  }
+
+  /**
+   * Each file has its own notation. Only files with one delimiter may be parts of one table, and settle each other's.
+   * @param mark the decimal mark that some file shows
+   */
+  #checkFiles(mark: DecimalMark): void {
+    const { name, warn } = this.#options
+    const witnesses = this.#files.filter(({ examples }) => examples[mark] !== undefined)
+    for (const { name: file, delimiter, examples } of this.#files) {
+      const { either } = examples
+      if (either === undefined || examples[mark] !== undefined) continue
+      // on its own, such a file would be read with a decimal point
+      const isPlain = delimiter !== ';' && !either.includes(',')
+      if (isPlain && mark === '.') continue
+      const sibling = witnesses.find(witness => witness.delimiter === delimiter)
+      const witness = sibling ?? witnesses[0]
+      const pair = `${cited(either)} of ${file} and ${cited(witness?.examples[mark])} of ${witness?.name ?? ''}`
+      if (sibling === undefined)
+        throw badInput(
+          `in the column "${name}", ${pair} may be written in different notations`,
+          'write the numbers of all files the same way; if they are, set "format" to "1,234.5" or "1.234,5"'
+        )
+      if (isPlain) warn(`in the column "${name}", ${pair} were both read as in 1.234,5; see "format"`)
+    }
   }
 
   #order(): DateOrder {

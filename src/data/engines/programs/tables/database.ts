@@ -65,9 +65,13 @@ export class Duckdb {
 
   static async open(memoryMB = DUCKDB_MEMORY_MB.default): Promise<Duckdb> {
     const instance = await DuckDBInstance.create(':memory:', {
-      // several threads, or a join with its sides swapped, would reorder the rows of a chunk
+      // with several threads, rows would not be numbered and written in the order of their files
       threads: '1',
-      disabled_optimizers: 'join_order,build_side_probe_side',
+      // all extensions that the engines use are built in
+      autoinstall_known_extensions: 'false',
+      autoload_known_extensions: 'false',
+      // the system caches files anyway, and this cache would grow with the input
+      enable_external_file_cache: 'false',
       memory_limit: `${memoryMB}MB`,
       temp_directory: scratchFile()
     })

@@ -3,6 +3,7 @@ import { writeFile } from 'node:fs/promises'
 import { errorMessage } from '../../../../model/errors.ts'
 import { ColumnUnion, joinFields } from '../../input/fields.ts'
 import { delimiterOf } from '../../input/file-names.ts'
+import { warnOfDirectoryColumns } from '../../input/partition-directories.ts'
 import { hasCrEndings, MAX_RECORD_BYTES, readLines } from '../../input/records.ts'
 import { columnNames, openTextTable, tableRows, type TextTable } from '../../input/table.ts'
 import type { TableOptions } from '../../input/table-options.ts'
@@ -10,6 +11,7 @@ import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { scratchFile, sqlFiles, sqlText } from './database.ts'
+import { quotingFaults } from './quoting.ts'
 import { maxRowBytes } from './row-length.ts'
 import { type SqlColumn, type Table, textColumns } from './table.ts'
 
@@ -31,10 +33,18 @@ async function rewritten(pieces: AsyncIterable<string | Uint8Array>): Promise<st
   return path
 }
 
+interface Head {
+  readonly file: ProgramFile
+  readonly delimiter: string
+  readonly positions: readonly number[]
+  readonly isRegular: boolean
+  readonly isInPlace: boolean
+}
+
 /** Undefined if all files are empty. */
 export async function openCsv(files: readonly ProgramFile[], options: OpenOptions): Promise<Table | undefined> {
   const union = new ColumnUnion()
-  const heads: { file: ProgramFile; positions: readonly number[]; isRegular: boolean; isInPlace: boolean }[] = []
+  const heads: Head[] = []
   let usual: TextTable | undefined
   const open = async (file: ProgramFile): Promise<TextTable> =>
     await openTextTable(bytesOf(file), file.name, {
@@ -47,10 +57,12 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
     await table.close()
     if (table.header.length === 0) continue
     usual ??= table
+    if (options.isMerge !== true) warnOfDirectoryColumns(file.name, table.header, warn)
     // DuckDB takes the first line break that it sees for the line ending, also within quotes
     const isRegular = table.delimiter === usual.delimiter && /^[^\r\n]*\r?\n$/.test(String(table.header))
     heads.push({
       file,
+      delimiter: table.delimiter,
       positions: union.add(columnNames(table)),
       isRegular,
       isInPlace: table.isVerbatim && table.offset === 0
@@ -66,23 +78,33 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
         file,
         union.names.filter((_, i) => !positions.includes(i))
       )
-    let { path } = file
-    if (!isRegular || !union.isInOrder(positions) || options.rewritesAll === true)
-      path = await rewritten(rearranged(await open(file), union, positions, delimiter))
-    else if (!isInPlace) path = await rewritten(decoded(await open(file)))
+    let path: string | undefined
+    if (isRegular && union.isInOrder(positions) && options.rewritesAll !== true) {
+      path = isInPlace ? file.path : await rewritten(decoded(await open(file)))
+      const { hasPadding, hasStrayQuotes } = await quotingFaults({ ...file, path }, delimiter)
+      if (hasPadding) warn(`${file.name} has spaces outside the quotes of a field, which are dropped`)
+      if (hasStrayQuotes) path = undefined
+    }
+    path ??= await rewritten(rearranged(await open(file), union, positions, delimiter))
     paths.push(path)
     lineBytes = Math.max(lineBytes, await maxRowBytes({ ...file, path }, delimiter))
   }
   const columns = textColumns(union.names)
-  const rows = readCsv(
-    paths,
-    columns,
-    `header = true, delim = ${sqlText(delimiter)}, quote = '"', escape = '"'`,
-    lineBytes
-  )
-  // in a table of one column, DuckDB reads a blank line as a row
-  const from = columns.length > 1 ? rows : `(from ${rows} where ${columns[0]?.sql} is not null)`
-  return { format: 'csv', delimiter, columns, from }
+  const dialect = `header = true, delim = ${sqlText(delimiter)}, quote = '"', escape = '"'`
+  const relation = (some: readonly string[]): string => {
+    const rows = readCsv(some, columns, dialect, lineBytes)
+    // in a table of one column, DuckDB reads a blank line as a row
+    return columns.length > 1 ? rows : `(from ${rows} where ${columns[0]?.sql} is not null)`
+  }
+  const each = heads.map((head, i) => ({
+    name: head.file.name,
+    delimiter: head.delimiter,
+    // built on demand, since it repeats all column names
+    get from(): string {
+      return relation(paths.slice(i, i + 1))
+    }
+  }))
+  return { format: 'csv', delimiter, columns, from: relation(paths), files: each }
 }
 
 export function warnOfMissing({ name }: ProgramFile, columns: readonly string[]): void {
@@ -125,6 +147,7 @@ export async function openJsonLines(files: readonly ProgramFile[], options: Open
     const { head, isVerbatim, close } = await openText(bytesOf(file), file.name, options)
     await close()
     if (head.length < 1024 && String(head).trim() === '') continue
+    warnOfDirectoryColumns(file.name, head, warn)
     const isInPlace = isVerbatim && bomLength(head) === 0 && !hasCrEndings(head) && options.rewritesAll !== true
     paths.push(isInPlace ? file.path : await rewritten(jsonLines([file], options, line => line)))
   }

@@ -1,83 +1,35 @@
-import { copyFileSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { copyFileSync, statSync } from 'node:fs'
+import { directoryColumns } from '../../input/partition-directories.ts'
 import { parseSize } from '../../quantities.ts'
 import { cited } from '../../values/column.ts'
 import { type Decimal, floorDivide, parseDecimal, unitsAt } from '../../values/decimal.ts'
 import { type Period, periodOf } from '../../values/times.ts'
 import { Chunks, paramsOf, ReportedFailure, sourceFiles, warn } from '../program.ts'
-import { Duckdb, sqlMatches, sqlText } from './database.ts'
-import { openParquet } from './open-parquet.ts'
+import { cut, MAX_PARTS, noRows } from './cut.ts'
+import { Duckdb, DUCKDB_MEMORY_MB, sqlMatches } from './database.ts'
 import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
+import { FILE, readFooter } from './parquet/footer.ts'
+import { directoryTypes, openParquet } from './parquet/open.ts'
 import { type Field, type TableSession, tableFiles, tableFormatOf, withTable } from './session.ts'
-import { copyOptions, type Table } from './table.ts'
-
-/** DuckDB keeps so many files open at a time; with more parts, rows are sorted by part first. */
-const MAX_OPEN_FILES = 100
-const MAX_PARTS = 100_000
-
-interface Parts {
-  /** SQL for the integer that numbers a row's part; rows with NULL come last */
-  readonly part: string
-  /** how many there probably are */
-  readonly count: number
-  /** what the table is joined with to know `part` */
-  readonly joined?: string
-}
-
-/**
- * Writes one chunk for each part, in order. Rows keep their order.
- * @returns how many parts have a number
- */
-async function cut(db: Duckdb, table: Table, parts: Parts, chunks = new Chunks()): Promise<number> {
-  const { part, count, joined = '' } = parts
-  const dir = chunks.work('parts')
-  const [columns, from] = [`nightshift_table.*, ${part} as nightshift_part`, `${table.from} nightshift_table ${joined}`]
-  const select =
-    count <= MAX_OPEN_FILES
-      ? `select ${columns} from ${from}`
-      : `select * exclude (nightshift_row) from (select ${columns}, row_number() over () as nightshift_row ` +
-        `from ${from}) order by nightshift_part, nightshift_row`
-  rmSync(dir, { recursive: true, force: true })
-  await db.query(`copy (${select}) to ${sqlText(dir)} (${copyOptions(table)}, partition_by (nightshift_part))`)
-  const found = (existsSync(dir) ? readdirSync(dir) : []).map(name => ({
-    files: readdirSync(join(dir, name)).map(file => join(dir, name, file)),
-    number: /=-?\d+$/.test(name) ? BigInt(name.slice(name.indexOf('=') + 1)) : Infinity
-  }))
-  if (found.length === 0) throw noRows()
-  if (found.some(({ files }) => files.length !== 1)) {
-    if (count > MAX_OPEN_FILES) throw new Error('DuckDB wrote several files for one part')
-    return await cut(db, table, { ...parts, count: Infinity }, chunks)
-  }
-  found.sort((a, b) => (a.number < b.number ? -1 : 1))
-  for (const file of found.flatMap(({ files }) => files)) renameSync(file, chunks.next())
-  rmSync(dir, { recursive: true })
-  return found.filter(({ number }) => number !== Infinity).length
-}
-
-const noRows = (): ReportedFailure => new ReportedFailure('the input has no rows', 'name at least one table with rows')
 
 async function withColumn(work: (session: TableSession, field: Field) => Promise<void>): Promise<void> {
   const params = paramsOf('PARTITIONER')
   const run = async (session: TableSession): Promise<void> =>
     await work(session, await session.field(params['column'] as string))
-  if (!(await withTable(sourceFiles(), params, {}, run))) throw noRows()
+  if (!(await withTable(sourceFiles(), params, { memoryMB: DUCKDB_MEMORY_MB.sort }, run))) throw noRows()
 }
 
 export async function key(): Promise<void> {
   const { parts } = paramsOf('PARTITIONER') as { parts?: number }
   await withColumn(async (session, field) => {
     const { db, table } = session
-    await cut(
-      db,
-      table,
-      parts === undefined
-        ? await partPerValue(session, field)
-        : { part: `hash(${field.text}) % ${parts}`, count: parts }
-    )
+    const part = parts === undefined ? await partPerValue(session, field) : `hash(${field.text}) % ${parts}`
+    await cut(db, table, part, new Chunks())
   })
 }
 
-async function partPerValue(session: TableSession, { name, text }: Field): Promise<Parts> {
+/** SQL for the rank of a row's value. An enum looks it up without a join, which could reorder the rows. */
+async function partPerValue(session: TableSession, { name, text }: Field): Promise<string> {
   const { db, table } = session
   const [value, from] = ['nightshift_value', 'nightshift_values']
   await db.query(
@@ -89,14 +41,14 @@ async function partPerValue(session: TableSession, { name, text }: Field): Promi
       `the column "${name}" has more than ${MAX_PARTS} values, and each would be a chunk`,
       'say how many chunks you want with "parts"'
     )
+  await db.query(`delete from ${from} where ${value} is null`)
+  if ((await db.value(`from ${from} limit 1`)) === undefined) return 'null::integer'
   await session.over(from).run(async values => {
     const keys = [{ field: { name, text: value }, isIncidental: true }]
-    await db.query(
-      `create table nightshift_order as ${await sortedRows(values, { columns: value, from, ties: [value] }, keys)}`
-    )
+    const ordered = await sortedRows(values, { columns: value, from, ties: [value] }, keys)
+    await db.query(`create type nightshift_rank as enum (${ordered})`)
   })
-  const numbered = `(select ${value}, rowid as nightshift_number from nightshift_order)`
-  return { part: 'nightshift_number', count, joined: `join ${numbered} on ${text} is not distinct from ${value}` }
+  return `enum_code((${text})::nightshift_rank)`
 }
 
 /** There are few of these, so the table need not be read once more to count them. */
@@ -112,7 +64,7 @@ export async function range(): Promise<void> {
       ? 0
       : Number(await db.value(`select count(distinct ${part}) from ${table.from}`))
     if (count > MAX_PARTS) throw new ReportedFailure(`"every" would make ${count} chunks`, 'make it larger')
-    if ((await cut(db, table, { part, count: count + 1 })) === 0)
+    if ((await cut(db, table, part, new Chunks())) === 0)
       throw new ReportedFailure(`the column "${field.name}" is empty in every row`, 'name another column')
   })
 }
@@ -183,19 +135,20 @@ export async function rows(): Promise<void> {
   const { count, size } = paramsOf('PARTITIONER') as { count?: number; size?: string | number }
   const db = await Duckdb.open()
   const chunks = new Chunks()
-  for (const file of tableFiles(sourceFiles())) {
+  const files = tableFiles(sourceFiles())
+  const types = await directoryTypes(db, files)
+  for (const file of files) {
     if (tableFormatOf(file.path) !== 'parquet')
       throw new ReportedFailure(
         `${file.name} is not Parquet, but other files are`,
         'cut them in two jobs, or convert them first'
       )
-    const table = await openParquet(db, [file])
-    const total = Number(await db.value(`select count(*) from ${table.from}`))
+    const total = readFooter(file).struct.number(FILE.rows) ?? 0
     const bytes = size === undefined ? (count === undefined ? DEFAULT_PARQUET_BYTES : Infinity) : parseSize(size)
     const fitting = Math.max(1, Math.floor((total * bytes) / statSync(file.path).size))
     const each = Math.min(count ?? Infinity, fitting)
     // a copy would lose the columns that directories such as year=2026 stand for
-    if (total === 0 || (each >= total && !/=.*\//.test(file.name))) copyFileSync(file.path, chunks.next())
-    else await cut(db, table, { part: `(row_number() over () - 1) // ${each}`, count: Math.ceil(total / each) }, chunks)
+    if (total === 0 || (each >= total && directoryColumns(file.name).size === 0)) copyFileSync(file.path, chunks.next())
+    else await cut(db, await openParquet(db, [file], {}, types), `(row_number() over () - 1) // ${each}`, chunks)
   }
 }

@@ -7,8 +7,9 @@ import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { Duckdb, DUCKDB_MEMORY_MB, QueryFailure, sqlText } from './database.ts'
-import { openParquet } from './open-parquet.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
+import { openParquet } from './parquet/open.ts'
+import { zonedValue } from './parquet/write.ts'
 import { sqlStrptime } from './strptime.ts'
 import { cellText, type SqlColumn, columnOf, noColumn, type Table } from './table.ts'
 
@@ -36,6 +37,8 @@ export class TableSession {
   readonly db: Duckdb
   readonly table: Table
   readonly zone: TimeZone
+  /** Programs that separate fields with semicolons write 1.200 for twelve hundred. */
+  readonly mayGroupWithPoints: boolean
   readonly #params: Params
   readonly #fields: string[] = []
   readonly #irregular = new Set<string | undefined>()
@@ -46,11 +49,12 @@ export class TableSession {
     this.table = table
     this.zone = new TimeZone(params['timezone'] as string | undefined, warn)
     this.#params = params
+    this.mayGroupWithPoints = [table, ...(table.files ?? [])].some(({ delimiter }) => delimiter === ';')
   }
 
   /** A session over a relation derived from this table. */
   over(from: string): TableSession {
-    return new TableSession(this.db, { ...this.table, from }, this.#params)
+    return new TableSession(this.db, { ...this.table, from, files: [] }, this.#params)
   }
 
   async run(work: (session: TableSession) => Promise<void>): Promise<void> {
@@ -97,19 +101,23 @@ export class TableSession {
     return `error('${BAILOUT} ${this.#fields.push(name) - 1}')`
   }
 
-  /** Programs that separate fields with semicolons write 1.200 for twelve hundred. */
-  get mayGroupWithPoints(): boolean {
-    return this.table.delimiter === ';'
-  }
-
   async profile({ name, text, typed }: Field, isOnlyCompared: boolean): Promise<ColumnProfile> {
     const known = this.#profiles.get(name)
     if (known !== undefined) return known
     const { zone, mayGroupWithPoints } = this
     const format =
       typed !== undefined && this.#formatOf(name)?.includes('%') !== true ? undefined : this.#formatOf(name)
-    const profile = new ColumnProfile({ name, format, zone, warn, isOnlyCompared, mayGroupWithPoints })
-    await this.db.visit(text, this.table.from, value => profile.add(value))
+    const options = { name, format, zone, warn, isOnlyCompared, mayGroupWithPoints }
+    const read = async (from: string): Promise<ColumnProfile> => {
+      const found = new ColumnProfile(options)
+      await this.db.visit(text, from, value => found.add(value))
+      return found
+    }
+    const profile = await read(this.table.from)
+    const { files = [] } = this.table
+    // only a number such as 1.250 can depend on the file that it is in
+    if (files.length > 1 && profile.examples.either !== undefined)
+      for (const file of files) profile.addFile({ ...file, examples: (await read(file.from)).examples })
     this.#profiles.set(name, profile)
     return profile
   }
@@ -118,8 +126,9 @@ export class TableSession {
     return this.table.format === 'jsonl' ? await this.#jsonField(wanted) : this.fieldOf(columnOf(this.table, wanted))
   }
 
-  fieldOf({ name, sql, type }: SqlColumn): Field {
-    if (type !== 'VARCHAR') return { name, text: `${sql}::varchar`, typed: sql }
+  fieldOf(column: SqlColumn): Field {
+    const { name, sql, type } = column
+    if (type !== 'VARCHAR') return { name, text: `${zonedValue(column)}::varchar`, typed: sql }
     return { name, text: `nullif(${this.table.format === 'json-cells' ? cellText(sql) : sql}, '')` }
   }
 

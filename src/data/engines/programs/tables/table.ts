@@ -1,6 +1,8 @@
 import { findColumn, joinFields } from '../../input/fields.ts'
 import { ReportedFailure } from '../program.ts'
-import { sqlName, sqlText } from './database.ts'
+import { type Duckdb, sqlName, sqlText } from './database.ts'
+import type { StoredColumn } from './parquet/footer.ts'
+import type { Metadata } from './parquet/metadata.ts'
 
 export interface SqlColumn {
   /** as in the file */
@@ -8,6 +10,8 @@ export interface SqlColumn {
   /** its quoted identifier */
   readonly sql: string
   readonly type: string
+  /** its schema in Parquet, as long as its values have that type */
+  readonly stored?: StoredColumn | undefined
 }
 
 /** Files of one format as one relation. */
@@ -19,6 +23,15 @@ export interface Table {
   readonly columns: readonly SqlColumn[]
   /** of CSV */
   readonly delimiter?: string
+  /** of CSV: each file as a relation, with the delimiter that it was written with */
+  readonly files?: readonly { readonly name: string; readonly delimiter: string; readonly from: string }[]
+  /** of Parquet */
+  readonly metadata?: Metadata
+}
+
+export async function schemaOf(db: Duckdb, from: string): Promise<readonly SqlColumn[]> {
+  const rows = await db.query(`describe select * from ${from}`)
+  return rows.map(([name, type]) => ({ name: String(name), sql: sqlName(String(name)), type: String(type) }))
 }
 
 /** SQL identifiers cannot be empty, and must differ in more than case. */
@@ -48,19 +61,23 @@ export const noColumn = (wanted: string, names: readonly string[]): ReportedFail
 export const cellText = (sql: string): string =>
   `case when starts_with(${sql}, '"') then ${sql}::json ->> '$' else ${sql} end`
 
+/** JSON has no raw control characters. */
+export const JSON_DELIMITER = '\x01'
+
 /** COPY options that write the rows of a table in its own format. */
-export function copyOptions({ format, columns, delimiter = ',' }: Omit<Table, 'from'>): string {
+export function copyOptions({ format, columns, delimiter = ',' }: Omit<Table, 'from'>, { header = true } = {}): string {
   if (format === 'parquet') return 'format parquet'
   // without quoting, every line comes out as it went in
-  if (format !== 'csv') return `format csv, header false, quote '', escape '', delimiter e'\\x01'`
+  if (format !== 'csv') return `format csv, header false, quote '', escape '', delimiter ${sqlText(JSON_DELIMITER)}`
+  if (!header) return `format csv, header false, delimiter ${sqlText(delimiter)}`
   const names = sqlText(
     `${joinFields(
       columns.map(({ name }) => name),
       delimiter
     )}\n`
   )
-  const header = columns.every(({ name, sql }) => sql === sqlName(name))
+  const heading = columns.every(({ name, sql }) => sql === sqlName(name))
     ? 'header'
     : `header false, prefix ${names}, suffix e'\\n'`
-  return `format csv, ${header}, delimiter ${sqlText(delimiter)}`
+  return `format csv, ${heading}, delimiter ${sqlText(delimiter)}`
 }

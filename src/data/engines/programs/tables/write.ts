@@ -1,17 +1,18 @@
 import { delimiterOf, extensionOf } from '../../input/file-names.ts'
 import { warn } from '../program.ts'
 import { type Duckdb, scratchFile, sqlMatches, sqlName, sqlText } from './database.ts'
-import { schemaOf } from './open-parquet.ts'
 import { openJsonCells } from './open-text.ts'
+import { copyParquet, warnOfNestedZones, zonedValue } from './parquet/write.ts'
 import { tableFormatOf } from './session.ts'
-import { cellText, type SqlColumn, copyOptions, type Table } from './table.ts'
+import { cellText, type SqlColumn, copyOptions, schemaOf, type Table } from './table.ts'
 
 // Writes a table in the format of the output's name. Text gets a type only if every value of its column survives that.
 
 const { raw } = String
 
 /** @param source one of the files that were read */
-export async function writeTable(db: Duckdb, table: Table, target: string, source: string): Promise<void> {
+export async function writeTable(db: Duckdb, given: Table, target: string, source: string): Promise<void> {
+  const table = given.format === 'parquet' ? await withActualTypes(db, given) : given
   const own = table.format === 'json-cells' ? 'jsonl' : table.format
   const format = tableFormatOf(target) ?? own
   const copy = async (rows: string, as: Table, path = target): Promise<void> => {
@@ -19,6 +20,7 @@ export async function writeTable(db: Duckdb, table: Table, target: string, sourc
   }
   const isFromTsv = extensionOf(target) === '.csv' && delimiterOf(source) !== undefined
   const delimiter = delimiterOf(target) ?? (isFromTsv ? ',' : (table.delimiter ?? ','))
+  if (format === 'parquet' && own === 'parquet') return await copyParquet(db, table, target)
   if (format === table.format) return await copy(`from ${table.from}`, { ...table, delimiter })
   if (table.format === 'jsonl') {
     const path = scratchFile()
@@ -30,7 +32,8 @@ export async function writeTable(db: Duckdb, table: Table, target: string, sourc
   const from = needsTypes ? 'nightshift_result' : table.from
   const values: string[] = []
   const convert = { csv: csvValue, jsonl: jsonValue, parquet: parquetValue }[format]
-  for (const column of table.format === 'parquet' ? await schemaOf(db, from) : table.columns) {
+  for (const column of table.columns) {
+    warnOfNestedZones(column)
     const value = await convert({ ...table, from }, column, db)
     const isRenamed = column.sql !== sqlName(column.name) && format !== 'csv' && format !== own
     if (isRenamed) warn(`the column "${column.name}" is written as ${column.sql}, since names must be distinct`)
@@ -45,15 +48,26 @@ export async function writeTable(db: Duckdb, table: Table, target: string, sourc
   await copy(`select ${row} from ${from}`, { ...table, format, delimiter })
 }
 
-const csvValue = ({ format }: Table, { sql }: SqlColumn): Promise<string> =>
-  Promise.resolve(format === 'json-cells' ? cellText(sql) : sql)
+/** A sum has another type than its terms. */
+async function withActualTypes(db: Duckdb, table: Table): Promise<Table> {
+  const actual = await schemaOf(db, table.from)
+  const columns = table.columns.map((column, i) => {
+    const type = actual[i]?.type ?? column.type
+    return type === column.type ? column : { ...column, type, stored: undefined }
+  })
+  return { ...table, columns }
+}
 
-async function jsonValue(table: Table, { sql, type }: SqlColumn, db: Duckdb): Promise<string> {
+const csvValue = ({ format }: Table, column: SqlColumn): Promise<string> =>
+  Promise.resolve(format === 'json-cells' ? cellText(column.sql) : zonedValue(column))
+
+async function jsonValue(table: Table, column: SqlColumn, db: Duckdb): Promise<string> {
+  const { sql, type } = column
   if (table.format === 'json-cells') return sql
   // to_json would round a decimal to a double
   if (type.startsWith('DECIMAL') && type.endsWith(')')) return raw`regexp_replace(${sql}::varchar, '^(-?)\.', '\10.')`
   const isLiteral = table.format === 'csv' && /BIGINT|DECIMAL|DOUBLE|BOOLEAN/.test(await losslessType(table, sql, db))
-  return isLiteral ? `nullif(${sql}, '')` : `to_json(${sql})::varchar`
+  return isLiteral ? `nullif(${sql}, '')` : `to_json(${zonedValue(column)})::varchar`
 }
 
 async function parquetValue(table: Table, { name, sql }: SqlColumn, db: Duckdb): Promise<string> {
@@ -70,14 +84,25 @@ async function parquetValue(table: Table, { name, sql }: SqlColumn, db: Duckdb):
     const numbers = raw`regexp_extract_all(${sql}, '[\[:,](-?[\d.]{16,})', 1)`
     const asType = structure.includes('"DOUBLE"') ? 'double' : 'bigint'
     const rounded = `list_filter(${numbers}, lambda n: try_cast(n as ${asType})::varchar is distinct from n)`
-    if (
-      !structure.includes('{}') &&
+    const isExact = async (): Promise<boolean> =>
       (await db.value(`select bool_and(len(${rounded}) = 0) from ${table.from}`)) === true
-    )
-      return `json_transform_strict(${sql}, ${sqlText(signed)})`
+    if (isStorable(JSON.parse(structure)) && (await isExact())) {
+      if (/(?<=[:[])"JSON"/.test(structure))
+        warn(`some values nested in "${name}" have several types or none; they are stored as JSON text`)
+      // the structure fits all values, so this differs from the strict form only in making missing keys null
+      return `json_transform(${sql}, ${sqlText(signed)})`
+    }
   }
   warn(`no Parquet type holds all values of "${name}" exactly; they are stored as JSON text`)
   return `${sql}::json`
+}
+
+/** A struct needs a field, and its fields need names that differ in more than case. */
+function isStorable(structure: unknown): boolean {
+  if (typeof structure !== 'object' || structure === null) return true
+  const names = Object.keys(structure).map(name => name.toLowerCase())
+  const hasNames = names.length > 0 && !names.includes('') && new Set(names).size === names.length
+  return hasNames && Object.values(structure).every(isStorable)
 }
 
 const NUMBER = raw`-?(?:0|[1-9]\d*)(?:\.\d+)?`
