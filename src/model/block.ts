@@ -270,6 +270,9 @@ interface EngineContext {
   readonly usualBytes?: number
   /** reports a loss or a guess to the owner of the job */
   readonly warn?: (text: string) => void
+  /** Stores JSON about a partitioner's cuts, which the assembler of the same name gets as `notes`. */
+  readonly note?: (notes: unknown) => Promise<void>
+  readonly notes?: unknown
 }
 
 /** What a built-in engine is mostly used for. */
@@ -309,9 +312,18 @@ export interface ResultSet {
   open: (file: FileRef) => AsyncIterable<Uint8Array>
 }
 
+export interface OutputMode {
+  readonly isExecutable?: boolean | undefined
+}
+
+/** One file of a job's output. */
+export interface OutputFile extends FileRef {
+  readonly isExecutable?: true
+}
+
 export interface OutputSink {
   /** Writes one output file. Rejects a path outside of the output, and a second file with the same path. */
-  write: (path: string, data: AsyncIterable<Uint8Array>) => Promise<void>
+  write: (path: string, data: AsyncIterable<Uint8Array>, mode?: OutputMode) => Promise<void>
 }
 
 /** Joins results to the output of a job, in constant memory. */

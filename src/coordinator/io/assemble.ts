@@ -2,7 +2,16 @@ import { blobInputs, FILE_BYTES, layoutResults, resultsIndex, tooManyResults } f
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedAssembler } from '../../data/engines/process/engine-process.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
-import type { Assembler, Block, ChunkResult, OutputSink, ProgramEngine, ResultSet } from '../../model/block.ts'
+import type {
+  Assembler,
+  Block,
+  ChunkResult,
+  OutputFile,
+  OutputMode,
+  OutputSink,
+  ProgramEngine,
+  ResultSet
+} from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { countImpliedDirs, type FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -92,7 +101,8 @@ async function assembleBuiltin(
   try {
     const counted = { ...results, open: (file: FileRef) => step.count(results.open(file)) }
     const assemble = isolatedAssembler(engine, processLimits(io, job.record.user))
-    await assemble(counted, outputs, job.record.spec.params.assembler, context)
+    const notes = await CUTS.get(io.store, job.record.id)
+    await assemble(counted, outputs, job.record.spec.params.assembler, { ...context, notes })
   } finally {
     step.end()
   }
@@ -193,12 +203,12 @@ export class OutputCollector implements OutputSink {
     this.#maxChars = maxChars
   }
 
-  async write(path: string, data: AsyncIterable<Uint8Array>): Promise<void> {
+  async write(path: string, data: AsyncIterable<Uint8Array>, { isExecutable }: OutputMode = {}): Promise<void> {
     const checked = checkRelativePath(path)
     if (this.#files.has(checked))
       throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
     const { size, sha256 } = await this.#content.put(data, { signal: this.#signal })
-    const file: FileRef = { path: checked, size, sha256 }
+    const file: OutputFile = { path: checked, size, sha256, ...(isExecutable === true ? { isExecutable } : {}) }
     // the database mirror stores the record double-encoded
     this.#chars += JSON.stringify(JSON.stringify(file)).length
     if (this.#chars > this.#maxChars)

@@ -78,8 +78,12 @@ export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {
 
 function recipeOf({ spec, usualBytes }: JobRecord): JobRecipe {
   const { source, dataSource: _, dataDestination: __, ...rest } = spec
+  const { partitioner, params } = spec
+  // this parameter names input files; a rerun fills it in again from its own input
+  const hasTree = 'builtin' in partitioner && params.partitioner['tree'] !== undefined
   return {
     ...rest,
+    params: hasTree ? { ...params, partitioner: { ...params.partitioner, tree: {} } } : params,
     source: {
       files: source.length,
       bytes: totalSize(source),

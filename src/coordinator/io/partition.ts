@@ -145,6 +145,7 @@ interface CutOptions {
   readonly signal: AbortSignal
   readonly usualBytes: number
   readonly warn?: Warn
+  readonly note?: (notes: unknown) => Promise<void>
 }
 
 async function* jobChunks(
@@ -181,8 +182,13 @@ async function* storedChunks(
     return
   }
   const step = io.steps.start(job.record.id, totalSize(spec.source))
+  const { builtin } = spec.partitioner
+  const note = async (notes: unknown): Promise<void> => {
+    if ('builtin' in spec.assembler && spec.assembler.builtin === builtin)
+      await io.store.batch([CUTS.put(job.record.id, notes)])
+  }
   try {
-    yield* store(content, builtinChunks(io, job.record, spec.partitioner.builtin, options, step.count), signal)
+    yield* store(content, builtinChunks(io, job.record, builtin, { ...options, note }, step.count), signal)
   } finally {
     step.end()
   }

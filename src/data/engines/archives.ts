@@ -87,6 +87,7 @@ async function* entriesOf(results: ResultSet): AsyncIterable<ArchiveEntry> {
 
 export interface ZipEntry {
   readonly path: string
+  readonly isExecutable?: boolean | undefined
   readonly open: () => AsyncIterable<Uint8Array>
 }
 
@@ -101,8 +102,8 @@ export async function* tarArchive(
 ): AsyncIterable<Uint8Array> {
   const tar = pack()
   const packing = (async () => {
-    for await (const { path, size, open } of entries)
-      await pipeline(open(), tar.entry({ name: path, size, mtime: EPOCH, mode: 0o644 }), { signal })
+    for await (const { path, size, isExecutable, open } of entries)
+      await pipeline(open(), tar.entry({ name: path, size, mtime: EPOCH, mode: modeOf(isExecutable) }), { signal })
     tar.finalize()
   })()
   packing.catch((error: unknown) => tar.destroy(error as Error))
@@ -112,6 +113,9 @@ export async function* tarArchive(
     tar.destroy()
   }
 }
+
+const REGULAR_FILE = 0o100000
+const modeOf = (isExecutable = false): number => (isExecutable ? 0o755 : 0o644)
 
 /** The date of all entries, so that equal content gives equal archives. */
 const EPOCH = new Date(1980, 0, 1)
@@ -141,14 +145,19 @@ export async function* zipArchive(
   const adding = (async () => {
     const directory = new ByteQueue()
     let done = 0
-    for await (const { path, open } of entries) {
+    for await (const { path, isExecutable, open } of entries) {
       options.signal.throwIfAborted()
       if (output.destroyed) return
       await new Promise<void>((begun, refuse) => {
         giveUp = refuse
         zip.addReadStreamLazy(
           path,
-          { mtime: EPOCH, mode: 0o100644, compress: options.compress, forceDosTimestamp: true },
+          {
+            mtime: EPOCH,
+            mode: REGULAR_FILE | modeOf(isExecutable),
+            compress: options.compress,
+            forceDosTimestamp: true
+          },
           give => {
             const data = Readable.from(open(), { objectMode: false, signal: options.signal })
             data.once('error', fail)

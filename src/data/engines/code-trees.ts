@@ -1,17 +1,23 @@
 import { createHash, type Hash } from 'node:crypto'
+import { constants } from 'node:fs'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { layoutResults } from '../blocks/task-files.ts'
-import type { Assembler, OutputSink, Partitioner, SourceFile } from '../../model/block.ts'
+import type { Assembler, OutputMode, OutputSink, Partitioner } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
+import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, comparePaths } from '../../model/paths.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import { pathPattern } from '../../fs/path-pattern.ts'
 import { tarReader } from '../../fs/tar-reader.ts'
-import { tarArchive } from './archives.ts'
+import { type ArchiveEntry, tarArchive } from './archives.ts'
 import { describe, type Parameter } from './parameters.ts'
+import { LOSSES, type TreeDetails, warnOfPaths, withoutParents } from './tree-details.ts'
+import type { Warn } from './warnings.ts'
 
 const DEFAULT_EXCLUDES = ['.git', 'node_modules', '__pycache__'].map(name => `**/${name}/**`)
+
+const PATHS = { type: 'array', items: { type: 'string' } } as const
 
 export const codePartitioner: Partitioner = {
   kind: 'partitioner',
@@ -21,7 +27,8 @@ export const codePartitioner: Partitioner = {
     summary: 'The modules of a codebase, each a tar archive',
     about: `Puts every module of a codebase into one chunk: a tar archive with the files under
 their own paths ("tar xf data.bin" unpacks it). A module is a folder, a file beside
-the folders, or with by=file each file.`,
+the folders, or with by=file each file. Executable files stay so. Symlinks become copies
+and empty directories are left out, with a warning.`,
     params: {
       by: { enum: ['module', 'file'], default: 'module', description: 'What becomes a chunk: module or file' },
       depth: {
@@ -32,23 +39,38 @@ the folders, or with by=file each file.`,
         description: 'Levels of directories above the modules: 2 for packages/NAME'
       },
       include: patterns('Glob patterns to include, such as ["**/*.py"]'),
-      exclude: { ...patterns('Glob patterns to exclude'), default: DEFAULT_EXCLUDES }
+      exclude: { ...patterns('Glob patterns to exclude'), default: DEFAULT_EXCLUDES },
+      tree: {
+        type: 'object',
+        properties: { executables: PATHS, symlinks: PATHS, emptyDirectories: PATHS, isPartial: { type: 'boolean' } },
+        description: 'Paths of the executables, symlinks and emptyDirectories; filled in for an input directory'
+      }
     },
     example: '--partitioner code --assembler code --input my-project --out formatted'
   }),
-  async *partition(source, { by, depth, include, exclude }, { signal }) {
+  async *partition(source, { by, depth, include, exclude, tree = {} }, { signal, warn }) {
     const isIncluded = include === undefined ? () => true : pathPattern(include as string[], { hidden: true })
     const isExcluded = pathPattern(exclude as string[], { hidden: true })
-    const modules = new Map<string, SourceFile[]>()
+    const isWanted = (path: string): boolean => isIncluded(path) && !isExcluded(path)
+    const { executables, symlinks = [], emptyDirectories = [], isPartial } = tree as TreeDetails
+    // a pattern selects a directory through the files in it
+    const isWantedTree = (path: string): boolean =>
+      !isExcluded(`${path}/file`) && (isWanted(path) || isWanted(`${path}/file`))
+    warnOfPaths(warn, LOSSES.copied, symlinks.filter(isWantedTree))
+    warnOfPaths(warn, LOSSES.empty, emptyDirectories.filter(isWantedTree))
+    if (isPartial === true) warn?.(LOSSES.unlisted)
+    const executable = new Set(executables)
+    const modules = new Map<string, ArchiveEntry[]>()
     const breaks = new TimeSlicer()
     for (const file of source) {
       await breaks.yieldIfDue()
       signal.throwIfAborted()
-      if (!isIncluded(file.path) || isExcluded(file.path)) continue
+      if (!isWanted(file.path)) continue
       const module = by === 'file' ? file.path : file.path.split('/').slice(0, Number(depth)).join('/')
       const files = modules.get(module)
-      if (files === undefined) modules.set(module, [file])
-      else files.push(file)
+      const entry = { ...file, isExecutable: executable.has(file.path) }
+      if (files === undefined) modules.set(module, [entry])
+      else files.push(entry)
     }
     for (const [, files] of [...modules].sort(([a], [b]) => comparePaths(a, b))) yield tarArchive(files, signal)
   }
@@ -72,33 +94,47 @@ export const codeAssembler: Assembler = {
     summary: 'The modules of a codebase in their tree again',
     about: `Puts the result files of all tasks back into one tree. Tar archives (*.tar) are unpacked
 there; other files keep their paths. Two tasks may write a file at the same path in
-their archives only if its content is the same.`,
+their archives only if its content is the same. Executable files stay so; links and empty
+directories are left out, with a warning.`,
     example: '--partitioner code --assembler code --input my-project --out formatted'
   }),
-  async assemble(results, out, _params, { signal }) {
+  async assemble(results, out, _params, { signal, warn }) {
     const tree = new Tree(out)
     for await (const { chunk, file, placedPath } of layoutResults(results.chunks, results.chunkCount)) {
       signal.throwIfAborted()
       if (posix.extname(file.path).toLowerCase() === '.tar') await unpack(results.open(file), chunk, tree, signal)
       else await tree.write(placedPath, results.open(file), chunk)
     }
+    tree.warnOfLosses(warn)
   }
 }
 
-/** Tracks the hashes of written files to detect conflicts. */
+/** Tracks the hashes of written files to detect conflicts, and the entries that an output cannot have. */
 class Tree {
   readonly #out: OutputSink
   readonly #written = new Map<string, { readonly chunk: number; readonly content: string }>()
+  readonly #skipped = { links: new Set<string>(), directories: new Set<string>() }
 
   constructor(out: OutputSink) {
     this.#out = out
   }
 
-  async write(path: string, data: AsyncIterable<Uint8Array>, chunk: number): Promise<void> {
+  skip(path: string, isDirectory: boolean): void {
+    const paths = isDirectory ? this.#skipped.directories : this.#skipped.links
+    if (paths.size < LIMITS.directories) paths.add(path.slice(0, LIMITS.pathChars).normalize())
+  }
+
+  warnOfLosses(warn: Warn | undefined): void {
+    const { links, directories } = this.#skipped
+    warnOfPaths(warn, LOSSES.links, [...links])
+    warnOfPaths(warn, LOSSES.empty, withoutParents([...directories], [...this.#written.keys(), ...links]))
+  }
+
+  async write(path: string, data: AsyncIterable<Uint8Array>, chunk: number, mode?: OutputMode): Promise<void> {
     const hash = createHash('sha256')
     const before = this.#written.get(path)
     if (before === undefined) {
-      await this.#out.write(path, hashed(data, hash))
+      await this.#out.write(path, hashed(data, hash), mode)
     } else {
       for await (const part of data) hash.update(part)
     }
@@ -136,10 +172,15 @@ async function unpack(
       signal.throwIfAborted()
       // copied, since a substring would retain the whole long name
       const path = Buffer.from(entry.header.name.replace(/^(\.\/)+/, '')).toString()
+      const { type, mode = 0 } = entry.header
+      if (type === 'file' || type === 'contiguous-file') {
+        const isExecutable = (mode & constants.S_IXUSR) !== 0
+        await tree.write(checkRelativePath(path), entry as AsyncIterable<Uint8Array>, chunk, { isExecutable })
+        continue
+      }
       // symlinks could escape the tree, and directories are created on demand
-      if (entry.header.type === 'file' || entry.header.type === 'contiguous-file')
-        await tree.write(checkRelativePath(path), entry as AsyncIterable<Uint8Array>, chunk)
-      else entry.resume()
+      if (path !== '' && path !== '.') tree.skip(path.replace(/\/$/, ''), type === 'directory')
+      entry.resume()
     }
   } catch (error) {
     signal.throwIfAborted()

@@ -14,7 +14,8 @@ export const documentPartitioner: Partitioner = {
     data: 'text',
     summary: 'Sections of a document, or pieces of a size that end where a paragraph ends',
     about: `Cuts Markdown at its headings and any text at the ends of paragraphs. Code, tables and
-lists of Markdown stay whole where they fit, and no word is ever cut. Every byte stays.
+lists of Markdown stay whole where they fit. A longer paragraph is cut between sentences, else
+between words, where there may be no space. Every byte stays.
 Without level and size, Markdown is cut at level 2, and text into pieces of 64 KiB.`,
     params: {
       level: {
@@ -36,19 +37,35 @@ Without level and size, Markdown is cut at level 2, and text into pieces of 64 K
     },
     example: '--partitioner document --param partitioner.size=8KiB --input book.md'
   }),
-  async *partition(source, params, { signal }) {
-    for (const file of dataFiles(source)) yield* cutDocument(file, params, signal)
+  async *partition(source, params, { signal, note }) {
+    const seams: number[] = []
+    let index = 0
+    for (const file of dataFiles(source)) {
+      for await (const chunk of cutDocument(file, params, signal, () => seams.push(index))) {
+        index++
+        yield chunk
+      }
+    }
+    if (seams.length > 0) await note?.({ seams } satisfies DocumentNotes)
   }
+}
+
+/** Stored with the job. */
+interface DocumentNotes {
+  /** the chunks that start where the input has no white space */
+  readonly seams?: readonly number[]
 }
 
 const MARKDOWN = /\.(md|markdown|mdown|mkd|rmd|qmd)$/i
 const DEFAULT_LEVEL = 2
 const DEFAULT_BYTES = 64 * 1024
 
+/** @param onSeam called when the next chunk starts without white space on either side */
 async function* cutDocument(
   file: SourceFile,
   { level, size, format, ...params }: Readonly<Record<string, unknown>>,
-  signal: AbortSignal
+  signal: AbortSignal,
+  onSeam: () => void
 ): AsyncIterable<ChunkData> {
   const isMarkdown = format === 'markdown' || (format === 'auto' && MARKDOWN.test(uncompressedName(file.path)))
   const isDefault = level === undefined && size === undefined
@@ -65,6 +82,7 @@ async function* cutDocument(
     }
   })()
   let next = await pieces.next()
+  let last: number | undefined
   // streamed: sections are unbounded, and buffering short paragraphs takes forty times their size
   async function* chunk(): ChunkData {
     for (let bytes = 0; next.done !== true; next = await pieces.next()) {
@@ -72,10 +90,12 @@ async function* cutDocument(
       if (bytes > 0 && (heading <= maxLevel || bytes + text.length > maxBytes)) return
       yield text
       bytes += text.length
+      last = text.at(-1)
     }
   }
   try {
     while (next.done !== true) {
+      if (runsTogether(last, next.value.text[0])) onSeam()
       const piece = chunk()
       yield piece
       for await (const _ of piece) continue
@@ -108,34 +128,40 @@ export const documentAssembler: Assembler = {
     data: 'text',
     summary: 'Texts of all results in one document, in chunk order',
     about: `Joins texts in chunk order. Where neither side has white space at the joint, a line
-break is put there, so that no heading or word runs into the text before it.`,
+break is put there, so that no heading or word runs into the text before it. Where the
+partitioner "document" cut between such characters, nothing is put.`,
     params: SELECTION,
     example: '--partitioner document --assembler document --input book.md --out translated'
   }),
-  async assemble(results, out, params, { signal }) {
-    await out.write(await textOutputName(results, params), stitched(results, params, signal))
+  async assemble(results, out, params, { signal, notes }) {
+    const { seams } = (notes ?? {}) as DocumentNotes
+    await out.write(await textOutputName(results, params), stitched(results, params, new Set(seams), signal))
   }
 }
 
 async function* stitched(
   results: ResultSet,
   params: Readonly<Record<string, unknown>>,
+  seams: ReadonlySet<number>,
   signal: AbortSignal
 ): AsyncIterable<Uint8Array> {
   let last: number | undefined
-  for await (const { path, open } of textResults(results, params)) {
+  let lastChunk = -1
+  for await (const { chunk, path, open } of textResults(results, params)) {
     signal.throwIfAborted()
+    const isSeam = seams.has(chunk) && lastChunk === chunk - 1
     let isFirst = true
     for await (const bytes of readText(open(), path, { keepsBom: last === undefined })) {
       if (bytes.length === 0) continue
-      if (isFirst && last !== undefined && !isBlank(last) && !isBlank(bytes[0] as number)) yield Buffer.from('\n')
+      if (isFirst && !isSeam && runsTogether(last, bytes[0])) yield Buffer.from('\n')
       isFirst = false
       yield bytes
       last = bytes.at(-1)
+      lastChunk = chunk
     }
   }
 }
 
-function isBlank(byte: number): boolean {
-  return byte <= 0x20
-}
+const SPACE = 0x20
+
+const runsTogether = (before = SPACE, after = SPACE): boolean => before > SPACE && after > SPACE

@@ -6,6 +6,7 @@ import { selectFiles } from './parameters.ts'
 type Params = Readonly<Record<string, unknown>>
 
 export interface TextResult {
+  readonly chunk: number
   /** with its chunk, for messages */
   readonly path: string
   readonly extension: string
@@ -17,6 +18,7 @@ export async function* textResults(results: ResultSet, params: Params): AsyncIte
   for await (const { chunk, file } of selectFiles(results, params))
     if (!isMarker(file.path))
       yield {
+        chunk,
         path: `${file.path} of chunk ${chunk}`,
         extension: extensionOf(file.path),
         open: () => results.open(file)

@@ -243,7 +243,7 @@ export const JOB_SCHEMAS = {
   spec,
   chunk,
   task: blob,
-  outputs: files,
+  outputs: list(object({ ...files.items.properties, isExecutable: flag })),
   list: files,
   result: files,
   cuts: opaque,

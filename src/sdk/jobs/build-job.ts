@@ -5,6 +5,7 @@ import { uploadBlock } from '../client/uploads.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
+import { describeCodeInput } from './code-input.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
 
 export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
@@ -47,7 +48,7 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   for (const [kind, blockDir] of dirs)
     request[kind] = `sha256:${(await uploadBlock(client, blockDir, false, options.signal)).hash}`
-  return request
+  return typeof input === 'string' ? await describeCodeInput(client, request, input, options.frontend) : request
 }
 
 /** The coordinator would pull a public image by itself, but could show no progress. */

@@ -4,6 +4,7 @@ import { validateParams } from '../../data/blocks/params.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
 import { checkProgram, engineLimits, runEngineProgram } from '../../coordinator/io/run-engine.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
+import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { type Warn, Warnings } from '../../data/engines/warnings.ts'
 import { openEmbeddedExecutor } from '../../runtime/executors.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
@@ -47,7 +48,8 @@ export async function partitionLocally(
       throw new NightshiftError('NS_E_USAGE', `${name} joins the results of a job, so it cannot run on its own`, {
         remedy: 'for a demonstration: nightshift example run partitioning'
       })
-    const params = await validateParams(engine, parseParams(options.param ?? []))
+    const given = await validateParams(engine, parseParams(options.param ?? []))
+    const params = name === 'code' && input !== undefined ? await withTreeDetails(given, input, files) : given
     const made: { path: string; size: number }[] = []
     const saveChunk: ChunkSink = async (path, data) => {
       let size = 0

@@ -17,6 +17,8 @@ import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
 import { chunkTaskId, type InputFile, provenanceHashesOf } from '../../model/task.ts'
+import { sequenceFormatOf } from '../../data/engines/input/sequences.ts'
+import { withTreeDetails } from '../../data/engines/tree-details.ts'
 import { bypassSource, openSource } from '../../data/sources/input-files.ts'
 import type { ChunkLine, JobStatement } from '../../verification/rules/job-receipt.ts'
 import type { Problems } from '../../verification/rules/sealed-file.ts'
@@ -244,11 +246,12 @@ async function inputFiles(
       remedy: "name the job's input with --input"
     })
   // The receipt is untrusted: a chunk size of zero would loop forever.
-  const params = await validateParams(engine, recipe.params.partitioner)
+  const { tree, ...params } = await validateParams(engine, recipe.params.partitioner)
   const source = input === undefined ? undefined : await openSource(input)
-  try {
+  const files = source?.files ?? bypassSource()
+  const cut = async (by: Readonly<Record<string, unknown>>): Promise<void> => {
     let index = 0
-    for await (const data of engine.partition(source?.files ?? bypassSource(), params, {
+    for await (const data of engine.partition(files, by, {
       signal: new AbortController().signal,
       ...(recipe.usualBytes === undefined ? {} : { usualBytes: recipe.usualBytes })
     })) {
@@ -256,6 +259,13 @@ async function inputFiles(
       else for await (const _ of data) continue
       if (++index > Math.max(...wanted)) break
     }
+  }
+  try {
+    await cut(tree === undefined || input === undefined ? params : await withTreeDetails(params, input, files))
+    // releases before 0.4 cut FASTA and FASTQ as plain lines
+    const isSequences = params['format'] === 'auto' && files.some(({ path }) => sequenceFormatOf(path) !== undefined)
+    const isOther = ({ chunk, inputHash }: ChunkLine): boolean => found.get(chunk)?.sha256 !== inputHash
+    if (isSequences && lines.some(isOther)) await cut({ ...params, format: 'lines' })
   } finally {
     await source?.close()
   }

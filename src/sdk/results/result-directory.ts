@@ -1,11 +1,12 @@
 import { constants, existsSync } from 'node:fs'
-import { lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
+import { chmod, lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Nightshift } from '../client/nightshift.ts'
 import { backupName } from '../../fs/operations.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
+import type { OutputFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
@@ -42,7 +43,7 @@ export async function saveResult(
     throw new NightshiftError('NS_E_USAGE', `${dir} is not a local directory`, {
       remedy: 'pass a directory; only "job run" accepts a URL as the destination'
     })
-  const outputs = await client.jobs.outputs(jobId)
+  const outputs = await client.jobs.outputs(jobId, { withModes: true })
   const files = await saveFiles(frontend, client, jobId, outputs, dir, signal)
   requireUnchanged(outputs)
   return files
@@ -198,7 +199,7 @@ async function checkAutoLoaded(dir: string, files: readonly FileRef[], earlier: 
 export async function downloadFiles(
   frontend: Frontend,
   client: Nightshift,
-  files: readonly FileRef[],
+  files: readonly OutputFile[],
   dir: string,
   what: string,
   signal?: AbortSignal,
@@ -214,6 +215,7 @@ export async function downloadFiles(
       const target = await root.prepare(checkRelativePath(file.path))
       const downloaded = await downloadToTemp(client, file, target, counter, signal)
       if (downloaded === undefined) continue
+      if (file.isExecutable === true) await makeExecutable(downloaded)
       // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
       if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
         await backUpUserFile(frontend, join(dir, file.path))
@@ -222,6 +224,12 @@ export async function downloadFiles(
       times.set(file.path, time)
     }
   })
+}
+
+/** Whoever may read the file may then run it. A result cannot choose any other bit of its mode. */
+async function makeExecutable(path: string): Promise<void> {
+  const { mode } = await stat(path)
+  await chmod(path, (mode & 0o666) | ((mode & 0o444) >> 2))
 }
 
 /** The temporary name of a partial download. The hash comes from the coordinator and is untrusted. */

@@ -3,6 +3,7 @@ import type {
   Assembler,
   ByteRange,
   ChunkData,
+  OutputMode,
   Partitioner,
   ResultSet,
   ScratchDisk,
@@ -50,13 +51,14 @@ export type ListedResult = readonly [chunk: number, ...files: FileRef[]]
 /** Wraps a partitioner to run in a child process. */
 export function isolatedPartitioner(engine: Partitioner, limits: ProcessLimits): Partitioner['partition'] {
   if (IN_PROCESS_ENGINES.includes(engine.name)) return engine.partition
-  return async function* (source, params, { signal, warn, ...options }) {
+  return async function* (source, params, { signal, warn, note, ...options }) {
     if (engine.name === 'lines' && params['format'] === 'lines' && !(await hasCompressed(source))) {
       yield* engine.partition(source, params, { signal, warn, ...options })
       return
     }
     const { link, end } = await start(engine.name, limits, signal, {
       ...sourceMethods(source, warn),
+      note: async (notes: unknown) => await note?.(notes),
       admit: async (bytes: number) => await limits.scratch?.admit(bytes)
     })
     try {
@@ -154,15 +156,16 @@ function chunkFrom(items: AsyncIterator<Uint8Array | ChunkMarker>): ChunkData {
 /** Wraps an assembler to run in a child process. */
 export function isolatedAssembler(engine: Assembler, limits: ProcessLimits): Assembler['assemble'] {
   if (IN_PROCESS_ENGINES.includes(engine.name)) return engine.assemble
-  return async (results, out, params, { signal, warn }) => {
+  return async (results, out, params, { signal, warn, notes }) => {
     const { link, end } = await start(engine.name, limits, signal, {
       warn: (text: string) => Promise.resolve(warn?.(text)),
       results: () => listed(results),
       result: (file: FileRef) => results.open(file),
-      write: async (path: string, id: number): Promise<void> => await out.write(path, link.stream('output', id))
+      write: async (path: string, id: number, mode?: OutputMode): Promise<void> =>
+        await out.write(path, link.stream('output', id), mode)
     })
     try {
-      await link.call('assemble', engine.name, results.chunkCount, params)
+      await link.call('assemble', engine.name, results.chunkCount, params, notes)
     } finally {
       await end()
     }

@@ -5,6 +5,7 @@ import type {
   ByteRange,
   ChunkData,
   ChunkResult,
+  OutputMode,
   Partitioner,
   ResultSet,
   SourceFile
@@ -66,8 +67,11 @@ function chunksOf(...[name, files, params, options, dir]: PartitionCall): AsyncI
   const admit = async (bytes: number): Promise<void> => {
     await channel.call('admit', bytes)
   }
+  const note = async (notes: unknown): Promise<void> => {
+    await channel.call('note', notes)
+  }
   const scratch = dir === undefined ? undefined : { dir, admit }
-  return engine.partition(source, params, { ...options, scratch, signal, warn })
+  return engine.partition(source, params, { ...options, scratch, signal, warn, note })
 }
 
 async function* readRange(
@@ -94,7 +98,7 @@ async function scan(...call: PartitionCall): Promise<ChunkRef[] | undefined> {
   return await scanChunks(chunksOf(...call), call[1], bytes => void channel.call('progress', bytes))
 }
 
-async function assemble(name: string, chunkCount: number, params: Params): Promise<void> {
+async function assemble(name: string, chunkCount: number, params: Params, notes: unknown): Promise<void> {
   const results: ResultSet = {
     chunkCount,
     async *chunks(): AsyncGenerator<ChunkResult> {
@@ -102,12 +106,12 @@ async function assemble(name: string, chunkCount: number, params: Params): Promi
     },
     open: (file: FileRef) => channel.stream('result', file)
   }
-  const write = async (path: string, data: AsyncIterable<Uint8Array>): Promise<void> => {
+  const write = async (path: string, data: AsyncIterable<Uint8Array>, mode?: OutputMode): Promise<void> => {
     const id = written++
     outputs.set(id, data)
-    await channel.call('write', path, id).finally(() => outputs.delete(id))
+    await channel.call('write', path, id, mode).finally(() => outputs.delete(id))
   }
-  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn })
+  await (builtinEngines.assembler(name) as Assembler).assemble(results, { write }, params, { signal, warn, notes })
 }
 
 /**

@@ -2,9 +2,9 @@ import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
 import type { ContentAccess } from '../../../coordinator/access/content.ts'
 import { type ArchiveEntry, zipArchive } from '../../../data/engines/archives.ts'
-import { DataLocationSchema } from '../../../model/block.ts'
+import { DataLocationSchema, type OutputFile } from '../../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
-import { type FileRef, type ResultFileRef, Sha256 } from '../../../model/files.ts'
+import { type ResultFileRef, Sha256 } from '../../../model/files.ts'
 import { defuseGitPath } from '../../../model/paths.ts'
 import { jobEnded } from '../../../model/states.ts'
 import type { RemoteFile } from '../../../data/sources/store-types.ts'
@@ -32,6 +32,7 @@ const Result = Type.Object({
   url: Type.Optional(Type.String()),
   size: Type.String(),
   sha256: Type.String(),
+  isExecutable: Type.Optional(Type.Boolean({ description: 'a file that the assembler "code" found executable' })),
   changed: Type.Optional(
     Type.Boolean({ description: 'a file of "map" that has changed since, and cannot be downloaded' })
   )
@@ -78,10 +79,10 @@ export function dataRoutes(server: Routes, service: Service): void {
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
       // Listed before the response starts, because the job may have no results.
       const committed = history.has(id) ? await history.results.outputs(id) : undefined
-      const shown = (file: ResultFileRef): string => {
+      const shown = (file: ResultFileRef & OutputFile): string => {
         const link = request.query.links === false ? undefined : links.download(request, id, file)
-        const { path: name, size, sha256, changed } = file
-        return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed })
+        const { path: name, size, sha256, changed, isExecutable } = file
+        return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed, isExecutable })
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
@@ -202,9 +203,9 @@ export function dataRoutes(server: Routes, service: Service): void {
     )
 }
 
-function* entriesOf(files: readonly FileRef[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
-  for (const { path, size, sha256 } of files)
-    yield { path: defuseGitPath(path), size, open: () => content.read(sha256) }
+function* entriesOf(files: readonly OutputFile[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
+  for (const { path, size, sha256, isExecutable } of files)
+    yield { path: defuseGitPath(path), size, isExecutable, open: () => content.read(sha256) }
 }
 
 interface DirectoryNode {
