@@ -130,7 +130,7 @@ export async function saveJob(frontend: Frontend, client: Nightshift, job: JobVi
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const [outputs, logDir] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]
-  const made = await client.jobs.outputs(job.id)
+  const made = await client.jobs.outputs(job.id, { withModes: true })
   const files = await saveFiles(frontend, client, job.id, made, outputs)
   await saveLogs(client, `/v1/computing/jobs/${job.id}/logs`, join(logDir, 'tasks.ndjson'))
   const receipt = join(out, 'receipt.json')
