@@ -1,4 +1,5 @@
 import type { FileRef } from '../model/files.ts'
+import type { LostTime } from '../model/lost-time.ts'
 import type { Reason } from '../model/reasons.ts'
 import { attemptIsOpen, type AttemptState, moveAttempt } from '../model/states.ts'
 import { type AttemptId, attemptKey, type Usage } from '../model/task.ts'
@@ -33,7 +34,12 @@ export interface EndedAttempt extends Lease {
   retryAtMs?: number
   /** it was revoked after its worker was paid */
   readonly isPaid?: true
+  /** set while it can still be adopted; see scheduling/adoption.ts */
+  lapse?: { readonly at: number; readonly loss?: Loss }
 }
+
+/** One attempt's part of a job's lost time. */
+export type Loss = Pick<LostTime, 'machine' | 'cause' | 'ms'>
 
 /** Fields common to all states. */
 interface Lease {
@@ -68,7 +74,19 @@ interface Lease {
   readonly ahead: number
   /** from lease to commit, before κ, milliseconds (market/estimate.ts); reference runs have none */
   readonly expectedMs?: number
+  /** its worker is absent from then on; see scheduling/absence.ts */
   expiresAt: number
+  /** total of its worker's past absences, for which its deadlines stopped */
+  awayMs?: number
+  /** when its worker last reported it as paused; cleared when it continues */
+  pausedAt?: number
+  adoptions?: number
+  /** run time of earlier attempts, in the checkpoint that it started from */
+  resumedMs?: number
+  /** its own run time up to the last checkpoint that the coordinator has */
+  savedMs?: number
+  /** run time that it has lost by going back to a checkpoint */
+  lostMs?: number
   /** time spent waiting for a slot; set when the slot is released */
   queuedMs?: number
   /** end of the run, if there is no commitment to date it */
@@ -173,7 +191,12 @@ export function firstResults(chunk: Attempted): readonly RevealedAttempt[] {
 
 /** Demotes a chunk's checks to ordinary runs. */
 export function demoteChecks(chunk: Attempted): void {
-  for (const attempt of openAttempts(chunk)) delete attempt.isCheck
+  for (const attempt of chunk.attempts) if (attemptIsOpen(attempt.state) || 'lapse' in attempt) delete attempt.isCheck
+}
+
+/** Call at each reveal: an absent worker could copy that result, or return only if its accomplices need it. */
+export function closeAdoption({ attempts }: Attempted): void {
+  for (const attempt of attempts) if ('lapse' in attempt) delete attempt.lapse
 }
 
 /** Attempts that were revealed but whose files never arrived. */

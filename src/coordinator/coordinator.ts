@@ -1,5 +1,5 @@
 import { failureFromWire, reasonFromWire } from '../protocol/codec.ts'
-import type { Message } from '../protocol/control.ts'
+import type { Failed, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
@@ -58,9 +58,14 @@ import { onReferenceDone, startReferenceRuns } from '../verification/pipeline/re
 import { onResultsChecked, startResultChecks } from '../verification/pipeline/result-checks.ts'
 import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../verification/pipeline/reveal-requests.ts'
 import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
-import { expireEphemeralWorkers, onPeerDisconnected } from './ephemeral.ts'
+import { expireEphemeralWorkers, noteReturnedLease, onPeerDisconnected } from './ephemeral.ts'
 import { onOffer, onWorkerUp, setOwnMachine } from './workers.ts'
 import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'
+import { CHECKPOINT_EXIT_CODE } from '../model/checkpoint.ts'
+import { reason } from '../model/reasons.ts'
+import { dropCheckpointsOf, onCheckpoint, onCheckpointFetched, onRollback } from './checkpoints.ts'
+import { savesCheckpoints } from './scheduling/absence.ts'
+import { adopt } from './scheduling/adoption.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -146,6 +151,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     case 'results-stored':
       onResultsStored(turn, findJob(state, event.jobId), event)
       break
+    case 'checkpoint-fetched':
+      onCheckpointFetched(turn, findJob(state, event.jobId), event)
+      break
     case 'results-held':
       onResultsHeld(state, findJob(state, event.jobId), event)
       break
@@ -164,8 +172,10 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       state.isFull = event.isFull
       break
     case 'own-machine':
-      if (!event.isOwn && state.ownMachines.has(event.peer))
+      if (!event.isOwn && state.ownMachines.has(event.peer)) {
         recallOnTrustLoss(turn, ({ worker }) => worker === event.peer)
+        dropCheckpointsOf(turn, [event.peer])
+      }
       setOwnMachine(turn, event.peer, event.isOwn, event.name)
       break
     case 'dismiss':
@@ -223,9 +233,10 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
   else if (message.bid !== undefined) onBid(turn, peer, message.bid)
   else if (message.noBid !== undefined) onNoBid(turn, peer, message.noBid)
   else if (message.leaseAck !== undefined) onLeaseAck(turn, peer, message.leaseAck.attempt)
-  else if (message.decline !== undefined)
+  else if (message.decline !== undefined) {
+    noteReturnedLease(turn, worker, message.decline.attempt)
     onDecline(turn, peer, message.decline.attempt, reasonFromWire(message.decline.reason))
-  else if (message.heartbeat !== undefined) {
+  } else if (message.heartbeat !== undefined) {
     onHeartbeat(turn, peer, message.heartbeat)
     recordLoad(worker, message.heartbeat, turn.now)
     resendOverdueReceipts(turn, worker)
@@ -239,10 +250,17 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
     }
   }
   // results
-  else if (message.commit !== undefined) onCommit(turn, peer, message.commit)
-  else if (message.failed !== undefined)
-    onTaskFailed(turn, peer, { ...message.failed, reason: failureFromWire(message.failed.reason) })
-  else if (message.log !== undefined) {
+  else if (message.commit !== undefined) {
+    adopt(turn, peer, message.commit.attempt)
+    onCommit(turn, peer, message.commit)
+  } else if (message.failed !== undefined) handleFailure(turn, peer, message.failed)
+  else if (message.checkpoint !== undefined) {
+    const found = findAttempt(state, peer, message.checkpoint.attempt)
+    if (found !== undefined) onCheckpoint(turn, found, message.checkpoint)
+  } else if (message.rollback !== undefined) {
+    const found = findAttempt(state, peer, message.rollback.attempt)
+    if (found !== undefined) onRollback(turn, found, message.rollback.keptMs, reasonFromWire(message.rollback.reason))
+  } else if (message.log !== undefined) {
     const found = findAttempt(state, peer, message.log.attempt)
     if (found !== undefined) keepTaskLog(turn, found, message.log)
   }
@@ -254,6 +272,16 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
     worker.settleAsked = true
     settleWorker(turn, peer)
   } else if (message.refusal !== undefined) onRejected(turn, peer, message.refusal)
+}
+
+const CANNOT_CHECKPOINT = reason('CHECKPOINT_NOT_SAVED', 'its version of Nightshift has no checkpoints: upgrade it')
+
+/** A worker without checkpoints reports the app's request for one as a failure, which says nothing about the chunk. */
+function handleFailure(turn: Turn, peer: string, failed: Failed): void {
+  const job = turn.state.jobs.get(failed.attempt?.jobId ?? '')
+  if (failed.exitCode === CHECKPOINT_EXIT_CODE && job !== undefined && savesCheckpoints(job))
+    onDecline(turn, peer, failed.attempt, CANNOT_CHECKPOINT)
+  else onTaskFailed(turn, peer, { ...failed, reason: failureFromWire(failed.reason) })
 }
 
 /**

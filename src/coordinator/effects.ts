@@ -1,5 +1,6 @@
 import type { LogNote } from '../kernel/turn.ts'
 import type { FileRef } from '../model/files.ts'
+import type { BlobRef } from '../model/services.ts'
 import type { AttemptId } from '../model/task.ts'
 
 /** A result to be checked, and the workers that have it. */
@@ -30,6 +31,15 @@ export type CoordinatorEffect =
   | { readonly kind: 'accept-files'; readonly files: readonly FileRef[] }
   /** cancels the fetch of a value that no result has any more; no event follows */
   | { readonly kind: 'stop-fetch'; readonly jobId: string; readonly chunk: number; readonly value: string }
+  /** `checkpoint-fetched` follows if it succeeds */
+  | {
+      readonly kind: 'fetch-checkpoint'
+      readonly attempt: AttemptId
+      readonly worker: string
+      readonly content: BlobRef
+      readonly ranMs: number
+    }
+  | { readonly kind: 'delete-checkpoint'; readonly content: BlobRef }
   /** runs the app's result checker on one or two results */
   | {
       readonly kind: 'check-results'

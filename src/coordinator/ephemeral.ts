@@ -2,7 +2,9 @@ import { NightshiftError } from '../model/errors.ts'
 import { wasCutOff } from '../model/free-time.ts'
 import { LIMITS } from '../model/limits.ts'
 import { reason } from '../model/reasons.ts'
-import { parseAttempt } from '../model/task.ts'
+import { type AttemptId, attemptKey, parseAttempt } from '../model/task.ts'
+import { dropCheckpointsOf } from './checkpoints.ts'
+import { findAttempt } from './scheduling/attempts.ts'
 import { dismiss, recallLeases, recallOnTrustLoss } from './scheduling/live-leases.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import { EPHEMERAL_WORKERS, MACHINES, REPUTATIONS } from './tables.ts'
@@ -35,6 +37,7 @@ export function workersOfToken({ ephemeral }: CoordinatorState, id: string): str
 export function revokeEphemeralWorkers(turn: Turn, token: string): void {
   const peers = workersOfToken(turn.state, token)
   withdrawTrust(turn, peers)
+  dropCheckpointsOf(turn, peers)
   for (const peer of peers) dismiss(turn, { peer, isDismissed: true })
 }
 
@@ -42,7 +45,8 @@ export function revokeEphemeralWorkers(turn: Turn, token: string): void {
 export function onPeerDisconnected(turn: Turn, peer: string): void {
   const worker = turn.state.workers.get(peer)
   if (worker?.draining !== true || !turn.state.ephemeral.has(peer)) return onWorkerDown(turn, peer)
-  if (wasCutOff(worker.offer?.freeUntil, turn.now)) recordCutOffChunks(turn, worker)
+  if (wasCutOff(worker.offer?.freeUntil, turn.now))
+    for (const key of worker.inFlight) recordCutOff(turn, worker, parseAttempt(key))
   recallLeases(turn, peer, reason('DRAINING', 'the worker has shut down'))
   onWorkerDown(turn, peer)
   forget(turn, [peer])
@@ -58,14 +62,18 @@ export function expireEphemeralWorkers(turn: Turn, tickGapMs: number): void {
   forget(turn, [...state.ephemeral.keys()].filter(isExpired))
 }
 
-function recordCutOffChunks({ state, now }: Turn, { inFlight }: WorkerView): void {
-  for (const key of inFlight) {
-    const { jobId, chunk } = parseAttempt(key)
-    const job = state.jobs.get(jobId)
-    if (job === undefined) continue
-    job.cutOffMs ??= new Map()
-    job.cutOffMs.set(chunk, Math.max(job.cutOffMs.get(chunk) ?? 0, now - (inFlight.begunAt(key) ?? now)))
-  }
+/** Call before a worker's decline is handled: it returns a task with checkpoints itself at the end of its lifetime. */
+export function noteReturnedLease(turn: Turn, worker: WorkerView, id: AttemptId | undefined): void {
+  const isAtEnd = turn.state.ephemeral.has(worker.peer) && wasCutOff(worker.offer?.freeUntil, turn.now)
+  if (isAtEnd && id !== undefined) recordCutOff(turn, worker, id)
+}
+
+/** Remembers how long a chunk ran without finishing or saving a checkpoint. */
+function recordCutOff({ state, now }: Turn, { peer, inFlight }: WorkerView, id: AttemptId): void {
+  const found = findAttempt(state, peer, id)
+  if (found === undefined || found.attempt.savedMs !== undefined) return
+  const cutOffMs = (found.job.cutOffMs ??= new Map<number, number>())
+  cutOffMs.set(id.chunk, Math.max(cutOffMs.get(id.chunk) ?? 0, now - (inFlight.begunAt(attemptKey(id)) ?? now)))
 }
 
 function withdrawTrust(turn: Turn, peers: readonly string[]): void {

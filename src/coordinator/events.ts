@@ -45,6 +45,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'source-hashed'; readonly jobId: string; readonly files: readonly FileRef[] }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
   | { readonly kind: 'reference-done'; readonly attempt: AttemptId; readonly outcome: ReferenceOutcome }
+  | CheckpointFetched
   | ResultsHeld
   | ResultsStored
   | ResultsChecked
@@ -95,6 +96,16 @@ export type CoordinatorEvent =
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPosition }
+
+/** An own worker's checkpoint is stored here. */
+export interface CheckpointFetched {
+  readonly kind: 'checkpoint-fetched'
+  readonly jobId: string
+  readonly attempt: AttemptId
+  readonly content: BlobRef
+  /** that attempt's run time up to it */
+  readonly ranMs: number
+}
 
 /** Whether a fetch from these workers is blocked because their host has exhausted its disk quota. */
 export interface ResultsHeld {

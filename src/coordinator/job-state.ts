@@ -2,6 +2,7 @@ import type { RateLimiter } from '../limits/rate.ts'
 import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
 import type { JobChecks, JobError, JobSpec } from '../model/job.ts'
+import type { LostTime } from '../model/lost-time.ts'
 import type { RequirementsView } from '../model/machine.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
@@ -25,6 +26,14 @@ export interface Chunk {
   epoch: number
   /** kept in memory until the chunk is decided */
   attempts: readonly Attempt[]
+  /** the furthest checkpoint that an own worker has handed over; see checkpoints.ts */
+  checkpoint?: {
+    readonly content: BlobRef
+    /** of all attempts that led to it */
+    readonly ranMs: number
+    readonly worker: string
+    readonly numericClass?: string
+  }
 
   // accepted result
   /** its hash, see `resultHash` */
@@ -204,6 +213,11 @@ export interface JobRecord {
 
   /** recent measured run times */
   readonly runMs: number[]
+  /** run time that had to be repeated; see lost-time.ts */
+  lost?: readonly Omit<LostTime, 'reason'>[]
+  /** the first chunk whose checkpoint could not be saved, and the first whose checkpoint was unusable */
+  unsavedChunk?: number
+  restartedChunk?: number
 
   // verification
   executions: number

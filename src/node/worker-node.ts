@@ -60,9 +60,11 @@ import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
 import { type JobOfWork, WorkHistory } from './work-history.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
-import { DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
+import { checkpointHandoverMs, DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
+import { CHECKPOINT_GRACE_MS, EPHEMERAL_CHECKPOINT_GRACE_MS } from '../model/checkpoint.ts'
+import { isCheckpointFor, owesCheckpoints } from '../worker/checkpoints.ts'
 
 const TICK_MS = 250
 /**
@@ -251,7 +253,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
         isHeldUp: (): boolean => loop.isHeldUp,
         hasNoTrafficLeft: () => hasNoTrafficLeft(state),
         authorize: (peer, sha256) =>
-          state.attempts.isRevealedTo(peer, sha256) &&
+          (state.attempts.isRevealedTo(peer, sha256) || isCheckpointFor(state, peer, sha256)) &&
           (state.config.own?.has(peer) === true || !hasNoTrafficLeft(state)),
         events: {
           onPeerUp: (peer, hello, host, shared) => {
@@ -288,6 +290,12 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       unwanted: image => imageDenied(state, image),
       policyOf: coordinator => coordinatorPolicy(state, coordinator),
       onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
+      onPause: (key, isPaused) => post({ kind: 'task-paused', key, isPaused }),
+      checkpoints: {
+        post,
+        graceMs: options.ephemeral === undefined ? CHECKPOINT_GRACE_MS : EPHEMERAL_CHECKPOINT_GRACE_MS,
+        afterExit: beforeResult
+      },
       onUnused
     })
     const effectRunner = opened.add(
@@ -416,10 +424,14 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           await loop.request({ kind: 'drain', stops: true })
           await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(drainMs, hurry))))
           const handoverDeadline = deadline(HANDOVER_MS, hurry)
+          const checkpointDeadline = deadline(checkpointHandoverMs(options, systemClock.now()), hurry)
           do {
             await loop.request({ kind: 'tick' })
             await delay(HANDOVER_POLL_MS)
-          } while (owesResults(state) && !handoverDeadline.aborted)
+          } while (
+            (owesResults(state) && !handoverDeadline.aborted) ||
+            (owesCheckpoints(state) && !checkpointDeadline.aborted)
+          )
         } finally {
           await opened.close()
         }

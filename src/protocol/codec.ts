@@ -6,6 +6,8 @@ import { fromHex, hex } from '../util/hex.ts'
 import {
   Announce,
   Bid,
+  Checkpoint,
+  CheckpointAck,
   Commit,
   CommitAck,
   Decline,
@@ -32,6 +34,7 @@ import {
   ResumeReply,
   Reveal,
   RevealRequest,
+  Rollback,
   RoundResult,
   SettleRequest,
   Verdict
@@ -70,6 +73,9 @@ const BODIES: { readonly [K in Body]-?: readonly [field: number, encode: Encoder
   settleRequest: [24, SettleRequest.encode],
   refusal: [25, Refusal.encode],
   netting: [30, Netting.encode],
+  checkpoint: [31, Checkpoint.encode],
+  checkpointAck: [32, CheckpointAck.encode],
+  rollback: [33, Rollback.encode],
   draw: [27, Draw.encode],
   roundResult: [28, RoundResult.encode]
 }

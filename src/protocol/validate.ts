@@ -38,6 +38,7 @@ const CORES = 65_536
 /** two of them fit in a frame */
 const RECEIPT_BYTES = 96 * 1024
 const SLOTS = 65_536
+const DAY_MS = 86_400_000
 /** maximum relative margin between bids */
 const PER_MILLE = 1_000_000
 
@@ -68,6 +69,7 @@ const CHECKS: Checks = {
   },
   heartbeat: value => {
     attempts('heartbeat.live', value.live, LIVE_ATTEMPTS)
+    attempts('heartbeat.paused', value.paused?.attempts ?? [], LIVE_ATTEMPTS)
     integer('heartbeat.sentAtMs', value.sentAtMs)
   },
   heartbeatAck: value => {
@@ -95,6 +97,21 @@ const CHECKS: Checks = {
   },
   draw,
   log,
+  checkpoint: value => {
+    attempt('checkpoint.attempt', value.attempt)
+    if (value.content !== undefined) ref('checkpoint.content', value.content)
+    integer('checkpoint.ranMs', value.ranMs)
+    reason('checkpoint.problem', value.problem)
+  },
+  checkpointAck: value => {
+    attempt('checkpointAck.attempt', value.attempt)
+    bytes('checkpointAck.sha256', value.sha256, 32)
+  },
+  rollback: value => {
+    attempt('rollback.attempt', value.attempt)
+    integer('rollback.keptMs', value.keptMs)
+    reason('rollback.reason', required('rollback.reason', value.reason))
+  },
   drain: () => undefined,
   resume: value => {
     if (value.receipt !== undefined) receipt('resume.receipt', value.receipt)
@@ -102,6 +119,7 @@ const CHECKS: Checks = {
     text('resume.ownership.owner', value.ownership?.owner ?? '', NAME_CHARS)
     text('resume.ownership.signature', value.ownership?.signature ?? '', NAME_CHARS)
     attempts('resume.live', value.live, LIVE_ATTEMPTS)
+    attempts('resume.paused', value.paused?.attempts ?? [], LIVE_ATTEMPTS)
   },
   resumeReply: value => {
     incarnation('resumeReply.claim', value.claim)
@@ -244,6 +262,10 @@ function lease(value: Lease): void {
   if (value.mostMs !== undefined) integer('lease.mostMs', value.mostMs)
   bytes('lease.chunkSeed', value.chunkSeed, 32)
   bytes('lease.lotHash', value.lotHash, 32)
+  if (value.checkpoints === undefined) return
+  integer('lease.checkpoints.intervalMs', value.checkpoints.intervalMs, DAY_MS)
+  integer('lease.checkpoints.maxBytes', value.checkpoints.maxBytes)
+  if (value.checkpoints.earlier !== undefined) ref('lease.checkpoints.earlier', value.checkpoints.earlier)
 }
 
 function revealRequest(value: RevealRequest): void {

@@ -1,5 +1,14 @@
 import type { Reason } from '../model/reasons.ts'
-import { attemptContent, ATTEMPTS, type FinishedAttempt, isFinished, localKey, type WorkerAttempt } from './attempts.ts'
+import {
+  attemptContent,
+  ATTEMPTS,
+  CHECKPOINTED_TASKS,
+  type FinishedAttempt,
+  isFinished,
+  type LeasedTask,
+  localKey,
+  type WorkerAttempt
+} from './attempts.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
 
 /** Declines an accepted lease so that it can be reassigned, cancelling its task if started. */
@@ -28,7 +37,15 @@ export function removeAttempt(turn: WorkerTurn, key: string, attempt: WorkerAtte
   attempts.delete(key)
   ended.set(key, true)
   if (isFinished(attempt) && attempt.isUnstored !== true) turn.write(ATTEMPTS.delete(key))
+  if (!isFinished(attempt)) dropCheckpoint(turn, key, attempt)
   turn.forget(attemptContent(attempt).map(ref => ref.sha256))
+}
+
+/** Deletes a task's stored checkpoint. The caller must remove or replace the attempt in the same turn. */
+export function dropCheckpoint(turn: WorkerTurn, key: string, { checkpoint }: LeasedTask): void {
+  if (checkpoint === undefined) return
+  turn.write(CHECKPOINTED_TASKS.delete(key))
+  turn.forget([checkpoint.content.sha256])
 }
 
 /** At the end of a turn, deletes released content that no other attempt references. */
@@ -39,7 +56,7 @@ export function forgetUnneededContent(turn: WorkerTurn): void {
   if (hashes.length > 0) turn.effect({ kind: 'forget', hashes })
 }
 
-/** Hashes of all attempts' inputs and results. */
+/** Hashes of all attempts' inputs, checkpoints and results. */
 export function neededContent(state: Pick<WorkerState, 'attempts'>): ReadonlySet<string> {
   const needed = new Set<string>()
   for (const attempt of state.attempts.values()) for (const ref of attemptContent(attempt)) needed.add(ref.sha256)

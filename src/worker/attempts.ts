@@ -1,7 +1,9 @@
 import { withBigints } from '../kernel/collection.ts'
 import { stored } from '../kernel/stored.ts'
+import type { CheckpointSettings } from '../model/checkpoint.ts'
 import type { FileRef } from '../model/files.ts'
 import { LIMITS } from '../model/limits.ts'
+import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import { type AttemptId, attemptKey, type ProvenanceHashes, type Usage } from '../model/task.ts'
 import type { Requirements } from '../protocol/control.ts'
@@ -45,19 +47,54 @@ export interface LeasedTask {
   readonly showAtOnce?: true
   /** the coordinator allows a warm process */
   readonly warm?: true
+  /** of its job; set only by the owner's coordinators */
+  readonly priority?: number
+  /** the coordinator understands pauses, so a long one need not evict the task */
+  readonly mayPause?: true
+  /** set if the app saves checkpoints. `earlier` is another attempt's, to start from */
+  readonly checkpoints?: CheckpointTerms & { readonly earlier?: BlobRef }
+  /** the latest that this attempt has saved; see checkpoints.ts */
+  readonly checkpoint?: SavedCheckpoint
 }
 
-export interface QueuedAttempt extends LeasedTask {
+interface CheckpointTerms extends CheckpointSettings {
+  /** the coordinator collects them for its other own workers */
+  readonly isMovable: boolean
+}
+
+interface SavedCheckpoint {
+  readonly content: BlobRef
+  /** this attempt's run time up to it */
+  readonly ranMs: number
+  readonly savedAtMs: number
+}
+
+/** What is persisted of an unfinished task. */
+export interface CheckpointedTask extends Omit<LeasedTask, 'checkpoints'> {
+  readonly checkpoints: CheckpointTerms
+  readonly checkpoint: SavedCheckpoint
+}
+
+interface UnfinishedTask extends LeasedTask {
+  /** the coordinator has fetched `checkpoint` */
+  readonly isHandedOver?: true
+}
+
+export interface QueuedAttempt extends UnfinishedTask {
   readonly state: 'QUEUED'
+  /** set if it was interrupted, and continues from its checkpoint */
+  readonly parked?: { readonly why: Reason; readonly untilMs: number }
 }
 
-/** Dispatched to the sandbox. Like a queued attempt, it is not persisted. */
-export interface StartedAttempt extends LeasedTask {
+/** Dispatched to the sandbox. Like a queued attempt, it is persisted only with a checkpoint. */
+export interface StartedAttempt extends UnfinishedTask {
   readonly state: 'RUNNING'
   readonly begunAtMs: number
   /** run time charged in advance */
   readonly chargedMs: number
   readonly contentWait?: ContentWait
+  /** the owner's rules have frozen it */
+  readonly isPaused?: boolean
 }
 
 /**
@@ -69,7 +106,16 @@ export type ContentWait = 'moment' | 'late'
 /** Kept until the coordinator pays for or rejects the result. An accepted one awaits its receipt. */
 export interface FinishedAttempt extends Omit<
   LeasedTask,
-  'mostMs' | 'announced' | 'app' | 'showAtOnce' | 'warm' | 'cacheUser'
+  | 'mostMs'
+  | 'announced'
+  | 'app'
+  | 'showAtOnce'
+  | 'warm'
+  | 'cacheUser'
+  | 'priority'
+  | 'mayPause'
+  | 'checkpoints'
+  | 'checkpoint'
 > {
   /** pay for the actual run time; once accepted, the amount owed */
   price: bigint
@@ -120,6 +166,9 @@ export function isBrief({ wallMs }: Usage): boolean {
 /** Finished attempts, by the same keys as in `WorkerState.attempts`. */
 export const ATTEMPTS = stored('attempt').collection<FinishedAttempt>(withBigints('price'))
 
+/** Unfinished attempts that have a checkpoint, by the same keys. */
+export const CHECKPOINTED_TASKS = stored('checkpointed').collection<CheckpointedTask>(withBigints('price'))
+
 /** Includes the coordinator, because attempt ids are only unique per coordinator. */
 export function localKey(coordinator: string, id: AttemptId): string {
   return `${coordinator}/${attemptKey(id)}`
@@ -141,12 +190,19 @@ export function attemptContent(attempt: WorkerAttempt): readonly BlobRef[] {
  * Queued leases of untrusted coordinators pin only inline input. They could otherwise stay queued forever, pinning
  * large blobs delivered by other means.
  */
-function pinsNoContent({ state, charged, coordinator, input }: WorkerAttempt): boolean {
-  return state === 'QUEUED' && charged !== coordinator && input.size > LIMITS.inlineBytes
+function pinsNoContent(attempt: WorkerAttempt): boolean {
+  const { charged, coordinator, input } = attempt
+  return (
+    attempt.state === 'QUEUED' &&
+    attempt.checkpoint === undefined &&
+    charged !== coordinator &&
+    input.size > LIMITS.inlineBytes
+  )
 }
 
+/** What the task has produced so far. */
 function resultContent(attempt: WorkerAttempt): readonly BlobRef[] {
-  if (!isFinished(attempt)) return []
+  if (!isFinished(attempt)) return attempt.checkpoint === undefined ? [] : [attempt.checkpoint.content]
   const { files, fileList } = attempt.outcome
   return fileList === undefined ? files : [...files, fileList]
 }

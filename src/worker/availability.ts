@@ -106,7 +106,7 @@ export function updateAllowance(turn: WorkerTurn): boolean {
   // not while suspended: the pause may be short, and the sandbox returns tasks itself after a long one
   if (!takesWork && !suspended) withdrawWaiting(turn, () => why)
   turn.effect({ kind: 'allow', allowance: { ...owner.allowance, runShare: runShareOf(turn.state) } })
-  if (!takesWork && why !== undefined) declineQueued(turn, () => why)
+  if (!takesWork && why !== undefined) declineUnstarted(turn, why)
   sendOffers(turn)
   if (before.reason?.code !== why?.code)
     turn.info(why?.text ?? 'lends all that its owner allows', { code: why?.code ?? 'OK' })
@@ -143,7 +143,18 @@ function declineQueued(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | 
   }
 }
 
-/** The same for tasks dispatched ahead to the sandbox: up to 16 per slot, each possibly a day long. */
+/** Declines the queued leases, except those that have a checkpoint to continue from. */
+function declineUnstarted(turn: WorkerTurn, why: Reason): void {
+  declineQueued(turn, ({ checkpoint }) => (checkpoint === undefined ? why : undefined))
+}
+
+/** Stops the tasks that can save their progress, instead of waiting for them to finish. */
+function stopCheckpointedTasks(turn: WorkerTurn, why: Reason): void {
+  for (const [key, { state, checkpoints }] of turn.state.attempts.unfinished)
+    if (state === 'RUNNING' && checkpoints !== undefined) turn.effect({ kind: 'stop', key, why })
+}
+
+/** Like `declineQueued`, for tasks dispatched ahead to the sandbox: up to 16 per slot, each possibly a day long. */
 function withdrawWaiting(turn: WorkerTurn, whyNot: (task: LeasedTask) => Reason | undefined): void {
   for (const [key, attempt] of turn.state.attempts.unfinished) {
     const why = attempt.state === 'RUNNING' ? whyNot(attempt) : undefined
@@ -205,9 +216,10 @@ export function onDrain(turn: WorkerTurn, stops: boolean): void {
   state.draining = stops ? 'stopping' : (state.draining ?? 'asked')
   for (const peer of state.coordinators.keys()) turn.send(peer, { drain: {} })
   const why = drainingReason(state.draining)
-  declineQueued(turn, () => why)
-  // a shutdown cancels them soon anyway
-  if (!stops) withdrawWaiting(turn, () => why)
+  declineUnstarted(turn, why)
+  // a shutdown cancels the other waiting tasks soon anyway
+  if (stops) stopCheckpointedTasks(turn, why)
+  else withdrawWaiting(turn, () => why)
   updateAllowance(turn)
 }
 

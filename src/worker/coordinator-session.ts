@@ -6,7 +6,7 @@ import { TokenBucket } from '../limits/rate.ts'
 import { formatByc } from '../model/bytechip.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { AttemptId } from '../model/task.ts'
-import type { ResumeReply } from '../protocol/control.ts'
+import type { Paused, ResumeReply } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { hex } from '../util/hex.ts'
 import { isFinished, type WorkerAttempt } from './attempts.ts'
@@ -18,6 +18,7 @@ import { isNearResultQuota } from './leases.ts'
 import { coordinatorDenied } from './owner/restrictions.ts'
 import { onRecall, sendCommit } from './results.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from './state.ts'
+import { announceCheckpoints, isPaused } from './checkpoints.ts'
 
 const HEARTBEAT_MS = 3000
 /**
@@ -56,6 +57,7 @@ function sendResume(turn: WorkerTurn, view: CoordinatorView): void {
       ...turn.state.extension?.resumeFields(view.peer),
       // heartbeats list the rest
       live: liveAttempts(turn.state, view.peer).slice(0, MAX_ATTEMPTS_PER_MESSAGE),
+      ...pausedAttempts(turn.state, view.peer),
       ...(receipt === undefined ? {} : { receipt: receiptToWire(receipt) }),
       ...(agreedStart === undefined ? {} : { seen: incarnationToWire(agreedStart) })
     }
@@ -75,6 +77,14 @@ function liveAttempts(state: WorkerState, coordinator: string): AttemptId[] {
     .filter(attempt => attempt.coordinator === coordinator && attempt.state !== 'ACCEPTED')
     .sort((a, b) => rank(a) - rank(b))
     .map(({ id }) => id)
+}
+
+/** The field that marks live attempts as paused, if there are any. */
+function pausedAttempts(state: WorkerState, coordinator: string): { paused?: Paused } {
+  const attempts = [...state.attempts.unfinished.values()]
+    .filter(attempt => attempt.coordinator === coordinator && attempt.mayPause === true && isPaused(state, attempt))
+    .map(({ id }) => id)
+  return attempts.length === 0 ? {} : { paused: { attempts: attempts.slice(0, MAX_ATTEMPTS_PER_MESSAGE) } }
 }
 
 /**
@@ -220,9 +230,11 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
     resendCommits(turn, peer)
     const { load } = turn.state.owner.seen
-    const report = load !== undefined && coordinatorPolicy(turn.state, peer).hasOwnerAccess ? { load } : {}
+    const showsLoad = load !== undefined && coordinatorPolicy(turn.state, peer).hasOwnerAccess
+    const report = { ...(showsLoad ? { load } : {}), ...pausedAttempts(turn.state, peer) }
     do turn.send(peer, { heartbeat: { live: live.splice(0, MAX_ATTEMPTS_PER_MESSAGE), sentAtMs: turn.now, ...report } })
     while (live.length > 0)
+    announceCheckpoints(turn, peer)
   }
 }
 

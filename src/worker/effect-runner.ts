@@ -82,6 +82,8 @@ export class WorkerEffectRunner {
           ?.abort.abort(new NightshiftError('NS_E_ABORTED', 'the coordinator recalled the task'))
       case 'withdraw':
         return runner.withdraw(effect.key, effect.why)
+      case 'stop':
+        return runner.stop(effect.key, effect.why)
       case 'note':
         return this.#notes.write(effect.level, effect.about, effect.text)
       case 'forget':

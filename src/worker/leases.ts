@@ -20,6 +20,7 @@ import { coordinatorPolicy } from './coordinator-policy.ts'
 import { cacheUserOf, isNearlyFull, offeredDiskMiB, resourceFractions } from './eligibility.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
+import { acceptedTerms } from './checkpoints.ts'
 
 /** Queues a lease, or declines it with a reason. */
 export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
@@ -42,6 +43,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
     return
   }
   if (!state.attempts.has(key)) {
+    const { hasOwnerAccess } = coordinatorPolicy(state, peer)
     state.attempts.set(key, {
       coordinator: peer,
       id,
@@ -58,6 +60,9 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       announced: announcedNeeds(state, peer, id.jobId),
       ...(bid === undefined ? {} : { app: bid.announce.appName }),
       charged,
+      ...(lease.priority !== undefined && hasOwnerAccess ? { priority: lease.priority } : {}),
+      ...(lease.mayPause === true ? { mayPause: true } : {}),
+      ...(lease.checkpoints === undefined ? {} : { checkpoints: acceptedTerms(state, peer, lease.checkpoints) }),
       ...(lease.warm === true ? { warm: true } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'
@@ -89,7 +94,7 @@ export function returnWaitingLeases(turn: WorkerTurn, done: StartedAttempt, ranM
   // spare the tasks that actually run: the oldest dispatched ones that fit the machine together
   let taken: readonly number[] = []
   for (const [key, attempt] of attempts.unfinished) {
-    if (attempt.charged !== done.charged || attempt.isExtra === true) continue
+    if (attempt.charged !== done.charged || attempt.isExtra === true || attempt.checkpoint !== undefined) continue
     const withIt = resourceFractions(turn.state, attempt.announced).map((part, i) => part + (taken[i] ?? 0))
     if (attempt.state === 'RUNNING' && attempt.contentWait !== 'late' && Math.max(...withIt) <= WHOLE_MACHINE) {
       taken = withIt

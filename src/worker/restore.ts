@@ -2,12 +2,13 @@ import { EARNINGS, loadRecords } from '../billing/worker/coordinator-records.ts'
 import { DAYS } from '../billing/worker/credit.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Signer, Store } from '../model/services.ts'
-import { ATTEMPTS } from './attempts.ts'
+import { ATTEMPTS, CHECKPOINTED_TASKS } from './attempts.ts'
 import { OWNER_COMMAND } from './availability.ts'
 import { LAST_OFFER_SEQ } from './bidding.ts'
 import { initialWorkerState, type Offered, type WorkerConfig, type WorkerState } from './state.ts'
+import { parkedAtStart } from './checkpoints.ts'
 
-/** Restores a worker's committed results, earnings and coordinator records. */
+/** Restores a worker's committed results, checkpointed tasks, earnings and coordinator records. */
 export async function loadWorker(
   store: Store,
   signer: Signer,
@@ -30,6 +31,7 @@ export async function loadWorker(
   // assume that the acknowledgement was lost, and that the result was revealed and is about to be fetched
   for await (const [key, attempt] of ATTEMPTS.entries(store))
     fresh.attempts.set(key, { ...attempt, acknowledged: false, shown: 0 })
+  for await (const [key, task] of CHECKPOINTED_TASKS.entries(store)) fresh.attempts.set(key, parkedAtStart(task))
   for await (const [coordinator, earned] of EARNINGS.entries(store)) fresh.earnings.set(coordinator, earned)
   for await (const [date, earned] of DAYS.entries(store)) fresh.days.set(date, earned)
   const command = await OWNER_COMMAND.get(store)

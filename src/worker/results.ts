@@ -2,7 +2,7 @@ import { recordOf } from '../billing/worker/accounts.ts'
 import { payFor, unpaidFor } from '../market/pricing.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
-import { reason } from '../model/reasons.ts'
+import { type Reason, reason } from '../model/reasons.ts'
 import type { Usage } from '../model/task.ts'
 import { refToWire } from '../protocol/codec.ts'
 import type {
@@ -16,7 +16,7 @@ import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
 import { commitment, signAttestation } from '../verification/rules/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/rules/evidence.ts'
-import { cancelTask, removeAttempt, storeResult } from './attempt-lifecycle.ts'
+import { cancelTask, dropCheckpoint, removeAttempt, storeResult } from './attempt-lifecycle.ts'
 import {
   type FinishedAttempt,
   isBrief,
@@ -32,6 +32,7 @@ import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'
 import { drainingReason, isPreempted } from './owner/restrictions.ts'
 import type { TaskResult, WorkerTurn } from './state.ts'
+import { park } from './checkpoints.ts'
 
 /** Memory per file list entry, excluding the path. */
 const FILE_BYTES = 150
@@ -69,6 +70,11 @@ function handleResult(
   content: readonly string[]
 ): void {
   const { attempts } = turn.state
+  const interruption = attempt.checkpoint === undefined ? undefined : whyInterrupted(turn, result)
+  if (interruption !== undefined) {
+    turn.forget(content)
+    return park(turn, key, attempt, interruption)
+  }
   if (isPreempted(turn.state, result.ok)) {
     turn.forget(content)
     removeAttempt(turn, key, attempt)
@@ -110,6 +116,7 @@ function handleResult(
     acknowledged: false
   }
   countUnpaidTime(turn, attempt, usage)
+  dropCheckpoint(turn, key, attempt)
   attempts.set(key, finished)
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
   else storeResult(turn, finished)
@@ -119,6 +126,14 @@ function handleResult(
   finished.state = 'REVEALED'
   attempts.markRevealed(finished, turn.now)
   turn.sendWithNext(coordinator, { reveal: shown(finished, '') })
+}
+
+/** Why a task that could continue later has ended; undefined if it has finished or failed. */
+function whyInterrupted({ state }: WorkerTurn, result: TaskResult): Reason | undefined {
+  if (isPreempted(state, result.ok)) return drainingReason('stopping')
+  if (result.ok) return undefined
+  if (result.code === 'INPUT_UNAVAILABLE') return reason('WORKER_GONE', result.message)
+  return result.code === 'CANCELLED' && result.givenBack?.code !== 'OWNER_DENIES' ? result.givenBack : undefined
 }
 
 /**

@@ -4,6 +4,7 @@ import { coordinatorPolicy } from './coordinator-policy.ts'
 import { resourceFractions } from './eligibility.ts'
 import { boundsOf } from './leases.ts'
 import type { WorkerState, WorkerTurn } from './state.ts'
+import { isReadyToStart, reportResumption } from './checkpoints.ts'
 
 /** @param wait undefined once the content has arrived */
 export function noteContentWait({ state }: WorkerTurn, key: string, wait: ContentWait | undefined): void {
@@ -11,6 +12,15 @@ export function noteContentWait({ state }: WorkerTurn, key: string, wait: Conten
   if (attempt?.state !== 'RUNNING') return
   const { contentWait: _, ...task } = attempt
   state.attempts.set(key, wait === undefined ? task : { ...task, contentWait: wait })
+}
+
+/** Records that a task was frozen or continues. The next tick tells its coordinator. */
+export function notePause({ state }: WorkerTurn, key: string, isPaused: boolean): void {
+  const attempt = state.attempts.get(key)
+  if (attempt?.state !== 'RUNNING') return
+  state.attempts.set(key, { ...attempt, isPaused })
+  const view = state.coordinators.get(attempt.coordinator)
+  if (view?.admitted === true) view.nextHeartbeatMs = 0
 }
 
 /**
@@ -28,6 +38,7 @@ export function startQueued(turn: WorkerTurn): void {
   const fetching: StartedAttempt[] = []
   let running = 0
   for (const [key, attempt] of attempts.unfinished) {
+    if (attempt.state === 'QUEUED' && !isReadyToStart(turn, attempt)) continue
     active.add(attempt.charged)
     if (attempt.state === 'RUNNING') {
       if (attempt.contentWait !== 'late') running++
@@ -59,13 +70,15 @@ export function startQueued(turn: WorkerTurn): void {
     const next = own < limit ? pending.pop() : undefined
     if (next === undefined || pending.length === 0) waiting.delete(charged)
     if (next === undefined) continue
-    const [key, task] = next
+    const [key, queued] = next
+    const { parked: _, ...task } = queued
     const neededMiB = task.announced.minDiskMiB
     if (neededMiB > 0 && running + own > 0 && !reservedMiB.fitsFairly(charged, neededMiB, diskMiB)) continue
     reservedMiB.add(charged, neededMiB)
     dispatched.set(charged, own + dispatchWeight(turn.state, task))
     const started = { state: 'RUNNING', begunAtMs: turn.now, chargedMs: queue.begin(charged) } as const
     attempts.set(key, Object.assign({}, task, started))
+    reportResumption(turn, queued)
     turn.effect({ kind: 'run', key, task })
     running++
   }

@@ -7,7 +7,7 @@ import type { Hardware, Isolation } from '../model/machine.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
-import type { Signer, Store } from '../model/services.ts'
+import type { BlobRef, Signer, Store } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
 import type { Announce, Message, Netting, Resume } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
@@ -240,6 +240,10 @@ export type WorkerEvent =
     }
   /** a task's content is delayed, or has arrived after a delay */
   | { readonly kind: 'content-wait'; readonly key: string; readonly wait: ContentWait | undefined }
+  /** the owner's rules have frozen a task, or it continues */
+  | { readonly kind: 'task-paused'; readonly key: string; readonly isPaused: boolean }
+  | CheckpointSaved
+  | { readonly kind: 'checkpoint-problem'; readonly key: string; readonly problem: Reason }
   /** hashes of content that no sandbox needs any more */
   | { readonly kind: 'unused'; readonly content: readonly string[] }
   | { readonly kind: 'offered'; readonly offered: Offered }
@@ -249,6 +253,16 @@ export type WorkerEvent =
   /** the price script returned or failed */
   | { readonly kind: 'priced'; readonly key: string; readonly answer: PriceResponse }
   | { readonly kind: 'owner'; readonly news: OwnerUpdate }
+
+/** A running task's checkpoint is on disk. */
+export interface CheckpointSaved {
+  readonly kind: 'checkpoint-saved'
+  readonly key: string
+  /** the owner of the content's lock, to be released */
+  readonly lock: string
+  readonly content: BlobRef
+  readonly ranMs: number
+}
 
 /** New owner rules, observed usage or a manual command. `command: null` clears the command. */
 export interface OwnerUpdate {
@@ -279,6 +293,8 @@ export type WorkerEffect =
   | { readonly kind: 'cancel'; readonly key: string }
   /** returns a task unless it has started, which only the sandbox knows */
   | { readonly kind: 'withdraw'; readonly key: string; readonly why: Reason }
+  /** has a task save its checkpoint and end */
+  | { readonly kind: 'stop'; readonly key: string; readonly why: Reason }
   /** deletes content that no attempt needs any longer */
   | { readonly kind: 'forget'; readonly hashes: readonly string[] }
   /** releases a task's content locks, now that the core has its result */

@@ -2,7 +2,7 @@ import { blobInputs, blockEnvironment } from '../data/blocks/task-files.ts'
 import { Limiter } from '../limits/limiter.ts'
 import type { UserCaches } from '../runtime/user-caches.ts'
 import { WarmPool } from '../runtime/warm/warm-pool.ts'
-import { NightshiftError } from '../model/errors.ts'
+import { asNightshiftError, NightshiftError } from '../model/errors.ts'
 import { type FileRef, resultHash, totalSize } from '../model/files.ts'
 import type { ImagePart } from '../model/machine.ts'
 import { type Reason, reason } from '../model/reasons.ts'
@@ -34,6 +34,10 @@ import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
 import type { CoordinatorPolicy } from './coordinator-policy.ts'
+import type { CheckpointSettings } from '../model/checkpoint.ts'
+import { type CheckpointKeeper, runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
+import { watchPauses } from '../runtime/pause-watch.ts'
+import { checkpointKeeper, type CheckpointServices } from './checkpoint-keeper.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -53,6 +57,10 @@ interface TaskServices {
   readonly policyOf: (coordinator: string) => CoordinatorPolicy
   /** called when a task's content is delayed, and again when it arrives */
   readonly onWait: (key: string, wait: ContentWait | undefined) => void
+  /** called when the owner's rules have frozen a task, and when it continues */
+  readonly onPause?: (key: string, isPaused: boolean) => void
+  /** without it, apps get a `CHECKPOINT_DIR` that is never saved */
+  readonly checkpoints?: CheckpointServices
   /** called with content that tasks no longer use */
   readonly onUnused: (content: readonly string[]) => void
 }
@@ -73,6 +81,8 @@ interface ReadyTask extends JobBundle {
   readonly input: readonly InputFile[]
   /** in memory only, for the duration of the task */
   readonly secrets: Variables
+  /** a planned stop */
+  readonly stop: AbortSignal
 }
 
 /** Runs leased chunks: fetches missing content by its hash, runs the app in its sandbox, and hashes the result. */
@@ -82,6 +92,7 @@ export class TaskRunner {
   readonly #pool: WarmPool
   /** each task's current admission permit */
   readonly #permits = new Map<string, Pick<AdmissionPermit, 'withdraw'>>()
+  readonly #stops = new Map<string, AbortController>()
   /** one image fetch per untrusted host while the disk is nearly full */
   readonly #imageFetches = new Limiter(1)
   #imageParts = 0
@@ -119,6 +130,12 @@ export class TaskRunner {
     this.#permits.get(key)?.withdraw(why)
   }
 
+  /** Has a task with checkpoints save its state and end. */
+  stop(key: string, why: Reason): void {
+    this.#stops.get(key)?.abort(why)
+    this.withdraw(key, why)
+  }
+
   /**
    * Never rejects: failures are returned as classified results. The task's inputs and outputs stay locked under `key`
    * until the caller unlocks them.
@@ -128,6 +145,8 @@ export class TaskRunner {
     const content = new ContentWaitTimer(wait => onWait(key, wait))
     const permit = admission.prepare(signal)
     this.#permits.set(key, permit)
+    const stop = new AbortController()
+    this.#stops.set(key, stop)
     const until = permit.givesUp
     const times: { held?: SlotOccupancy } = {}
     const withTimes = (result: TaskResult): TaskResult => {
@@ -139,6 +158,7 @@ export class TaskRunner {
         const violation = announcementViolation(bundle.spec, task.announced)
         if (violation !== undefined) throw new NightshiftError('NS_E_PROTOCOL', violation)
         const input = await this.#fetchInput(key, task, until)
+        await this.#fetchCheckpoint(key, task, until)
         const secrets = await this.#secretsOf(task, bundle, until)
         const image = await this.#fetchImage(task, bundle, until)
         content.arrived()
@@ -148,7 +168,7 @@ export class TaskRunner {
           // cache hits do not check the signal
           until.throwIfAborted()
           return checkFiles(
-            await this.#runAdmitted({ task, ...bundle, key, input, secrets }, signal, times),
+            await this.#runAdmitted({ task, ...bundle, key, input, secrets, stop: stop.signal }, signal, times),
             bundle.spec
           )
         } finally {
@@ -163,6 +183,7 @@ export class TaskRunner {
     } finally {
       content.arrived()
       this.#permits.delete(key)
+      this.#stops.delete(key)
     }
   }
 
@@ -183,6 +204,14 @@ export class TaskRunner {
     if (input.size === 0) return [{ path: 'data.bin', size: 0, content: new Uint8Array() }]
     await this.#fetch(key, coordinator, input, signal)
     return await blobInputs([{ path: 'data.bin', ...input }], this.#services.blobs)
+  }
+
+  /** Fetches an earlier attempt's checkpoint. If that is missing or damaged, the restore finds out and says so. */
+  async #fetchCheckpoint(key: string, { coordinator, checkpoints }: LeasedTask, signal: AbortSignal): Promise<void> {
+    if (checkpoints?.earlier === undefined) return
+    await this.#fetch(key, coordinator, checkpoints.earlier, signal).catch((error: unknown) => {
+      if (!['NS_E_BLOB_MISSING', 'NS_E_BLOB_CORRUPT'].includes(asNightshiftError(error).code)) throw error
+    })
   }
 
   async #fetch(owner: string, coordinator: string, ref: BlobRef, signal: AbortSignal): Promise<void> {
@@ -244,30 +273,39 @@ export class TaskRunner {
     }
   }
 
-  /** Runs a task under admission control. Returns the lease if it is suspended for too long. */
+  /** Runs a task under admission control. Returns the lease if it is evicted or stopped. */
   async #runAdmitted(ready: ReadyTask, signal: AbortSignal, times: { held?: SlotOccupancy }): Promise<TaskResult> {
-    const { admission } = this.#services
+    const { admission, onPause } = this.#services
     const { limits, platform } = ready.spec
     // ignore spec sections for other platforms, whose resources are not charged to the coordinator
     const { container, host } = platformSettings(ready, false)
     const { cores, gpus } = container ?? host ?? {}
     const hasGpus = gpuCountOf(gpus) > 0
     const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
-    const permit = admission.enter({ platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task) }, signal)
+    const permit = admission.enter(
+      { platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task), mayPause: ready.task.mayPause },
+      signal
+    )
     this.#permits.set(ready.key, permit)
+    let unwatch: (() => void) | undefined
     try {
       await waitForGate(permit.gate, permit.givesUp)
+      unwatch = watchPauses(permit.gate, isPaused => onPause?.(ready.key, isPaused))
       const result = await this.#runApp(ready, permit)
-      return result.ok ? result : { ...(evictionResult(permit) ?? result), usage: result.usage }
+      if (result.ok) return result
+      if (ready.stop.aborted) return { ...result, givenBack: ready.stop.reason as Reason }
+      return { ...(evictionResult(permit) ?? result), usage: result.usage }
     } catch (error) {
       return evictionResult(permit) ?? failureOutsideSandbox(error, permit.givesUp.aborted)
     } finally {
+      unwatch?.()
       permit.leave()
       times.held = permit.held()
     }
   }
 
-  async #runApp(ready: ReadyTask, { gate, cores, onCpu, givesUp: signal }: AdmissionPermit): Promise<TaskResult> {
+  async #runApp(ready: ReadyTask, permit: AdmissionPermit): Promise<TaskResult> {
+    const { gate, cores, onCpu, givesUp: signal } = permit
     const { executors, random, hook, admission, bounds, policyOf, transport } = this.#services
     const { key, task, spec, files: bundle, ran, input, secrets } = ready
     const { jobId, chunk } = task.id
@@ -284,8 +322,9 @@ export class TaskRunner {
       async (stream, text, until) =>
         await transport.sendBehind(task.coordinator, { log: { attempt: task.id, stream, text } }, until)
     )
-    const running = this.#pool.run(
-      executor,
+    const { settings, keeper } = this.#checkpointsOf(ready, permit)
+    const running = runWithCheckpoints(
+      async (part, io) => await this.#pool.run(executor, part, io),
       {
         id: taskId(task.id),
         kind: 'app',
@@ -323,7 +362,9 @@ export class TaskRunner {
           const ref = await this.#store(key, file.data, signal)
           files.push({ path: file.path, size: ref.size, sha256: ref.sha256 })
         }
-      }
+      },
+      settings,
+      keeper
     )
     const outcome = await running.finally(async () => await log.end(signal))
     const measured = withPauses(outcome.usage, admission.runShare)
@@ -348,6 +389,22 @@ export class TaskRunner {
       ran,
       usage: Object.assign({}, usage, { outputBytes: totalSize(files) }),
       nonce: hex(random.bytes(32))
+    }
+  }
+
+  /** Like its results, a task's checkpoint may take only its slot's share of the disk. */
+  #checkpointsOf(
+    { key, task, stop }: ReadyTask,
+    permit: AdmissionPermit
+  ): { settings?: CheckpointSettings; keeper?: CheckpointKeeper } {
+    if (task.checkpoints === undefined) return {}
+    const { blobs, locks, bounds, checkpoints } = this.#services
+    const workingBytes = bounds().outputBytes
+    const isEvicted = (): boolean => permit.why() !== undefined
+    return {
+      settings: { ...task.checkpoints, maxBytes: Math.min(task.checkpoints.maxBytes, workingBytes) },
+      keeper:
+        checkpoints && checkpointKeeper(key, task, { ...checkpoints, blobs, locks, stop, isEvicted, workingBytes })
     }
   }
 

@@ -1,3 +1,4 @@
+import { OFFLINE_HOLD_MS } from '../model/checkpoint.ts'
 import { reason } from '../model/reasons.ts'
 import type { Message } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
@@ -25,8 +26,15 @@ import {
 import { onLease, unusedLeaseBucket } from './leases.ts'
 import { onReceipt } from '../billing/worker/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
-import { noteContentWait, startQueued } from './run-queue.ts'
+import { noteContentWait, notePause, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
+import {
+  forgetOldCheckpoints,
+  onCheckpointAck,
+  onCheckpointProblem,
+  onCheckpointSaved,
+  reviewParked
+} from './checkpoints.ts'
 
 /**
  * Entry point of the worker's core. Deterministic, with no file, network or clock access: all decisions are recorded
@@ -52,6 +60,12 @@ export function handleWorkerEvent(turn: WorkerTurn, event: WorkerEvent): void {
       return onTaskDone(turn, event.key, event.result, event.content)
     case 'content-wait':
       return noteContentWait(turn, event.key, event.wait)
+    case 'task-paused':
+      return notePause(turn, event.key, event.isPaused)
+    case 'checkpoint-saved':
+      return onCheckpointSaved(turn, event)
+    case 'checkpoint-problem':
+      return onCheckpointProblem(turn, event.key, event.problem)
     case 'unused':
       return turn.forget(event.content)
     case 'offered':
@@ -89,9 +103,11 @@ function onTick(turn: WorkerTurn): void {
   retryThrottledResumes(turn)
   if (isPastGracePeriod(turn)) {
     forgetOldResults(turn)
+    forgetOldCheckpoints(turn)
     forgetMissedDraws(turn)
   }
   updateAllowance(turn)
+  reviewParked(turn)
   offerChangedShares(turn)
   sendHeartbeats(turn)
   watchCredit(turn)
@@ -112,7 +128,7 @@ function isPastGracePeriod({ state, now }: WorkerTurn): boolean {
 }
 
 /** Retention of results that are neither paid nor decided. */
-export const KEEP_RESULT_MS = 24 * 3600 * 1000
+export const KEEP_RESULT_MS = OFFLINE_HOLD_MS
 
 function forgetOldResults(turn: WorkerTurn): void {
   for (const [key, attempt] of turn.state.attempts) {
@@ -157,6 +173,7 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
     if (attempt !== undefined && isFinished(attempt)) attempt.acknowledged = true
   } else if (message.revealRequest !== undefined) onRevealRequest(turn, peer, message.revealRequest)
   else if (message.verdict !== undefined) onVerdict(turn, peer, message.verdict)
+  else if (message.checkpointAck !== undefined) onCheckpointAck(turn, peer, message.checkpointAck)
   else if (message.draw !== undefined) onDraw(turn, peer, message.draw)
   else if (message.recall !== undefined)
     onRecall(turn, peer, message.recall.attempt, message.recall.reason?.code ?? 'CANCELLED')

@@ -11,6 +11,7 @@ import type { CoordinatorEffect } from '../effects.ts'
 import type { Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { assembleJob } from './assemble.ts'
+import { CheckpointTransfers } from './checkpoint-transfers.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { removeJobContent, collectContentGarbage } from './content/job-content.ts'
 import { ingestJob } from './ingest.ts'
@@ -39,6 +40,7 @@ export class EffectRunner {
   readonly #steps = new Map<string, AbortController>()
   /** running result fetches and their keys */
   readonly #fetches = new Map<AbortController, string>()
+  readonly #checkpoints: CheckpointTransfers
   readonly #work = new Set<Promise<void>>()
   readonly #closing = new AbortController()
   /** jobs awaiting content cleanup; ids only, so that removed jobs can be freed */
@@ -50,6 +52,7 @@ export class EffectRunner {
 
   constructor(io: CoordinatorIo) {
     this.#io = io
+    this.#checkpoints = new CheckpointTransfers(io)
     this.#notes = new RateLimitedLog(io.log)
     // each queued receipt adds a listener
     expectManyListeners(this.#closing.signal)
@@ -162,6 +165,13 @@ export class EffectRunner {
         break
       case 'fetch-results':
         this.#fetchResults(effect)
+        break
+      case 'fetch-checkpoint':
+        this.#startStep(effect.attempt.jobId, async (_, signal) => await this.#checkpoints.fetch(effect, signal))
+        break
+      case 'delete-checkpoint':
+        // at once, since each interval brings another; no other record refers to a checkpoint
+        this.#cleanUp(this.#cleanupQueue, async () => await io.blobs.delete(effect.content.sha256))
         break
       case 'accept-files':
         for (const { sha256 } of effect.files) io.locks.unaccepted.forget(sha256)

@@ -1,6 +1,6 @@
 import { blobInputs, blockEnvironment, type EnvironmentInput } from '../../data/blocks/task-files.ts'
 import { cancelledFailure, withoutRun } from '../../runtime/failures.ts'
-import { type Block, secretsOf } from '../../model/block.ts'
+import { type Block, checkpointSettingsOf, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
 import type { ImagePart } from '../../model/machine.ts'
@@ -8,6 +8,7 @@ import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { platformSettingsOf } from '../scheduling/task.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { limiterOf } from './user-permits.ts'
+import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 
 export interface BlockRun
   extends
@@ -69,12 +70,12 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
   // members run each other's blocks, which must not share a cache
   const scope = user === io.state.config.user ? '' : `/${block.hash}`
   const withCache = hasCache ? { ...task, ...io.caches?.forTask(user + scope, task) } : task
-  return await runQueuedForUser(executor, user ?? '', withCache, {
-    signal: run.signal,
-    collect: run.collect,
-    imagePart,
-    ...(run.onLog === undefined ? {} : { onLog: run.onLog })
-  })
+  return await runWithCheckpoints(
+    async (part, partIo) => await runQueuedForUser(executor, user ?? '', part, partIo),
+    withCache,
+    { signal: run.signal, collect: run.collect, imagePart, ...(run.onLog === undefined ? {} : { onLog: run.onLog }) },
+    checkpointSettingsOf(manifest)
+  )
 }
 
 /** @throws NS_E_FORBIDDEN where a block in a job of this user could harm the coordinator */

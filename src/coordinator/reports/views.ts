@@ -13,6 +13,8 @@ import type { CoordinatorState, Incident } from '../state.ts'
 import { achievedConfidence, verificationWarnings } from '../../verification/pipeline/summary.ts'
 import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
+import { checkpointWarnings } from '../checkpoints.ts'
+import { viewLostTime } from '../lost-time.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -24,6 +26,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
   const achieved = achievedConfidence(record)
   const rate = ratePerSecond(job, now)
   const etaMs = timeLeft(state, job, now)
+  const lost = viewLostTime(record)
   return {
     id: record.id,
     user: record.user,
@@ -47,6 +50,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       suspect: record.nondeterministic !== undefined
     },
     warnings: warningsOf(record),
+    ...(lost.length === 0 ? {} : { lost }),
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
     ...(etaMs === undefined ? {} : { etaMs }),
@@ -66,7 +70,13 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
 /** Warnings for the owner of a job. */
 function warningsOf(record: JobRecord): readonly string[] {
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
-  return [...partitionerWarnings, ...assemblerWarnings, ...missingChunks(record), ...verificationWarnings(record)]
+  return [
+    ...partitionerWarnings,
+    ...assemblerWarnings,
+    ...missingChunks(record),
+    ...checkpointWarnings(record),
+    ...verificationWarnings(record)
+  ]
 }
 
 function missingChunks({ state, failed, chunkCount }: JobRecord): readonly string[] {

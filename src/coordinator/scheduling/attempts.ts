@@ -29,6 +29,9 @@ import { chunkNumericClass } from '../../verification/comparability.ts'
 import { attemptsWanted } from './eligibility.ts'
 import { earnLeases } from './lease-quota.ts'
 import { reputationOf } from '../../verification/trust.ts'
+import { dropCheckpoint } from '../checkpoints.ts'
+import { recordEnd } from '../lost-time.ts'
+import { isAbsent } from './absence.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */
 export function findAttempt(
@@ -44,22 +47,29 @@ export function findAttempt(
   return attempt.worker === worker && attemptIsOpen(attempt.state) ? { job, chunk, attempt } : undefined
 }
 
+interface EndOptions {
+  readonly evidence?: Evidence
+  readonly retryAtMs?: number
+  readonly lapses?: boolean
+}
+
 /**
  * Ends an open attempt unpaid: voids its hold, notifies the worker and requeues the chunk if needed.
  * @param evidence sent to the worker to justify a rejection
+ * @param lapses its worker is absent and is not told, so that the attempt can be adopted later
  */
 export function endAttempt(
   turn: Turn,
   found: AttemptContext,
   to: EndedAttempt['state'],
   why: Reason,
-  { evidence, retryAtMs }: { readonly evidence?: Evidence; readonly retryAtMs?: number } = {}
+  { evidence, retryAtMs, lapses = false }: EndOptions = {}
 ): void {
   const { job, chunk, attempt } = found
   const id = idOf(found)
   const wasLive = attemptIsLive(attempt.state)
   if (attempt.commitment === undefined) attempt.endedAt ??= turn.now
-  transitionAttempt<EndedAttempt>(attempt, id, {
+  const ended = transitionAttempt<EndedAttempt>(attempt, id, {
     state: to,
     reason: why,
     ...(retryAtMs === undefined ? {} : { retryAtMs })
@@ -89,12 +99,14 @@ export function endAttempt(
     })
   }
   releaseAttemptSlot(turn, found)
+  const loss = recordEnd(turn, { job, chunk, attempt: ended })
+  if (lapses) ended.lapse = { at: turn.now, ...(loss === undefined ? {} : { loss }) }
   // refund the lease: the app or other workers may be at fault, and this is bounded per chunk
   if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
     earnLeases(job, attempt.worker, 1)
   const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
-  if (to === 'EXPIRED' || to === 'RECALLED')
+  if ((to === 'EXPIRED' && !lapses) || to === 'RECALLED')
     turn.send(attempt.worker, { recall: { attempt: id, reason: recallReason(why) } })
   else if (to === 'REJECTED' || to === 'REVOKED')
     turn.send(attempt.worker, {
@@ -186,7 +198,10 @@ export function retryLater(turn: Turn, found: AttemptContext, to: 'EXPIRED' | 'F
   ).length
   const mayRetry = before < MAX_TRANSFER_RETRIES
   if (!mayRetry) exclude(chunk, attempt.worker)
-  endAttempt(turn, found, to, why, mayRetry ? { retryAtMs: turn.now + backoff(TRANSFER_BACKOFF, before + 1, 0.5) } : {})
+  const retryAtMs = turn.now + backoff(TRANSFER_BACKOFF, before + 1, 0.5)
+  // an outage has interrupted the transfer, and the worker still has the result
+  const isOffline = isAbsent(attempt, turn.now) || turn.state.workers.get(attempt.worker)?.connected !== true
+  endAttempt(turn, found, to, why, mayRetry ? { retryAtMs, lapses: to === 'EXPIRED' && isOffline } : {})
 }
 
 /** Initial quorum: the requested replica count, or 1 until the first worker is known. */
@@ -239,6 +254,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
       reason('CHUNK_FAILED', `no result of the chunk counts: ${message}`)
     )
   setChunkState(job, chunk, 'FAILED')
+  dropCheckpoint(turn, job, chunk)
   chunk.error = {
     code: 'NS_E_APP_FAILED',
     message: `${code}: ${message}`,

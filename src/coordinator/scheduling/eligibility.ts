@@ -28,8 +28,12 @@ function countsForHost(attempt: Attempt): boolean {
   return attemptIsOpen(attempt.state) || attempt.state === 'FAILED' || isPaid(attempt)
 }
 
+const PAUSE_REPORT_TTL_MS = 10_000
+
 /** Whether this attempt bars its worker from leasing the chunk again. */
 function blocks(attempt: Attempt, now: number): boolean {
+  // it still has the paused task, which is adopted when it continues
+  if ('lapse' in attempt && now - (attempt.pausedAt ?? -Infinity) < PAUSE_REPORT_TTL_MS) return true
   if ('retryAtMs' in attempt && attempt.retryAtMs !== undefined) return attempt.retryAtMs > now
   return attempt.state !== 'EXPIRED' && attempt.state !== 'DECLINED' && attempt.state !== 'RECALLED'
 }

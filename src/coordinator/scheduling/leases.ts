@@ -28,6 +28,7 @@ import { canTakeLease, selectAward } from './placement.ts'
 import { queuedJobClaims } from './work-left.ts'
 import { LeaseCandidates } from './candidates.ts'
 import { poolFact } from './pool-scans.ts'
+import { grantCheckpoints } from '../checkpoints.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -178,6 +179,7 @@ export function lease(
     state: 'LEASED',
     expiresAt: turn.now + turn.state.config.leaseTtlMs
   }
+  const checkpoints = grantCheckpoints({ job, chunk, attempt })
   holdPayment(turn, job, id, attempt)
   chunk.attempts = [...chunk.attempts, attempt]
   chunk.state = moveChunk(`${job.record.id}/${chunk.index}`, chunk.state, 'ACTIVE')
@@ -197,6 +199,9 @@ export function lease(
       chunkSeed: chunkSeed(job.record.seed, chunk.index),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
+      mayPause: true,
+      checkpoints,
+      ...(billing.usesEscrow ? {} : { priority: job.record.spec.config.priority }),
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})
     }
   })

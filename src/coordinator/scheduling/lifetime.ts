@@ -3,6 +3,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
+import { savesCheckpoints } from './absence.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk } from './work-left.ts'
 
@@ -18,7 +19,8 @@ export function lifetimeObstacle(
 ): readonly Reason[] {
   if (offer?.freeUntil === undefined || !state.ephemeral.has(peer)) return []
   const usualMs = job.durations.count > 0 ? job.durations.quantile(0.9) : estimatedMs(job)
-  const neededMs = Math.max(usualMs, freeTimeForRetry(shortestCutOffMs(job)))
+  // with checkpoints, a chunk may take several lifetimes
+  const neededMs = Math.max(savesCheckpoints(job) ? 0 : usualMs, freeTimeForRetry(shortestCutOffMs(job)))
   return offer.freeUntil - now >= neededMs ? [] : [reason('FREE_TIME_TOO_SHORT', lifetimeTooShortText(neededMs))]
 }
 

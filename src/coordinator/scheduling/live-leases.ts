@@ -22,20 +22,28 @@ import { DISMISSAL } from './filters.ts'
 import { recordLeaseExpiry, recordLeaseDecline } from './lease-backoff.ts'
 import { isLargePool } from './pool-scans.ts'
 import { workerPolicy } from '../worker-policy.ts'
+import { isAuthoritative } from '../../verification/attempt-policy.ts'
+import { askForReveals } from '../../verification/pipeline/reveal-requests.ts'
+import { excuseAbsence, isAbsent, lastSeenAt, patienceMs } from './absence.ts'
+import { adopt, findLapsed } from './adoption.ts'
+import { estimatedMs } from './estimates.ts'
+import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
 
-/** A worker loses its leases after this long without a heartbeat; see `endsAt`. */
+/** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
-/** The grace period grows to this fraction of a lease's age, since a rerun would repeat all of that work. */
-const GRACE_FRACTION = 0.1
 /** Added for connected own workers in a large pool: load delays many heartbeats at once, and reruns would add to it. */
 const OVERLOAD_GRACE_MS = 20_000
 
-/** When a silent worker's attempt expires. A network change must not cost hours of work. */
-function endsAt(state: CoordinatorState, { leasedAt, expiresAt, own, worker }: Attempt): number {
-  const lastFrameAt = expiresAt - state.config.leaseTtlMs
-  const graceMs =
-    own === true && isLargePool(state) && state.workers.get(worker)?.connected === true ? OVERLOAD_GRACE_MS : 0
-  return Math.max(expiresAt + graceMs, lastFrameAt + GRACE_FRACTION * (lastFrameAt - leasedAt))
+/** Whether an absent worker has been awaited long enough. */
+function hasLapsed(turn: Turn, found: AttemptContext): boolean {
+  const { state, now } = turn
+  const { job, attempt } = found
+  const isOverloaded =
+    attempt.own === true && isLargePool(state) && state.workers.get(attempt.worker)?.connected === true
+  if (now < attempt.expiresAt + (isOverloaded ? OVERLOAD_GRACE_MS : 0)) return false
+  const usualMs = measuredRuns(job)?.value ?? estimatedMs(job)
+  const hasOtherWork = hasFreshChunk(job) && !isAtParallelLimit(job)
+  return now - lastSeenAt(state, attempt) >= patienceMs(turn, found, { usualMs, hasOtherWork })
 }
 
 export function onLeaseAck(turn: Turn, worker: string, id: AttemptId | undefined): void {
@@ -76,7 +84,8 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
 
 /** Renews the worker's live leases and replies with those to drop. */
 export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): void {
-  const { unknown } = renewLeases(turn, worker, heartbeat.live)
+  const { adopted, unknown } = renewLeases(turn, worker, heartbeat, false)
+  for (const { job, chunk } of adopted) askForReveals(turn, job, chunk)
   const { sentAtMs } = heartbeat
   turn.send(worker, { heartbeatAck: { unknown, ttlMs: turn.state.config.leaseTtlMs, sentAtMs } })
 }
@@ -86,7 +95,8 @@ export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): v
  * @returns surviving committed attempts, whose reveals must be requested again
  */
 export function onResume(turn: Turn, worker: string, resume: Resume): readonly AttemptContext<CommittedAttempt>[] {
-  const { known, unknown } = renewLeases(turn, worker, resume.live)
+  const { known, adopted, unknown } = renewLeases(turn, worker, resume, true)
+  known.push(...adopted)
   const kept = new Set(known.map(found => attemptKey(idOf(found))))
   for (const key of [...(turn.state.workers.get(worker)?.inFlight ?? [])]) {
     if (kept.has(key)) continue
@@ -100,20 +110,45 @@ export function onResume(turn: Turn, worker: string, resume: Resume): readonly A
   return known.filter((found): found is AttemptContext<CommittedAttempt> => found.attempt.state === 'COMMITTED')
 }
 
-function renewLeases(turn: Turn, worker: string, live: readonly AttemptId[]) {
+/** Renews or adopts the attempts that a worker lists, except paused ones. */
+function renewLeases(turn: Turn, worker: string, { live, paused }: Heartbeat | Resume, isResume: boolean) {
   const known: AttemptContext[] = []
+  const adopted: AttemptContext[] = []
   const unknown: AttemptId[] = []
+  const pausedKeys = new Set(paused?.attempts.map(attemptKey))
   for (const id of live) {
-    const found = findAttempt(turn.state, worker, id)
+    const open = findAttempt(turn.state, worker, id)
+    const lapsed = open === undefined ? findLapsed(turn.state, worker, id) : undefined
+    const found = open ?? lapsed
     if (found === undefined) unknown.push(id)
-    else {
-      if (found.attempt.state === 'LEASED')
-        transitionAttempt<RunningAttempt>(found.attempt, idOf(found), { state: 'RUNNING' })
-      found.attempt.expiresAt = turn.now + turn.state.config.leaseTtlMs
-      known.push(found)
+    else if (pausedKeys.size > 0 && pausedKeys.has(attemptKey(id)) && found.attempt.commitment === undefined) {
+      found.attempt.pausedAt = turn.now
+      if (open !== undefined) known.push(open)
+    } else if (open !== undefined) {
+      renew(turn, open, isResume)
+      known.push(open)
+    } else {
+      // a result without a commitment must be sent again, which only a reconnection brings about
+      const revived = isResume || found.attempt.commitment?.hash !== '' ? adopt(turn, worker, id) : undefined
+      if (revived === undefined) unknown.push(id)
+      else adopted.push(revived)
     }
   }
-  return { known, unknown }
+  return { known, adopted, unknown }
+}
+
+/** @param wasOffline then even a gap shorter than the lease's term is an absence */
+function renew(turn: Turn, found: AttemptContext, wasOffline: boolean): void {
+  const { state, now } = turn
+  const { job, chunk, attempt } = found
+  if (attempt.state === 'LEASED') transitionAttempt<RunningAttempt>(attempt, idOf(found), { state: 'RUNNING' })
+  const wasAbsent = isAbsent(attempt, now)
+  if (attemptIsLive(attempt.state) && (wasAbsent || wasOffline || attempt.pausedAt !== undefined)) {
+    excuseAbsence(found, now - lastSeenAt(state, attempt))
+    if (wasAbsent) turn.saveChunk(job, chunk)
+  }
+  if (attempt.pausedAt !== undefined) delete attempt.pausedAt
+  attempt.expiresAt = now + state.config.leaseTtlMs
 }
 
 /** Extends deadlines after the coordinator was suspended or overloaded and could not receive heartbeats. */
@@ -186,27 +221,33 @@ interface Dismissal {
   readonly immediately?: boolean
 }
 
-/** Expires the attempts of silent workers. A late result is fenced off by its epoch. */
+/** Lets the attempts of long-absent workers lapse, and expires those that have outrun their timeout. */
 export function expireAttempts(turn: Turn, job: Job): void {
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of chunk.attempts) {
       if (!attemptIsLive(attempt.state) || attempt.worker === turn.state.self) continue
-      const isLate = isOverdue(turn, job, attempt)
-      if ((attempt.expiresAt > turn.now || endsAt(turn.state, attempt) > turn.now) && !isLate) continue
+      const found = { job, chunk, attempt }
+      if (!isOverdue(turn, job, attempt) && !hasLapsed(turn, found)) continue
       if (chunk.state === 'FAILED') break
-      if (isLate) {
+      const lapses = isAbsent(attempt, turn.now)
+      if (!lapses) {
         // its sandbox should have killed the task by now; leasing it again would let it hold the chunk indefinitely
         exclude(chunk, attempt.worker)
         noteNodeFailure(turn, job, attempt.worker)
       }
-      const silent = ((turn.now - attempt.expiresAt + turn.state.config.leaseTtlMs) / 1000).toFixed(1)
       recordLeaseExpiry(turn, job, attempt.worker)
       // require a new bid: a dead connection looks alive for a while, and further leases would expire too
       job.awards.delete(attempt.worker)
-      endAttempt(turn, { job, chunk, attempt }, 'EXPIRED', reason('LEASE_EXPIRED', `no heartbeat for ${silent} s`))
+      endAttempt(turn, found, 'EXPIRED', expiryReason(turn, attempt), { lapses })
       failExhaustedChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }
   }
+}
+
+function expiryReason({ state, now }: Turn, attempt: Attempt): Reason {
+  if (!isAbsent(attempt, now)) return reason('LEASE_EXPIRED', 'it ran past its timeout')
+  const seconds = ((now - lastSeenAt(state, attempt)) / 1000).toFixed(1)
+  return reason('LEASE_EXPIRED', `${attempt.pausedAt === undefined ? 'no heartbeat' : 'paused'} for ${seconds} s`)
 }
 
 /** Whether the task and those queued ahead must have hit their timeouts. Bounds renewal by heartbeats. */
@@ -216,8 +257,11 @@ function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boo
   // allow one second per megabyte for the image transfer
   const imageMs = image === undefined ? 0 : imageBytes(image) / 1000
   // messages sent during the coordinator's downtime have yet to arrive
-  const since = Math.max(attempt.leasedAt, state.responsiveSince)
-  const lateMs = now - since - record.spec.config.taskTimeout * 1000 - 60_000 - imageMs
+  const timeoutMs = record.spec.config.taskTimeout * 1000
+  const { leasedAt, awayMs = 0, lostMs = 0 } = attempt
+  const repeatedMs = isAuthoritative(attempt) ? lostMs : Math.min(lostMs, timeoutMs)
+  const since = Math.max(leasedAt + awayMs + repeatedMs, state.responsiveSince)
+  const lateMs = now - since - timeoutMs - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs
   const maxTimeout = Math.max(...[...state.openJobs].map(job => job.record.spec.config.taskTimeout))

@@ -46,6 +46,37 @@ export const WORKER_SCHEMAS = {
     isUnstored: flag,
     closedAtMs: optional(number)
   }),
+  checkpointed: object({
+    coordinator: text,
+    id: object(attemptId),
+    spec: blob,
+    input: blob,
+    leasedAtMs: number,
+    chunkSeed: text,
+    lotHash: text,
+    price: units,
+    mostMs: optional(number),
+    member: optional(text),
+    cacheUser: optional(text),
+    isExtra: flag,
+    announced: object({
+      platform: text,
+      network: text,
+      minCores: number,
+      minMemoryMiB: number,
+      minDiskMiB: number,
+      gpus: list(text),
+      gpuCount: number
+    }),
+    app: optional(text),
+    charged: text,
+    showAtOnce: flag,
+    warm: flag,
+    priority: optional(number),
+    mayPause: flag,
+    checkpoints: object({ intervalMs: number, maxBytes: number, isMovable: boolean }),
+    checkpoint: object({ content: blob, ranMs: number, savedAtMs: number })
+  }),
   coordinator: object({
     agreedStart: optional(object({ incarnation: number, bootId: text, signature: text })),
     unpaidLoss: units,

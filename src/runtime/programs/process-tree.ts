@@ -102,6 +102,11 @@ export class ProcessTree {
     return (await this.#list()).some(pid => !this.#known.has(pid))
   }
 
+  /** Signals all processes, or only those below the root. */
+  async signal(name: NodeJS.Signals, { includesRoot }: { readonly includesRoot: boolean }): Promise<void> {
+    for (const pid of await this.#list()) if (includesRoot || pid !== this.#root) signalProcess(pid, name)
+  }
+
   resume(): void {
     for (const pid of this.#stopped) signalProcess(pid, 'SIGCONT')
     this.#stopped = new Set()

@@ -300,6 +300,12 @@ class RunningProgram implements Watched {
     return isAwake && this.#pausedAtMs === pausedAtMs
   }
 
+  /** Spares bubblewrap, whose exit would kill the app at once. */
+  async terminate(): Promise<void> {
+    if (this.initMark === undefined) return await this.#tree.signal('SIGTERM', { includesRoot: true })
+    await new ProcessTree(Number.parseInt(this.initMark)).signal('SIGTERM', { includesRoot: false })
+  }
+
   kill(): void {
     killSandbox(this.#root)
     void this.killNamespace()

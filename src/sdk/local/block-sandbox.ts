@@ -12,7 +12,7 @@ import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { WarmPool } from '../../runtime/warm/warm-pool.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { ImageLibrary } from '../../runtime/images/library.ts'
-import type { Block, BlockKind, Platform } from '../../model/block.ts'
+import { checkpointSettingsOf, type Block, type BlockKind, type Platform } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { imageArchitecture } from '../../model/machine.ts'
 import type {
@@ -38,6 +38,7 @@ import type { Frontend } from '../frontend.ts'
 import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
 import { saveBelow } from '../results/result-directory.ts'
 import { MIB } from '../../model/units.ts'
+import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -155,8 +156,8 @@ export async function openBlockRunner(
   const { executor, container, imagePart, close } = await openExecutor(frontend, block, options)
   const pool = new WarmPool({ slots: 1, memoryMiB: () => Infinity })
   const run: BlockRunner['run'] = async (given, signal = new AbortController().signal) =>
-    await pool.run(
-      executor,
+    await runWithCheckpoints(
+      async (part, io) => await pool.run(executor, part, io),
       {
         id: given.chunk.taskId,
         kind,
@@ -172,7 +173,8 @@ export async function openBlockRunner(
         limits,
         ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
       },
-      { signal, imagePart, onLog: given.onLog, collect: given.collect }
+      { signal, imagePart, onLog: given.onLog, collect: given.collect },
+      checkpointSettingsOf(block.manifest)
     )
   // Ignore Ctrl-Z: the sandbox would keep running with nothing to enforce its limits.
   const refuseSuspend = (): void => frontend.say('cannot suspend while supervising an app: Ctrl-C stops it')

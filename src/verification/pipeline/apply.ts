@@ -40,6 +40,7 @@ import { askForReveal, askForReveals } from './reveal-requests.ts'
 import { revokeResult } from './unpaid-results.ts'
 import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import { dropCheckpoint } from '../../coordinator/checkpoints.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -220,6 +221,7 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })
+  dropCheckpoint(turn, job, chunk)
   record.verified++
   record.risk += chunk.risk ?? 0
   job.active.delete(chunk.index)

@@ -5,7 +5,7 @@ import { COALITION } from '../collusion/hosts.ts'
 import { canRunReference, mayRunReference, runsHere } from '../local-checks.ts'
 import { isAdaptive, plannedReplicas } from '../policy.ts'
 import { signAttestation } from '../rules/commitment.ts'
-import { type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../coordinator/attempt.ts'
+import { closeAdoption, type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../coordinator/attempt.ts'
 import type { ReferenceOutcome } from '../../coordinator/events.ts'
 import { endAttempt, findAttempt, requeue } from '../../coordinator/scheduling/attempts.ts'
 import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../comparability.ts'
@@ -199,6 +199,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
   const { value, files } = outcome
   const attestation = signAttestation(attestationOf(self, found, { value, exitCode: 0 }), signer)
   revealAttempt(attempt, id, { value, files, attestation })
+  closeAdoption(chunk)
   turn.saveChunk(job, chunk)
   askForReveals(turn, job, chunk)
   reviewChunk(turn, job, chunk)

@@ -8,6 +8,7 @@ import { fromHex, hex } from '../../util/hex.ts'
 import { attestationIsValid, opensCommitment } from '../rules/commitment.ts'
 import {
   attemptsIn,
+  closeAdoption,
   type CommittedAttempt,
   firstResults,
   demoteChecks,
@@ -26,6 +27,7 @@ import { awaitsReveals } from './decide.ts'
 import { askForReveal, noteCommit } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
 import { mayRevealDirectly, skipsCommitment } from '../attempt-policy.ts'
+import { isAbsent } from '../../coordinator/scheduling/absence.ts'
 
 /** Validates a reveal against its commitment, then reviews the chunk. */
 export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
@@ -52,6 +54,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   // it could also collect checks with a decoy result that it later withdraws
   if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) demoteChecks(chunk)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
+  closeAdoption(chunk)
   drawTrustedResult(turn, found)
   turn.saveChunk(job, chunk)
   measure(turn, found, reveal.usage?.wallMs ?? 0)
@@ -108,9 +111,10 @@ function measure(turn: Turn, { job, attempt }: AttemptContext<CommittedAttempt>,
   const { leasedAt, ahead, commitment } = attempt
   const took = commitment.at - leasedAt
   const ranMs = Math.min(took, reportedMs)
-  job.durations.add(ranMs, hostOf(attempt))
-  job.hostMs.set(hostOf(attempt), ranMs)
-  calibrate(turn, job, attempt, took, ranMs)
+  const totalMs = ranMs + (attempt.resumedMs ?? 0)
+  job.durations.add(totalMs, hostOf(attempt))
+  job.hostMs.set(hostOf(attempt), totalMs)
+  if (attempt.resumedMs === undefined) calibrate(turn, job, attempt, took, ranMs)
   const worker = turn.state.workers.get(attempt.worker)
   if (worker === undefined) return
   const queued = ranMs * ahead
@@ -161,7 +165,7 @@ export function retryOverdueReveals(turn: Turn, job: Job): void {
       const { askedAt, isComing, since = askedAt } = attempt.reveal
       if (askedAt === undefined || since === undefined || isComing === true) continue
       if (turn.state.workers.get(attempt.worker)?.connected !== true) continue
-      if (turn.now - since >= REVEAL_TIMEOUT_MS) {
+      if (turn.now - since >= REVEAL_TIMEOUT_MS && !isAbsent(attempt, turn.now)) {
         const text = `it did not reveal its result within ${REVEAL_TIMEOUT_MS / 1000} s`
         retryLater(turn, found, 'EXPIRED', reason('RESULT_UNAVAILABLE', text))
       } else if (turn.now - askedAt >= REVEAL_RETRY_MS) askForReveal(turn, found)

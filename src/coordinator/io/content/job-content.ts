@@ -283,8 +283,9 @@ async function* intermediatesOf(
   yield* source
   const task = await TASK_SPECS.get(store, id)
   if (task !== undefined) yield task
-  for await (const { index, input, attempts } of CHUNKS.values(store, id)) {
+  for await (const { index, input, attempts, checkpoint } of CHUNKS.values(store, id)) {
     yield input
+    if (checkpoint !== undefined) yield checkpoint.content
     for (const { epoch, result } of attempts)
       yield* (result?.isLong === true ? await LONG_LISTS.get(store, [id, index, epoch]) : result?.files) ?? []
   }

@@ -1,13 +1,13 @@
 import { secretsOf } from '../../../model/block.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { JobSpec } from '../../../model/job.ts'
-import type { Variables } from '../../../model/task.ts'
+import { parseAttempt, type Variables } from '../../../model/task.ts'
 import { isTrusted } from '../../../verification/trust.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /**
- * Authorizes blob fetches: a worker may read the input, app and image of its leases. Hashes are not secret, so knowing
+ * Authorizes blob fetches: a worker may read the input, app, image and checkpoint of its leases. Hashes are not secret, so knowing
  * one grants nothing.
  */
 export function contentOfLeases(state: CoordinatorState): (worker: string, sha256: string) => boolean {
@@ -25,8 +25,15 @@ export function contentOfLeases(state: CoordinatorState): (worker: string, sha25
       const job = state.jobs.get(jobId)
       if (job !== undefined && (job.task?.ref.sha256 === sha256 || isOfApp(job.record.spec, sha256))) return true
     }
-    return false
+    return state.ownMachines.has(worker) && [...inFlight].some(key => isResumedFrom(state, key, sha256))
   }
+}
+
+function isResumedFrom({ jobs }: CoordinatorState, attemptKey: string, sha256: string): boolean {
+  const id = parseAttempt(attemptKey)
+  const chunk = jobs.get(id.jobId)?.chunks[id.chunk]
+  if (chunk?.checkpoint?.content.sha256 !== sha256) return false
+  return chunk.attempts.some(({ epoch, resumedMs }) => epoch === id.epoch && resumedMs !== undefined)
 }
 
 /** Serves an app's secrets only to trusted workers that hold a lease of the job. */
