@@ -22,6 +22,7 @@ import { CoordinatorAudit } from './coordinator-audit.ts'
 import { SimulatedProcess } from './process.ts'
 import { simulatedSigner } from './signer.ts'
 import { type AppShape, simulatedCheckerVerdict, correctResult } from './truth.ts'
+import { must } from './violation.ts'
 import type { World } from './world.ts'
 
 const OPENING = 10n ** 15n
@@ -181,7 +182,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     round()
   }
   protected onTurn(turn: Turn): void {
-    this.audit.onTurn(turn.state)
+    if (this.world.auditsTurns) this.audit.onTurn(turn.state)
   }
   protected onApplied(writes: readonly Write[]): void {
     this.audit.onApplied(writes)
@@ -263,6 +264,12 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
         })
         break
       }
+      case 'fetch-checkpoint':
+        this.world.guard(() => this.#fetchCheckpoint(effect))
+        break
+      case 'note':
+        if (effect.text.includes('adopted')) this.world.stats.count('adoption')
+        break
       case 'check-results':
         this.#checkResults(effect.jobId, effect.chunk, effect.results, 0)
         break
@@ -319,6 +326,19 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       })
     }
     say(0, dice.whole(1, 200))
+  }
+
+  #fetchCheckpoint({
+    attempt,
+    worker,
+    content,
+    ranMs
+  }: Extract<CoordinatorEffect, { kind: 'fetch-checkpoint' }>): void {
+    const { jobId } = attempt
+    must(this.#config.own?.includes(worker) === true, 'a checkpoint never leaves an untrusted worker', () => worker)
+    this.#fetch(jobId, [worker], [{ path: 'checkpoint', ...content }], new Set(), stored => {
+      if (stored) this.post({ kind: 'checkpoint-fetched', jobId, attempt, content, ranMs })
+    })
   }
 
   /** Fetches files sequentially from any worker that has them. */

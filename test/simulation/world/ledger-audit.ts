@@ -53,7 +53,12 @@ export class LedgerAudit {
       if (kind === 'direct') continue
       const known = this.#holds.get(holdId)
       if (kind === 'hold') {
-        must(known === undefined, 'I3 a hold is taken once', () => `hold ${holdId} again, entry ${entry.seq}`)
+        // a voided hold is taken again when its attempt is adopted
+        must(
+          known === undefined || known.end === 'void',
+          'I3 a hold is open or paid only once',
+          () => `hold ${holdId} again, entry ${entry.seq}`
+        )
         this.#holds.set(holdId, { amount: BigInt(amount) })
       } else if (kind === 'reduce') {
         must(

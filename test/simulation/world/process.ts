@@ -63,6 +63,10 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
     return this.#pausedUntil
   }
 
+  protected get tickMs(): number {
+    return this.world.tickMs
+  }
+
   /** what this node's clock shows */
   now(): number {
     return this.world.now + this.#clock
@@ -198,7 +202,7 @@ export abstract class SimulatedProcess<E extends { readonly kind: string }, T ex
   }
 
   #tick(): void {
-    this.later(this.world.tickMs, () => {
+    this.later(this.tickMs, () => {
       this.post({ kind: 'tick' } as unknown as E)
       this.#tick()
     })

@@ -10,11 +10,12 @@ import { auditDelivered } from './channel-audit.ts'
 import type { Submission } from './coordinator.ts'
 import { auditJournal } from './journal-audit.ts'
 import { auditReceipts } from './receipt-audit.ts'
-import { type PlannedJob, type Scenario, scenarioOf, SMALL_BUDGET } from './scenario.ts'
+import { longScenarioOf, type PlannedJob, type Scenario, scenarioOf, SMALL_BUDGET } from './scenario.ts'
 import type { Stats } from './stats.ts'
 import { Trace } from './trace.ts'
 import { stopFaults, scheduleFaults } from './troubles.ts'
 import { must, Violation } from './violation.ts'
+import type { SimulatedWorker } from './worker.ts'
 import { World } from './world.ts'
 
 /**
@@ -26,6 +27,9 @@ const LIVENESS_MS = 1_800_000
 const STALLED_MS = 60_000
 /** Time for crashed nodes to restart and the last messages to arrive. */
 const QUIET_MS = 20_000
+
+/** Every Nth seed has long tasks, long absences and checkpoints. */
+const LONG_SEED_INTERVAL = 8
 
 export interface SeedResult {
   readonly seed: number
@@ -43,7 +47,7 @@ export interface SeedResult {
 
 /** Runs one seed's whole network: with faults, then without, until every job has ended. Never rejects. */
 export async function runSeed(seed: number, print?: (line: string) => void): Promise<SeedResult> {
-  return await runScenario(seed, scenarioOf, print)
+  return await runScenario(seed, seed % LONG_SEED_INTERVAL === 0 ? longScenarioOf : scenarioOf, print)
 }
 
 /** Like `runSeed`, for a custom scenario. The seed determines all remaining randomness. */
@@ -101,16 +105,21 @@ function planJob(world: World, plan: PlannedJob, index: number): void {
     `j-${String.fromCharCode(97 + index).repeat(16)}`,
     {
       replicas: plan.replicas,
-      taskTimeout: 10,
+      taskTimeout: plan.taskTimeoutS ?? 10,
       jobTimeout: plan.jobTimeoutS,
       allowPartial: plan.allowPartial,
       estimate: plan.estimateS,
       ...(plan.confidence === undefined ? {} : { confidence: plan.confidence })
     },
     plan.budget,
-    plan.app.judged === undefined
-      ? {}
-      : { determinism: plan.app.judged, comparator: 'like.wasm', checker: 'check.wasm' }
+    {
+      ...(plan.app.judged === undefined
+        ? {}
+        : { determinism: plan.app.judged, comparator: 'like.wasm', checker: 'check.wasm' }),
+      ...(plan.checkpointIntervalS === undefined
+        ? {}
+        : { platform_config: { checkpoint: { interval: plan.checkpointIntervalS } } })
+    }
   )
   const submission: Submission = { record, app: plan.app, chunks: plan.chunks, accepted: false }
   world.after(plan.at + 1, () => {
@@ -223,6 +232,7 @@ function checkEnd(world: World, { troubles }: Scenario): void {
           `${worker.name} ${view === undefined ? 'is not connected to' : 'has no answer from'} ` +
           `${coordinator.name} long after the last fault`
       )
+      if (view?.admitted === true) checkNoCheckpointsLeft(worker, state)
       if (view?.rejection !== undefined)
         world.stats.count(`honest worker refuses its coordinator: ${view.rejection.code}`)
       else if (worker.state !== undefined) auditDelivered(state, worker.state)
@@ -237,6 +247,17 @@ function checkEnd(world: World, { troubles }: Scenario): void {
         () => `${worker.name} believes in ${believed} from ${coordinator.name}, which granted ${granted}`
       )
     }
+  }
+}
+
+function checkNoCheckpointsLeft(worker: SimulatedWorker, { self, jobs }: CoordinatorState): void {
+  for (const { coordinator, id, checkpoint } of worker.state?.attempts.unfinished.values() ?? []) {
+    const hasEnded = coordinator === self && jobEnded(jobs.get(id.jobId)?.record.state ?? 'RUNNING')
+    must(
+      !hasEnded || checkpoint === undefined,
+      'a checkpoint is deleted with its task',
+      () => `${worker.name} keeps one`
+    )
   }
 }
 

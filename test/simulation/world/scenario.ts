@@ -27,6 +27,10 @@ export interface PlannedJob {
   readonly allowPartial: boolean
   readonly estimateS: number
   readonly app: AppShape
+  /** default 10 */
+  readonly taskTimeoutS?: number
+  /** set if the app saves checkpoints */
+  readonly checkpointIntervalS?: number
   /** When the user aborts the job, or retries it if it has failed. */
   readonly abortAt?: number
   readonly retryAt?: number
@@ -52,6 +56,8 @@ export interface FaultPlan {
   readonly clockJumps: number
   readonly pauses: number
   readonly drains: number
+  /** long ones, of every kind in `ABSENCES`; default 0 */
+  readonly absences?: number
 }
 
 /** Everything a seed decides before the first event. */
@@ -129,6 +135,28 @@ export function scenarioOf(dice: Prng): Scenario {
       pauses: maybe(0.25, () => dice.whole(1, 4)),
       drains: maybe(0.15, () => dice.whole(1, 2))
     }
+  }
+}
+
+/** A scenario with tasks that are long enough to span absences, and in most jobs with checkpoints. */
+export function longScenarioOf(dice: Prng): Scenario {
+  const scenario = scenarioOf(dice)
+  const ownersOf = (worker: string): string[] =>
+    scenario.coordinators.filter(({ own }) => own?.includes(worker) === true).map(({ name }) => name)
+  return {
+    ...scenario,
+    faultsForMs: 3 * scenario.faultsForMs,
+    tickMs: 1000,
+    workers: scenario.workers.map(worker => ({ ...worker, own: ownersOf(worker.name), hasOwner: true })),
+    jobs: scenario.jobs.map(job => ({
+      ...job,
+      chunks: Math.min(job.chunks, 8),
+      taskTimeoutS: 100,
+      estimateS: dice.pick([0.001, 20]),
+      app: { ...job.app, taskMs: 20_000 },
+      ...(dice.chance(0.6) ? { checkpointIntervalS: 4 } : {})
+    })),
+    troubles: { ...scenario.troubles, absences: dice.whole(4, 16) }
   }
 }
 

@@ -1,3 +1,4 @@
+import { ABSENCES, beAbsent } from './absences.ts'
 import { NO_MESSAGE_FAULTS } from './network.ts'
 import type { TurnCrashPoint } from './process.ts'
 import type { FaultPlan } from './scenario.ts'
@@ -35,6 +36,10 @@ export function scheduleFaults(world: World, problems: FaultPlan, forMs: number)
   repeatAtRandom(problems.partitions, () => {
     partition(world, dice.whole(500, 30_000))
   })
+  repeatAtRandom(problems.absences ?? 0, () => {
+    beAbsent(dice.pick(world.workers), dice.pick(ABSENCES), dice.whole(12_000, 90_000))
+  })
+  world.damagesCheckpoints = true
   repeatAtRandom(problems.drains, () => {
     const worker = dice.pick(world.workers)
     if (!worker.alive) return

@@ -1,5 +1,6 @@
 import { recordOf } from '../../../src/billing/worker/accounts.ts'
 import { unfairness } from '../../../src/verification/rules/coordinator-reputation.ts'
+import { CHECKPOINTED_TASKS } from '../../../src/worker/attempts.ts'
 import type { WorkerState } from '../../../src/worker/state.ts'
 import { HONEST } from './behaviours.ts'
 import { must } from './violation.ts'
@@ -29,6 +30,11 @@ export function auditWorker(world: World, worker: SimulatedWorker, state: Worker
       'a worker knows what it earned',
       () => `${worker.name} believes in ${amount} from ${peer}, which granted ${entitled}`
     )
+  }
+  for (const [key, { checkpoint }] of state.attempts.unfinished) {
+    const stored = worker.disk.peek(CHECKPOINTED_TASKS.key(key))
+    const onDisk = stored === undefined ? undefined : CHECKPOINTED_TASKS.decode(stored).checkpoint.content.sha256
+    must(onDisk === checkpoint?.content.sha256, "a task's checkpoint is on the disk", () => `${worker.name}: ${key}`)
   }
   for (const attempt of state.attempts.values()) {
     if ((attempt.state !== 'COMMITTED' && attempt.state !== 'REVEALED') || attempt.isUnstored === true) continue

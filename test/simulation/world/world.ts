@@ -4,6 +4,7 @@ import type { Message } from '../../../src/protocol/control.ts'
 import { HONEST, type WorkerBehaviour } from './behaviours.ts'
 import { SimulatedCoordinator } from './coordinator.ts'
 import { SimulatedNetwork } from './network.ts'
+import type { Progress } from './sandbox.ts'
 import type { PlannedCoordinator } from './scenario.ts'
 import { Schedule } from './schedule.ts'
 import { Eavesdropper } from './seen.ts'
@@ -19,6 +20,18 @@ const MAX_REENTRIES = 3
 export class World {
   now = START
   tickMs = 250
+  /** default: `tickMs` */
+  workerTickMs: number | undefined
+  leaseTtlMs = 10_000
+  /** whether the invariants that need a scan are checked after every turn */
+  auditsTurns = true
+  damagesCheckpoints = false
+  /** all time that tasks have run */
+  taskMs = 0
+  /** the task time that went into each finished attempt's result, on all machines */
+  readonly resultMs = new Map<string, number>()
+  /** every checkpoint that was ever saved, by hash */
+  readonly checkpoints = new Map<string, Progress>()
   /** True once fault injection has ended. */
   calm = false
   events = 0
@@ -61,7 +74,7 @@ export class World {
         own: plan.own ?? [],
         user: 'local',
         defaultBudget: 10n ** 9n,
-        leaseTtlMs: 10_000,
+        leaseTtlMs: this.leaseTtlMs,
         platforms: plan.runsReference ? ['wasm'] : [],
         ...(this.#isLargePool ? { maxSmallPool: 0 } : {}),
         // often enough for the journal to be pruned within a seed
