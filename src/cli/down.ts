@@ -27,7 +27,7 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   if (manager !== undefined) await removeService(manager, 'worker')
   if (command.leave === true) await leaveCluster()
   const lending = await readLending(dataDirectory('worker')).catch(() => undefined)
-  const resumeWith = lending === undefined ? 'up' : 'lend'
+  const resumeWith = lending === undefined || (await localMachineRole()) !== undefined ? 'up' : 'lend'
   printResult(
     command.output,
     { stopped, left },

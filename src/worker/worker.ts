@@ -4,7 +4,7 @@ import type { Message } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
 import { forgetUnneededContent, removeAttempt } from './attempt-lifecycle.ts'
 import { isFinished, localKey } from './attempts.ts'
-import { onRoundResult } from './auction-history.ts'
+import { onExclusion, onRoundResult } from './auction-history.ts'
 import { onDrain, onMachine, onOwnerUpdate, updateAllowance } from './availability.ts'
 import { declineToBid, offerChangedShares, onAnnounce, onPriced, sendOffers } from './bidding.ts'
 import {
@@ -166,7 +166,8 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
   if (message.announce !== undefined) {
     view.announcedAtMs = turn.now
     onAnnounce(turn, peer, message.announce)
-  } else if (message.roundResult !== undefined) onRoundResult(turn.state, peer, message.roundResult)
+  } else if (message.roundResult?.outcome === 'excluded') onExclusion(turn.state, peer, message.roundResult, turn.now)
+  else if (message.roundResult !== undefined) onRoundResult(turn.state, peer, message.roundResult)
   else if (message.lease !== undefined) onLease(turn, peer, message.lease)
   else if (message.commitAck?.attempt !== undefined) {
     const attempt = turn.state.attempts.get(localKey(peer, message.commitAck.attempt))

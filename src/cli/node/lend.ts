@@ -47,16 +47,18 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     name: machineName(command.name ?? before.name ?? '') || undefined,
     coordinators: withBorrower(before.coordinators, accepted?.borrower)
   }
-  if (command.output !== 'json') say('starting …')
+  if (command.output !== 'json') await announceStart()
   await applyLending(lending)
   const status = await localWorkerStatus(accepted?.borrower.peer)
   if (status === undefined)
     throw new NightshiftError('NS_E_NO_WORKER', 'the worker has ended', { remedy: '"nightshift doctor" says why' })
+  const hasConsent = lending.coordinators.some(({ containers }) => containers === true)
   printResult(
     command.output,
     { coordinators: lending.coordinators, worker: status },
     ...lending.coordinators.flatMap(borrower => borrowerLines(borrower, status)),
-    ...(lending.coordinators.some(({ containers }) => containers === true) ? containerNotice(status) : []),
+    // Without any consent, the lines above have said so.
+    ...containerNotice(hasConsent ? status : { ...status, containersRefused: undefined }),
     status.reason !== undefined && `  right now: ${reasonText(status.reason)}`,
     '',
     '  nightshift status                  what runs, your limits and your earnings',
@@ -65,6 +67,11 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
     '  nightshift service install worker  go on after a reboot',
     '  nightshift down                    stop; "nightshift lend" starts again'
   )
+}
+
+async function announceStart(): Promise<void> {
+  const isBusy = ((await runningWorkerStatus())?.running.length ?? 0) > 0
+  say(isBusy ? 'a change restarts the worker; its running tasks get half a minute to finish …' : 'starting …')
 }
 
 async function currentLending(): Promise<Lending> {

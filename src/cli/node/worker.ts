@@ -130,7 +130,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   reportReady(command, { peerId: node.peerId, addresses: node.addresses() }, [
     `worker ${node.peerId}`,
     `  runs ${node.platforms.join(' and ')}, ${node.slots} at a time, isolated by ${node.isolation}`,
-    audienceLine(status),
+    command.ownCluster === undefined ? audienceLine(status) : '  works for your own cluster',
     ...(isOpen ? ['  runs containers of other people too; --no-containers-of-others turns that off'] : []),
     ...containerNotice(status)
   ])

@@ -25,6 +25,8 @@ export interface ProfiledTask extends Partial<ProfiledRun> {
   readonly chunk: number
   readonly state: TaskStep
   readonly attempts: number
+  /** in a `map` job: the command line, with its input */
+  readonly command?: string
 }
 
 const PAGE_BITS = 12
@@ -64,6 +66,8 @@ const MEASURES = [
 /** A snapshot of all tasks and attempts of a job. It is columnar because a job may have a million of each. */
 export class JobProfile {
   readonly workers: string[] = []
+  /** command lines by chunk */
+  readonly commands = new Map<number, string>()
   readonly #workerIndexes = new Map<string, number>()
   taskCount = 0
   runCount = 0
@@ -111,7 +115,9 @@ export class JobProfile {
 
   task(row: number): ProfiledTask {
     const { chunk, step, attempts, run } = this.tasks
+    const command = this.commands.get(chunk.get(row))
     return {
+      ...(command === undefined ? {} : { command }),
       chunk: chunk.get(row),
       state: CHUNK_STEPS[step.get(row)] ?? 'waiting',
       attempts: attempts.get(row),

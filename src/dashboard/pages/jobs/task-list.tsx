@@ -1,4 +1,4 @@
-import { Anchor, Button, Group, SegmentedControl } from '@mantine/core'
+import { Anchor, Button, Group, SegmentedControl, Text } from '@mantine/core'
 import { useState } from 'react'
 import type { ProfiledTask } from '../../../coordinator/reports/profile/job-profile.ts'
 import type { TaskTable } from '../../../coordinator/reports/profile/task-table.ts'
@@ -74,7 +74,7 @@ export function JobTasks({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
               idOf={({ chunk }) => chunk}
               onOpen={({ chunk }) => onOpen(chunk)}
               height={480}
-              columns={[idColumn, ...COLUMNS]}
+              columns={[idColumn, ...(tasks.some(task => 'command' in task) ? [COMMAND_COLUMN] : []), ...COLUMNS]}
               order={order}
               offset={offset}
               onSort={next => {
@@ -87,6 +87,15 @@ export function JobTasks({ job, onOpen }: { job: ListedJob; onOpen: (chunk: numb
         )
       }}
     </QueryView>
+  )
+}
+
+const COMMAND_COLUMN: Column<ProfiledTask> = {
+  title: 'Input',
+  show: ({ command }) => (
+    <Text ff="monospace" size="xs" truncate="start" maw={280} title={command}>
+      <bdi>{command}</bdi>
+    </Text>
   )
 }
 

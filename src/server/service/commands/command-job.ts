@@ -110,6 +110,7 @@ export class RunningCommandJob {
     this.persistent?.admit(commands.filter(({ seq }) => !this.#scheduler.has(seq)))
     this.#scheduler.submit(commands)
     this.#python.observe(commands)
+    if (this.persistent === undefined) this.#recorder.lines.add(commands)
     this.#recorder.record.total = this.#scheduler.total
     if (close && this.#phase === 'open') this.#phase = 'closed'
     this.#planSoon()

@@ -289,7 +289,8 @@ export class CommandHistory {
     }
     for (const task of job.running) {
       const { chunk, attempt: epoch, worker } = task
-      yield { chunk, epoch, worker, state: 'RUNNING', chunkState: 'ACTIVE', price: '0', startedAt: job.startOf(task) }
+      const running = { state: 'RUNNING', chunkState: 'ACTIVE', price: '0', startedAt: job.startOf(task) } as const
+      yield { chunk, epoch, worker, command: job.lines.textOf(chunk), ...running }
     }
   }
 

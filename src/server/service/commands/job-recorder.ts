@@ -9,9 +9,12 @@ import { reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
 import { OWNER } from '../users.ts'
 import type { CommandJobRecord } from '../records.ts'
+import { CommandLines } from './command-lines.ts'
 
 /** Earlier releases recorded neither start nor limits. */
 export interface RecordedAttempt extends AttemptView {
+  /** its command line, which names its input */
+  readonly command?: string | undefined
   readonly startedAt?: number
   readonly limits?: Pick<CommandResources, 'memoryLimitMiB' | 'timeoutMs'>
 }
@@ -34,6 +37,7 @@ export class JobRecorder {
   readonly record: CommandJobRecord
   /** not yet written */
   readonly attempts: RecordedAttempt[] = []
+  readonly lines = new CommandLines()
   running: readonly RunningTask[] = []
   readonly #logs: JobLogs
   readonly #onChange: () => void
@@ -98,7 +102,8 @@ export class JobRecorder {
     this.record.attempts++
     const succeededOn = (this.record.succeededOn ??= {})
     if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
-    this.attempts.push({ worker, ...id, price: '0', usage, startedAt, limits, ...outcome })
+    const command = this.lines.textOf(result.seq)
+    this.attempts.push({ worker, command, ...id, price: '0', usage, startedAt, limits, ...outcome })
     for (const stream of ['stdout', 'stderr'] as const) {
       const { size } = result[stream]
       if (size > 0)
@@ -113,6 +118,7 @@ export class JobRecorder {
   }
 
   finished(result: CommandResult): void {
+    this.lines.delete(result.seq)
     if (result.exitCode === 0) this.record.succeeded++
     else if (this.record.failed++ === 0)
       this.#firstFailure = `; command ${result.seq} on ${result.machine}: ${describeFailure(result)}`
@@ -153,6 +159,7 @@ export class JobRecorder {
         message: `${failed} of ${total} commands failed${this.#firstFailure}`,
         remedy: `fix the cause, then run "nightshift job retry ${record.id}"`
       }
+    this.lines.clear()
     this.#logs.ended(record.id)
     this.progress([], undefined)
   }
