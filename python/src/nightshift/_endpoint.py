@@ -89,6 +89,10 @@ def _read_endpoint(directory: Path, *, is_local: bool) -> Endpoint | None:
                 raise PermissionError("another user owns it or may write to it")
             fields = json.load(file)
         url, token = fields["url"], fields["token"]
+        if not is_local and "contact" in fields:
+            message = "Python cannot use a login that was made with an invitation or a login code"
+            remedy = 'log in over HTTPS with "nightshift login ADDRESS", or run Python on the coordinator\'s machine'
+            raise NightshiftError("NS_E_NO_COORDINATOR", message, remedy)
         url_pattern = r"http://127\.0\.0\.1:\d+" if is_local else r"https?://\S+"
         if not re.fullmatch(url_pattern, url) or not re.fullmatch(r"[\w-]{1,256}", token, re.ASCII):
             raise ValueError("invalid URL or token")
