@@ -1,6 +1,7 @@
 // Bundles the program and its packages into dist/, split so that a command loads a dozen files instead of a thousand.
 // The "dependencies" of package.json stay external.
-import { chmod, copyFile, mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
+import { spawnSync } from 'node:child_process'
+import { chmod, copyFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -50,6 +51,7 @@ const pageModules = await buildDashboard(root, dist)
 await copyPages()
 await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'static/nightshift_warm.py'))
 await copyFile(join(root, 'src/runtime/python-env/probe.py'), join(dist, 'static/python-probe.py'))
+await writeFile(join(dist, 'static/commit'), currentCommit())
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(
@@ -99,6 +101,13 @@ function checkRequired({ fileName, code }) {
   for (const [, name] of code.matchAll(call))
     if (!isBuiltin(name) && !(name in dependencies))
       throw new Error(`${fileName} looks for the package ${name}: install it, or add it to UNUSED`)
+}
+
+/** Empty outside a checkout of this project, such as in a source archive. */
+function currentCommit() {
+  const git = ['--git-dir', join(root, '.git'), 'rev-parse', '--short=8', 'HEAD']
+  const { status, stdout } = spawnSync('git', git, { encoding: 'utf8' })
+  return status === 0 ? stdout : ''
 }
 
 /** Copies Swagger UI, which the coordinator serves. */

@@ -2,7 +2,7 @@ import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
 import { claimStateDirectories, claimTempDirectory } from '../fs/private-directory.ts'
-import { VERSION } from '../util/program-files.ts'
+import { fullVersion } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
 import { requireSupportedPlatform } from './platform.ts'
@@ -123,7 +123,7 @@ async function isFileName(word: string): Promise<boolean> {
 export async function programFor(argv: readonly string[], run: Run): Promise<Command> {
   const program = new Command('nightshift')
     .description('Puts spare machines on the night shift: batch work among peers, checked and paid.')
-    .version(VERSION, '--version', 'print the version')
+    .version(fullVersion(), '--version', 'print the version and commit')
     .exitOverride()
     // Errors quote arguments, which may be untrusted file names from a glob.
     .configureOutput({ outputError: (text, write) => write(escapeControls(text)) })

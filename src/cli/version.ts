@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { VERSION } from '../util/program-files.ts'
+import { builtCommit, VERSION } from '../util/program-files.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult } from './output.ts'
 
@@ -8,5 +8,5 @@ export function define(command: Command, run: Run): void {
 }
 
 async function version({ output }: CommandOptions): Promise<void> {
-  printResult(output, { version: VERSION, node: process.versions.node }, VERSION)
+  printResult(output, { version: VERSION, commit: builtCommit(), node: process.versions.node }, VERSION)
 }

@@ -9,6 +9,18 @@ export const PACKAGE_ROOT = findPackageRoot(fileURLToPath(import.meta.url))
 export const VERSION = (JSON.parse(readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8')) as { version: string })
   .version
 
+/** The commit of this build. Undefined if it was made outside a git checkout. */
+export function builtCommit(): string | undefined {
+  const file = builtProgram('static/commit')
+  return (existsSync(file) ? readFileSync(file, 'utf8').trim() : '') || undefined
+}
+
+/** The version, with the commit as its build metadata: `0.4.0+1d3daaf0`. */
+export function fullVersion(): string {
+  const commit = builtCommit()
+  return commit === undefined ? VERSION : `${VERSION}+${commit}`
+}
+
 /** Path of a bundled entry point, even when running from source. */
 export function builtProgram(name: string): string {
   return join(PACKAGE_ROOT, 'dist', name)

@@ -102,6 +102,6 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
       npm install --silent git+file://$HOME/nightshift.git
       node_modules/.bin/nightshift --version
       node --input-type=module -e "import { connect } from 'nightshift'; console.log(typeof connect)"`
-    expect(await shell(script)).toMatch(/^\d+\.\d+\.\d+\nfunction\n$/)
+    expect(await shell(script)).toMatch(/^\d+\.\d+\.\d+\+[\da-f]{8,}\nfunction\n$/)
   })
 })
