@@ -1,21 +1,26 @@
 // Bundles the client's type declarations, inlining those of packages that a release does not include.
 import { execFileSync } from 'node:child_process'
 import { rm } from 'node:fs/promises'
+import { isBuiltin } from 'node:module'
 import { rollup } from 'rollup'
 import { dts } from 'rollup-plugin-dts'
 
 const PARTS = 'node_modules/.cache/nightshift/types'
 const COMPILE = ['node_modules/typescript-native/bin/tsc', '-p', 'config/tsconfig.build.json', '--outDir', PARTS]
+/** The packages that exported types refer to. */
+const INLINED = /^(@sinclair\/typebox|@libp2p\/interface$|@multiformats|multiformats|main-event|progress-events|protons-runtime|uint8arraylist)/
 
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })
   const bundle = await rollup({
     input: `${PARTS}/index.d.ts`,
-    external: id => !/^(\.|\/|node_modules|@sinclair\/typebox)/.test(id),
+    external: id => !/^(\.|\/|node_modules)/.test(id) && !INLINED.test(id),
     treeshake: { moduleSideEffects: false },
     plugins: [dts({ respectExternal: true })]
   })
-  await bundle.write({ file: 'dist/index.d.ts' })
+  const { output } = await bundle.write({ file: 'dist/index.d.ts' })
+  const missing = output[0].imports.filter(id => !isBuiltin(id))
+  if (missing.length > 0) throw new Error(`index.d.ts imports ${missing.join(', ')}, which a release does not include`)
 } finally {
   await rm(PARTS, { recursive: true, force: true })
 }

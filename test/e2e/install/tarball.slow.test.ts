@@ -53,7 +53,7 @@ nightshift app new hello
 nightshift job run --app hello --partitioner lines --input input.txt --out result --local-cluster 1`
   const { stdout } = await run('sh', ['-c', script], { cwd: folder, env })
   const { version } = JSON.parse(await readFile('package.json', 'utf8')) as { version: string }
-  expect(stdout.split('\n')[0]).toBe(version)
+  expect(stdout.split('\n')[0]).toMatch(new RegExp(`^${version}\\+[\\da-f]{8,}$`))
   expect(await readdir(join(folder, 'result'))).not.toEqual([])
 
   await writeFile(join(folder, 'prefix/lib/client.mts'), CLIENT)
