@@ -141,7 +141,7 @@ export async function programBundle(engine: ProgramEngine): Promise<{ files: rea
     }
     if (model !== undefined) {
       hash.update(model.name)
-      files.push(...(await filesBelow(join(packages, '../../model'), 'model')))
+      files.push(...(await filesBelow(join(packages, '../model'), 'model')))
     }
   }
   return { files, key: hash.digest('hex') }
