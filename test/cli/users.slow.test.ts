@@ -153,7 +153,7 @@ describe('multi-user CLI', () => {
       const frontend = { ...TERMINAL, confirm: async () => answer }
       return (await uploadInput(await findCoordinator(dataDir), input, { frontend, trust })).map(({ path }) => path)
     }
-    const refusal = { code: 'NS_E_ISOLATION' }
+    const refusal = { code: 'NS_E_INPUT_UNREADABLE' }
     symlinkSync('../store/b', join(input, 'b'))
     symlinkSync('../.ssh/id', join(input, 'key'))
     expect(await send(here, 'private')).toEqual(['a', 'b', 'key'])

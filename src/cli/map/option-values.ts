@@ -1,6 +1,7 @@
 import { InvalidArgumentError } from 'commander'
 import { LIMITS } from '../../model/limits.ts'
 import type { Halt } from '../../sdk/commands/types.ts'
+import { say } from '../output.ts'
 
 /** The most commands that run at once. */
 const MAX_JOBS = LIMITS.parallelCommands
@@ -77,7 +78,7 @@ export function parseHeader(text: string): true {
 
 export function parseResults(text: string): string {
   if (/\{.*\}|\.(csv|tsv|json)$/i.test(text))
-    throw new InvalidArgumentError('Name a directory. For other layouts, redirect in the command, or use --joblog.')
+    say(`warning: --results makes a directory named ${text}; for a table of the commands, use --joblog`)
   return text
 }
 

@@ -23,6 +23,7 @@ const INHERITED_VARIABLES = [
   'CONDA_PREFIX',
   'JAVA_HOME',
   'NODE_EXTRA_CA_CERTS',
+  'NIGHTSHIFT_COMPAT',
   ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].flatMap(name => [name, name.toLowerCase()]),
   TEAM_FOLDERS
 ]

@@ -15,6 +15,7 @@ import { cachedProgramSource } from '../../util/program-files.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runQueuedForUser } from './run-block.ts'
 import { acquireUserPermit } from './user-permits.ts'
+import { changedDefaults } from '../../util/changed-defaults.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function preloadPrograms(): void {
@@ -156,7 +157,7 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
       bundleKey: bundle.key,
       input: run.input,
       output: engine.kind === 'partitioner' ? 'CHUNKS_DIR' : 'OUTPUT_DIR',
-      env: { ...blockEnvironment(run.env), ENGINE: engine.name },
+      env: { ...blockEnvironment(run.env), ENGINE: engine.name, ...(changedDefaults.keepsGreyTiles ? {} : { GREY_AS_RGB: '1' }) },
       ...(run.extraFiles === undefined ? {} : { extraFiles: run.extraFiles }),
       ...(run.extraInputs === undefined ? {} : { extraInputs: run.extraInputs }),
       limits: run.limits,

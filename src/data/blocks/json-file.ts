@@ -3,7 +3,7 @@ import { buffer } from 'node:stream/consumers'
 import type { TSchema } from '@sinclair/typebox'
 import { Ajv, type ErrorObject, type ValidateFunction } from 'ajv'
 import { type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
-import { decodeText } from '../../util/decode-text.ts'
+import { decodeLegacyText } from '../../util/decode-text.ts'
 import { isTooDeep, MAX_JSON_DEPTH } from '../../util/json-memory.ts'
 import { fileBytes } from '../../fs/read-file.ts'
 import { isObject } from '../../util/json.ts'
@@ -31,7 +31,7 @@ export async function readJsonObject(
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new NightshiftError(code, `cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
-  const text = decodeText(bytes, path, code)
+  const text = decodeLegacyText(bytes, path, code)
   try {
     const value: unknown = JSON.parse(text)
     if (!isObject(value)) throw new Error('it is not an object')

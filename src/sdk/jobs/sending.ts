@@ -8,6 +8,7 @@ import { openSource } from '../../data/sources/input-files.ts'
 import type { Frontend } from '../frontend.ts'
 import { requireApproval } from '../approval/approve.ts'
 import { inputCapabilities } from '../approval/capabilities.ts'
+import { NightshiftError } from '../../model/errors.ts'
 
 export interface SendOptions {
   readonly frontend: Frontend
@@ -40,7 +41,7 @@ export async function uploadInput(
   const source = await openSource(input, { signal })
   try {
     const { sent, leftOut } = await filterInputFiles(client, source.files, { input, trust, withHidden })
-    await requireApproval(frontend, input, await inputCapabilities(client, sent, trust))
+    await requireApproval(frontend, input, await inputCapabilities(client, sent, trust)).catch(asUnreadableInput)
     warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer('uploading the input', total, async counter => {
@@ -51,6 +52,12 @@ export async function uploadInput(
   } finally {
     await source.close()
   }
+}
+
+/** Scripts know a refused symlink by this code. */
+function asUnreadableInput(error: unknown): never {
+  if (!(error instanceof NightshiftError) || error.code !== 'NS_E_ISOLATION') throw error
+  throw new NightshiftError('NS_E_INPUT_UNREADABLE', error.message, { remedy: error.remedy, cause: error })
 }
 
 function warnOfExcluded(frontend: Frontend, what: string, leftOut: readonly Pick<FileRef, 'path'>[]): void {

@@ -19,7 +19,7 @@ export interface Row {
   readonly names: readonly (string | undefined)[]
 }
 
-type FindFiles = (paths: readonly string[]) => Promise<readonly Value[]>
+export type FindFiles = (paths: readonly string[]) => Promise<readonly Value[]>
 
 /** Splits words at `:::`, `::::`, `:::+` and `::::+`. */
 export function separated(words: readonly string[]): {
@@ -62,14 +62,18 @@ export async function readInputs(
       rows = rows.filter(({ values }) => values.length > 1 || values[0]?.text !== '')
     factors.push(isLinked(i) ? zip(factors.pop() ?? [], rows, options.link === true) : rows)
   }
-  const count = factors.reduce((product, { length }) => product * length, 1)
-  if (count === 0 || factors.length === 0) return []
-  if (count > MAX_INPUTS) throw tooManyInputs(`the input has ${count} combinations`)
-  const rows = factors.reduce((left, right) => left.flatMap(a => right.map(b => concat(a, b))))
+  const rows = combine(factors)
   return options.runIfEmpty === false ? rows.filter(({ values }) => values.some(({ text }) => /\S/.test(text))) : rows
 }
 
-function zip(left: readonly Row[], right: readonly Row[], wraps: boolean): readonly Row[] {
+export function combine(factors: readonly (readonly Row[])[]): readonly Row[] {
+  const count = factors.reduce((product, { length }) => product * length, 1)
+  if (count === 0 || factors.length === 0) return []
+  if (count > MAX_INPUTS) throw tooManyInputs(`the input has ${count} combinations`)
+  return factors.reduce((left, right) => left.flatMap(a => right.map(b => concat(a, b))))
+}
+
+export function zip(left: readonly Row[], right: readonly Row[], wraps: boolean): readonly Row[] {
   const shorter = Math.min(left.length, right.length)
   const length = wraps && shorter > 0 ? Math.max(left.length, right.length) : shorter
   return Array.from({ length }, (_, i) => concat(left[i % left.length] as Row, right[i % right.length] as Row))

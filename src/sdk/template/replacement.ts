@@ -1,7 +1,7 @@
 import { NightshiftError } from '../../model/errors.ts'
 import { type LocalFile, SHELL } from '../commands/types.ts'
 import { type Modifier, PATH_MODIFIERS, plusModifier } from './modifiers.ts'
-import { JOB_SLOT, quoted, shellLine } from './shell-line.ts'
+import { isQuotedAt, JOB_SLOT, quoted, shellLine } from './shell-line.ts'
 
 /** One input value, with the file that it names, if any. */
 export interface Value {
@@ -30,6 +30,8 @@ export interface Syntax {
   readonly plus?: boolean | undefined
   /** repeats the word around `{}` for each value, as `-X` and `-N` do */
   readonly repeatsContext?: boolean | undefined
+  /** a column name never matches in another case */
+  readonly matchesCase?: boolean | undefined
 }
 
 /** A command before replacement: an argument vector, or one shell line. Without words, the input is the shell line. */
@@ -113,7 +115,7 @@ export function unreplaced(word: string, syntax: Syntax, args: Arguments): reado
   )
 }
 
-function parse(word: string, { mark, plus }: Syntax, args: Arguments): readonly Piece[] {
+function parse(word: string, { mark, plus, matchesCase }: Syntax, args: Arguments): readonly Piece[] {
   const pieces: Piece[] = []
   const addText = (text: string): void => {
     for (const [i, part] of (mark === undefined ? [text] : text.split(mark)).entries()) {
@@ -124,7 +126,9 @@ function parse(word: string, { mark, plus }: Syntax, args: Arguments): readonly 
   let end = 0
   for (const { 0: match, 1: inner = '', index } of word.includes('{') ? word.matchAll(IN_BRACES) : []) {
     if (inner === '' && mark !== undefined) continue
-    const replacement = resolve(inner, args) ?? (plus === true ? resolvePlus(inner, args) : undefined)
+    // between quotes, braces are often another language's, as in awk '{print}' beside a column "Print"
+    const ignoresCase = (): boolean => matchesCase !== true && !AWK_STATEMENT.test(inner) && !isQuotedAt(word, index)
+    const replacement = resolve(inner, args, ignoresCase) ?? (plus === true ? resolvePlus(inner, args) : undefined)
     if (replacement === undefined) continue
     addText(word.slice(end, index))
     pieces.push(replacement)
@@ -134,12 +138,12 @@ function parse(word: string, { mark, plus }: Syntax, args: Arguments): readonly 
   return pieces
 }
 
-function resolve(inner: string, args: Arguments): Replacement | undefined {
+function resolve(inner: string, args: Arguments, ignoresCase: () => boolean): Replacement | undefined {
   if (inner === '#') return constant(args.seq)
   if (inner === '%') return constant(JOB_SLOT.marker)
   for (const [suffix, modifier] of PATH_MODIFIERS) {
     if (!inner.endsWith(suffix)) continue
-    const found = select(inner.slice(0, inner.length - suffix.length), modifier, args)
+    const found = select(inner.slice(0, inner.length - suffix.length), modifier, args, ignoresCase)
     if (found !== undefined) return found
   }
   return undefined
@@ -152,7 +156,7 @@ function resolvePlus(inner: string, args: Arguments): Replacement | undefined {
   if (inner === 'slot') return constant(JOB_SLOT.marker)
   const [position = ''] = /^-?\d+/.exec(inner) ?? []
   const modifier = plusModifier(inner.slice(position.length))
-  return modifier === undefined ? undefined : select(position, modifier, args)
+  return modifier === undefined ? undefined : select(position, modifier, args, () => false)
 }
 
 function constant(value: string | number): Replacement {
@@ -160,11 +164,11 @@ function constant(value: string | number): Replacement {
 }
 
 /** @param reference a column name, a position, or empty for all values */
-function select(reference: string, modifier: Modifier, args: Arguments): Replacement | undefined {
+function select(reference: string, modifier: Modifier, args: Arguments, ignoresCase: () => boolean): Replacement | undefined {
   const { values, names = [], width = values.length } = args
   const modified = (value: Value): Value => ({ ...value, text: modifier(value.text) })
   if (reference === '') return { values: values.map(modified), isWholeInput: true }
-  const position = columnPosition(reference, names) ?? (/^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : 0)
+  const position = columnPosition(reference, names, ignoresCase) ?? (/^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : 0)
   if (position === 0 || Math.abs(position) > width) return undefined
   const value = values.at(position > 0 ? position - 1 : position)
   return { values: value === undefined ? [] : [modified(value)] }
@@ -173,10 +177,13 @@ function select(reference: string, modifier: Modifier, args: Arguments): Replace
 /** A header must not be able to turn code like `{print $1}` into a replacement string. */
 export const COLUMN_NAME = /^[\p{L}\p{M}\p{N}_ .:()%#/-]+$/u
 
-/** Ignores case unless a column matches exactly. */
-function columnPosition(reference: string, names: readonly (string | undefined)[]): number | undefined {
+/** As a separate argument, an awk program has lost the quotes that would tell it from a column. */
+const AWK_STATEMENT = /^(print|next|exit|getline)$/
+
+/** @param ignoresCase is asked only if no column matches exactly */
+function columnPosition(reference: string, names: readonly (string | undefined)[], ignoresCase: () => boolean): number | undefined {
   if (names.length === 0 || !COLUMN_NAME.test(reference)) return undefined
-  const fold = names.includes(reference) ? String : (name: string) => name.normalize().toLowerCase()
+  const fold = names.includes(reference) || !ignoresCase() ? String : (name: string) => name.normalize().toLowerCase()
   const positions = names.flatMap((name, i) => (name !== undefined && fold(name) === fold(reference) ? [i + 1] : []))
   if (positions.length > 1)
     throw new NightshiftError('NS_E_USAGE', `several values are named ${reference}`, {

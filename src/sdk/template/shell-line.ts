@@ -173,6 +173,12 @@ function isInterpolating(token: string | undefined): boolean {
   return token === '"' || token === '<<'
 }
 
+/** Whether a position of a line lies between two of its quotes. */
+export function isQuotedAt(line: string, index: number): boolean {
+  const isOpen = (text: string): boolean => isQuote(scanContext(text, []).open.at(-1))
+  return isOpen(line.slice(0, index)) && !isOpen(line)
+}
+
 function isQuote(token: string | undefined): boolean {
   return token === "'" || token === '"'
 }

@@ -46,9 +46,11 @@ export async function cutTiles(file: ProgramFile, chunks: Chunks): Promise<Grid>
 
 async function cutToPng(page: Page, grid: Grid, chunks: Chunks, dir: string): Promise<void> {
   const layout = { ...grid, layout: 'dz', depth: 'one', skipBlanks: -1 } as const
+  const image = page.pipeline()
+  if (process.env['GREY_AS_RGB'] === '1' && page.metadata.space === 'b-w') image.toColourspace('srgb')
   await reading(
     page.file,
-    async () => await page.pipeline().png({ compressionLevel: 3 }).tile(layout).toFile(join(dir, 'page.dz'))
+    async () => await image.png({ compressionLevel: 3 }).tile(layout).toFile(join(dir, 'page.dz'))
   )
   for (const { column, row } of cellsOf(page.size, grid))
     renameSync(join(dir, 'page_files', '0', `${column}_${row}.png`), chunks.next())
