@@ -2,6 +2,7 @@ import { lstat, readdir } from 'node:fs/promises'
 import { Command, CommanderError } from 'commander'
 import { errorMessage, errorView, NightshiftError } from '../model/errors.ts'
 import { claimStateDirectories, claimTempDirectory } from '../fs/private-directory.ts'
+import { closePeerConnections } from '../sdk/client/peer-sockets.ts'
 import { fullVersion } from '../util/program-files.ts'
 import type { Run } from './options.ts'
 import { escapeControls, EXIT, printError, printJson } from './output.ts'
@@ -18,7 +19,9 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   up: ['start a cluster on this machine and print a join code', async () => await import('./up.ts')],
   join: ['add this machine to a cluster with a join code', async () => await import('./join.ts')],
   'join-token': ['manage the credentials of ephemeral workers', async () => await import('./access/join-token.ts')],
-  down: ['stop the nodes started by "up" or "join"', async () => await import('./down.ts')],
+  invite: ['print an invitation for volunteers', async () => await import('./access/invite.ts')],
+  lend: ['lend this machine to a coordinator that invited it', async () => await import('./node/lend.ts')],
+  down: ['stop the nodes started by "up", "join", "invite" or "lend"', async () => await import('./down.ts')],
   open: ['open the dashboard in a browser', async () => await import('./open.ts')],
   map: ['run a command for each file, line or value, on all machines', async () => await import('./map/map.ts')],
   pool: ['get workers from Slurm on demand', async () => await import('./pool.ts')],
@@ -79,6 +82,8 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     if (wantsJson(argv))
       printJson({ error: errorView(new NightshiftError('NS_E_USAGE', error.message.replace(/^error: /, ''))) })
     return EXIT.usage
+  } finally {
+    await closePeerConnections()
   }
 }
 
