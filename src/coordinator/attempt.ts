@@ -51,10 +51,13 @@ interface Lease {
   readonly numericClass?: string
   /** leased under the `trusted` policy, with no strike since; read it through `attemptPolicy` */
   trusted: boolean
-  /** maximum payment, and the actual payment after acceptance; units */
+  /** the amount on hold, and the actual payment after acceptance; units */
   price: bigint
-  /** the run time that the maximum payment covers; unset once the payment is known */
+  /** the run time that `price` covers; unset once the payment is known */
   mostMs?: number
+  /** the maximum payment and its run time, if the hold can grow; see billing/coordinator/holds.ts */
+  ceiling?: bigint
+  ceilingMs?: number
   /** leased to an own worker: the price is recorded but not charged */
   readonly own?: true
   /** the worker reveals without a commitment */

@@ -6,6 +6,7 @@ import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
 import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, onInputFetched } from './jobs.ts'
 import { reclaimFunds } from '../billing/coordinator/agreements.ts'
+import { growHolds } from '../billing/coordinator/holds.ts'
 import { linkWorker, topUp } from '../billing/coordinator/funds.ts'
 import { limitUser } from '../billing/coordinator/monthly-limit.ts'
 import { resendOverdueReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from '../billing/coordinator/receipts.ts'
@@ -329,6 +330,7 @@ function handleTick(turn: Turn): void {
     countHosts(turn, job)
     retryOverdueReveals(turn, job)
     reviewWaitingChunks(turn, job)
+    growHolds(turn, job)
     // even if a free-of-charge worker has capacity, as it may be ineligible for the pending chunks
     reclaimFunds(turn, job)
     copyStragglers(turn, job)

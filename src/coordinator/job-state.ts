@@ -284,6 +284,8 @@ export interface Job {
   /** total price of the unpaid chunks, excluding own workers, units */
   owed: bigint
   readonly runningHolds: RunningHolds
+  /** a run was recalled for lack of funds, and none have been added since */
+  ranOutOfFunds?: true
   /** the sums that do not fit in `record.ownUncounted` */
   readonly ownOverflow: Map<string, bigint>
 

@@ -52,6 +52,7 @@ export function recordEnd(turn: Turn, found: AttemptContext<EndedAttempt>): Loss
 const CAUSES_BY_CODE: Partial<Record<ReasonCode, LossCause>> = {
   ...Object.fromEntries(OWNER_CODES.map(code => [code, 'EVICTED'])),
   DRAINING: 'WORKER_STOPPED',
+  BUDGET_EXHAUSTED: 'UNFUNDED',
   SUPERSEDED: 'SUPERSEDED',
   MEMORY_EXCEEDED: 'MEMORY_EXCEEDED'
 }

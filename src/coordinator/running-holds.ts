@@ -25,11 +25,13 @@ export class RunningHolds {
     this.#adjust(hostOf(attempt), 1, attempt.price)
   }
 
-  delete(attempt: Attempt): void {
+  /** Returns false if the attempt was not counted. */
+  delete(attempt: Attempt): boolean {
     const hold = this.#attempts.get(attempt)
-    if (hold === undefined) return
+    if (hold === undefined) return false
     this.#attempts.delete(attempt)
     this.#adjust(hold.host, -1, -hold.price)
+    return true
   }
 
   #adjust(host: string, by: 1 | -1, amount: bigint): void {

@@ -88,7 +88,7 @@ export function longListOf({ result }: Attempt): readonly FileRef[] | undefined 
   return result?.files !== undefined && listSize(result.files) > SHORT_LIST ? result.files : undefined
 }
 
-const PRICE: Codec<Attempt> = withBigints('price')
+const PRICE: Codec<Attempt> = withBigints('price', 'ceiling')
 const NONE: readonly never[] = []
 
 function attemptToJson(attempt: Attempt): unknown {

@@ -107,13 +107,13 @@ function pathOf(key: Key): string {
   return typeof key === 'string' ? key : key.map(part => (typeof part === 'number' ? sortable(part) : part)).join('/')
 }
 
-type BigintField<T> = { [K in keyof T]-?: T[K] extends bigint ? K : never }[keyof T]
+type BigintField<T> = { [K in keyof T]-?: T[K] extends bigint | undefined ? K : never }[keyof T]
 
-/** Stores these bigint fields as decimal strings. */
+/** Stores these bigint fields, where set, as decimal strings. */
 export function withBigints<T extends object>(...fields: readonly BigintField<T>[]): Codec<T> {
   const convert = (value: object, change: (field: never) => unknown): object => {
     const converted: Record<PropertyKey, unknown> = { ...value }
-    for (const field of fields) converted[field] = change(converted[field] as never)
+    for (const field of fields) if (converted[field] !== undefined) converted[field] = change(converted[field] as never)
     return converted
   }
   return { toJson: value => convert(value, String), fromJson: json => convert(json, BigInt) as T }

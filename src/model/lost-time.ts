@@ -6,6 +6,7 @@ export const LOSS_CAUSES = {
   SUPERSEDED: 'a copy elsewhere took over',
   MEMORY_EXCEEDED: 'a task ran out of memory',
   BAD_CHECKPOINT: 'a checkpoint was unusable',
+  UNFUNDED: 'the job ran out of funds',
   FAILED: 'a task failed',
   REJECTED: 'a result was rejected'
 } as const

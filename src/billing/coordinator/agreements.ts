@@ -2,24 +2,24 @@ import { executionsWanted } from '../../coordinator/scheduling/work-left.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
 import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
-import { type AgreedPay, agreedPay, cappedPay } from '../../market/pricing.ts'
+import { type AgreedPay, agreedPay, cappedPay, clampPrice, priceFor } from '../../market/pricing.ts'
 import { MAX_UNITS } from '../../model/bytechip.ts'
 import type { Attempt } from '../../coordinator/attempt.ts'
 import type { Award } from '../../coordinator/awards.ts'
 import { presentWorkers } from '../../verification/collusion/credit.ts'
 import { participants } from '../../coordinator/scheduling/eligibility.ts'
-import { workMs } from '../../coordinator/scheduling/estimates.ts'
+import { longRunMs, workMs } from '../../coordinator/scheduling/estimates.ts'
 import type { Job } from '../../coordinator/job-state.ts'
 import type { WorkerView } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'
 import { fundsOf, fundEscrow } from './funds.ts'
+import { releaseUnused } from './holds.ts'
 import { billingOf, billingPolicy } from './policy.ts'
 import { askedPrice } from './prices.ts'
-import { releaseUnused } from './settlement.ts'
 import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
 
-// A lease holds the pay for the longest possible run, and an untrusted worker can tie it up that long. So half of a
-// job's funds is open to all, and the rest is rationed among more hosts than can collude.
+// An untrusted worker can tie up the holds of its leases until they time out. So half of a job's funds is open to all,
+// and the rest is rationed among more hosts than can collude.
 
 /** True if the job can fund another chunk for this worker. Own workers need no funds. */
 export function canAfford(turn: Turn, job: Job, award: Award): boolean {
@@ -46,7 +46,7 @@ function expectedAward({ state, now }: Turn, job: Job, worker: WorkerView): Awar
 function largestHold(turn: Turn, job: Job): bigint {
   return poolFact(turn.state, job, largestHold, () =>
     presentWorkers(turn.state, job)
-      .map(worker => longestRun(job, expectedAward(turn, job, worker)).price)
+      .map(worker => firstHold(job, expectedAward(turn, job, worker)))
       .reduce((max, price) => (price > max ? price : max), 0n)
   )
 }
@@ -61,12 +61,38 @@ export function reclaimFunds(turn: Turn, job: Job): boolean {
   return [...job.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
 }
 
-/** Payment terms for the worker's next lease, capped at the available funds. */
-export function agreementFor(turn: Turn, job: Job, award: Award): Required<AgreedPay> {
-  if (!billingPolicy(turn.state, job, award.worker).usesEscrow) return longestRun(job, award, MAX_UNITS)
-  const agreed = longestRun(job, award)
-  const money = maxHoldFor(turn, job, award) ?? agreed.price
-  return money < agreed.price ? cappedPay(agreed, money) : agreed
+interface Agreement {
+  /** what the worker is promised */
+  readonly terms: Required<AgreedPay>
+  /** the part of it that is reserved at first; see holds.ts */
+  readonly held: Pick<Attempt, 'price' | 'mostMs' | 'ceiling' | 'ceilingMs'>
+}
+
+/** Payment terms for the worker's next lease, capped at the job's funds. */
+export function agreementFor(turn: Turn, job: Job, award: Award): Agreement {
+  if (!billingPolicy(turn.state, job, award.worker).usesEscrow) {
+    const terms = longestRun(job, award, MAX_UNITS)
+    return { terms, held: terms }
+  }
+  const wanted = firstHold(job, award)
+  const allowed = maxHoldFor(turn, job, award) ?? wanted
+  const hold = allowed < wanted ? allowed : wanted
+  const reach = job.ranOutOfFunds === true ? hold : fundsOf(turn, job) + job.runningHolds.total
+  const longest = longestRun(job, award)
+  const terms = reach < longest.price ? cappedPay(longest, reach) : longest
+  if (hold >= terms.price) return { terms, held: terms }
+  return { terms, held: { ...cappedPay(terms, hold), ceiling: terms.price, ceilingMs: terms.mostMs } }
+}
+
+/**
+ * The pay for the expected run, units. A job whose runs have outgrown its funds reserves the longest possible run, so
+ * that it does not start and recall them again.
+ */
+function firstHold(job: Job, award: Award): bigint {
+  const longest = longestRun(job, award).price
+  if (job.ranOutOfFunds === true) return longest
+  const expected = priceFor(award.price, award.estimatedMs, longRunMs(job))
+  return clampPrice(expected, award.price, longest)
 }
 
 /** Pay at the bid rate for a full task timeout, capped at the maximum chunk price. */
@@ -78,7 +104,7 @@ function longestRun({ record }: Job, { price, estimatedMs }: Award, limit = reco
 function maxHoldFor(turn: Turn, job: Job, award: Award): bigint | undefined {
   const { workers } = turn.state
   const funds = fundsOf(turn, job)
-  const { price } = longestRun(job, award)
+  const price = firstHold(job, award)
   if (isUnrationed(turn, job, price, funds)) return price
   if (funds < award.price) return undefined
   const { hosts, total } = job.runningHolds

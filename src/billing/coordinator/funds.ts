@@ -39,7 +39,8 @@ export function userFunds(state: CoordinatorState, user: string): bigint {
   return fundingAccounts(state, user).reduce((sum, account) => sum + available(account), 0n)
 }
 
-function withdrawable(turn: Turn, job: Job): bigint {
+/** Units that the job may still move into escrow. */
+export function withdrawable(turn: Turn, job: Job): bigint {
   const { user } = job.record
   const left = budgetLeft(turn.state, job)
   const limits = [userFunds(turn.state, user), limitLeft(turn, user) ?? left]
@@ -55,13 +56,16 @@ function budgetLeft(state: CoordinatorState, job: Job): bigint {
 /** Margin over the estimate, so that not every slow chunk needs a withdrawal. */
 const MARGIN_PERCENT = 125n
 
-/** Moves the price of a lease into escrow, along with the job's estimated remaining cost. */
-export function fundEscrow(turn: Turn, job: Job, price: bigint): void {
+/**
+ * Moves a hold's price into escrow, along with the job's estimated remaining cost.
+ * @param runs how many such holds are to come; default: one for each run that the job still needs
+ */
+export function fundEscrow(turn: Turn, job: Job, price: bigint, runs?: number): void {
   const { state } = turn
   const onHand = available(escrowOf(state, job))
   if (onHand >= price) return
   const max = withdrawable(turn, job)
-  const rest = (price * BigInt(Math.max(1, executionsWanted(job))) * MARGIN_PERCENT) / 100n - onHand
+  const rest = (price * BigInt(Math.max(1, runs ?? executionsWanted(job))) * MARGIN_PERCENT) / 100n - onHand
   const missing = price - onHand
   const wanted = rest > missing ? rest : missing
   const amount = wanted < max ? wanted : max
@@ -95,7 +99,7 @@ export function checkFunds(turn: Turn, job: Job): void {
   const min = chunk < record.budget ? chunk : record.budget
   checkLimit(turn, record.user, record.spec.config.budget === undefined ? min : record.budget)
   if (onHand < min)
-    throw new NightshiftError('NS_E_FUNDS', emptyAccountText(state, record), { remedy: topUpRemedy(state, record) })
+    throw new NightshiftError('NS_E_FUNDS', lowAccountText(state, record), { remedy: topUpRemedy(state, record) })
   if (record.spec.config.budget === undefined || onHand >= record.budget) return
   throw new NightshiftError(
     'NS_E_FUNDS',
@@ -109,8 +113,11 @@ function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord): string 
   return `add funds with "nightshift wallet topup AMOUNT${user === config.user ? '' : ` --user ${user}`}"`
 }
 
-function emptyAccountText(state: CoordinatorState, record: JobRecord): string {
-  return `the account is empty: it has ${formatByc(userFunds(state, record.user))} BYC${escrowNote(state, record)}`
+function lowAccountText(state: CoordinatorState, record: JobRecord): string {
+  const funds = userFunds(state, record.user)
+  const note = escrowNote(state, record)
+  if (funds === 0n && note === '') return 'the account is empty: it has 0 BYC'
+  return `the account has only ${formatByc(funds)} BYC${note === '' ? '' : ` available${note}`}`
 }
 
 function escrowNote(state: CoordinatorState, { user }: JobRecord): string {
@@ -119,28 +126,26 @@ function escrowNote(state: CoordinatorState, { user }: JobRecord): string {
   return taken === 0n ? '' : `; jobs have taken ${formatByc(taken)} BYC, and give back what they do not use`
 }
 
-/** Why the job's next chunk cannot be funded. */
+/** Why the job's next chunk cannot be funded. Of budget, monthly limit and account, it names the tightest. */
 export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   const { state } = turn
   const { user } = job.record
-  const left = available(escrowOf(state, job)) + budgetLeft(state, job)
-  if (left < price) {
+  const inBudget = budgetLeft(state, job)
+  const inAccount = userFunds(state, user)
+  const inLimit = limitLeft(turn, user)
+  const isRationed = fundsOf(turn, job) >= price
+  const next =
+    `the next chunk costs ${formatByc(price)} BYC` +
+    (isRationed ? ", but the job's remaining funds are kept for running chunks and other hosts" : '')
+  const left = available(escrowOf(state, job)) + inBudget
+  if (left < price || (inBudget <= inAccount && inBudget <= (inLimit ?? inBudget)))
     return reason(
       'BUDGET_EXHAUSTED',
-      `the next chunk costs ${formatByc(price)} BYC, and ${formatByc(left)} BYC are left of the job's budget: ` +
-        'submit again with a higher --budget'
+      `${next}; ${formatByc(left)} BYC are left of the job's budget: submit again with a higher --budget`
     )
-  }
-  if ((limitLeft(turn, user) ?? price) < price)
-    return reason(
-      'MONTHLY_LIMIT',
-      `${limitText(turn, user)}; the next chunk costs ${formatByc(price)} BYC: ${limitRemedy(user)}`
-    )
-  return reason(
-    'PURSE_EMPTY',
-    `${emptyAccountText(state, job.record)}; the next chunk costs ${formatByc(price)} BYC: ` +
-      topUpRemedy(state, job.record)
-  )
+  if (inLimit !== undefined && (inLimit < price || inLimit < inAccount))
+    return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${limitRemedy(user)}`)
+  return reason('PURSE_EMPTY', `${lowAccountText(state, job.record)}; ${next}: ${topUpRemedy(state, job.record)}`)
 }
 
 /** Mints funds into a user's account. Jobs waiting for funds resume automatically. */

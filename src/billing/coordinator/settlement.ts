@@ -4,7 +4,7 @@ import { escrowAccount, peerAccount } from '../ledger/accounts.ts'
 import type { Transfer } from '../ledger/journal-entry.ts'
 import { asksToSettle, BASE_CREDIT, creditLimit } from '../ledger/payment-channel.ts'
 import { PACE_RANGE, smoothedPace } from '../../market/estimate.ts'
-import { payFor, priceFor } from '../../market/pricing.ts'
+import { payFor } from '../../market/pricing.ts'
 import {
   type Attempt,
   attemptsIn,
@@ -20,6 +20,7 @@ import { type Chunk, chunksAt, idOf, type Job } from '../../coordinator/job-stat
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import { SHORT_LIST } from '../../coordinator/tables.ts'
 import type { Turn } from '../../coordinator/turn.ts'
+import { bookInParts, coverPay, lowerPrice, termsOf } from './holds.ts'
 import { billingOf } from './policy.ts'
 import { workerPolicy } from '../../coordinator/worker-policy.ts'
 import { poolFact } from '../../coordinator/scheduling/pool-scans.ts'
@@ -31,8 +32,6 @@ export const SETTLE_AFTER_MS = 15 * 60_000
 const MAX_UNPAID_CHUNKS = 2048
 /** Maximum files in unpaid results, across all jobs. */
 const MAX_UNPAID_FILES = 1_000_000
-/** Holds that one ledger entry posts or reduces. */
-const TRANSFERS_PER_ENTRY = 256
 
 /**
  * Queues payment for an accepted chunk. Settlement happens when the job ends, after `SETTLE_AFTER_MS`, or once a
@@ -69,7 +68,7 @@ function filesIn({ attempts }: Chunk): number {
 /** Caps paid time at this multiple of the median among a chunk's results, as machines and their claims vary. */
 const MAX_MEDIAN_MULTIPLE = 4
 
-/** Prices accepted attempts by run time, within the agreed terms, and releases the rest of their holds. */
+/** Prices accepted attempts by run time, within the agreed terms, and sets their holds to that pay. */
 export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const accepted = attemptsIn(chunk, 'VERIFIED').filter(
     attempt => !billingOf(attempt).usesEscrow || attempt.holdId !== ''
@@ -89,8 +88,12 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
     const isCredible = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
     const paidMs = isCredible ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
-    released.push(...lowerPrice(job, chunk, attempt, payFor(attempt, paidMs)))
+    const pay = payFor(termsOf(attempt), paidMs)
+    coverPay(turn, { job, chunk, attempt }, pay)
+    if (pay < attempt.price) released.push(...lowerPrice(job, chunk, attempt, pay))
     attempt.mostMs = undefined
+    attempt.ceiling = undefined
+    attempt.ceilingMs = undefined
   }
   if (released.length > 0) turn.book({ key: `pay:${job.record.id}/${chunk.index}`, transfers: released })
 }
@@ -173,47 +176,6 @@ function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): v
   paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
   const { meanMs = 0, count = 0 } = paidTimes.get(hostOf(attempt)) ?? {}
   paidTimes.set(hostOf(attempt), { meanMs: (meanMs * count + observedMs(attempt)) / (count + 1), count: count + 1 })
-}
-
-/**
- * Shrinks the holds of finished, undecided attempts to the most they can earn, to fund further runs. Returns true if
- * anything was released.
- */
-export function releaseUnused(turn: Turn, job: Job): boolean {
-  const released: Transfer[] = []
-  for (const chunk of chunksAt(job, job.active)) {
-    const before = released.length
-    for (const attempt of attemptsIn(chunk, 'COMMITTED', 'REVEALED')) {
-      const { commitment, holdId, leasedAt, mostMs } = attempt
-      if (holdId === '' || commitment === undefined || mostMs === undefined) continue
-      const heldMs = Math.max(1, commitment.at - leasedAt)
-      // round down: the worker rejects a receipt for more than was agreed
-      const pay = priceFor(attempt.price, mostMs, heldMs) || 1n
-      if (pay >= attempt.price) continue
-      released.push(...lowerPrice(job, chunk, attempt, pay))
-      attempt.mostMs = heldMs
-    }
-    if (released.length > before) turn.saveChunk(job, chunk)
-  }
-  bookInParts(turn, `unused:${job.record.id}`, released)
-  return released.length > 0
-}
-
-/** Lowers an attempt's price and releases the surplus hold. Own workers have no hold. */
-function lowerPrice({ record }: Job, chunk: Chunk, attempt: Attempt, price: bigint): readonly Transfer[] {
-  const { holdId, epoch } = attempt
-  const amount = attempt.price - price
-  attempt.price = price
-  if (amount === 0n || !billingOf(attempt).usesEscrow) return []
-  return [{ kind: 'reduce', holdId, amount, ref: { job: record.id, chunk: chunk.index, epoch } }]
-}
-
-function bookInParts(turn: Turn, what: string, transfers: readonly Transfer[]): void {
-  for (let from = 0; from < transfers.length; from += TRANSFERS_PER_ENTRY)
-    turn.book({
-      key: `${what}:${turn.state.ledger.head.seq}`,
-      transfers: transfers.slice(from, from + TRANSFERS_PER_ENTRY)
-    })
 }
 
 /** Reported run time, capped at the time from lease to commitment. */

@@ -38,6 +38,11 @@ export function p90Ms(job: Job): number {
   return job.durations.count >= MIN_DURATION_SAMPLES ? Math.max(1, Math.ceil(job.durations.quantile(0.9))) : workMs(job)
 }
 
+/** A duration that few chunks exceed. Unlike `p90Ms`, it heeds the first measurements too. */
+export function longRunMs(job: Job): number {
+  return Math.max(p90Ms(job), Math.ceil(job.durations.value))
+}
+
 /**
  * The latest chunk duration of each of these workers' hosts, ascending. Departed hosts are ignored, or attackers could
  * gain a majority by changing address.

@@ -156,14 +156,14 @@ export function lease(
   spendLease(turn, job, worker)
   chunk.epoch++
   const id = { jobId: job.record.id, chunk: chunk.index, epoch: chunk.epoch }
-  const agreed = agreementFor(turn, job, award)
+  const { terms, held } = agreementFor(turn, job, award)
   const attempt: Attempt = {
     epoch: chunk.epoch,
     worker: worker.peer,
     ...(worker.network === undefined ? {} : { network: worker.network }),
     trusted: verification === 'trusted',
     ...(comparesByClass(job) ? { numericClass: workerClass(job, worker) } : {}),
-    ...agreed,
+    ...held,
     ...billing.attemptFields,
     ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),
     ...(isAdaptive(job) && revealedAttempts(chunk).length > 0 ? { isCheck: true } : {}),
@@ -195,7 +195,7 @@ export function lease(
       incarnation: turn.state.incarnation,
       spec: job.task === undefined ? undefined : refToWire(job.task.ref),
       input: refToWire(chunk.input),
-      ...agreed,
+      ...terms,
       chunkSeed: chunkSeed(job.record.seed, chunk.index),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),

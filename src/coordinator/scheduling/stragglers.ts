@@ -3,7 +3,7 @@ import { attemptIsLive } from '../../model/states.ts'
 import { once } from '../../util/once.ts'
 import { drawByHost, independentAmong, HostIndex } from '../../verification/collusion/hosts.ts'
 import { canRunReference } from '../../verification/local-checks.ts'
-import { type Attempt, isOfHost, openAttempts } from '../attempt.ts'
+import { type Attempt, isOfHost, openAttempts, revealedAttempts } from '../attempt.ts'
 import type { Award } from '../awards.ts'
 import { canAfford } from '../../billing/coordinator/agreements.ts'
 import { type Chunk, chunksAt, idOf, type Job } from '../job-state.ts'
@@ -17,7 +17,7 @@ import { drawVerifier } from '../../verification/collusion/check-draws.ts'
 import { chunkNumericClass, comparesBytes, isComparable, workerClass } from '../../verification/comparability.ts'
 import { presentHostCount, runsOnCredit, presentWorkers } from '../../verification/collusion/credit.ts'
 import { canBeTaken, mayRun, participants } from './eligibility.ts'
-import { robustDurationMs, workMs } from './estimates.ts'
+import { MIN_DURATION_SAMPLES, robustDurationMs } from './estimates.ts'
 import { lease } from './leases.ts'
 import { usualCheckMs } from '../../verification/collusion/excluded-hosts.ts'
 import { mayCheck, provenAwards, provenVerifiers } from '../../verification/collusion/verifiers.ts'
@@ -37,7 +37,8 @@ export function copyStragglers(turn: Turn, job: Job): void {
   const free = [...job.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
   // the common case; scanning all chunks on every tick would dominate CPU time
   if (free.length === 0) return
-  const late = lateWorkers(turn, job)
+  const expectedMs = expectedDurations(job)
+  const late = lateWorkers(turn, job, expectedMs)
   const idle = free.filter(({ worker }) => !late.has(worker))
   const slots = [...turn.state.workers.values()].reduce((sum, worker) => sum + (worker.offer?.slotsTotal ?? 0), 0)
   let budget = maxSpeculativeCopies(slots)
@@ -65,7 +66,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const ageMs = copies === 0 ? Math.max(...ages) : Math.min(...ages)
     const delayFactor = COPY_BACKOFF_FACTOR ** (copies + (comparesBytes(job) ? 0 : 2))
     const isTooEarly = ageMs < minOwnAgeMs && chunk.attempts.every(({ own }) => own === true)
-    if (isTooEarly || !isStraggler(ageMs / delayFactor, checks.length > 0 ? checkMs : runMs)) {
+    if (isTooEarly || !isStraggler(ageMs / delayFactor, expectedMs(chunk, checks.length > 0 ? checkMs : runMs))) {
       if (copies > 0) budget--
       continue
     }
@@ -75,7 +76,7 @@ export function copyStragglers(turn: Turn, job: Job): void {
     const award = sampled ?? drawCopyWorker(turn, job, chunk, idle, checks.length > 0)
     const worker = award === undefined ? undefined : turn.state.workers.get(award.worker)
     if (award === undefined || worker === undefined) {
-      if (isStraggler(ageMs / COPY_BACKOFF_FACTOR, workMs(job))) copyOnCoordinator(turn, job, chunk, idle)
+      if (isStraggler(ageMs / COPY_BACKOFF_FACTOR, expectedMs(chunk))) copyOnCoordinator(turn, job, chunk, idle)
       continue
     }
     lease(turn, job, chunk, award, worker)
@@ -88,6 +89,37 @@ export function copyStragglers(turn: Turn, job: Job): void {
       worker: worker.peer
     })
   }
+}
+
+/**
+ * How long a chunk's run should take.
+ * @param measuredMs the usual duration so far; default: the median
+ */
+type ExpectedMs = (chunk: Chunk, measuredMs?: number) => number
+
+/**
+ * The first measurements come from the shortest chunks, such as the remainder of the input. Until there are enough,
+ * they are scaled up by input size and cannot undercut the submitter's estimate. With neither, no chunk is late before
+ * its timeout.
+ */
+function expectedDurations(job: Job): ExpectedMs {
+  const { durations, record } = job
+  if (durations.count >= MIN_DURATION_SAMPLES) return (_, measuredMs = durations.value) => measuredMs
+  const { estimate, taskTimeout } = record.spec.config
+  let measuredBytes: number | undefined
+  return (chunk, measuredMs = durations.value) => {
+    if (durations.count === 0) return (estimate ?? taskTimeout) * 1000
+    measuredBytes ??= largestFinishedInput(job)
+    const scale = Math.max(1, chunk.input.size / measuredBytes)
+    return Math.max(measuredMs * scale, (estimate ?? 0) * 1000)
+  }
+}
+
+function largestFinishedInput({ chunks, freshFrom }: Job): number {
+  let bytes = 1
+  for (const chunk of chunks.slice(0, freshFrom))
+    if (chunk.state === 'DECIDED' || revealedAttempts(chunk).length > 0) bytes = Math.max(bytes, chunk.input.size)
+  return bytes
 }
 
 const OVERLOADED_MIN_AGE_MS = 60_000
@@ -133,11 +165,11 @@ function areMostIdle({ state }: Turn, job: Job): boolean {
 }
 
 /** Workers with stragglers. They get no copies, or a few with many slots could withhold all chunks. */
-function lateWorkers({ now }: Turn, { active, chunks, durations }: Job): ReadonlySet<string> {
+function lateWorkers({ now }: Turn, job: Job, expectedMs: ExpectedMs): ReadonlySet<string> {
   const late = new Set<string>()
-  for (const index of active)
-    for (const attempt of chunks[index]?.attempts ?? [])
-      if (isStraggler(waitedFor(attempt, now) ?? 0, durations.value)) late.add(attempt.worker)
+  for (const chunk of chunksAt(job, job.active))
+    for (const attempt of chunk.attempts)
+      if (isStraggler(waitedFor(attempt, now) ?? 0, expectedMs(chunk))) late.add(attempt.worker)
   return late
 }
 

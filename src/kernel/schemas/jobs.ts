@@ -33,6 +33,7 @@ const loss = {
     'SUPERSEDED',
     'MEMORY_EXCEEDED',
     'BAD_CHECKPOINT',
+    'UNFUNDED',
     'FAILED',
     'REJECTED'
   ),
@@ -162,6 +163,8 @@ const attempt = object({
   trusted: boolean,
   price: units,
   mostMs: optional(number),
+  ceiling: optional(units),
+  ceilingMs: optional(number),
   own: flag,
   showsAtOnce: flag,
   isCheck: flag,

@@ -1,6 +1,6 @@
 import { attemptsIn, openAttempts } from '../../coordinator/attempt.ts'
 import { cannotAffordMajority, canAfford } from '../../billing/coordinator/agreements.ts'
-import { releaseUnused } from '../../billing/coordinator/settlement.ts'
+import { releaseUnused } from '../../billing/coordinator/holds.ts'
 import { type Chunk, chunksAt, type Job } from '../../coordinator/job-state.ts'
 import { obstacles } from '../../coordinator/scheduling/placement.ts'
 import type { WorkerView } from '../../coordinator/state.ts'

@@ -60,7 +60,7 @@ describe('a user account', () => {
     const next = simulatedJob('j-bbbbbbbbbbbbbbbb', { replicas: 1 })
     expect(() => {
       net.submit(next, 1)
-    }).toThrow(/the account is empty: it has 0 BYC; jobs have taken 0\.\d+ BYC/)
+    }).toThrow(/the account has only 0 BYC available; jobs have taken 0\.\d+ BYC/)
     net.onCoordinator({ kind: 'top-up', user: 'local', amount: OPENING })
     net.run(60_000)
     expect(stateOf(net)).toMatchObject({ state: 'COMPLETED', verified: 10 })
