@@ -1,6 +1,5 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { isNew } from '../billing/worker/accounts.ts'
 import { createContainerExecutor, NO_CONTAINERS, withinDisk } from '../runtime/containers/owner-settings.ts'
 import { EngineWatch, passesSelfTest } from '../runtime/containers/engine-watch.ts'
@@ -21,7 +20,6 @@ import { ContentProvenance } from '../storage/content-provenance.ts'
 import { deadline } from '../util/deadline.ts'
 import { neededContent } from '../worker/attempt-lifecycle.ts'
 import { viewAuctions } from '../worker/auction-history.ts'
-import { owesResults } from '../worker/availability.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
@@ -60,11 +58,11 @@ import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
 import { type JobOfWork, WorkHistory } from './work-history.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
-import { checkpointHandoverMs, DRAIN_MS, HANDOVER_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
+import { DRAIN_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
-import { CHECKPOINT_GRACE_MS, EPHEMERAL_CHECKPOINT_GRACE_MS } from '../model/checkpoint.ts'
-import { isCheckpointFor, owesCheckpoints } from '../worker/checkpoints.ts'
+import { checkpointGraceMs, handOver } from './worker-handover.ts'
+import { isCheckpointFor } from '../worker/checkpoints.ts'
 
 const TICK_MS = 250
 /**
@@ -74,7 +72,6 @@ const TICK_MS = 250
 const IDLE_TICK_DIVISOR = 4
 /** Mirror snapshot threshold, kept low because a worker has little state and a small disk quota. */
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
-const HANDOVER_POLL_MS = 20
 
 export interface WorkerNode {
   readonly peerId: string
@@ -291,11 +288,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
       policyOf: coordinator => coordinatorPolicy(state, coordinator),
       onWait: (key, wait) => post({ kind: 'content-wait', key, wait }),
       onPause: (key, isPaused) => post({ kind: 'task-paused', key, isPaused }),
-      checkpoints: {
-        post,
-        graceMs: options.ephemeral === undefined ? CHECKPOINT_GRACE_MS : EPHEMERAL_CHECKPOINT_GRACE_MS,
-        afterExit: beforeResult
-      },
+      checkpoints: { post, graceMs: checkpointGraceMs(options), afterExit: beforeResult },
       onUnused
     })
     const effectRunner = opened.add(
@@ -423,15 +416,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
           if (!drain) return
           await loop.request({ kind: 'drain', stops: true })
           await Promise.all([effectRunner, commands].map(async tasks => await tasks.idle(deadline(drainMs, hurry))))
-          const handoverDeadline = deadline(HANDOVER_MS, hurry)
-          const checkpointDeadline = deadline(checkpointHandoverMs(options, systemClock.now()), hurry)
-          do {
-            await loop.request({ kind: 'tick' })
-            await delay(HANDOVER_POLL_MS)
-          } while (
-            (owesResults(state) && !handoverDeadline.aborted) ||
-            (owesCheckpoints(state) && !checkpointDeadline.aborted)
-          )
+          await handOver(state, options, async () => await loop.request({ kind: 'tick' }), hurry)
         } finally {
           await opened.close()
         }

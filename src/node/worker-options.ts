@@ -17,16 +17,6 @@ export const HANDOVER_MS = 3000
 /** Maximum total drain time. */
 export const DRAIN_SECONDS = (DRAIN_MS + HANDOVER_MS) / 1000
 
-const CHECKPOINT_HANDOVER_MS = 20_000
-/** How far that may reach into the end of an ephemeral worker's lifetime, which is reserved for its shutdown. */
-const EPHEMERAL_OVERTIME_MS = 7000
-
-/** How long a stopping worker waits for its tasks' checkpoints to be saved and fetched. */
-export function checkpointHandoverMs({ ephemeral }: WorkerOptions, now: number): number {
-  const leftMs = (ephemeral?.workUntil ?? Infinity) + EPHEMERAL_OVERTIME_MS - now
-  return Math.max(0, Math.min(CHECKPOINT_HANDOVER_MS, leftMs))
-}
-
 export interface WorkerOptions extends CommonNodeOptions {
   /** concurrent tasks; default half the cores, or all of them in the owner's cluster; at least one */
   readonly slots?: number

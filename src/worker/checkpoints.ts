@@ -136,7 +136,7 @@ function whyHeld(state: WorkerState, { announced, app }: LeasedTask): Reason | u
   )
 }
 
-/** Whether a queued task may start. A parked one needs its coordinator, for its content and to know that it is wanted. */
+/** Whether a queued task may start. A parked one needs its coordinator, which has its app and input. */
 export function isReadyToStart({ state, now }: WorkerTurn, attempt: QueuedAttempt): boolean {
   if (attempt.parked === undefined) return true
   const isDelayed = now < attempt.parked.untilMs && attempt.parked.untilMs - now <= RESUME_DELAY_MS

@@ -29,15 +29,15 @@ import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
-import { type Admission, type SlotOccupancy, LATE_MS, waitForGate, type AdmissionPermit } from './owner/admission.ts'
+import { type Admission, type SlotOccupancy, waitForGate, type AdmissionPermit } from './owner/admission.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
 import type { CoordinatorPolicy } from './coordinator-policy.ts'
-import type { CheckpointSettings } from '../model/checkpoint.ts'
-import { type CheckpointKeeper, runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
+import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
-import { checkpointKeeper, type CheckpointServices } from './checkpoint-keeper.ts'
+import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
+import { ContentWaitTimer } from './content-wait-timer.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -322,7 +322,7 @@ export class TaskRunner {
       async (stream, text, until) =>
         await transport.sendBehind(task.coordinator, { log: { attempt: task.id, stream, text } }, until)
     )
-    const { settings, keeper } = this.#checkpointsOf(ready, permit)
+    const { settings, keeper } = checkpointingOf(ready, permit, this.#services)
     const running = runWithCheckpoints(
       async (part, io) => await this.#pool.run(executor, part, io),
       {
@@ -392,22 +392,6 @@ export class TaskRunner {
     }
   }
 
-  /** Like its results, a task's checkpoint may take only its slot's share of the disk. */
-  #checkpointsOf(
-    { key, task, stop }: ReadyTask,
-    permit: AdmissionPermit
-  ): { settings?: CheckpointSettings; keeper?: CheckpointKeeper } {
-    if (task.checkpoints === undefined) return {}
-    const { blobs, locks, bounds, checkpoints } = this.#services
-    const workingBytes = bounds().outputBytes
-    const isEvicted = (): boolean => permit.why() !== undefined
-    return {
-      settings: { ...task.checkpoints, maxBytes: Math.min(task.checkpoints.maxBytes, workingBytes) },
-      keeper:
-        checkpoints && checkpointKeeper(key, task, { ...checkpoints, blobs, locks, stop, isEvicted, workingBytes })
-    }
-  }
-
   /** Stores content that a task made, and locks it. */
   async #store(key: string, data: AsyncIterable<Uint8Array> | Uint8Array, signal: AbortSignal): Promise<BlobRef> {
     const { blobs, locks } = this.#services
@@ -448,33 +432,6 @@ export class TaskRunner {
       : undefined
     if (task.showAtOnce !== true || !isBrief(result.usage)) await this.#services.blobs.sync()
     return fileList === undefined ? result : { ...result, fileList }
-  }
-}
-
-/** Shorter content waits are not reported, which would slow down short tasks. */
-const MOMENT_MS = 10
-
-/** Reports when a task's content is delayed, late, and finally available. */
-class ContentWaitTimer {
-  readonly #notify: (wait: ContentWait | undefined) => void
-  readonly #timers = [this.#after(MOMENT_MS, 'moment'), this.#after(LATE_MS, 'late')]
-  #hasNotified = false
-
-  constructor(notify: (wait: ContentWait | undefined) => void) {
-    this.#notify = notify
-  }
-
-  arrived(): void {
-    for (const timer of this.#timers) clearTimeout(timer)
-    if (this.#hasNotified) this.#notify(undefined)
-    this.#hasNotified = false
-  }
-
-  #after(ms: number, wait: ContentWait): NodeJS.Timeout {
-    return setTimeout(() => {
-      this.#hasNotified = true
-      this.#notify(wait)
-    }, ms).unref()
   }
 }
 

@@ -11,6 +11,7 @@ import { saveResult } from '../../sdk/results/result-directory.ts'
 import { watchJob } from '../../sdk/client/follow.ts'
 import { type JobInProgress, placementError, withDebugRemedy } from '../../sdk/jobs/job-errors.ts'
 import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
+import { lostTimeText } from './lost-time.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -82,6 +83,7 @@ async function follow(waiting: AwaitedJob): Promise<void> {
     }
   }).finally(() => progress.done())
   for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
+  for (const entry of waiting.job.lost ?? []) say(`recomputed: ${lostTimeText(entry)}`)
 }
 
 async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob): Promise<number> {
@@ -149,6 +151,7 @@ export function printReport(job: JobView, out?: string): void {
     ...summaryOf(job),
     out: out ?? null,
     ...(job.warnings.length === 0 ? {} : { warnings: job.warnings }),
+    lost: job.lost,
     error: job.error
   })
 }

@@ -39,6 +39,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
 import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
 import { TERMINAL } from '../terminal.ts'
+import { lostTimeText } from './lost-time.ts'
 
 /** Bounded by the maximum setTimeout delay. */
 const SECONDS = numberIn(0, 2_147_483)
@@ -163,6 +164,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ['checks', checksText(job)],
     ['differed', differencesText(job)],
     ...job.warnings.map(text => ['warning', text] as const),
+    ...(job.lost ?? []).map(entry => ['recomputed', lostTimeText(entry)] as const),
     ['cost', `${roundedAmount(job.cost)} of at most ${roundedAmount(job.budget)} BYC`],
     [
       'receipt',

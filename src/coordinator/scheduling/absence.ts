@@ -39,7 +39,7 @@ export function unsavedMs(state: CoordinatorState, found: AttemptContext, now: n
 
 /** The longest wait for an absent worker while others have nothing to do. */
 const MAX_IDLE_WAIT_MS = 40 * 60_000
-/** While fresh chunks keep the others busy, a copy does not make the job finish sooner, so the wait is this much longer. */
+/** The wait is this much longer while fresh chunks keep the others busy, since a copy would gain nothing. */
 const BUSY_WAIT_FACTOR = 4
 /** A worker that has announced its exit, or whose identity ends with its process, is unlikely to return. */
 const LEAVING_WAIT_FACTOR = 0.1

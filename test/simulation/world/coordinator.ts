@@ -2,7 +2,6 @@ import { createHash } from 'node:crypto'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../../src/coordinator/coordinator.ts'
 import type { CoordinatorEffect, ResultToCheck } from '../../../src/coordinator/effects.ts'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
-import { LedgerKeeper } from '../../../src/coordinator/io/ledger-keeper.ts'
 import { loadCoordinator, openingTransfer } from '../../../src/coordinator/restore.ts'
 import { findAttempt } from '../../../src/coordinator/scheduling/attempts.ts'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
@@ -19,6 +18,7 @@ import { MemoryArchive } from '../../support/archive.ts'
 import { paidRead, taskRef } from '../jobs.ts'
 import type { CoordinatorBehaviour } from './behaviours.ts'
 import { CoordinatorAudit } from './coordinator-audit.ts'
+import { maintainLedger } from './ledger-maintenance.ts'
 import { SimulatedProcess } from './process.ts'
 import { simulatedSigner } from './signer.ts'
 import { type AppShape, simulatedCheckerVerdict, correctResult } from './truth.ts'
@@ -26,8 +26,6 @@ import { must } from './violation.ts'
 import type { World } from './world.ts'
 
 const OPENING = 10n ** 15n
-/** Interval between ledger maintenance rounds, in virtual ms. */
-const ROUND_MS = 5000
 
 /** A submitted job. */
 export interface Submission {
@@ -126,7 +124,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
   }
   protected onStarted(): void {
     this.post({ kind: 'start' })
-    this.#maintainLedger()
+    this.#maintenance = maintainLedger(this, this.#core())
   }
 
   protected onEnded(): void {
@@ -135,52 +133,6 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     this.#maintenance = undefined
   }
 
-  /** Runs ledger maintenance periodically, one round at a time, like the real node. */
-  #maintainLedger(): void {
-    const keeper = new LedgerKeeper({
-      state: this.#core(),
-      store: this.disk,
-      archive: this.archive,
-      request: async event => {
-        await new Promise<void>((resolve, reject) => {
-          this.request(event, refused => {
-            if (refused === undefined) resolve()
-            else reject(refused)
-          })
-        })
-      },
-      pause: async ms => {
-        if (ms > 0)
-          await new Promise<void>(resolve => {
-            this.later(ms, () => {
-              this.world.touch()
-              resolve()
-            })
-          })
-      }
-    })
-    const ending = new AbortController()
-    this.#maintenance = ending
-    const round = (): void => {
-      if (ending.signal.aborted) return
-      this.world.touch()
-      keeper
-        .round(ending.signal)
-        .then(
-          () => {
-            this.world.stats.count('rounds over the ledger')
-          },
-          (error: unknown) => {
-            if (!ending.signal.aborted && this.disk.state !== 'full' && this.disk.state !== 'fsync')
-              this.world.fail(error)
-          }
-        )
-        .finally(() => {
-          this.later(ROUND_MS, round)
-        })
-    }
-    round()
-  }
   protected onTurn(turn: Turn): void {
     if (this.world.auditsTurns) this.audit.onTurn(turn.state)
   }

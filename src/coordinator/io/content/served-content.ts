@@ -7,8 +7,8 @@ import type { CoordinatorState } from '../../state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /**
- * Authorizes blob fetches: a worker may read the input, app, image and checkpoint of its leases. Hashes are not secret, so knowing
- * one grants nothing.
+ * Authorizes blob fetches: a worker may read the input, app, image and checkpoint of its leases. Hashes are not
+ * secret, so knowing one grants nothing.
  */
 export function contentOfLeases(state: CoordinatorState): (worker: string, sha256: string) => boolean {
   const ofApps = new WeakMap<JobSpec, ReadonlySet<string>>()
