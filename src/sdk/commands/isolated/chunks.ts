@@ -6,9 +6,9 @@ import type { FileRef } from '../../../model/files.ts'
 import { comparePaths } from '../../../model/paths.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { encodeOsString } from '../../../util/os-string.ts'
+import { cachedProgramSource } from '../../../util/program-files.ts'
 import { quoted } from '../../template/shell-line.ts'
 import { type FilledCommand, type CommandStdin, type LocalFile, SHELL } from '../types.ts'
-import { RUNNER } from './runner-script.ts'
 
 export interface IsolatedCommand extends FilledCommand {
   /** created empty before the command starts */
@@ -101,7 +101,8 @@ export async function mapApp(
   settings: RunSettings
 ): Promise<BlockDirectory> {
   const contents = new Map<string, CommandStdin>(base.map((file, i) => [`files/${i}`, rangeOf(file)]))
-  contents.set('main.sh', Buffer.from(RUNNER)).set('settings.sh', encodeOsString(settingsText(settings, base)))
+  contents.set('main.sh', cachedProgramSource('static/map-runner.sh'))
+  contents.set('settings.sh', encodeOsString(settingsText(settings, base)))
   for (let first = 0; first < chunks.length; first += PAGE_CHUNKS) {
     const page = chunks.slice(first, first + PAGE_CHUNKS).map((chunk, i) => chunkText(chunk, first + i, base))
     contents.set(`commands/${first / PAGE_CHUNKS}.sh`, encodeOsString(`case $CHUNK_NUMBER in\n${page.join('')}esac\n`))

@@ -20,7 +20,7 @@ import { ownFiles } from './follow-chunks.ts'
 import { imageOf } from './manifest.ts'
 import { DelimitedOutputReader, parseExitRecords } from './result-log.ts'
 
-/** See `RUNNER` for the layout of a result. */
+/** See runner.sh for the layout of a result. */
 const METADATA = /^\.nightshift\/([^/]+)$/
 const LATER_COMMAND_FILE = /^\.nightshift\/(\d+)\/(.+)$/s
 const MAX_METADATA_BYTES = 16 * 1024 ** 2
