@@ -1,13 +1,12 @@
 import { createHash } from 'node:crypto'
 import { type Static, Type } from '@sinclair/typebox'
-import { toString } from 'uint8arrays/to-string'
 import { type BlockKind, type Network, NetworkSchema, type Platform, PLATFORMS, WantedGpus } from './block.ts'
 import { bundleKey, Choice, closed, type FileRef, FileRefSchema, Sha256 } from './files.ts'
-import { chunkTaskId, JOB_ID_PATTERN } from './ids.ts'
+import { chunkTaskId, JOB_ID_PATTERN, newJobId } from './ids.ts'
 import { LIMITS } from './limits.ts'
 import { type Image, type ImagePart, ImageSchema, type Isolation } from './machine.ts'
 import type { MachineTools, ToolNeeds } from './machine-tools.ts'
-import type { FileContent, Random } from './services.ts'
+import type { FileContent } from './services.ts'
 import type { GpuRequest } from './gpu.ts'
 
 /** Minimum memory limit of an app. Its interpreter can use as much again. */
@@ -275,12 +274,7 @@ export interface Executor {
   close: () => Promise<void>
 }
 
-export { chunkTaskId, JOB_ID_PATTERN }
-
-/** A new job id: `j-` and 80 random bits in base 32. */
-export function newJobId(random: Pick<Random, 'bytes'>): string {
-  return 'j-' + toString(random.bytes(10), 'base32')
-}
+export { chunkTaskId, JOB_ID_PATTERN, newJobId }
 
 /** One lease of one chunk to one worker. `epoch` grows with every attempt of the chunk and is never reused. */
 export interface AttemptId {

@@ -54,7 +54,8 @@ it('serves the committed files by hash, by link, as an archive and by command', 
   expect(await (await fetch(links[1]?.link ?? '')).text()).toBe('3\n100000\n')
   expect(Buffer.from(await (await fetch(archive)).arrayBuffer()).includes('1/d/3.txt')).toBe(true)
   const streamed: Record<number, number> = {}
-  for await (const { chunk, files } of client.lines<ChunkResult>(`${route}/chunk-results`)) streamed[chunk] = files.length
+  for await (const { chunk, files } of client.lines<ChunkResult>(`${route}/chunk-results`))
+    streamed[chunk] = files.length
   expect(streamed).toEqual({ 1: 1, 2: 2 })
   expect((await client.jobs.chunk(id, 1)).result).toMatchObject([{ path: '1/d/3.txt' }])
 })
@@ -62,7 +63,11 @@ it('serves the committed files by hash, by link, as an archive and by command', 
 const CHANGES: Record<string, (file: string) => void> = {
   removed: file => rmSync(file),
   'edited with its size and time kept': file =>
-    execFileSync('sh', ['-c', 'touch -r $0 $0.t; printf x | dd of=$0 conv=notrunc status=none; touch -r $0.t $0', file]),
+    execFileSync('sh', [
+      '-c',
+      'touch -r $0 $0.t; printf x | dd of=$0 conv=notrunc status=none; touch -r $0.t $0',
+      file
+    ]),
   'replaced by a symlink': file => {
     rmSync(file)
     symlinkSync('/etc/passwd', file)

@@ -1,11 +1,11 @@
 // Starts the process of a detached job, for `map --detach` and `job retry`.
+import { hostname } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
 import { startJobProcess, storeEnvironment } from '../../sdk/commands/jobs/background.ts'
 import type { JobDirectory, JobRecord } from '../../sdk/commands/jobs/job-directory.ts'
 import { changedVariables, loadRequest, saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import type { CommandRequest } from '../../sdk/commands/types.ts'
 import type { MappedCommand } from '../../sdk/template/expand.ts'
-import { machineRoot } from '../../util/paths.ts'
 import { EXIT, printResult, say } from '../output.ts'
 import { WaitController } from '../wait-controller.ts'
 import type { MapSettings } from './execute.ts'
@@ -99,7 +99,7 @@ export async function prepareRetry(job: JobDirectory, given: NodeJS.ProcessEnv):
       changed.slice(0, MAX_LISTED_VARIABLES).join(', ') + (changed.length > MAX_LISTED_VARIABLES ? ', …' : '')
     say(`warning: the commands get this shell's environment, which differs from their first in ${names}`)
   }
-  const next = { round: record.round + 1, startedAt: Date.now(), isDetached: true, machineRoot: machineRoot() }
+  const next = { round: record.round + 1, startedAt: Date.now(), isDetached: true, host: hostname() }
   job.write('record.json', JSON.stringify({ ...record, ...next }))
   job.delete('output', 'abort', 'crash.log')
   await storeEnvironment(job, env)

@@ -68,6 +68,8 @@ export async function execute(call: Call, connect: () => Promise<Nightshift | un
   const plan = request.commands.length === 0 ? undefined : await planCommands({ ...request, job: job.run }, mode)
   if (plan === undefined) say('the input is empty: nothing to run')
   else if (plan.skipped > 0) say(`${plan.skipped} of ${request.commands.length} are done already`)
+  if (plan !== undefined && plan.pending.length < plan.total)
+    say(`job ${job.record.id} continues with ${plan.pending.length} of ${plan.total} commands`)
   for (const notice of plan?.notices ?? []) say(notice)
   if (plan === undefined || plan.total === 0) {
     await printSummary(NOTHING_RAN, options.output, typed)

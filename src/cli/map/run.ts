@@ -1,13 +1,13 @@
 import { randomBytes } from 'node:crypto'
 import { rm } from 'node:fs/promises'
+import { hostname } from 'node:os'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
-import { newJobId } from '../../model/task.ts'
+import { newJobId } from '../../model/ids.ts'
 import { JobDirectory, type JobRecord, type JobTarget } from '../../sdk/commands/jobs/job-directory.ts'
 import { saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import { checkNesting } from '../../sdk/commands/nesting.ts'
 import { commandMode } from '../../sdk/commands/run.ts'
 import { commandCoordinator, commandSlots } from '../../sdk/commands/target.ts'
-import { machineRoot } from '../../util/paths.ts'
 import { EXIT, say } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
 import { WaitController } from '../wait-controller.ts'
@@ -49,7 +49,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
       cwd: request.cwd,
       mode,
       target: targetOf(client),
-      machineRoot: machineRoot(),
+      host: hostname(),
       format: options.output
     }
     const settings: MapSettings = { typed: words.all, options: { ...options, jobs: undefined } }

@@ -45,7 +45,7 @@ export async function printSummary(
   say(`${succeeded} of ${total} done in ${formatDuration(report.elapsedMs)}${files}`)
   for (const notice of notices) say(notice)
   for (const { machine, reason, attempts, ms } of lost ?? [])
-    say(`${formatShortDuration(ms)} of work was repeated: ${counted(attempts, 'attempt')} on ${machine}, as ${reason}`)
+    say(`${formatShortDuration(ms)} of work was repeated: ${counted(attempts, 'attempt')} on ${machine} (${reason})`)
   if (failed.length > 0) say(`${failed.length} failed:`)
   for (const { command, why, machine } of failed.slice(0, MAX_LISTED_FAILURES)) {
     const shown = command.length > MAX_QUOTED_LENGTH ? `${command.slice(0, MAX_QUOTED_LENGTH)}…` : command

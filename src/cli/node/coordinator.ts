@@ -4,6 +4,7 @@ import { type Command, Option } from 'commander'
 import type { serveCoordinator } from '../../server/api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
+import { continueDetachedJobs } from '../../sdk/commands/jobs/background.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
@@ -120,6 +121,9 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
       ...takenLines(apiPortTaken, `the API has ${new URL(apiUrl).port}`)
     )
   )
+  // They run in processes of their own, which a reboot has ended.
+  if (command.exitWithParent !== true)
+    void continueDetachedJobs(dataDir).then(notes => notes.forEach(note => say(note)))
   await serveUntilStopped({
     say,
     failed: node.failed,

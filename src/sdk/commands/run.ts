@@ -64,9 +64,10 @@ export async function planCommands<C extends FilledCommand>(
   await checkSentFiles(request, allowsUntrustedWorkers(request))
   const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image], request.job)
   const { job } = journal
-  if (job.round > 1 && !journal.isContinued)
+  const hasBegun = job.round > 1 || (job.delivered?.size ?? 0) > 0
+  if (hasBegun && !journal.isContinued)
     throw new NightshiftError('NS_E_JOB_STATE', `it is no longer known which commands of job ${job.id} are done`, {
-      remedy: 'a later call of the same command in that directory replaced the record: run "map" on the inputs left'
+      remedy: 'its record expired, or a later call of the same command replaced it: run "map" on the inputs left'
     })
   const plan = new CommandPlan(request, mode, journal)
   if (plan.total === 0 && journal.deferred.size > 0) await plan.settle()

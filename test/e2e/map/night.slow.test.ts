@@ -45,13 +45,17 @@ it.skipIf((await whyNoNetworks()) !== undefined)(
         return new Set(tasks.filter(({ chunk }) => chunk > phase * PER_PHASE).map(({ worker }) => worker)).size === 2
       }, NIGHT_MS)
     }
-    const upDesktop = async (): Promise<string> => await machines.output('taskset -c 0 nightshift up', { on: 'desktop' })
+    const upDesktop = async (): Promise<string> =>
+      await machines.output('taskset -c 0 nightshift up', { on: 'desktop' })
 
     await bothWork(0)
     await machines.internet.link('desktop', 'down')
     await openGate(0)
     await until(async () => (await ended()) > 0)
-    await until(async () => /desktop.*(away|offline|disconnected)/.test(await inProject('sleep 2; nightshift node list')), NIGHT_MS)
+    await until(
+      async () => /desktop.*(away|offline|disconnected)/.test(await inProject('sleep 2; nightshift node list')),
+      NIGHT_MS
+    )
     await machines.internet.link('desktop', 'up')
 
     await bothWork(1)

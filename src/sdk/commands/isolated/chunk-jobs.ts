@@ -11,7 +11,7 @@ import { tryStat } from '../../../fs/entries.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import type { FileRef } from '../../../model/files.ts'
 import type { JobView } from '../../../model/job.ts'
-import { newJobId } from '../../../model/task.ts'
+import { newJobId } from '../../../model/ids.ts'
 import { sha256Of } from '../../../fs/file-hash.ts'
 import { UNATTENDED } from '../../frontend.ts'
 import { imageTools } from '../../images.ts'
@@ -302,6 +302,7 @@ export class ChunkJobs<C extends FilledCommand> {
       events.onStatus?.({ jobId: job.job, waiting: view.state === 'STALLED' ? view.reason?.text : undefined })
     })
     await logs
+    this.#session.lost = [...this.#session.lost, ...(end.lost ?? [])]
     this.#running.delete(job.job)
     context.journal.noteJob({ over: job.job })
     return end

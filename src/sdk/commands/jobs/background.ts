@@ -2,6 +2,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { mkdir, readFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { realLocation } from '../../../fs/rooted-dir.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
 import { loadServiceKey } from '../../../server/service/service-key.ts'
 import { builtProgram } from '../../../util/program-files.ts'
@@ -44,12 +46,18 @@ export async function startJobProcess(job: JobDirectory): Promise<() => boolean>
   }
 }
 
-/** Continues this machine's detached jobs that have no process, as after a reboot. Returns a line about each. */
-export async function continueDetachedJobs(): Promise<readonly string[]> {
+/**
+ * Continues this machine's detached jobs that have no process, as after a reboot. Returns a line about each.
+ * @param coordinatorDir continues the jobs of this coordinator; without it, those of a remote or temporary one
+ */
+export async function continueDetachedJobs(coordinatorDir?: string): Promise<readonly string[]> {
+  const wanted = coordinatorDir === undefined ? undefined : realLocation(resolve(coordinatorDir))
   const lines: string[] = []
   for (const job of JobDirectory.all())
     try {
       if (!job.isUnfinished || !job.isOfThisMachine) continue
+      const { target } = job.record
+      if ((target.kind === 'local' ? realLocation(target.dataDir) : undefined) !== wanted) continue
       if (!job.isRunning) await startJobProcess(job)
       lines.push(`job ${job.id} continues: "nightshift job attach ${job.id}" follows it`)
     } catch (error) {

@@ -1,10 +1,12 @@
 import * as fs from 'node:fs'
-import { join } from 'node:path'
+import { hostname } from 'node:os'
+import { dirname, join } from 'node:path'
 import { tryStat } from '../../../fs/entries.ts'
 import { JOB_ID_PATTERN } from '../../../model/ids.ts'
 import { isAlive, processMark } from '../../../runtime/processes.ts'
 import { orUndefined } from '../../../util/fallible.ts'
-import { configDirectory, machineRoot, mapRecords } from '../../../util/paths.ts'
+import { isSharedRoot } from '../../../util/machine-root.ts'
+import { configDirectory, mapRecords } from '../../../util/paths.ts'
 import type { CommandMode } from '../types.ts'
 
 /** As long as the journal that a retry depends on. */
@@ -28,8 +30,7 @@ export interface JobRecord {
   readonly cwd: string
   readonly mode: CommandMode
   readonly target: JobTarget
-  /** tells machines apart that share the home directory */
-  readonly machineRoot: string
+  readonly host: string
   /** what the job's process prints its summary and errors as */
   readonly format: 'table' | 'json'
 }
@@ -129,9 +130,9 @@ export class JobDirectory {
     return this.has('environment') && !this.has('exit-code')
   }
 
-  /** Only the machine that started a job can see its process, and continues it. */
+  /** Only the machine that started a job can see its process, and continues it. A laptop's hostname may change. */
   get isOfThisMachine(): boolean {
-    return this.record.machineRoot === machineRoot()
+    return this.record.host === hostname() || !isSharedRoot(dirname(mapRecords()))
   }
 
   get isRunning(): boolean {

@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { deserialize, serialize } from 'node:v8'
-import { tryStat } from '../../../fs/entries.ts'
+import { type Stamp, stampAt, tryStat } from '../../../fs/entries.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { CommandRequest, FilledCommand, LocalFile } from '../types.ts'
 import type { JobDirectory } from './job-directory.ts'
@@ -24,6 +24,8 @@ export interface StoredRequest<C extends FilledCommand, Settings> {
   readonly settings: Settings
   /** by position in `request.commands`; only isolated commands need them */
   readonly outputs: readonly (readonly string[])[]
+  /** the files that `--pipepart` has split */
+  readonly splitFiles: readonly (readonly [path: string, stamp: Stamp])[]
   readonly umask: number
   /** too short to reveal a secret, and long enough to notice a change */
   readonly fingerprints: Readonly<Record<string, string>>
@@ -39,10 +41,16 @@ export function saveRequest<C extends FilledCommand>(
     request,
     settings,
     outputs: mode === 'isolated' ? request.commands.map(command => declaredOutputs?.(command) ?? []) : [],
+    splitFiles: splitFilesOf(request.commands).map(path => [path, stampAt(path)]),
     umask: process.umask(),
     fingerprints: fingerprintsOf(env)
   }
   job.write('request', serialize(stored), { flush: isDetached })
+}
+
+function splitFilesOf(commands: readonly FilledCommand[]): readonly string[] {
+  const parts = commands.flatMap(({ stdin = [] }) => stdin)
+  return [...new Set(parts.flatMap(part => (part instanceof Uint8Array ? [] : part.hostPath)))]
 }
 
 /** @throws NS_E_JOB_STATE if the job has none */
@@ -57,11 +65,19 @@ export function loadRequest<C extends FilledCommand, Settings>(job: JobDirectory
   }
 }
 
-/** The request for a further run, with the files as they are now. */
+/**
+ * The request for a further run, with the files as they are now.
+ * @throws NS_E_INPUT_UNREADABLE if a file has changed of which commands get ranges
+ */
 export function restoreRequest<C extends FilledCommand>(
-  { request, outputs }: StoredRequest<C, unknown>,
+  { request, outputs, splitFiles }: StoredRequest<C, unknown>,
   env: Environment
 ): CommandRequest<C> {
+  const changed = splitFiles.find(([path, stamp]) => stampAt(path) !== stamp)
+  if (changed !== undefined)
+    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${changed[0]} has changed since the job split it`, {
+      remedy: 'repeat the "nightshift map" line'
+    })
   return {
     ...request,
     env,
