@@ -4,6 +4,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+import cloudpickle
 import pytest
 from support import Machine
 
@@ -29,6 +30,21 @@ def cluster() -> Iterator[Machine]:
     laptop.cli("up", "--name", "laptop")
     yield laptop
     laptop.cli("down")
+
+
+@pytest.fixture(scope="module")
+def desktop(cluster: Machine) -> Iterator[Machine]:
+    """Sees neither the laptop's home directory, where nightshift is installed, nor cloudpickle."""
+    hidden = ["--tmpfs", str(cluster.home), "--tmpfs", os.path.realpath(cloudpickle.__path__[0])]
+    sandbox = "bwrap --dev-bind / / --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop"
+    machine = Machine(cluster.home.with_name("desktop"), sandbox.split() + hidden)
+    if machine.home.exists():
+        machine.cli("up")
+    else:
+        machine.home.mkdir()
+        machine.cli("join", cluster.json("join", "--new")["code"], "--name", "desktop")
+    yield machine
+    machine.cli("down")
 
 
 @pytest.fixture(scope="module")

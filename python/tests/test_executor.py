@@ -240,7 +240,13 @@ def test_ignores_proxies_and_passes_cores(cluster: Machine, monkeypatch: pytest.
         assert pool.submit(lambda: os.environ["OMP_NUM_THREADS"]).result() == "1"
 
 
-@pytest.mark.parametrize("options", [{"memory": 4}, {"memory": "lots"}, {"cores": 0}, {"placement": "here"}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        *({"memory": 4}, {"memory": "lots"}, {"cores": 0}, {"placement": "here"}, {"name": ""}, {"retries": -1}),
+        *({"call_timeout": 0}, {"max_tasks_per_child": 0}, {"checkpoint": 0.1}),
+    ],
+)
 def test_rejects_bad_options(options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(options))):
         Executor(**options)

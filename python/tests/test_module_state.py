@@ -48,6 +48,7 @@ def test_module_variables_are_as_in_a_forked_pool_or_named_in_a_warning(tmp_path
         """
     stdout, stderr = start_script(tmp_path, script).communicate()
     lines = [line for line in stderr.splitlines() if "import" in line]
-    assert [line.split()[1] for line in lines] == [str(edited), "config.GUARDED"], stderr
+    names = [str(edited), "module edited", "config.GUARDED"]
+    assert all(name in line for name, line in zip(names, lines, strict=True)), stderr
     expected, actual = stdout.splitlines()
     assert actual == expected

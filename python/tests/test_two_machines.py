@@ -2,26 +2,15 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
-import cloudpickle
 import pytest
-from support import Machine, output_of, run_script, start_script, write
+from support import Machine, output_of, run_script, start_script, until, write
+
+from nightshift._endpoint import find_local
+from nightshift._job import count_slots
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module")
-def desktop(cluster: Machine) -> Iterator[Machine]:
-    """Sees neither the laptop's home directory, where nightshift is installed, nor cloudpickle."""
-    hidden = ["--tmpfs", str(cluster.home), "--tmpfs", os.path.realpath(cloudpickle.__path__[0])]
-    sandbox = "bwrap --dev-bind / / --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop"
-    machine = Machine(cluster.home.with_name("desktop"), sandbox.split() + hidden)
-    machine.home.mkdir()
-    machine.cli("join", cluster.json("join", "--new")["code"], "--name", "desktop")
-    yield machine
-    machine.cli("down")
 
 
 def test_another_machine_gets_the_project_and_never_a_wrong_view_of_it(desktop: Machine, tmp_path: Path) -> None:
@@ -66,6 +55,33 @@ def test_another_machine_builds_the_callers_package_version(desktop: Machine, tm
         assert run_script(tmp_path / "project", script) == "desktop 1\n"
     finally:
         subprocess.run([*uv, "uninstall", "-p", sys.executable, "numeric"], check=True)
+
+
+def test_joblib_asks_for_more_as_machines_join(cluster: Machine, desktop: Machine, tmp_path: Path) -> None:
+    text = """
+        import os, time, joblib, nightshift.joblib
+        def work():
+            while not os.path.exists("../go"): time.sleep(0.1)
+        def calls():
+            for _ in range(100):
+                with open("../taken", "a") as log: log.write("x")
+                yield joblib.delayed(work)()
+        with joblib.parallel_config(backend="nightshift"):
+            print(len(joblib.Parallel(batch_size=1)(calls())))
+        """
+
+    def slots() -> int:
+        return count_slots(find_local())[0]
+
+    both, taken = slots(), tmp_path / "taken"
+    desktop.cli("down")
+    until(lambda: slots() < both)
+    script = start_script(tmp_path / "project", text)
+    until(lambda: taken.exists() and len(taken.read_text()) >= 2 * slots())
+    desktop.cli("up")
+    until(lambda: len(taken.read_text()) >= 2 * both)
+    (tmp_path / "go").touch()
+    assert output_of(script) == "100\n"
 
 
 def test_a_grid_search_survives_a_killed_worker_and_coordinator(

@@ -24,8 +24,10 @@ Sources = dict[str, tuple[str, bytes]]
 """Path and text by module name."""
 Parts = list[bytes | str]
 """A pickled call: bytes, and digests of values."""
-Task = tuple[str, str, bytes, Parts | None, list[Parts]]
-"""The digests of the sources and module variables, the process state, the initializer and the calls."""
+Request = tuple[tuple[str | None, bytes], Parts]
+"""The image of the script that a call needs, and the call."""
+Task = tuple[str, str, bytes, Request | None, list[Request]]
+"""The digests of the sources and of the modules' state, the process state, the initializer and the calls."""
 
 
 class Channel:
@@ -136,7 +138,7 @@ def main() -> None:
     sys.meta_path.insert(0, finder)
     from nightshift._runner import Runner
 
-    runner = Runner(channel, finder, task[0])
+    runner = Runner(channel, finder, task)
     while True:
         runner.run(task)
         task = channel.next_task()

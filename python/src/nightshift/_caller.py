@@ -1,29 +1,48 @@
 """Describes the calling process, so that a call runs with the same code, directory and environment."""
 
 import contextlib
+import hashlib
 import logging
 import os
 import pickle
+import re
 import struct
 import sys
 import threading
+from collections.abc import Iterable, Iterator, Mapping
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from typing import Any, NamedTuple
 
 from . import _bootstrap
+from ._digest import digest_of, digest_of_call
 from ._file_access import is_installed, portable_path
+from ._image import Image
 from ._module_state import ModuleSnapshot
-from ._runner import ProcessState
+from ._needs import Needs
+from ._pickling import Invocation, PickledCall, dump_call
+from ._reach import Project
+from ._runner import ProcessState, RunOptions
+from ._script import Script
+from ._script_source import ScriptSource
+from ._settings import Values, changes_in, read_settings
 from ._values import Value, value_of
 
 SHIPPED_PACKAGES = {"cloudpickle", "nightshift", "urllib3"}
 """Sent as source, so other machines need not have them."""
 
+_IMPORTS_MAIN = re.compile(rb"""(import|from) +__main__|modules(\[|\.get\()["']__main__""")
+_UNPICKLES = re.compile(rb"pickle|(joblib|torch)\.load")
+_IMPORT_LINE = re.compile(rb"^(?:import|from) .*", re.MULTILINE)
+_DEBUGGER = re.compile(r"_*(pydev|debugpy)")
+
 
 class Context(NamedTuple):
+    """What the calls of one batch have in common."""
+
     sources: Value
     variables: Value
     state: bytes
+    initializer: tuple[Image, PickledCall] | None
 
 
 class _Source(NamedTuple):
@@ -43,46 +62,136 @@ _sources: dict[str, _Source] = {}
 
 
 class Caller:
-    def __init__(self) -> None:
+    def __init__(self, options: RunOptions, initializer: Invocation | None) -> None:
+        self._dependencies: Mapping[str, str] = {}
+        """For stored results: digests of the modules, settings and initializer of the latest call."""
+        self._options = options
         self._root = os.getcwd()
         self._env = dict(os.environ)
+        self._lock = threading.RLock()
         self._modules = self._scan_modules()
         self._state: tuple[object, bytes] = None, b""
-        self.sends_variables = True
+        self._source = ScriptSource()
         self._snapshot = ModuleSnapshot(self._root)
-        self._snapshot_lock = threading.RLock()
+        self._script = Script(self._snapshot, self._source, options.stores_results)
         self._variables: tuple[list[_Source], Value] | None = None
+        self._variable_digests: dict[str, str] = {}
+        self._initializer = None if initializer is None else dump_call(initializer, of=" of the initializer")
+        if initializer is not None and options.stores_results:
+            self._variable_digests["initargs"] = digest_of_call(initializer)
+        self._context: Context | None = None
+        self._settings: dict[str, Values] = {}
+        self._settings_thread: threading.Thread | None = None
+        self._local = threading.local()
+        self._checked_epoch: object = None
 
-    def context(self) -> Context:
-        """Runs for every call, so it only compares unless something has changed."""
+    def leave_modules_fresh(self) -> None:
+        """Calls see the variables of the project's modules as after an import."""
+        self._script.snapshots.copies_modules = False
+
+    def use_settings_of_this_thread(self) -> None:
+        """Decimal and numpy have settings per thread, and calls that a callback submits must not get others."""
+        self._settings_thread = threading.current_thread()
+
+    @contextlib.contextmanager
+    def unchanging(self) -> Iterator[None]:
+        """This thread runs none of the user's code meanwhile, so one look at the process serves all its calls."""
+        self._local.epoch = object()
+        try:
+            yield
+        finally:
+            self._local.epoch = None
+
+    def describe(
+        self, call: PickledCall, name: str, args: Iterable[object]
+    ) -> tuple[Context, Image, Mapping[str, str]]:
+        """Runs for every call, so it only compares unless something has changed. Raises SerializationError."""
+        epoch = getattr(self._local, "epoch", None)
+        with self._lock:
+            if self._context is None or epoch is None or epoch is not self._checked_epoch:
+                self._update_context(call.needs)
+                self._checked_epoch = epoch
+            assert self._context is not None
+            return self._context, self._script.image_for(call.needs, name, args, call.parts, epoch), self._dependencies
+
+    def _update_context(self, first_call: Needs) -> None:
         count, local, sources = self._modules
         if count != len(sys.modules) or not all(map(_Source.is_current, local)):
             _, local, sources = self._modules = self._scan_modules()
+        if self._variables is None or self._variables[0] is not local:
+            self._variables = local, self._copy_modules(local)
+        initializer = self._context and self._context.initializer
+        if self._initializer is not None and initializer is None:
+            initializer = self._script.image_for_initializer(self._initializer.needs, first_call), self._initializer
+        context = Context(sources, self._variables[1], self._current_state(), initializer or None)
+        if context != self._context:
+            self._context = context
+            if self._options.stores_results:
+                self._dependencies = self._digests_of(local, context)
+
+    def _current_state(self) -> bytes:
+        if self._settings_thread is None or not self._settings_thread.is_alive():
+            self.use_settings_of_this_thread()
+        if self._settings_thread is threading.current_thread():
+            self._settings = read_settings()
         # Decoding os.environ would cost more than the rest of a submit.
         env = dict(getattr(os.environ, "_data", os.environ))
-        now = os.getcwd(), list(sys.path), list(sys.argv), env, sys.getrecursionlimit(), len(sys.modules)
-        known, state = self._state
-        if now != known:
-            _, state = self._state = now, pickle.dumps(self._process_state())
-        return Context(sources, self._variables_of(local), state)
+        now = os.getcwd(), [*sys.path], [*sys.argv], env, sys.getrecursionlimit(), len(sys.modules), self._settings
+        if now != self._state[0]:
+            self._state = now, pickle.dumps(self._process_state())
+        return self._state[1]
 
-    def _variables_of(self, local: list[_Source]) -> Value:
-        with self._snapshot_lock:
-            if self._variables is None or self._variables[0] is not local:
-                if self.sends_variables:
-                    self._snapshot.update({source.spec.name: source.spec for source in local})
-                self._variables = local, value_of(memoryview(pickle.dumps(self._snapshot.modules)))
-            return self._variables[1]
+    def _copy_modules(self, local: list[_Source]) -> Value:
+        modules = [sys.modules[source.spec.name] for source in local if source.spec.name in sys.modules]
+        members = [(module.__name__, value) for module in modules for value in list(vars(module).values())]
+        classes = [value for name, value in members if issubclass(type(value), type) and value.__module__ == name]
+        if self._script.snapshots.copies_modules:
+            known = self._snapshot.modules.keys()
+            copied = self._snapshot.update({source.spec.name: source.spec for source in local})
+            added = self._snapshot.modules.keys() - known
+            self._script.snapshots.mute([cls for cls in classes if cls.__module__ in added])
+            if self._options.stores_results:
+                self._variable_digests |= {".".join(name): digest_of(value) for name, value in copied.items()}
+        text = self._source.project_text = b"\n".join(source.text for source in local)
+        project = Project(
+            self._snapshot.needs, classes, bool(_IMPORTS_MAIN.search(text)), bool(_UNPICKLES.search(text))
+        )
+        self._script.use_project(project)
+        return value_of(memoryview(pickle.dumps((self._imports(local), self._snapshot.modules))))
+
+    def _imports(self, local: list[_Source]) -> list[str]:
+        """The script's imports in its order, and the other modules of the project where they came in between."""
+        if self._source.is_launcher:
+            return []
+        position = {name: index for index, name in enumerate(sys.modules.copy())}
+        names = self._source.imports()
+        import_lines = set(re.findall(rb"\w+", b" ".join(_IMPORT_LINE.findall(self._source.project_text))))
+        for name in [source.spec.name for source in local if source.spec.name not in names]:
+            # One that another module imports must not come first, in case they import each other.
+            is_nested = name.rpartition(".")[2].encode() in import_lines
+            later = (index for index, each in enumerate(names) if position.get(each, 0) > position.get(name, 0))
+            names.insert(len(names) if is_nested else next(later, len(names)), name)
+        return [name for name in names if _is_for_workers(name)]
+
+    def _digests_of(self, local: list[_Source], context: Context) -> dict[str, str]:
+        digests = {portable_path(source.path, self._root): _digest(source.text) for source in local}
+        for (module, name), value in pickle.loads(context.state).settings.items():
+            if module not in ("warnings", "logging", "multiprocessing.shared_memory"):
+                digests[f"{name} of {module}"] = _digest(value)
+        if context.initializer is not None:
+            digests |= {f"{name}#initializer": each for name, each in context.initializer[0].dependencies.items()}
+        return digests | self._variable_digests
 
     def job_spec(self) -> dict[str, Any]:
         flags = ["-u", *["-O"] * sys.flags.optimize, *(f"-W{option}" for option in sys.warnoptions)]
         directories = {path for path in _search_path() if os.path.isdir(path) and not is_installed(path)}
         modules = {name.partition(".")[0] for name in list(sys.modules)} - SHIPPED_PACKAGES
+        bootstrap = _sources[_bootstrap.__name__].text.decode()
         return {
             "name": f"python {os.path.basename(''.join(sys.argv[:1]))}"[:100].strip(),
             "cwd": self._root,
             "cwdInode": str(os.stat(self._root).st_ino),
-            "env": {**self._env, _bootstrap.SOURCE_VARIABLE: _sources[_bootstrap.__name__].text.decode()},
+            "env": {**self._env, "PYTHONHASHSEED": _hash_seed(self._env), _bootstrap.SOURCE_VARIABLE: bootstrap},
             "umask": _umask(),
             "liveOutput": True,
             "persistent": {
@@ -103,6 +212,8 @@ class Caller:
             main={name: main[name] for name in ("__file__", "__package__") if name in main},
             recursion_limit=sys.getrecursionlimit(),
             authkey=bytes(sys.modules["multiprocessing"].current_process().authkey) if has_managers else None,
+            settings=changes_in(self._settings),
+            options=self._options,
         )
 
     def _scan_modules(self) -> tuple[int, list[_Source], Value]:
@@ -112,6 +223,21 @@ class Caller:
         local = [source for name, source in found.items() if name.partition(".")[0] not in SHIPPED_PACKAGES]
         sources = {name: (portable_path(source.path, self._root), source.text) for name, source in found.items()}
         return len(modules), local, value_of(memoryview(pickle.dumps(sources)))
+
+
+def _is_for_workers(name: str) -> bool:
+    """A module that is still being imported is the one that submits, and would do so again."""
+    is_running = getattr(_spec_of(sys.modules.get(name)), "_initializing", False)
+    return not (is_running or name.partition(".")[0] in (*SHIPPED_PACKAGES, "__main__") or _DEBUGGER.match(name))
+
+
+def _hash_seed(env: Mapping[str, str]) -> str:
+    """All interpreters must hash strings alike, also those of a later run that continues this one."""
+    return env["PYTHONHASHSEED"] if env.get("PYTHONHASHSEED", "").isdigit() else "1"
+
+
+def _digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:32]
 
 
 def _source_of(name: str, module: object) -> _Source | None:

@@ -1,7 +1,9 @@
 """Calls that wait for a slot, and how they are grouped into batches."""
 
 import contextlib
+import json
 import pickle
+import re
 import threading
 from collections import Counter, deque
 from concurrent.futures import Future, InvalidStateError
@@ -11,8 +13,10 @@ from typing import Any
 
 from ._caller import Context
 from ._errors import RemoteTraceback, SerializationError
+from ._image import Image
 from ._pickling import PickledCall
-from ._runner import RETURNED
+from ._result_store import Ticket
+from ._runner import RETURNED, STORABLE
 from ._values import Value
 
 TARGET_BATCH_S = 0.05
@@ -27,14 +31,21 @@ class Call:
     future: Future[Any]
     pickled: PickledCall
     context: Context
+    image: Image
     function_name: str
+    ticket: Ticket | None = None
     runs_alone: bool = False
+    crashes: int = 0
+
+    @property
+    def values(self) -> list[Value]:
+        return [*self.pickled.values, *self.image.values]
 
     def resolve(self, reply: memoryview, machine: str) -> None:
-        if reply[:1] != RETURNED:
+        if reply[:1] not in (RETURNED, STORABLE):
             return self.fail(load_exception(reply, machine))
         try:
-            result = pickle.loads(reply[1:])
+            result = pickle.loads(reply[1:] if reply[:1] == RETURNED else split_storable(reply)[1])
         except BaseException as error:
             return self.fail(SerializationError.of("unpickle the result", error))
         with contextlib.suppress(InvalidStateError):
@@ -43,6 +54,13 @@ class Call:
     def fail(self, error: BaseException) -> None:
         with contextlib.suppress(InvalidStateError):
             self.future.set_exception(error)
+
+
+def split_storable(reply: memoryview) -> tuple[dict[str, str], memoryview]:
+    """The digests of imported files, and the pickle."""
+    line = re.match(rb"s(.*)\n", reply)
+    assert line is not None
+    return json.loads(line[1]), reply[line.end() :]
 
 
 def load_exception(reply: memoryview, machine: str) -> BaseException:
@@ -106,7 +124,7 @@ class CallQueue:
         seconds = size = 0.0
         while self._calls and len(batch) < limit:
             call = self._calls[0]
-            parts = set(call.pickled.parts) - seen
+            parts = {*call.pickled.parts, call.image.reference[1], *call.image.values} - seen
             seconds += TARGET_BATCH_S if call.runs_alone else self._seconds.get(call.function_name, TARGET_BATCH_S)
             size += sum(len(part if isinstance(part, bytes) else part.data) for part in parts) if batch else 0
             if batch and (seconds > TARGET_BATCH_S or size > MAX_BATCH_BYTES or call.context != batch[0].context):
@@ -126,7 +144,7 @@ class CallQueue:
             self._seconds[name] = max(seconds / len(calls), previous / 4, TARGET_BATCH_S / MAX_BATCH_CALLS)
 
     def _count_values(self, call: Call, change: int) -> None:
-        for value in call.pickled.values:
+        for value in call.values:
             with self._bytes_changed:
                 if value not in self._references:
                     self._value_bytes += len(value.data)

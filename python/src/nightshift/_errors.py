@@ -25,8 +25,8 @@ class SerializationError(NightshiftError, PicklingError):
     """A call, or its result or exception, cannot be pickled or unpickled."""
 
     @classmethod
-    def of(cls, action: str, cause: BaseException) -> "SerializationError":
-        remedy = "pass and return plain data; create locks, files and connections in the call or an initializer"
+    def of(cls, action: str, cause: BaseException, culprit: object = None) -> "SerializationError":
+        remedy = _remedy_for(culprit)
         error = cls("NS_E_USAGE", f"cannot {action}: {type(cause).__name__}: {cause}", remedy)
         error.__cause__ = cause
         return error
@@ -34,3 +34,15 @@ class SerializationError(NightshiftError, PicklingError):
 
 class RemoteTraceback(Exception):
     """The `__cause__` of an exception that a call raised."""
+
+
+def _remedy_for(culprit: object) -> str:
+    module, name = type(culprit).__module__, type(culprit).__name__
+    if module.startswith("multiprocessing") or (module.startswith("tqdm") and "Lock" in name):
+        return (
+            'use the Queue, Lock or Value of a multiprocessing.Manager, with placement="local" because only this '
+            "machine reaches it; log records and printed text arrive without one"
+        )
+    if name in ("generator", "coroutine", "async_generator"):
+        return "use a list, or the function that makes it"
+    return "pass and return plain data; create locks, files and connections in the call or an initializer"

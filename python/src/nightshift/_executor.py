@@ -1,22 +1,26 @@
 """The concurrent.futures interface."""
 
 import concurrent.futures
+import contextlib
+import math
 import operator
 import os
 import re
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
 from typing import Any, Literal, ParamSpec, TypeVar
 
 from . import _runner
-from ._dispatcher import Dispatcher
+from ._dispatcher import Dispatcher, Options
 from ._endpoint import find_local
-from ._errors import NightshiftError, SerializationError
+from ._errors import NightshiftError
 from ._output import Progress
-from ._pickling import dump_call
+from ._pickling import Invocation
 
 MAX_WORKERS = 512
+MAX_NAME_BYTES = 80
+MIN_CHECKPOINT_INTERVAL_S = 1
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,6 +32,11 @@ class Executor(concurrent.futures.Executor):
     Args:
         max_workers: Calls at a time on all machines together. Default: one per slot.
         initializer: Called with `initargs` in each interpreter, before its first call.
+        max_tasks_per_child: Calls after which an interpreter is replaced.
+        call_timeout: Seconds after which a running call is killed.
+        retries: How often a call runs again after it has crashed its interpreter.
+        name: Stores finished results, which equal calls get back in later runs with this name.
+        checkpoint: True or an interval in seconds. A call finds the files in CHECKPOINT_DIR again when it restarts.
         cores: CPU cores per call.
         memory: Reservation and limit per call, in bytes or as in "2G".
         gpus: GPUs that each call has to itself.
@@ -42,6 +51,11 @@ class Executor(concurrent.futures.Executor):
         *,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
+        max_tasks_per_child: int | None = None,
+        call_timeout: float | None = None,
+        retries: int = 0,
+        name: str | None = None,
+        checkpoint: bool | float = False,
         cores: float | None = None,
         memory: int | str | None = None,
         gpus: int | None = None,
@@ -51,6 +65,16 @@ class Executor(concurrent.futures.Executor):
     ) -> None:
         if max_workers is not None and not 0 < max_workers <= MAX_WORKERS:
             raise ValueError(f"max_workers must be greater than 0 and at most {MAX_WORKERS}")
+        if max_tasks_per_child is not None and operator.index(max_tasks_per_child) <= 0:
+            raise ValueError("max_tasks_per_child must be at least 1")
+        if call_timeout is not None and not call_timeout > 0:
+            raise ValueError("call_timeout must be greater than 0")
+        if operator.index(retries) < 0:
+            raise ValueError("retries must not be negative")
+        if name is not None and not (isinstance(name, str) and 0 < len(name.encode()) <= MAX_NAME_BYTES):
+            raise ValueError(f"name must be a string of 1 to {MAX_NAME_BYTES} bytes")
+        if not isinstance(checkpoint, bool) and not MIN_CHECKPOINT_INTERVAL_S <= checkpoint < math.inf:
+            raise ValueError(f"checkpoint must be True, False or at least {MIN_CHECKPOINT_INTERVAL_S} second")
         if cores is not None and not cores > 0:
             raise ValueError("cores must be greater than 0")
         if gpus is not None and gpus < 0:
@@ -71,14 +95,13 @@ class Executor(concurrent.futures.Executor):
             "memoryMiB": None if memory is None else _mebibytes(memory),
             "gpus": None if gpus is None else operator.index(gpus),
             "placement": placement,
+            "checkpoint": _checkpoint_spec(checkpoint),
         }
-        try:
-            setup = None if initializer is None else dump_call((initializer, tuple(initargs), {}))
-        except Exception as error:
-            raise SerializationError.of("pickle the initializer or its arguments", error) from error
         self._progress = Progress(progress if callable(progress) else None) if progress else None
-        given = {name: value for name, value in options.items() if value is not None}
-        self._dispatcher = Dispatcher(find_local(data_dir), given, setup)
+        spec = {field: value for field, value in options.items() if value is not None}
+        run = _runner.RunOptions(call_timeout, max_tasks_per_child, stores_results=name is not None)
+        setup: Invocation | None = None if initializer is None else (initializer, tuple(initargs), {})
+        self._dispatcher = Dispatcher(find_local(data_dir), Options(spec, run, retries, name, setup))
         weakref.finalize(self, self._dispatcher.close)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[T]:
@@ -89,6 +112,17 @@ class Executor(concurrent.futures.Executor):
             self._progress.on_submit()
             future.add_done_callback(self._progress.on_done)
         return future
+
+    def map(self, fn: Callable[..., T], *iterables: Iterable[Any], **options: Any) -> Iterator[T]:
+        # A generator may change globals between two calls, and so may a progress function.
+        is_plain = self._progress is None and all(type(each) in (list, tuple, range, dict, set) for each in iterables)
+        with self._dispatcher.caller.unchanging() if is_plain else contextlib.nullcontext():
+            return super().map(fn, *iterables, **options)
+
+    def kill(self, future: concurrent.futures.Future[Any]) -> None:
+        """Cancels one call, even if it runs. Unless it finishes first, its future raises CancelledError."""
+        if not future.cancel():
+            self._dispatcher.abort({future})
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         self._dispatcher.close(cancel_queued=cancel_futures)
@@ -117,6 +151,12 @@ class Executor(concurrent.futures.Executor):
     @property
     def _broken(self) -> bool:
         return self._dispatcher.broken is not None
+
+
+def _checkpoint_spec(checkpoint: bool | float) -> dict[str, float] | None:
+    if isinstance(checkpoint, bool):
+        return {} if checkpoint else None
+    return {"intervalMs": 1000 * float(checkpoint)}
 
 
 def _mebibytes(memory: int | str) -> float:

@@ -1,6 +1,7 @@
 """Records the paths that calls use on another machine, so that the node can tell when they needed the caller's."""
 
 import functools
+import hashlib
 import os
 import sys
 from collections.abc import Callable
@@ -23,9 +24,18 @@ def portable_path(path: str, root: str) -> str:
     return "." if path == root else path.removeprefix(root + "/")
 
 
+def file_digest(path: str | os.PathLike[str]) -> str:
+    try:
+        with open(path, "rb") as file:
+            return hashlib.sha256(file.read()).hexdigest()[:32]
+    except OSError:
+        return "missing"
+
+
 class FileAccessLog:
-    def __init__(self, root: str) -> None:
+    def __init__(self, root: str, checkpoints: str | None) -> None:
         self._root = root
+        self._private = (f"{checkpoints}/",) if checkpoints else ()
         self._is_listed: dict[str, bool] = {}
         self._access = os.access
         sys.addaudithook(self._audit)
@@ -59,7 +69,7 @@ class FileAccessLog:
             path = os.path.abspath(os.fsdecode(target))
         except (TypeError, OSError):
             return
-        is_new = is_listed or path not in self._is_listed
+        is_new = (is_listed or path not in self._is_listed) and not f"{path}/".startswith(self._private)
         if is_new and "\0" not in path and not is_installed(path) and not _is_housekeeping(sys._getframe()):
             self._is_listed[path] = is_listed
 

@@ -10,7 +10,7 @@ from pathlib import PurePath
 from types import FunctionType, ModuleType
 from typing import Any
 
-from ._pickling import GLOBAL_GENERATORS
+from ._reducers import GLOBAL_GENERATORS
 
 MAX_OBJECTS = 100_000
 MAX_BYTES = 16 * 1024**2

@@ -28,39 +28,49 @@ def count_slots(endpoint: Endpoint) -> tuple[int, int]:
 
 
 class CommandJob:
-    """Collects changes, and sends them in one request."""
+    """Collects changes, and sends them in one request.
 
-    def __init__(self, endpoint: Endpoint, spec: Mapping[str, Any]) -> None:
-        self._http = Http(endpoint)
-        created = self._http.json("POST", ROUTE, {"spec": spec})
-        self.id: str = created["id"]
-        self._blob_dir: str = created["blobDir"]
-        self._stream = self._http.open("GET", f"{ROUTE}/{self.id}/events")
-        self._socket = socket.socket(fileno=os.dup(self._stream.fileno()))
+    The job outlives its connection: workers go on with its requests, and the coordinator adopts their results when the
+    job is opened again with the same id, spec and requests.
+    """
+
+    def __init__(self, spec: Mapping[str, Any]) -> None:
+        self.id = f"j-{base64.b32encode(os.urandom(10)).decode().lower()}"
+        self.is_open = False
+        self._spec = spec
         self._last_seq = 0
         self._stored: dict[str, int] = {}
         """Sizes of uploaded values, least recently used first."""
-        self._values_by_seq: dict[int, set[Value]] = {}
+        self._unfinished: dict[int, tuple[dict[str, Any], set[Value]]] = {}
         self._changes: dict[str, list[Any]] = {}
         self._is_flush_due = False
 
-    def events(self) -> Iterator[dict[str, Any]]:
-        return map(json.loads, self._http.lines(self._stream))
+    def open(self, endpoint: Endpoint) -> Iterator[dict[str, Any]]:
+        """Returns the events, which end with this connection."""
+        http = self._http = Http(endpoint)
+        created = http.json("POST", ROUTE, {"id": self.id, "spec": self._spec})
+        self.id, self._blob_dir = created["id"], created["blobDir"]
+        self._stream = http.open("GET", f"{ROUTE}/{self.id}/events")
+        self._socket = socket.socket(fileno=os.dup(self._stream.fileno()))
+        self._stored.clear()
+        self._changes = {"requests": [request for request, _ in self._unfinished.values()]}
+        self.is_open, self._is_flush_due = True, bool(self._unfinished)
+        return map(json.loads, http.lines(self._stream))
 
     def add(self, data: bytes, values: set[Value]) -> int:
         seq = self._last_seq = self._last_seq + 1
-        self._values_by_seq[seq] = values
-        digests = [value.digest for value in values]
-        self._change("requests", {"seq": seq, "data": base64.b64encode(data).decode(), "values": digests})
+        request = {"seq": seq, "data": base64.b64encode(data).decode(), "values": [value.digest for value in values]}
+        self._unfinished[seq] = request, values
+        self._change("requests", request)
         return seq
 
     def cancel(self, seq: int) -> None:
-        del self._values_by_seq[seq]
+        del self._unfinished[seq]
         self._change("cancel", seq)
 
     def acknowledge(self, seq: int) -> None:
         """Usually waits for the next request, which halves the requests of calls that are made one by one."""
-        self._values_by_seq.pop(seq, None)
+        self._unfinished.pop(seq, None)
         self._changes.setdefault("ack", []).append(seq)
         self._is_flush_due |= len(self._changes["ack"]) >= MAX_UNACKNOWLEDGED
 
@@ -93,15 +103,23 @@ class CommandJob:
         return replies
 
     def close(self) -> None:
-        """Kills what still runs, and ends `events`."""
-        with contextlib.suppress(NightshiftError):
-            self._http.json("POST", f"{ROUTE}/{self.id}/cancel", {})
-        with self._socket, contextlib.suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
-        self._http.close()
+        """Kills what still runs."""
+        if self.is_open:
+            with contextlib.suppress(NightshiftError):
+                self._http.json("POST", f"{ROUTE}/{self.id}/cancel", {})
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        if self.is_open:
+            self.is_open = False
+            with self._socket, contextlib.suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)
+            self._http.close()
 
     def disown(self) -> None:
         """The job lives as long as its event stream, so a forked child must not keep that open."""
+        if not self.is_open:
+            return
         self._socket.close()
         with open(os.devnull, "rb") as null, contextlib.suppress(OSError, ValueError, AttributeError):
             os.dup2(null.fileno(), self._stream.fileno(), inheritable=False)
@@ -111,7 +129,7 @@ class CommandJob:
         self._is_flush_due = True
 
     def _store_values(self) -> None:
-        needed = {value.digest: value.data for values in self._values_by_seq.values() for value in values}
+        needed = {value.digest: value.data for _, values in self._unfinished.values() for value in values}
         for digest, data in needed.items():
             if self._stored.pop(digest, None) is None:
                 headers = {"content-type": "application/octet-stream"}

@@ -11,12 +11,15 @@ import pickle
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from importlib import import_module
 from types import FunctionType
 from typing import Any, NamedTuple
 
-import cloudpickle
-
+from ._definitions import DISPATCH_REGISTRY, set_attribute
 from ._fingerprint import Fingerprint
+from ._needs import Needs
+from ._pickling import VariablePickler
+from ._reducers import is_single_dispatch
 
 MAX_STATE_BYTES = 64 * 1024**2
 _MISSING = object()
@@ -31,11 +34,24 @@ class Variable(NamedTuple):
     pickled: bytes | None
 
 
+class ModuleVariable:
+    """Is unpickled as the worker's value of this variable."""
+
+    def __init__(self, name: Name) -> None:
+        self._name = name
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _import_variable, (self._name,)
+
+
 class ModuleSnapshot:
     """The caller's side."""
 
     def __init__(self, root: str) -> None:
         self.modules: dict[str, dict[Name, Variable]] = {}
+        self.needs = Needs()
+        """What the variables hold of the script, such as the functions in a registry."""
+        self._names: dict[int, Name] = {}
         self._root = root
         self._specs: dict[str, object] = {}
         self._space = MAX_STATE_BYTES
@@ -43,8 +59,19 @@ class ModuleSnapshot:
         self._originals: dict[int, object] = {}
         """Keeps their ids from being reused."""
 
-    def update(self, specs: dict[str, object]) -> None:
-        """Adds the modules that are new or reloaded."""
+    def defines(self, cls: type) -> bool:
+        return cls.__module__ in self.modules
+
+    def link_to(self, value: object) -> ModuleVariable | None:
+        """A reference to this object, if it is a variable and workers have it as it is now."""
+        name = self._names.get(id(value))
+        variable = name and self.modules.get(name[0], {}).get(name)
+        if not name or not variable or variable.identity != id(value) or variable.digest is None:
+            return None
+        return ModuleVariable(name) if Fingerprint(value, self._root).digest == variable.digest else None
+
+    def update(self, specs: dict[str, object]) -> dict[Name, object]:
+        """Adds the modules that are new or reloaded, and returns those of their variables that can be copied."""
         modules = {name: found for name, found in self.modules.items() if self._specs[name] is specs.get(name)}
         added = [name for name in specs if name not in modules and name in sys.modules]
         values = {name: dict(_variables(sys.modules[name], (name,))) for name in added}
@@ -55,6 +82,9 @@ class ModuleSnapshot:
             modules[module] = {name: self._capture(value) for name, value in found.items()}
         self._captured.clear()
         self.modules, self._specs = modules, specs
+        every = {name: value for found in values.values() for name, value in found.items()}
+        self._names |= {id(value): name for name, value in reversed(every.items()) if name[-1].isidentifier()}
+        return {name: value for name, value in every.items() if modules[name[0]][name].pickled}
 
     def _capture(self, value: object) -> Variable:
         if id(value) not in self._captured:
@@ -62,9 +92,11 @@ class ModuleSnapshot:
             variable = self._captured[id(value)] = Variable(id(value), fingerprint.digest, None)
             if fingerprint.is_copyable:
                 with contextlib.suppress(Exception), io.BytesIO() as file:
-                    _Pickler(file, self._reference).dump(value)
+                    pickler = _Pickler(file, self._reference)
+                    pickler.dump(value)
                     if file.tell() <= self._space:
                         self._space -= file.tell()
+                        self.needs.update(pickler.needs)
                         self._captured[id(value)] = variable._replace(pickled=file.getvalue())
         return self._captured[id(value)]
 
@@ -76,7 +108,7 @@ class ModuleSnapshot:
         return variable if variable.pickled else None
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(VariablePickler):
     def __init__(self, file: io.BytesIO, reference: Callable[[object], Variable | None]) -> None:
         super().__init__(file)
         self._reference = reference
@@ -96,7 +128,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 class ModuleRestorer:
-    """The worker's side. It waits for calls to import a module, since imports take time and have side effects."""
+    """The worker's side. It sets the variables of a module once that is imported."""
 
     def __init__(self, root: str) -> None:
         self._root = root
@@ -104,7 +136,6 @@ class ModuleRestorer:
         self._restored: dict[str, dict[Name, Variable]] = {}
         self._objects: dict[tuple[int, bytes | None], object] = {}
         self._failed: dict[Name, tuple[object, bytes | None]] = {}
-        self._is_updated = False
         self._importing_threads: set[int] = set()
 
     def update(self, modules: dict[str, dict[Name, Variable]]) -> bool:
@@ -112,20 +143,22 @@ class ModuleRestorer:
         if any(modules.get(name, found) != found for name, found in self._restored.items()):
             return False
         self._pending = {name: found for name, found in modules.items() if name not in self._restored}
-        self._is_updated = True
         return True
 
-    def restore_imported(self) -> None:
-        """Covers modules that a call imported before the caller did."""
-        is_updated, self._is_updated = self._is_updated, False
-        if is_updated and (imported := next((name for name in self._pending if name in sys.modules), None)):
-            with self.importing(imported):
-                pass
+    def import_all(self, modules: list[str]) -> None:
+        """Also covers modules that a call imported before the caller did."""
+        with self.importing():
+            for name in modules:
+                try:
+                    import_module(name)
+                except BaseException as error:
+                    message = "nightshift: calls lack the module %s, because importing it failed: %s"
+                    logging.getLogger("nightshift").warning(message, name, str(error) or repr(error))
 
     @contextlib.contextmanager
-    def importing(self, module: str) -> Iterator[None]:
+    def importing(self, module: str | None = None) -> Iterator[None]:
         """Restores variables once the outermost import has ended."""
-        if module not in self._pending or threading.get_ident() in self._importing_threads:
+        if (module is not None and module not in self._pending) or threading.get_ident() in self._importing_threads:
             yield
             return
         self._importing_threads.add(threading.get_ident())
@@ -173,12 +206,19 @@ class ModuleRestorer:
                 changed.append((name, variable))
         for name, variable in changed:
             try:
-                setattr(_get(name[:-1]), name[-1], self._resolve(variable))
+                set_attribute(_get(name[:-1]), name[-1], self._resolve(variable))
             except Exception:
                 self._failed[name] = _get(name), Fingerprint(_get(name), self._root).digest
 
 
+def _import_variable(name: Name) -> Any:
+    module = import_module(name[0])
+    return getattr(module, name[1]) if len(name) == 2 else _get(name)
+
+
 def _get(name: Name) -> Any:
+    if name[-1] == DISPATCH_REGISTRY:
+        return dict(getattr(_get(name[:-1]), "registry", {}))
     value: Any = sys.modules.get(name[0], _MISSING)
     for part in name[1:]:
         is_function = type(value) is FunctionType
@@ -194,7 +234,10 @@ def _variables(owner: Any, path: Name) -> Iterator[tuple[Name, object]]:
             continue
         is_definition = kind is FunctionType or issubclass(kind, type)
         if is_definition and (value.__module__, value.__qualname__) == (path[0], ".".join(name[1:])):
-            if kind is FunctionType:
+            if is_single_dispatch(value):
+                yield (*name, DISPATCH_REGISTRY), dict(value.registry)
+            elif kind is FunctionType:
+                yield from (((*name, each), item) for each, item in vars(value).items() if not each.startswith("__"))
                 for attribute in ("__defaults__", "__kwdefaults__"):
                     if defaults := getattr(value, attribute):
                         yield (*name, attribute), defaults

@@ -7,6 +7,8 @@ import threading
 import time
 from collections.abc import Callable
 
+from ._log_records import RecordReader
+
 TERMINAL_INTERVAL_S = 0.2
 LOG_INTERVAL_S = 10
 
@@ -23,14 +25,26 @@ def _write(stream: str, text: str) -> None:
 class BatchOutput:
     """Prints each byte once, although the result repeats the live output."""
 
-    def __init__(self) -> None:
-        self._streams: dict[tuple[int, str], tuple[int, codecs.IncrementalDecoder]] = {}
+    def __init__(self, seen_warnings: set[str]) -> None:
+        self._seen_warnings = seen_warnings
+        self._streams: dict[tuple[int, str], _Stream] = {}
 
-    def show(self, attempt: int, stream: str, offset: int, data: bytes) -> None:
-        shown, decoder = self._streams.get((attempt, stream)) or (0, codecs.getincrementaldecoder("utf-8")("replace"))
-        if offset <= shown < offset + len(data):
-            self._streams[attempt, stream] = offset + len(data), decoder
-            _write(stream, decoder.decode(data[shown - offset :]))
+    def show(self, attempt: int, name: str, offset: int, data: bytes) -> None:
+        if not data:
+            return
+        stream = self._streams.setdefault((attempt, name), _Stream(RecordReader(self._seen_warnings)))
+        if offset <= stream.shown < offset + len(data):
+            text = stream.decoder.decode(data[stream.shown - offset :])
+            stream.shown = offset + len(data)
+            for piece in filter(None, stream.records.text_of(text) if name == "stderr" else [text]):
+                _write(name, piece)
+
+
+class _Stream:
+    def __init__(self, records: RecordReader) -> None:
+        self.records = records
+        self.decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        self.shown = 0
 
 
 class Progress:

@@ -1,19 +1,31 @@
-"""Pickles calls and results, and corrects cloudpickle where it differs from a process pool."""
+"""Pickles calls, variables and results. Definitions and the script's globals are referred to, not copied."""
 
-import functools
+import contextvars
 import io
-import marshal
+import os
 import pickle
 import sys
-import weakref
-from collections.abc import Callable, Iterable, Mapping
+import threading
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from importlib import import_module
-from types import BuiltinMethodType, CodeType, FunctionType, MethodType
+from types import CellType, CodeType, FunctionType
 from typing import Any
 
-import cloudpickle
-
+from . import _definitions
+from ._errors import SerializationError
+from ._file_access import is_installed
+from ._needs import Needs, use_of
+from ._reducers import (
+    CachedFunction,
+    Pickler,
+    attribute_of,
+    is_found_by_name,
+    is_importable,
+    is_importable_module,
+    is_single_dispatch,
+    main_globals,
+)
 from ._values import PartWriter, Value
 
 Invocation = tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]
@@ -21,67 +33,73 @@ Reducer = Callable[[Any], Any]
 
 LARGE_CONTAINER_ITEMS = 1000
 _SCALARS = (int, float, bool, type(None))
-GLOBAL_GENERATORS = (("random", "_inst"), ("numpy.random.mtrand", "_rand"))
-_sent_classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
+_FUNCTION_ATTRIBUTES = ("__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__", "__annotations__")
+_FRESH = {type(threading.Lock()): "Lock", type(threading.RLock()): "RLock", threading.local: "local"}
 
 
 @dataclass(slots=True)
 class PickledCall:
     parts: list[bytes | Value]
-    classes: dict[int, type]
-    """Classes that were pickled by value, by id. They must stay alive, because the result may refer to them."""
+    needs: Needs
 
     @property
     def values(self) -> list[Value]:
         return [part for part in self.parts if isinstance(part, Value)]
 
 
-def dump_call(call: Invocation, like: Invocation | None = None, reducer: Reducer | None = None) -> PickledCall:
-    """Pickles the function and each argument of `like` (default: `call`), then the call, its classes and None.
+def dump_call(
+    call: Invocation, like: Invocation | None = None, reducer: Reducer | None = None, of: str = ""
+) -> PickledCall:
+    """Pickles the function and each argument of `like` (default: `call`), then the call. Raises SerializationError.
 
     The pickles share a memo, so objects keep their identity, while a repeated argument yields the same bytes.
     """
     function, args, kwargs = like or call
     writer = PartWriter()
-    pickler = _CallPickler(writer, reducer)
-    # Memo indexes depend on what came before, so large containers go first.
-    for piece in sorted((function, *args, *kwargs.values()), key=_is_large_container, reverse=True):
-        if type(piece) not in _SCALARS:
-            pickler.dump(piece)
-            writer.end_part()
-    pickler.dump(call)
-    pickler.dump(dict(pickler.classes))
-    pickler.dump(None)
+    pickler = CallPickler(writer, reducer)
+    piece = None
+    try:
+        # Memo indexes depend on what came before, so large containers go first.
+        for piece in sorted((function, *args, *kwargs.values()), key=_is_large_container, reverse=True):
+            if type(piece) not in _SCALARS:
+                pickler.dump(piece)
+                writer.end_part()
+        piece = call
+        pickler.dump(call)
+    except Exception as error:
+        what = _describe(piece, like or call, pickler.latest)
+        raise SerializationError.of(f"pickle {what}{of}", error, pickler.latest) from error
     writer.end_part()
-    return PickledCall(writer.parts, pickler.classes)
+    return PickledCall(writer.parts, pickler.needs)
 
 
-def load_call(parts: list[bytes | str], fetch: Callable[[str], bytes]) -> tuple[Invocation, dict[int, type]]:
+def load_each(parts: list[bytes | str], fetch: Callable[[str], bytes]) -> Iterator[Any]:
+    """Loads consecutive pickles that share a memo."""
     inline = [part for part in parts if isinstance(part, bytes)]
-    if len(inline) == len(parts):
-        unpickler = pickle.Unpickler(io.BytesIO(b"".join(inline)))
-    else:
-        reader = _PartReader(part if isinstance(part, bytes) else fetch(part) for part in parts)
-        unpickler = pickle.Unpickler(io.BufferedReader(reader))
-    loaded = []
-    while (item := unpickler.load()) is not None:
-        loaded.append(item)
-    return loaded[-2], loaded[-1]
+    reader = io.BytesIO(b"".join(inline)) if len(inline) == len(parts) else _PartReader(parts, fetch)
+    file = io.BufferedReader(reader)
+    unpickler = pickle.Unpickler(file)
+    while file.peek(1):
+        yield unpickler.load()
 
 
-def dump_result(result: object, caller_classes: Mapping[int, type]) -> bytes:
+def dump_result(result: object, what: str = "the result") -> bytes:
     if type(result) in _SCALARS:
         return pickle.dumps(result)
     file = io.BytesIO()
-    _ResultPickler(file, caller_classes).dump(result)
+    pickler = _ResultPickler(file)
+    try:
+        pickler.dump(result)
+    except Exception as error:
+        raise SerializationError.of(f"pickle {what}", error, pickler.latest) from error
     return file.getvalue()
 
 
 class _PartReader(io.RawIOBase):
     """Concatenates parts without another copy in memory."""
 
-    def __init__(self, parts: Iterable[bytes]) -> None:
-        self._parts = iter(parts)
+    def __init__(self, parts: Iterable[bytes | str], fetch: Callable[[str], bytes]) -> None:
+        self._parts = (part if isinstance(part, bytes) else fetch(part) for part in parts)
         self._current = io.BytesIO()
 
     def readable(self) -> bool:
@@ -94,89 +112,157 @@ class _PartReader(io.RawIOBase):
         return self._current.readinto(buffer)
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _OutboundPickler(Pickler):
+    """From the caller to workers."""
+
+    def __init__(self, file: Any) -> None:
+        super().__init__(file)
+        self.needs = Needs()
+        self.latest: object = None
+        """After an error, the object that caused it."""
+        self._cells: dict[int, Cell] = {}
+
     def reducer_override(self, obj: Any) -> Any:
-        kind = type(obj)
-        if kind is CodeType:  # cloudpickle drops the file name, which tracebacks need.
-            return marshal.loads, (marshal.dumps(obj),)
-        if kind is MethodType or kind is BuiltinMethodType:
-            # After `from random import random`, each call would get a copy of one state and draw the same numbers.
-            for module, generator in GLOBAL_GENERATORS:
-                if obj.__self__ is getattr(sys.modules.get(module), generator, NotImplemented):
-                    return _generator_method, (module, generator, obj.__name__)
-        elif kind is functools._lru_cache_wrapper and (obj.__module__ == "__main__" or "<" in obj.__qualname__):
-            return _cached, (obj.__wrapped__, obj.cache_parameters())
-        elif issubclass(kind, BaseException) and _has_only_custom_init(kind) and kind not in self.dispatch_table:
-            _, args, *state = obj.__reduce__()
-            return _exception, (kind, args), *state
+        self.latest = obj
+        if _definitions.is_definition(obj):
+            key = _definitions.key_of(obj)
+            self.needs.definitions[key] = obj
+            return _definitions.definition, (key,)
+        if type(obj) is FunctionType and (module := self._module_of(obj)):
+            return self._reduce_function(obj, module)
         return super().reducer_override(obj)
 
+    def _module_of(self, function: FunctionType) -> str | None:
+        """The module whose globals a copy of this function gets in place of copied ones."""
+        return "__main__" if function.__globals__ is main_globals() else None
 
-class _MainGlobals:
-    """Gives the functions of `__main__` one namespace per interpreter, so that they see what the initializer set."""
+    def _reduce_function(self, function: FunctionType, module: str) -> Any:
+        if module == "__main__":
+            self.needs.code.add(use_of(function.__code__))
+        cells = tuple(self._cells.setdefault(id(cell), Cell(cell)) for cell in function.__closure__ or ())
+        state = vars(function), {name: getattr(function, name) for name in _FUNCTION_ATTRIBUTES}
+        return _make_function, (function.__code__, module, function.__name__, cells), state
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return _main_globals, ()
 
-
-class _CallPickler(_Pickler):
-    def __init__(self, file: PartWriter, reducer: Reducer | None) -> None:
+class CallPickler(_OutboundPickler):
+    def __init__(self, file: Any, reducer: Reducer | None = None) -> None:
         super().__init__(file)
-        self.classes: dict[int, type] = {}
-        self.globals_ref[id(_main_globals())] = _MainGlobals()
         self._reducer = reducer
 
     def reducer_override(self, obj: Any) -> Any:
+        if _is_wrapped_in_script(obj) and not _definitions.is_definition(obj):
+            self.needs.names.add(obj.__qualname__.partition(".")[0])
+            return attribute_of, ("__main__", obj.__qualname__)
         reduced = super().reducer_override(obj)
-        if reduced is NotImplemented:
-            return reduced if self._reducer is None else self._reducer(obj)
-        if issubclass(type(obj), type):
-            self.classes[id(obj)] = _sent_classes[id(obj)] = obj
-        return reduced
+        return self._reducer(obj) if reduced is NotImplemented and self._reducer is not None else reduced
 
 
-class _ResultPickler(_Pickler):
-    """Returns the caller's classes by reference. By value they would overwrite the original's attributes."""
+class VariablePickler(_OutboundPickler):
+    """Like a child of a process pool, an interpreter gets locks and thread-local data of its own."""
 
-    def __init__(self, file: io.BytesIO, caller_classes: Mapping[int, type]) -> None:
+    def __init__(self, file: Any, copies_modules: bool = True) -> None:
         super().__init__(file)
-        self._caller_ids = {id(cls): caller_id for caller_id, cls in caller_classes.items()}
+        self._copies_modules = copies_modules
 
     def reducer_override(self, obj: Any) -> Any:
-        if id(obj) in self._caller_ids:
-            return _sent_class, (self._caller_ids[id(obj)],)
+        kind = type(obj)
+        if kind in _FRESH:
+            return _from_threading, (_FRESH[kind],)
+        if kind is contextvars.ContextVar:
+            return _context_variable, (obj.name, contextvars.Context().run(_default_of, obj))
+        if obj is os.environ:
+            return attribute_of, ("os", "environ")
+        if kind.__module__ in ("concurrent.futures._base", "nightshift._executor") and not callable(obj):
+            self.latest = obj
+            raise TypeError(f"a {kind.__name__} belongs to its process")
         return super().reducer_override(obj)
+
+    def _module_of(self, function: FunctionType) -> str | None:
+        name = function.__globals__.get("__name__", "")
+        if getattr(sys.modules.get(name), "__dict__", None) is not function.__globals__:
+            return super()._module_of(function)
+        if name == "__main__":
+            return "__main__"
+        if is_importable(function) or is_single_dispatch(function) or not is_importable_module(name):
+            return None
+        has_current_globals = self._copies_modules or is_installed(function.__code__.co_filename)
+        return name if has_current_globals and function.__globals__.get("__spec__") else None
+
+
+class _ResultPickler(Pickler):
+    """Returns the caller's own definitions by reference. By value they would overwrite the originals."""
+
+    latest: object = None
+
+    def reducer_override(self, obj: Any) -> Any:
+        self.latest = obj
+        if key := _definitions.known_key(obj):
+            return _definitions.definition, (key,)
+        if _is_wrapped_in_script(obj):
+            return attribute_of, ("__main__", obj.__qualname__)
+        return super().reducer_override(obj)
+
+
+class Cell:
+    """Stands for a closure's cell, so that functions which share one still do."""
+
+    def __init__(self, cell: CellType) -> None:
+        self.cell = cell
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        try:
+            return _empty_cell, (), (None, {"cell_contents": self.cell.cell_contents})
+        except ValueError:
+            return _empty_cell, ()
+
+
+def _is_wrapped_in_script(obj: Any) -> bool:
+    """A decorated function may hold a cache, so it is the interpreter's own that must run."""
+    return type(obj) in (FunctionType, CachedFunction) and obj.__module__ == "__main__" and is_found_by_name(obj)
+
+
+def _describe(piece: object, call: Invocation, culprit: object) -> str:
+    function, args, kwargs = call
+    names = {id(value): f"argument {number}" for number, value in enumerate(args, 1)}
+    names |= {id(value): f"the argument {name}" for name, value in kwargs.items()}
+    if piece is function and type(piece) is FunctionType:
+        for name, cell in zip(piece.__code__.co_freevars, piece.__closure__ or (), strict=True):
+            if _fails_with(Cell(cell), culprit):
+                return f"the variable {name}, which {piece.__name__} uses"
+    return names.get(id(piece), "the function" if piece is function else "the arguments")
+
+
+def _fails_with(value: object, culprit: object) -> bool:
+    pickler = CallPickler(io.BytesIO())
+    try:
+        pickler.dump(value)
+    except Exception:
+        return pickler.latest is culprit
+    return False
 
 
 def _is_large_container(obj: object) -> bool:
     return isinstance(obj, (list, tuple, dict, set, frozenset)) and len(obj) >= LARGE_CONTAINER_ITEMS
 
 
-def _has_only_custom_init(cls: type[BaseException]) -> bool:
-    """Pickle would call that `__init__` with the arguments of the base class, and fail or garble the message."""
-    hooks = ("__init__", "__new__", "__reduce__", "__reduce_ex__")
-    custom = [name for name in hooks if isinstance(getattr(cls, name), FunctionType)]
-    return custom == ["__init__"] and not getattr(cls, "__slots__", ())
+def _make_function(code: CodeType, module: str, name: str, cells: tuple[CellType, ...]) -> FunctionType:
+    return FunctionType(code, vars(import_module(module)), name, None, cells)
 
 
-def _exception(cls: type[BaseException], args: tuple[Any, ...]) -> BaseException:
-    error = cls.__new__(cls, *args)
-    base: Any = next(base for base in cls.__mro__ if base.__module__ == "builtins")
-    base.__init__(error, *args)
-    return error
+def _empty_cell() -> CellType:
+    return CellType()
 
 
-def _generator_method(module: str, generator: str, name: str) -> Any:
-    return getattr(getattr(import_module(module), generator), name)
+def _from_threading(name: str) -> object:
+    return getattr(threading, name)()
 
 
-def _cached(function: Callable[..., Any], parameters: dict[str, Any]) -> Any:
-    return functools.lru_cache(**parameters)(function)
+def _default_of(variable: contextvars.ContextVar[Any]) -> dict[str, Any]:
+    try:
+        return {"default": variable.get()}
+    except LookupError:
+        return {}
 
 
-def _main_globals() -> dict[str, Any]:
-    return vars(sys.modules["__main__"])
-
-
-def _sent_class(caller_id: int) -> type:
-    return _sent_classes[caller_id]
+def _context_variable(name: str, options: dict[str, Any]) -> object:
+    return contextvars.ContextVar(name, **options)

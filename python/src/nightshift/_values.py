@@ -2,12 +2,17 @@
 
 import functools
 import hashlib
+import math
 import pickle
 import weakref
 
 MIN_VALUE_BYTES = 64 * 1024
 MAX_FRAME_BYTES = 4 * MIN_VALUE_BYTES
 """A pickler writes frames of about 64 KiB. A much larger write is one string or buffer."""
+
+
+class TooLargeError(Exception):
+    pass
 
 
 class Value:
@@ -41,11 +46,15 @@ def _intern(data: bytes) -> bytes:
 class PartWriter:
     """A pickler's output file. It splits the stream so that a repeated object yields the same part again."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: float = math.inf) -> None:
         self.parts: list[bytes | Value] = []
         self._frames: list[bytes] = []
+        self._space = max_bytes
 
     def write(self, data: bytes | bytearray | pickle.PickleBuffer) -> None:
+        self._space -= memoryview(data).nbytes
+        if self._space < 0:
+            raise TooLargeError
         if isinstance(data, bytes) and len(data) < MAX_FRAME_BYTES:
             self._frames.append(data)
         else:

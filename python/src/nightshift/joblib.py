@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import mmap
 import os
 import sys
@@ -23,13 +24,16 @@ if not _runner.is_worker:  # There loops are sequential, and need no HTTP client
 
 __all__ = ["NightshiftBackend"]
 
-_EXECUTOR_OPTIONS = {"initializer", "initargs", "cores", "memory", "gpus", "placement", "data_dir"}
+_EXECUTOR_OPTIONS = {
+    *("initializer", "initargs", "max_tasks_per_child", "call_timeout", "retries"),
+    *("cores", "memory", "gpus", "placement", "data_dir"),
+}
 _last_used: tuple[object, Executor] | None = None
 _callback_threads: WeakKeyDictionary[Any, ThreadPoolExecutor] = WeakKeyDictionary()
 
 
 class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
-    """Takes the keyword arguments of `Executor`, except `progress`."""
+    """Takes the keyword arguments of `Executor`, except `progress`, `name` and `checkpoint`."""
 
     default_n_jobs = -1
     supports_retrieve_callback = True
@@ -69,6 +73,11 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         self.parallel = parallel
         return count
 
+    def start_call(self) -> None:
+        if self._executor is not None:
+            self._executor._dispatcher.caller.use_settings_of_this_thread()
+            self._executor._dispatcher.on_growth.add(self._on_growth)
+
     def submit(self, func: Any, callback: Any) -> Future[Any]:
         executor = self._executor = self._executor or _warm_executor(self._configured)
         future = executor._dispatcher.submit((_run_batch, (func,), {}), like=func.items[0], reducer=_reduce_memmap)
@@ -87,16 +96,41 @@ class NightshiftBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             executor._dispatcher.abort(set(aborted))
 
     def terminate(self) -> None:
+        if self._executor is not None and not self._loops:
+            self._executor._dispatcher.on_growth.discard(self._on_growth)
         self._executor = None
         self.reset_batch_stats()
 
+    def _on_growth(self) -> None:
+        for loop, executor in set(self._loops.copy().values()):
+            with contextlib.suppress(RuntimeError):  # The main thread has ended.
+                _callback_thread(loop).submit(self._fill, loop, executor._max_workers)
+
+    def _fill(self, loop: Any, slots: int) -> None:
+        """joblib keeps batches in flight for the slots at its start. A pool would not grow beyond those."""
+        with loop._lock:
+            in_flight = sum(each is loop for each, _ in self._loops.copy().values())
+            wanted = loop._pre_dispatch_amount * slots // loop._cached_effective_n_jobs
+            for _ in range(wanted - in_flight if in_flight and _scales(loop) else 0):
+                if loop._original_iterator is not None:
+                    loop.dispatch_next()
+
     def _on_done(self, callback: Any, future: Future[Any]) -> None:
         # The callback advances the loop's input, which may block, even on the results of another loop.
-        thread = _callback_threads.setdefault(self._loops.pop(future)[0], ThreadPoolExecutor(1, "nightshift-joblib"))
+        thread = _callback_thread(self._loops.pop(future)[0])
         try:
             thread.submit(future.add_done_callback, callback)
         except RuntimeError:  # The main thread has ended.
             callback(future)
+
+
+def _callback_thread(loop: Any) -> ThreadPoolExecutor:
+    return _callback_threads.setdefault(loop, ThreadPoolExecutor(1, "nightshift-joblib"))
+
+
+def _scales(loop: Any) -> bool:
+    """A `pre_dispatch` that is a number limits memory, and stays."""
+    return "n_jobs" in str(loop.pre_dispatch)
 
 
 def _run_batch(batch: Any) -> Any:
@@ -113,7 +147,7 @@ def _warm_executor(options: dict[str, Any]) -> Executor:
     if last is None or last[0] != key or last[1]._broken:
         last = _last_used = key, Executor(**options)
         # As with joblib's default backend. Otherwise later loops would see the values of the first.
-        last[1]._dispatcher.caller.sends_variables = False
+        last[1]._dispatcher.caller.leave_modules_fresh()
     return last[1]
 
 

@@ -1,0 +1,11 @@
+import decimal
+import round_up
+from harness import show
+
+
+def price():
+    return decimal.Decimal("2.665").quantize(decimal.Decimal("0.01"))
+
+
+if __name__ == "__main__":
+    show(price)

@@ -1,0 +1,4 @@
+import logging, sys
+
+log = logging.getLogger("chatty")
+log.addHandler(logging.StreamHandler(sys.stdout))

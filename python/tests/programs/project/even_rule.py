@@ -1,0 +1,6 @@
+import rules
+
+
+class Even(rules.Rule):
+    def ok(self, value):
+        return value % 2 == 0

@@ -1,0 +1,2 @@
+NAME = "first"
+import second

@@ -1,0 +1,6 @@
+import functools
+
+
+@functools.singledispatch
+def text(value):
+    return str(value)

@@ -1,0 +1,3 @@
+import decimal
+
+decimal.getcontext().rounding = decimal.ROUND_HALF_UP

@@ -1,0 +1,3 @@
+from first import NAME
+
+LONG_NAME = f"after {NAME}"
