@@ -1,6 +1,7 @@
-"""Prints one measurement of python.ts as JSON: calls SYSTEM, search BACKEND or stream COUNT."""
+"""Prints one measurement of python.ts as JSON: calls SYSTEM, state SYSTEM, search BACKEND or stream COUNT."""
 
 import contextlib
+import functools
 import json
 import statistics
 import sys
@@ -13,6 +14,7 @@ from typing import Any
 CALLS = {"dask": 1000, "ray": 5000, "pool": 10_000, "nightshift": 10_000}
 ROUND_TRIPS = 300
 WINDOW = 20_000
+TABLE: dict[str, int] = {}
 
 Run = Callable[[int], list[int]]
 
@@ -59,6 +61,37 @@ def calls(system: str) -> dict[str, Any]:
     return {"perSecond": per_second, "roundTripMs": 1000 * round_trip}
 
 
+@functools.lru_cache
+def model() -> int:
+    time.sleep(1)
+    return 1
+
+
+def predict(i: int) -> int:
+    return model() * i
+
+
+def look_up(i: int) -> int:
+    return TABLE[f"key {i}"]
+
+
+def state(system: str) -> dict[str, Any]:
+    """Each workload has a new pool. The first time includes starting it, and the second reuses it."""
+    from nightshift import Executor
+
+    TABLE.update((f"key {i}", i) for i in range(100_000))
+    times = {}
+    for name, function, count in ("loader", predict, 60), ("table", look_up, 200):
+        start = time.perf_counter()
+        with ProcessPoolExecutor(2) if system == "pool" else Executor(2) as pool:
+            for label in (f"{name}Seconds", f"{name}WarmSeconds"):
+                futures = [pool.submit(function, i) for i in range(count)]
+                assert [future.result() for future in futures] == list(range(count))
+                times[label] = time.perf_counter() - start
+                start = time.perf_counter()
+    return times
+
+
 def stream(count: str) -> dict[str, Any]:
     """One job, with a bounded number of futures in the client."""
     with started("nightshift") as run:
@@ -85,4 +118,5 @@ def search(backend: str) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    print(json.dumps({"calls": calls, "stream": stream, "search": search}[sys.argv[1]](sys.argv[2])))
+    parts = {"calls": calls, "state": state, "stream": stream, "search": search}
+    print(json.dumps(parts[sys.argv[1]](sys.argv[2])))

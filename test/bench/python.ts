@@ -12,9 +12,10 @@ const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const WITH_PYTHON = `PATH=${dirname(PYTHON)}:$PATH`
 const PACKAGES = ['cloudpickle', 'urllib3', 'ray', 'distributed', 'sklearn']
 const FIND_PACKAGES = 'import sys, importlib.util as util; assert all(map(util.find_spec, sys.argv[1:]))'
-const PARTS = { calls, search, memory, machines: secondMachine }
+const PARTS = { calls, state, search, memory, machines: secondMachine }
 
-type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds' | 'warmSeconds', number> & {
+type StateFigure = 'loaderSeconds' | 'tableSeconds' | 'tableWarmSeconds'
+type Figures = Record<'perSecond' | 'roundTripMs' | 'seconds' | 'warmSeconds' | StateFigure, number> & {
   readonly scores?: readonly number[]
 }
 
@@ -62,15 +63,31 @@ async function calls(machines: UserMachines): Promise<Measurement[]> {
       value: `${own.perSecond.toFixed(0)}/s`,
       baseline: `Ray ${ray.perSecond.toFixed(0)}/s (process pool ${pool.perSecond.toFixed(0)}/s)`,
       ratio: own.perSecond / ray.perSecond,
-      goal: 3
+      goal: 4
     },
     {
       name: 'median round trip',
       value: `${own.roundTripMs.toFixed(2)} ms`,
-      baseline: `Dask ${dask.roundTripMs.toFixed(2)} ms (Ray ${ray.roundTripMs.toFixed(2)} ms)`,
-      ratio: dask.roundTripMs / own.roundTripMs,
+      baseline: `Ray ${ray.roundTripMs.toFixed(2)} ms (Dask ${dask.roundTripMs.toFixed(2)} ms)`,
+      ratio: ray.roundTripMs / own.roundTripMs,
       goal: 1
     }
+  ]
+}
+
+async function state(machines: UserMachines): Promise<Measurement[]> {
+  const [pool, own] = [await measure(machines, 'state pool'), await measure(machines, 'state nightshift')]
+  const row = (name: string, figure: StateFigure): Measurement => ({
+    name,
+    value: `${own[figure].toFixed(2)} s`,
+    baseline: `process pool ${pool[figure].toFixed(2)} s`,
+    ratio: pool[figure] / own[figure],
+    goal: 1 / 1.5
+  })
+  return [
+    row('60 calls with a cached 1 s loader', 'loaderSeconds'),
+    row('200 calls with a global of 100,000 entries', 'tableSeconds'),
+    row('200 more such calls', 'tableWarmSeconds')
   ]
 }
 
