@@ -71,6 +71,16 @@ export interface Reachability {
   readonly addresses: readonly AddressReach[]
   /** the relay through which others reach this node, and the end of its reservation, milliseconds since the epoch */
   readonly relay?: { readonly peer: string; readonly expires: number }
+  /** recent sightings of two workers with one key; absent if there are none */
+  readonly duplicates?: readonly DuplicateIdentity[]
+}
+
+export interface DuplicateIdentity {
+  readonly peer: string
+  /** when it was last seen, milliseconds since the epoch */
+  readonly at: number
+  readonly text: string
+  readonly remedy: string
 }
 
 const MAX_NAME_CHARS = 40

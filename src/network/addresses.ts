@@ -167,7 +167,11 @@ export function withPeer(address: Multiaddr, peer: string): Multiaddr {
 /** The addresses plus those of their relays, deduplicated. */
 export function withRelays(addresses: readonly Multiaddr[]): Multiaddr[] {
   const relays = addresses.flatMap(it => (relayOf(it) === undefined ? [] : it.decapsulate('/p2p-circuit')))
-  return [...new Map([...addresses, ...relays].map(it => [String(it), it])).values()]
+  return uniqueAddresses([...addresses, ...relays])
+}
+
+export function uniqueAddresses(addresses: readonly Multiaddr[]): Multiaddr[] {
+  return [...new Map(addresses.map(it => [String(it), it])).values()]
 }
 
 /** Ample for a circuit address with two peer ids. */

@@ -21,18 +21,18 @@ export async function dialRoutes(
 ): Promise<Connection> {
   const routes = ROUTES.map(route => addresses.filter(it => routeOf(it) === route)).filter(route => route.length > 0)
   const connected = new AbortController()
+  const signal = routes.length === 1 ? options.signal : AbortSignal.any([options.signal, connected.signal])
+  const configured: OpenConnectionOptions = { ...options, signal, priority: CONFIGURED_DIAL_PRIORITY }
   const dials: Promise<Connection>[] = []
-  let start: Promise<unknown> = Promise.resolve()
-  for (const route of routes) {
-    const dial = start.then(async () => {
-      connected.signal.throwIfAborted()
-      const signal = routes.length === 1 ? options.signal : AbortSignal.any([options.signal, connected.signal])
-      return await node.dial(route, { ...options, signal, priority: CONFIGURED_DIAL_PRIORITY })
-    })
-    dials.push(dial)
-    const failure = new Promise(resolve => void dial.catch(resolve))
-    start = start.then(async () => await Promise.race([failure, delay(HEAD_START_MS, undefined, { ref: false })]))
+  const dialInTurn = async (route: Multiaddr[], earlier: readonly Promise<Connection>[]): Promise<Connection> => {
+    if (earlier.length > 0) {
+      await Promise.race([Promise.allSettled(earlier), delay(earlier.length * HEAD_START_MS, undefined, { signal })])
+      // Let a success of the earlier route cancel this one.
+      await delay(0, undefined, { signal })
+    }
+    return await node.dial(route, configured)
   }
+  for (const route of routes) dials.push(dialInTurn(route, [...dials]))
   try {
     return await Promise.any(dials)
   } catch (error) {

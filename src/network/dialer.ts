@@ -10,7 +10,7 @@ import { countsOf } from '../util/counts.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { endpointOf, hostNetwork, dialTargetOf, isRelayed, peerOf, memoizeByAddress, withPeer } from './addresses.ts'
-import { CONFIGURED_DIAL_PRIORITY } from './libp2p/dial-queue.ts'
+import { dialRoutes } from './dial-routes.ts'
 import { type DialFailure, explainDialError } from './dial-errors.ts'
 import { toError } from './stream-io.ts'
 
@@ -96,6 +96,11 @@ export class Dialer {
     this.#timer = setInterval(() => {
       for (const target of this.#targets) void this.#failBack(target)
     }, FAILBACK_INTERVAL_MS).unref()
+  }
+
+  /** Replaces the configured addresses of a peer, from its next dial on. */
+  reconfigure(peer: string, addresses: readonly Multiaddr[]): void {
+    for (const target of this.#targets) if (target.peer === peer && !isDiscovered(target)) target.configured = addresses
   }
 
   /** Whether this peer is one to stay connected to. */
@@ -249,9 +254,8 @@ export class Dialer {
     }
   }
 
-  async #open(addresses: readonly Multiaddr[], options?: OpenConnectionOptions): Promise<Connection> {
-    const signal = deadline(DIAL_TIMEOUT_MS, this.#stop.signal)
-    return await this.#init.node.dial([...addresses], { ...options, signal })
+  async #open(addresses: readonly Multiaddr[]): Promise<Connection> {
+    return await this.#init.node.dial([...addresses], { signal: deadline(DIAL_TIMEOUT_MS, this.#stop.signal) })
   }
 
   async #openConfigured(
@@ -261,7 +265,8 @@ export class Dialer {
   ): Promise<Connection> {
     // libp2p may return an existing connection.
     const before = this.#init.node.getConnections()
-    const connection = await this.#open(configured, { ...options, priority: CONFIGURED_DIAL_PRIORITY })
+    const signal = deadline(DIAL_TIMEOUT_MS, this.#stop.signal)
+    const connection = await dialRoutes(this.#init.node, configured, { ...options, signal })
     if (before.includes(connection)) return connection
     this.#configuredConnections.add(connection)
     target.usedOtherRoute = target.isAway = false

@@ -1,4 +1,6 @@
+import { randomInt } from 'node:crypto'
 import type { Connection } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
 import { Limiter } from '../limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
@@ -7,14 +9,19 @@ import { nodeSigner } from '../protocol/signing.ts'
 import type { Transport, TransportEvents } from '../protocol/transport.ts'
 import type { Logger } from '../util/logger.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../util/hash-flooding.ts'
-import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress, withRelays } from './addresses.ts'
+import { AddressAnnouncer, followAddresses, readLearnedAddresses } from './address-updates.ts'
+import { parseAddresses, peerOf, publicNetwork, relayOf, sharedAddress } from './addresses.ts'
+import { uniqueAddresses, withRelays } from './addresses.ts'
 import { type ApiHandler, serveApi } from './api-stream.ts'
 import { secretsClient, type SecretsFor, serveSecrets } from './app-secrets.ts'
 import { BlobClient } from './blob-client.ts'
 import { type Authorize, BlobServer, type FindGranted } from './blob-server.ts'
+import { HolePunching } from './circuits/hole-punching.ts'
+import { serveStun } from './circuits/stun-server.ts'
 import { type CommandServer, dialCommands, serveCommands } from './command-stream.ts'
 import { ConnectedPeers } from './connected-peers.ts'
 import { ConnectionSlots } from './limits/connection-slots.ts'
+import { DuplicateIdentities } from './control/duplicates.ts'
 import { Backlogs, UNTRUSTED_MESSAGE_RATE } from './control/session.ts'
 import { ControlStreams } from './control/streams.ts'
 import { DialPolicy } from './limits/dial-policy.ts'
@@ -40,6 +47,8 @@ const KNOWN_PEER_WEIGHT = 1 / 4
 export interface ReachOptions {
   /** extra addresses to advertise, such as a forwarded port */
   readonly announce?: readonly string[]
+  /** relays through which others can always reach this node; default: one is chosen if a dial-back fails */
+  readonly relays?: readonly string[]
   /** serve as a relay for nodes that cannot be dialled; default false */
   readonly serveRelay?: boolean
   /** find coordinators through the DHT and other peers, and be found there; default true, except in a local cluster */
@@ -111,6 +120,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
       remedy: `${HASH_FLOODING.remedy}; a private network may do without, with --network-key`
     })
   const peers = parseAddresses(options.peers)
+  const relays = parseAddresses(options.relays ?? [])
+  const learned = await readLearnedAddresses(options.dataDir, peers)
   parseAddresses([...options.listen, ...(options.announce ?? [])])
   const identity = await loadIdentity(options.dataDir)
   const protector = options.networkKey === undefined ? undefined : await loadNetworkKey(options.networkKey)
@@ -121,7 +132,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   const bans = new Bans(clock, (peer): boolean => isAllowlisted(peer) || dialer.isConfigured(peer))
   const traffic = new Traffic()
   const policy = new DialPolicy(local)
-  for (const address of peers) policy.allow(address)
+  for (const address of [...peers, ...learned, ...relays]) policy.allow(address)
 
   const node = await createNode({
     privateKey: identity.privateKey,
@@ -135,6 +146,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     isAllowlisted: isAllowlistedOrConfigured,
     hasConfiguredRoute: (peer): boolean => dialer.hasConfiguredRoute(peer),
     protector,
+    relays,
+    onRelayRequest: (connection): void => slots.greeted(connection),
     dht: options.dht ?? !local,
     serveRelay: options.serveRelay === true,
     mayRelay: (from, to) => options.hasNoTrafficLeft?.() !== true || isAllowlisted(from) || isAllowlisted(to),
@@ -170,12 +183,14 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
   // Separate limits: peers behind a relay or proxy share an address, and new connections inherit its debt.
   const limitsOf = (peer: string) => (isKnown(peer) || dialer.isConfigured(peer) ? knownLimits : untrustedLimits)
   const ready = Promise.withResolvers<void>()
+  const instance = randomInt(2 ** 31)
+  const duplicates = new DuplicateIdentities({ node, dataDir: options.dataDir, clock, log })
   const control = new ControlStreams({
     node,
     context: {
       self: identity.peerId,
       sign: nodeSigner(identity.peerId, identity.privateKey.raw).sign,
-      hello: () => ({ ...options.hello(), sentAt: Date.now() }),
+      hello: () => ({ ...options.hello(), sentAt: Date.now(), instance }),
       clock,
       // Coordinators mint their own currency, so having paid earns them no higher rate.
       untrustedWeight: peer =>
@@ -193,6 +208,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     ready: ready.promise,
     onHello: ({ connection }) => slots.greeted(connection),
     onFault: (peer, { message: why, remedy }) => dialer.explainClose(peer, { why, remedy }),
+    isDuplicate: async (current, newer) => role === 'coordinator' && (await duplicates.confirm(current, newer)),
     isHeldUp: () => options.isHeldUp?.() === true,
     isUseful: (peer, hello) => hello.role !== role || dialer.isWanted(peer),
     events: {
@@ -200,6 +216,8 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
         const { peer, hello } = session
         connected.add(session)
         reach.peerUp(session)
+        punching.consider(session.connection)
+        if (isAllowlisted(peer)) announcer?.tell(session.connection)
         options.onConnection?.(session.connection)
         const { remoteAddr } = session.connection
         const host = direct === undefined ? publicNetwork(remoteAddr) : direct.hostOf(session.connection)
@@ -228,6 +246,7 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     local,
     protector,
     policy,
+    hasNamedRelay: relays.length > 0,
     clock,
     random,
     log,
@@ -235,6 +254,16 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     sessions: () => control.sessions(),
     onFound: peer => dialer.addDiscovered(peer)
   })
+  const working = (): Connection[] => control.sessions().map(({ connection }) => connection)
+  const punching = new HolePunching({ node, policy, isAllowlisted, working, log })
+  const ownWorkers = (): Connection[] => working().filter(({ remotePeer }) => isAllowlisted(remotePeer.toString()))
+  const announcer = role === 'coordinator' ? new AddressAnnouncer(node, ownWorkers) : undefined
+  const isFollowed = (peer: string): boolean => isAllowlisted(peer) && peers.some(it => peerOf(it) === peer)
+  const follow = (peer: string, addresses: readonly Multiaddr[]): void => {
+    for (const address of addresses) policy.allow(address)
+    dialer.reconfigure(peer, uniqueAddresses([...peers.filter(it => peerOf(it) === peer), ...addresses]))
+  }
+  let stopStun: (() => void) | undefined
   const server = new BlobServer({
     node,
     log,
@@ -260,6 +289,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     stopUnread?.()
     direct?.stop()
     connected.stop()
+    punching.stop()
+    announcer?.stop()
+    stopStun?.()
     client.close()
     await control.stop()
     await server.stop()
@@ -276,6 +308,9 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     if (options.secretsFor !== undefined) await serveSecrets(node, options.secretsFor, log)
     if (options.commands !== undefined) await serveCommands(node, options.commands)
     if (options.tracker !== undefined) await serveTracker(node, options.tracker)
+    if (role === 'worker') await followAddresses({ node, dataDir: options.dataDir, isFollowed, onUpdate: follow, log })
+    if (role === 'worker') await duplicates.serve()
+    await punching.start()
     await reach.serve()
     await startNode(node, options.listen)
   } catch (error) {
@@ -283,7 +318,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     throw error
   }
   // Treat intermediate relays as configured too, or an attacker could proxy and blackhole that connection.
-  dialer.start(withRelays(peers))
+  // A private network has no such attackers, and its relay may close a connection that goes unused.
+  dialer.start(uniqueAddresses([...(protector === undefined ? withRelays(peers) : peers), ...learned, ...relays]))
+  if (options.serveRelay === true)
+    stopStun = serveStun({ listening: node.services.own.bound(), connections: () => node.getConnections(), log })
   reach.start()
   forwarding?.start()
   setImmediate(ready.resolve)
@@ -292,7 +330,10 @@ export async function openTransport(options: TransportOptions): Promise<Transpor
     traffic: () => traffic.bytes,
     addresses: which => node.services.own.all(which),
     seenAt,
-    reachability: () => reach.view(),
+    reachability: () => {
+      const recent = duplicates.recent()
+      return recent.length === 0 ? reach.view() : { ...reach.view(), duplicates: recent }
+    },
     frames: () => frames,
     peers: () => control.peers(),
     unreached: () => dialer.unreached(),

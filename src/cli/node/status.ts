@@ -59,6 +59,10 @@ function nodeLines(node: NodeStatus): string[] {
     ...node.unreached.flatMap(peer =>
       present(`  ${unreachedText(peer, now)}`, peer.remedy !== undefined && `    what to do: ${peer.remedy}`)
     ),
+    ...(node.reachability.duplicates ?? []).flatMap(({ text, remedy }) => [
+      colours.yellow(`  ${text}`),
+      `    what to do: ${remedy}`
+    ]),
     ...reachabilityLines(node.reachability, now)
   ]
   if (node.role === 'worker') return [...workerLines(node, now), ...connectionLines]

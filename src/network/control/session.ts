@@ -50,7 +50,7 @@ interface SessionEvents {
   /** The peer's Hello has arrived; it may still be throttled. */
   readonly onHello: (session: ControlSession) => void
   /** Hellos are exchanged. Return false to reject the stream, for example as a duplicate. */
-  readonly onUp: (session: ControlSession) => boolean
+  readonly onUp: (session: ControlSession) => Promise<boolean>
   /** The next frame is read once this resolves. */
   readonly onFrame: (frame: ReceivedFrame) => Promise<void>
 }
@@ -154,7 +154,7 @@ export class ControlSession {
     const closed = AbortSignal.any([untilClosed(this.#stream, 'the peer closed its control stream'), signal])
     // Throttle first, or a peer could trigger unlimited session setups by reopening the stream.
     await throttle.after(weightOf(first.messages) + FRAME_WEIGHT, closed)
-    if (!events.onUp(this)) return
+    if (!(await events.onUp(this))) return
     if (first.messages.length > 1) await this.#deliver(first, events)
     for (;;) {
       signal.throwIfAborted()

@@ -9,6 +9,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { isRelayed } from '../addresses.ts'
 import { ControlSession, type SessionContext } from './session.ts'
+import { isToPublicRelay } from '../libp2p/public-relays.ts'
 import { type Bans, PeerFault } from '../peer-faults.ts'
 import { toError } from '../stream-io.ts'
 
@@ -35,6 +36,8 @@ interface ControlInit {
   readonly isHeldUp: () => boolean
   /** called for every Hello, even on a duplicate stream */
   readonly onHello?: (session: ControlSession) => void
+  /** whether two workers with one key both run, and the newer must therefore be refused */
+  readonly isDuplicate: (current: ControlSession, newer: ControlSession) => Promise<boolean>
   /** called before a peer is disconnected for a fault */
   readonly onFault: (peer: string, fault: PeerFault) => void
   readonly log: Logger
@@ -49,7 +52,7 @@ export class ControlStreams {
   readonly #running = new Set<ControlSession>()
   readonly #stop = new AbortController()
   readonly #onOpen = (event: CustomEvent<Connection>): void => {
-    if (event.detail.direction === 'outbound') void this.#keepOpen(event.detail)
+    if (event.detail.direction === 'outbound' && !isToPublicRelay(event.detail)) void this.#keepOpen(event.detail)
   }
 
   constructor(init: ControlInit) {
@@ -183,7 +186,7 @@ export class ControlStreams {
       ? toError(this.#stop.signal.reason)
       : await session.run({
           onHello: greeted => this.#init.onHello?.(greeted),
-          onUp: up => this.#up(up),
+          onUp: async up => await this.#up(up),
           onFrame: async frame => {
             await this.#emit(async () => await this.#init.events.onFrame(frame))
           }
@@ -195,15 +198,22 @@ export class ControlStreams {
     else if (isInUse) this.#drop(session.peer, why)
   }
 
-  #up(session: ControlSession): boolean {
+  async #up(session: ControlSession): Promise<boolean> {
     if (session.connection.direction === 'outbound' && !this.#init.isUseful(session.peer, session.hello)) {
       session.useless = true
       return false
     }
     // While stalled, each reconnect of an untrusted peer would leave events and frames in memory. It retries later.
     if (this.#init.isHeldUp() && this.#init.context.untrustedWeight(session.peer) > 0) return false
+    const rival = this.#sessions.get(session.peer)
+    const isContested = rival !== undefined && isOtherWorkerProcess(session.hello, rival.hello)
+    if (isContested && ((await this.#init.isDuplicate(rival, session)) || session.connection.status !== 'open')) {
+      session.connection.abort(new Error('another machine with this identity is connected'))
+      return false
+    }
     const current = this.#sessions.get(session.peer)
-    if (current !== undefined && !this.#prefers(session, current)) {
+    const hasRestarted = isContested && current === rival
+    if (current !== undefined && !hasRestarted && !this.#prefers(session, current)) {
       session.connection.abort(new Error('another connection to the peer is kept'))
       return false
     }
@@ -247,4 +257,10 @@ export class ControlStreams {
       this.#init.log.error({ err: error }, 'an event of the network could not be handled')
     }
   }
+}
+
+/** False for earlier releases, which send no instance. */
+function isOtherWorkerProcess(newer: Hello, current: Hello): boolean {
+  if (newer.role !== 'worker' || newer.instance === undefined || current.instance === undefined) return false
+  return newer.instance !== current.instance
 }

@@ -5,6 +5,7 @@ import type { Libp2pOptions } from 'libp2p'
 import type { Uint8ArrayList } from 'uint8arraylist'
 import { DHT_PROTOCOL } from './identify.ts'
 import type { Protector } from './protector.ts'
+import { skipsNetworkKey } from './public-relays.ts'
 import { PeerFault } from '../peer-faults.ts'
 import { deferDrainUntilEmpty, writeWholePackets } from './send-queue.ts'
 
@@ -29,16 +30,16 @@ export function encryption(protector?: Protector): Pick<Libp2pOptions, 'connecti
   return {
     connectionProtector: () => ({
       protect: async (connection, options) => {
-        // libp2p internals: `stream` for a relayed connection, otherwise `socket`.
-        const { stream, socket } = connection as { readonly stream?: Stream; readonly socket?: Socket }
-        if (stream !== undefined) markRelayCircuit(stream)
+        // A libp2p internal, which a relayed connection lacks.
+        const { socket } = connection as { readonly socket?: Socket }
         if (socket !== undefined) {
           resetOnHalfClose(connection, socket)
           deferDrainUntilEmpty(connection)
           writeWholePackets(connection)
         }
         // In a private network, only holders of the key can produce the preamble.
-        return checkPreamble(connection, await protector?.(connection, options?.signal))
+        const decrypt = skipsNetworkKey(connection) ? undefined : await protector?.(connection, options?.signal)
+        return checkPreamble(connection, decrypt)
       }
     }),
     connectionEncrypters: [

@@ -3,8 +3,10 @@ import { LIMITS } from '../../model/limits.ts'
 import './polyfill.ts'
 import type { Server } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { CircuitRelayServerComponents } from '@libp2p/circuit-relay-v2'
 import type { Identify } from '@libp2p/identify'
-import type { Libp2p, Listener, PeerInfo, PrivateKey, Upgrader } from '@libp2p/interface'
+import type { Connection, Libp2p, Listener, PeerInfo, PrivateKey, Upgrader } from '@libp2p/interface'
+import type { Registrar } from '@libp2p/interface-internal'
 import type { KadDHT } from '@libp2p/kad-dht'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
@@ -29,6 +31,7 @@ import { Pings } from '../pings.ts'
 import { dhtService } from './dht.ts'
 import { localDiscovery } from './local-discovery.ts'
 import { OwnAddresses } from './own-addresses.ts'
+import { confinePublicRelays, PublicRelays } from './public-relays.ts'
 import { RelayTransport } from './relay-transport.ts'
 import { relayServer } from './relay-server.ts'
 import type { Traffic } from './traffic.ts'
@@ -53,7 +56,11 @@ export type NetworkNode = Libp2p<NodeServices>
 
 /** libp2p internals missing from its public types. */
 interface WithComponents {
-  readonly components: { readonly connectionManager: object; readonly upgrader: Upgrader }
+  readonly components: {
+    readonly connectionManager: object
+    readonly upgrader: Upgrader
+    readonly registrar: Registrar
+  }
 }
 
 interface NodeInit {
@@ -72,6 +79,10 @@ interface NodeInit {
   readonly hasConfiguredRoute?: (peer: string) => boolean
   /** encryption layer of a private network; default none */
   readonly protector?: Protector
+  /** relays that this node dials by themselves; in a private network they may lack its key */
+  readonly relays?: readonly Multiaddr[]
+  /** called when a peer asks this relay for a reservation or a circuit */
+  readonly onRelayRequest?: (connection: Connection) => void
   /** take part in the DHT; default false */
   readonly dht?: boolean
   /** serve as a relay; default false */
@@ -86,7 +97,12 @@ interface NodeInit {
 export async function createNode(init: NodeInit): Promise<NetworkNode> {
   const { bans } = init
   const local = init.profile === 'local'
-  const relays = new RelayTransport(async (address, options) => await countDial(init.policy, address, options))
+  const publicRelays = init.protector === undefined ? undefined : new PublicRelays()
+  for (const relay of init.relays ?? []) publicRelays?.add(relay)
+  const relays = new RelayTransport(
+    async (address, options) => await countDial(init.policy, address, options),
+    relay => publicRelays?.add(relay)
+  )
   const dials = new HostRates(INBOUND_RATE, { local })
   const warnings = new TokenBucket(1 / 60, 1, performance.now())
   const hasDescriptors = (now: number): boolean => {
@@ -115,7 +131,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       announceFilter: addresses => node.services.own.announced(addresses)
     },
     transports: [
-      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isAllowlisted)),
+      boundedTcp(local, init.policy, admits, new AdmissionTickets(init.privateKey, init.isAllowlisted), publicRelays),
       relays.create
     ],
     ...encryption(init.protector),
@@ -149,7 +165,9 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
       ...(init.dht === true ? { dht: dhtService(local), identifyPush: identifyPushService(local) } : {}),
       own: components => new OwnAddresses(components),
       relays: () => relays,
-      ...(init.serveRelay === true ? { relay: relayServer } : {})
+      ...(init.serveRelay === true
+        ? { relay: (components: CircuitRelayServerComponents) => relayServer(components, init.onRelayRequest) }
+        : {})
     }
   })
   limitPeerAddresses(node.peerStore)
@@ -157,6 +175,7 @@ export async function createNode(init: NodeInit): Promise<NetworkNode> {
   renewAddresses(node)
   const { components } = node as NetworkNode & WithComponents
   isolateConfiguredDials(components, init.hasConfiguredRoute)
+  if (publicRelays !== undefined) confinePublicRelays(components.registrar)
   const hasHandshakeSlot = shareHandshakes(components.upgrader)
   return node
 }
@@ -178,17 +197,22 @@ function boundedTcp(
   local: boolean,
   policy: DialPolicy | undefined,
   admits: (host: string) => boolean,
-  tickets: AdmissionTickets
+  tickets: AdmissionTickets,
+  publicRelays: PublicRelays | undefined
 ): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
     const dial = transport.dial.bind(transport)
-    transport.dial = async (address, options) => {
-      await countDial(policy, address, options)
+    const dialAdmitted: typeof dial = async (address, options) => {
       const peer = peerOf(address)
       if (peer === undefined || !isConfiguredDial(options)) return await dial(address, options)
       const makeTicket = (): Uint8Array | undefined => tickets.make(peer)
       return await dialWithTicket(async how => await dial(address, how), options, makeTicket)
+    }
+    transport.dial = async (address, options) => {
+      await countDial(policy, address, options)
+      if (publicRelays === undefined) return await dialAdmitted(address, options)
+      return await publicRelays.dial(address, options, async how => await dialAdmitted(address, how))
     }
     const createListener = transport.createListener.bind(transport)
     transport.createListener = options => {

@@ -51,6 +51,11 @@ export class OwnAddresses {
     return this.#known().filter(address => !isRelayed(address) && endpointOf(address) !== undefined)
   }
 
+  /** The addresses of this node's own listeners, without announced ones. */
+  bound(): Multiaddr[] {
+    return this.#components.transportManager.getAddrs()
+  }
+
   relayed(): Multiaddr[] {
     return this.#known().filter(isRelayed)
   }

@@ -38,8 +38,14 @@ interface RelayServer {
   readonly stopHop: (to: { readonly connection: Connection }, options: unknown) => Promise<Stream | undefined>
 }
 
-/** A circuit relay server with per-host limits and backpressure. */
-export function relayServer(components: CircuitRelayServerComponents): CircuitRelayService {
+/**
+ * A circuit relay server with per-host limits and backpressure.
+ * @param onRequest called when a peer asks for a reservation or a circuit
+ */
+export function relayServer(
+  components: CircuitRelayServerComponents,
+  onRequest?: (connection: Connection) => void
+): CircuitRelayService {
   const server = makeRelayServer(components) as CircuitRelayService & RelayServer
   // The unbound prototype method, so that it can be called with another `this`.
   const { onHop } = Object.getPrototypeOf(server) as RelayServer
@@ -87,6 +93,7 @@ export function relayServer(components: CircuitRelayServerComponents): CircuitRe
     const now = performance.now()
     if (host !== undefined && !requestRates.of(host, now).tryTake(now))
       return stream.abort(new Error('per-host relay request rate exceeded'))
+    onRequest?.(connection)
     // libp2p can miss a stream's close and then retains both connections for hours, unless this aborts.
     const circuitClosed = new AbortController()
     const stopHop: RelayServer['stopHop'] = async (to, options) => {

@@ -1,9 +1,14 @@
 import { circuitRelayTransport, type CircuitRelayTransportComponents } from '@libp2p/circuit-relay-v2'
-import type { Connection, PeerId, StreamHandler, Transport } from '@libp2p/interface'
+import type { Connection, MultiaddrConnection, PeerId, Stream, StreamHandler } from '@libp2p/interface'
+import type { Transport, Upgrader } from '@libp2p/interface'
+import type { Registrar } from '@libp2p/interface-internal'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { LIMITS } from '../../model/limits.ts'
 import { isRelayed } from '../addresses.ts'
+import { Link } from '../circuits/link.ts'
+import { RESUME_PROTOCOL, Resumption } from '../circuits/resumption.ts'
 import { isConfiguredDial } from './dial-queue.ts'
+import { markRelayCircuit } from './negotiation-limits.ts'
 import { type OnNotRenewed, RelayReservationListener } from './relay-reservation.ts'
 
 export function withId(address: Multiaddr, peer: PeerId): string {
@@ -16,6 +21,11 @@ interface WithReservations {
   onStop: StreamHandler
 }
 
+/** A dial option that takes the bare circuit. libp2p expects a connection in return. */
+interface TakesCircuit {
+  readonly takeCircuit?: (circuit: MultiaddrConnection) => Connection
+}
+
 /** How long a relay may still count a closed connection. */
 const CLOSING_MS = 3000
 
@@ -24,22 +34,46 @@ const noop = (): void => undefined
 /** Dials through relays and tracks this node's reservations. */
 export class RelayTransport {
   onNotRenewed: OnNotRenewed = noop
+  readonly resumption = new Resumption()
+  #registrar: Registrar | undefined
   readonly #listeners = new Set<RelayReservationListener>()
   /** open or pending relayed connections to untrusted peers */
   readonly #untrustedCircuits = new Set<{ readonly relay: string }>()
   readonly #countDial: (address: Multiaddr, options: object) => Promise<void>
 
-  /** @param countDial rejects when the dial rate for the relay's host is exceeded */
-  constructor(countDial: (address: Multiaddr, options: object) => Promise<void>) {
+  readonly #onRelay: (relay: Multiaddr) => void
+
+  /**
+   * @param countDial rejects when the dial rate for the relay's host is exceeded
+   * @param onRelay called before a relay is dialled
+   */
+  constructor(countDial: (address: Multiaddr, options: object) => Promise<void>, onRelay: (relay: Multiaddr) => void) {
     this.#countDial = countDial
+    this.#onRelay = onRelay
+  }
+
+  async start(): Promise<void> {
+    const options = { maxInboundStreams: 1, maxOutboundStreams: 1, runOnLimitedConnection: true }
+    await this.#registrar?.handle(RESUME_PROTOCOL, this.resumption.serve, options)
+  }
+
+  beforeStop(): void {
+    this.resumption.stop()
+  }
+
+  async stop(): Promise<void> {
+    await this.#registrar?.unhandle(RESUME_PROTOCOL)
   }
 
   readonly create = (components: CircuitRelayTransportComponents): Transport => {
+    this.#registrar = components.registrar
+    const upgrader = this.#upgraderOfLinks(components)
     // `RelayKeeper` chooses relays. libp2p's discovery would remember every self-declared relay forever.
     const transport = circuitRelayTransport({
       maxInboundStopStreams: LIMITS.relayConnectionsTo,
       discoveryFilter: { has: () => true, add: noop, remove: noop }
-    })(components) as Transport & WithReservations
+    })(Object.create(components, { upgrader: { value: upgrader } }) as typeof components) as Transport &
+      WithReservations
     transport.reservationStore.hasReservation = peer => this.reservationExpiry(peer.toString()) !== undefined
     const serve = transport.onStop
     transport.onStop = async (stream, connection) => {
@@ -48,10 +82,11 @@ export class RelayTransport {
       else stream.abort(new Error('no relay reservation on this connection'))
     }
     const dial = transport.dial.bind(transport)
-    transport.dial = async (address, options) => {
+    const dialCircuit = async (address: Multiaddr, options: Parameters<typeof dial>[1] & TakesCircuit) => {
       const [relay = '', peer = ''] = String(address).split('/p2p-circuit')
       // Without an id, an attacker could forward the dial to a connected peer and replace that connection.
       if (!/\/p2p\/\w+$/.test(relay)) throw new Error('the address has no relay peer id')
+      this.#onRelay(multiaddr(relay))
       const { remoteAddr, remotePeer } = await components.connectionManager.openConnection(multiaddr(relay), options)
       if (isRelayed(remoteAddr)) throw new Error('the relay is behind another')
       // libp2p reuses any connection to the relay but would record the untrusted address, so use the real one.
@@ -61,8 +96,21 @@ export class RelayTransport {
       // libp2p uses the oldest connection to the relay. If that is relayed, an attacker could nest without limit.
       const [oldest] = components.connectionManager.getConnections(remotePeer)
       if (oldest === undefined || isRelayed(oldest.remoteAddr)) throw new Error('the relay is behind another')
-      if (isConfiguredDial(options)) return await dial(through, options)
+      if (isConfiguredDial(options) || options.takeCircuit !== undefined) return await dial(through, options)
       return await this.#dialUntrusted(remotePeer.toString(), async () => await dial(through, options))
+    }
+    transport.dial = async (address, options) => {
+      const connection = await dialCircuit(address, options)
+      this.resumption.offer(connection, async signal => {
+        const circuit = Promise.withResolvers<MultiaddrConnection>()
+        const takeCircuit = (opened: MultiaddrConnection): Connection => {
+          circuit.resolve(opened)
+          return connection
+        }
+        await dialCircuit(connection.remoteAddr, { ...options, signal, takeCircuit })
+        return await circuit.promise
+      })
+      return connection
     }
     transport.createListener = () => {
       const listener = new RelayReservationListener(components.connectionManager, (relay, why) =>
@@ -73,6 +121,26 @@ export class RelayTransport {
       return listener
     }
     return transport
+  }
+
+  /** Puts a `Link` between each circuit and its connection. */
+  #upgraderOfLinks(components: { readonly upgrader: Upgrader }): Partial<Upgrader> {
+    // `stream` is a libp2p internal.
+    const mark = (circuit: MultiaddrConnection): void =>
+      markRelayCircuit((circuit as MultiaddrConnection & { readonly stream: Stream }).stream)
+    return {
+      createInboundAbortSignal: signal => components.upgrader.createInboundAbortSignal(signal),
+      upgradeOutbound: async (circuit, options) => {
+        mark(circuit)
+        const { takeCircuit } = options as TakesCircuit
+        return takeCircuit?.(circuit) ?? (await components.upgrader.upgradeOutbound(new Link(circuit), options))
+      },
+      upgradeInbound: async (circuit, options) => {
+        mark(circuit)
+        const link = await this.resumption.receive(circuit, options.signal)
+        if (link !== undefined) await components.upgrader.upgradeInbound(link, options)
+      }
+    }
   }
 
   /** Limits untrusted peers to half our quota at a relay, saving the rest for the reservation and coordinator. */

@@ -57,7 +57,7 @@ export class ConnectionSlots {
     this.#init.node.removeEventListener('connection:open', this.#onOpen)
   }
 
-  /** Records that a Hello arrived on this connection. */
+  /** Records that a Hello arrived on this connection, or a relay request: a private network sends a relay no Hello. */
   greeted(connection: Connection): void {
     this.#greeted.add(connection)
   }

@@ -7,6 +7,7 @@ import type { ControlSession } from '../control/session.ts'
 import type { DialPolicy } from '../limits/dial-policy.ts'
 import type { Protector } from '../libp2p/protector.ts'
 import type { NetworkNode } from '../libp2p/node.ts'
+import { isToPublicRelay } from '../libp2p/public-relays.ts'
 import { DialBackServer } from './dial-back.ts'
 import { DhtDiscovery } from './dht-discovery.ts'
 import { PeerExchange } from './peer-exchange.ts'
@@ -25,6 +26,8 @@ interface ReachInit {
   /** part of a private network when set */
   readonly protector: Protector | undefined
   readonly policy: DialPolicy
+  /** the user has named a relay, which is then used even if this node can be dialled */
+  readonly hasNamedRelay: boolean
   /** whether a peer has a configured address */
   readonly isConfigured: (peer: string) => boolean
   readonly sessions: () => readonly ControlSession[]
@@ -52,7 +55,7 @@ export class Reach {
   constructor(init: ReachInit) {
     this.#init = init
     const { node, role, local, protector, policy, clock, random, log } = init
-    const { own, relays, dht } = node.services
+    const { own, relays, dht, ping: pings } = node.services
     const onFound = ({ id, multiaddrs }: PeerInfo): void =>
       init.onFound({ id, multiaddrs: policy.selectDialable(multiaddrs) })
     this.#dialBack = new DialBackServer({ node, clock, log, local, protector })
@@ -61,12 +64,12 @@ export class Reach {
       random,
       log,
       local,
-      connections: () => node.getConnections(),
+      connections: () => node.getConnections().filter(connection => !isToPublicRelay(connection)),
       isConfigured: init.isConfigured,
       own,
       onChange: dialable => this.#publish(dialable)
     })
-    this.#relay = new RelayKeeper({ node, own, relays, isConfigured: init.isConfigured, clock, log })
+    this.#relay = new RelayKeeper({ node, pings, own, relays, isConfigured: init.isConfigured, clock, log })
     this.#exchange = new PeerExchange({
       node,
       clock,
@@ -111,6 +114,7 @@ export class Reach {
   start(): void {
     this.#check.start()
     this.#relay.start()
+    if (this.#init.hasNamedRelay) this.#relay.want(true)
     this.#init.node.addEventListener('self:peer:update', this.#onOwnAddresses)
     this.#dhtDiscovery?.start()
   }
@@ -142,7 +146,7 @@ export class Reach {
   /** Advertises this node at confirmed addresses. */
   #publish(dialable: boolean | 'unknown'): void {
     // Workers dial out, so only a coordinator needs a relay.
-    if (this.#init.role === 'coordinator' && dialable !== 'unknown')
+    if (this.#init.role === 'coordinator' && dialable !== 'unknown' && !this.#init.hasNamedRelay)
       this.#relay.want(!dialable || this.#check.hasFailedDial)
     this.#dhtDiscovery?.setReach(dialable === true, dialable === true || this.#relay.view() !== undefined)
   }

@@ -1,8 +1,10 @@
 import { RELAY_V2_HOP_CODEC } from '@libp2p/circuit-relay-v2'
 import type { Connection, IdentifyResult, Libp2p, PeerId } from '@libp2p/interface'
+import type { Ping } from '@libp2p/ping'
 import { errorMessage } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
+import { deadline } from '../../util/deadline.ts'
 import type { Logger } from '../../util/logger.ts'
 import { hostOrPeer, isRelayed } from '../addresses.ts'
 import { toError } from '../stream-io.ts'
@@ -10,6 +12,8 @@ import type { OwnAddresses } from '../libp2p/own-addresses.ts'
 import { withId, RelayTransport } from '../libp2p/relay-transport.ts'
 
 const POLL_MS = 10_000
+/** A relay that answers no ping for this long is given up. A busy one can stall for 30 s. */
+const SILENCE_MS = 35_000
 /** Debounces identify events, which peers can repeat, since each poll scans all connections. */
 const DEBOUNCE_MS = 500
 /** Concurrent relays, on different hosts, so that no single one can isolate this node. */
@@ -19,6 +23,7 @@ const REFUSED_MS = 10 * 60_000
 
 interface RelayKeeperInit {
   readonly node: Libp2p
+  readonly pings?: Ping
   readonly own: OwnAddresses
   readonly relays: RelayTransport
   /** whether a peer has a configured address; default never */
@@ -56,7 +61,10 @@ export class RelayKeeper {
     this.#init.relays.onNotRenewed = (relay, { message: why }) =>
       this.#init.log.warn({ relay, why }, 'a relay has not renewed the reservation; retrying')
     this.#init.node.addEventListener('peer:identify', this.#onIdentify)
-    this.#timer = setInterval(() => this.poll(), POLL_MS)
+    this.#timer = setInterval(() => {
+      for (const { connection } of this.#init.relays.held()) this.#checkAlive(connection)
+      this.poll()
+    }, POLL_MS)
     this.#timer.unref()
   }
 
@@ -88,6 +96,14 @@ export class RelayKeeper {
       .finally(() => {
         this.#working = undefined
       })
+  }
+
+  /** The connection is otherwise idle: it would time out, or stay open unnoticed after this node's address changed. */
+  #checkAlive(connection: Connection): void {
+    const signal = deadline(SILENCE_MS)
+    this.#init.pings?.ping(connection.remotePeer, { signal }).catch(() => {
+      if (signal.aborted) connection.abort(new Error('the relay does not answer'))
+    })
   }
 
   async #reconcile(): Promise<void> {
