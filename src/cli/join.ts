@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process'
 import { type Command, InvalidArgumentError } from 'commander'
 import {
+  followCoordinator,
   joinWith,
   newJoinCode,
   localMachineRole,
@@ -27,7 +28,11 @@ export function define(command: Command, run: Run): void {
     .option('--new', 'on the first machine: print another code')
     .option('--expires <time>', 'with --new: lifetime of the code, like 10m or 7d; default 1h', parseDurationOption)
     .option('--token-file <file>', 'read the join token or code from a file')
-    .option('--address <host:port>', "the coordinator's address; default: those in the token or code", parseAddress)
+    .option(
+      '--address <host:port>',
+      "the coordinator's address, or without a code its new one; default: those in the token or code",
+      parseAddress
+    )
     .option('--ephemeral', 'run a disposable worker in the foreground, with temporary data')
     .option('--idle-timeout <time>', 'with --ephemeral: exit after this long without a task', parseDurationOption)
     .option('--lifetime <time>', 'with --ephemeral: exit within this time', parseDurationOption)
@@ -89,7 +94,7 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
     say('joining …')
     coordinator = (await joinWith(code, name, address)).name
     say(`this machine belongs to ${coordinator} now`)
-  }
+  } else if (address !== undefined) await followCoordinator(address)
   await setUnsandboxed(isUnsandboxed)
   if (foreground === true) return await workInForeground()
   await ensureLocalWorker()

@@ -1,4 +1,4 @@
-import type { Command } from 'commander'
+import { type Command, InvalidArgumentError } from 'commander'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
@@ -10,7 +10,9 @@ import {
   ensureLocalWorker,
   localWorkerStatus
 } from '../cluster/own-machine.ts'
+import { awaitRelay, type OutsideAddresses } from '../cluster/outside-addresses.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { hostPortToMultiaddr } from '../network/join-token.ts'
 import { readOwnCluster } from '../node/own-cluster.ts'
 import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { continueDetachedJobs } from '../sdk/commands/jobs/background.ts'
@@ -26,13 +28,38 @@ export function define(command: Command, run: Run): void {
     .option('--name <name>', 'display name of this machine; default: its hostname')
     .option('--worker', 'start a worker again after --no-worker')
     .option('--no-worker', 'start only the coordinator, as on a login node; remembered')
+    .option(
+      '--address <host:port>',
+      'public address that leads to this machine, such as a forwarded port; repeatable, remembered until "none"',
+      addAddress
+    )
+    .option(
+      '--relay <host:port>',
+      'node with --relay through which other networks reach this machine; repeatable, remembered until "none"',
+      addAddress
+    )
     .addOption(allowProcessIsolationOption())
     .action(run(up))
+}
+
+const MAX_ADDRESSES = 4
+
+/** Takes HOST:PORT, or a TCP multiaddr as nodes print it. */
+function addAddress(text: string, before: readonly string[] = []): string[] {
+  if (text === 'none') return []
+  const [, host, port, peer = ''] = /^\/(?:ip4|dns4?)\/([^/]+)\/tcp\/(\d+)(\/p2p\/12D3Koo\w{45})?$/.exec(text) ?? []
+  const address = hostPortToMultiaddr(host === undefined ? text : `${host}:${port}`)
+  if (address === undefined) throw new InvalidArgumentError('It must be an address like home.example.org:4600.')
+  if (before.length >= MAX_ADDRESSES) throw new InvalidArgumentError(`At most ${MAX_ADDRESSES} can be given.`)
+  return [...before, address + peer]
 }
 
 interface UpCommand extends CommandOptions, SandboxFlags {
   readonly name?: string
   readonly worker?: boolean
+  /** multiaddrs */
+  readonly address?: string[]
+  readonly relay?: string[]
 }
 
 /** Starts a coordinator and a worker, or only the worker if this machine has joined another cluster. */
@@ -43,6 +70,10 @@ async function up(command: UpCommand): Promise<void> {
   if (!hasWorker && place?.kind === 'joined')
     throw new NightshiftError('NS_E_USAGE', `this machine is a worker of ${place.coordinator}`, {
       remedy: '"nightshift down --leave" detaches it; then start the coordinator'
+    })
+  if ((command.address ?? command.relay) !== undefined && place?.kind === 'joined')
+    throw new NightshiftError('NS_E_USAGE', `this machine is a worker of ${place.coordinator}, and needs no address`, {
+      remedy: 'give the option to "nightshift up" there; "nightshift join --address HOST:PORT" says where it has moved'
     })
   if (hasWorker || command.allowProcessIsolation === true) await setUnsandboxed(await decideUnsandboxed(command))
   say('starting …')
@@ -59,24 +90,29 @@ async function up(command: UpCommand): Promise<void> {
     )
     return
   }
-  await startUnlessInterrupted(command.name, hasWorker)
+  await startUnlessInterrupted(command, hasWorker)
   for (const line of await continueDetachedJobs()) say(line)
+  const relayProblem = await awaitRelay()
+  if (relayProblem !== undefined) say(`${relayProblem.message}\n  what to do: ${relayProblem.remedy}`)
   const data = dataDirectory('coordinator')
   const [status, join, page] = await Promise.all([
     hasWorker ? localWorkerStatus() : undefined,
     newJoinCode(),
     requestDashboardUrl({ data })
   ])
+  const { ownOnly, announce = [], relays = [] } = (await readOwnCluster(data)) ?? {}
+  const isLocalOnly = announce.length + relays.length === 0
   printResult(
     command.output,
     { worker: status, join, page },
     hasWorker
       ? workerLine(status)
       : 'the coordinator runs without a worker: "nightshift pool add slurm" gets workers from Slurm',
-    (await readOwnCluster(data))?.ownOnly !== true &&
+    ownOnly !== true &&
       '  its coordinator has run before and stays open to untrusted workers: "--trust private" excludes them',
     '',
     ...nextMachineLines(join),
+    isLocalOnly && '  (from another network: first "nightshift up --address HOST:PORT" or "--relay HOST:PORT")',
     '',
     'To see your jobs and machines in the browser:',
     `  ${page.url}`,
@@ -90,12 +126,15 @@ async function up(command: UpCommand): Promise<void> {
 }
 
 /** The nodes are detached and do not receive Ctrl-C, so abort explicitly to avoid a partial start. */
-async function startUnlessInterrupted(name: string | undefined, hasWorker: boolean): Promise<void> {
+async function startUnlessInterrupted({ name, address, relay }: UpCommand, hasWorker: boolean): Promise<void> {
+  const outside: OutsideAddresses = { announce: address?.map(text => text.replace(/\/p2p\/.*/, '')), relays: relay }
   const interrupted = new AbortController()
   const abort = (): void => interrupted.abort(new NightshiftError('NS_E_ABORTED', 'the start was interrupted'))
   process.once('SIGINT', abort).once('SIGTERM', abort)
   try {
-    await (hasWorker ? startFirstMachine(name, interrupted.signal) : startWithoutWorker(interrupted.signal))
+    await (hasWorker
+      ? startFirstMachine(name, interrupted.signal, outside)
+      : startWithoutWorker(interrupted.signal, outside))
   } finally {
     process.off('SIGINT', abort).off('SIGTERM', abort)
   }

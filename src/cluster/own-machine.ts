@@ -11,14 +11,21 @@ import { NightshiftError } from '../model/errors.ts'
 import { machineName } from '../model/machine.ts'
 import type { OwnerSettings } from '../model/owner-rules.ts'
 import { loadIdentity } from '../network/identity.ts'
-import { type JoinCode, readJoinCode } from '../network/join-code.ts'
+import { coordinatorAddresses, type JoinCode, readJoinCode } from '../network/join-code.ts'
 import type { Joined } from '../network/join-protocol.ts'
-import { writeNetworkKey } from '../network/network-key.ts'
-import { forgetOwnCluster, networkKeyFile, readOwnCluster, writeOwnCluster } from '../node/own-cluster.ts'
+import { readNetworkKey, writeNetworkKey } from '../network/network-key.ts'
+import {
+  forgetOwnCluster,
+  networkKeyFile,
+  type OwnCluster,
+  readOwnCluster,
+  writeOwnCluster
+} from '../node/own-cluster.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
 import { dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { removeFile } from '../fs/remove-tree.ts'
+import type { OutsideAddresses } from './outside-addresses.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
 
 /** This machine's role in its owner's cluster: it hosts the coordinator, or has joined one. */
@@ -38,12 +45,17 @@ export async function localMachineRole(): Promise<MachineRole | undefined> {
  * Starts the local coordinator and worker unless they are running. The worker joins like any other, and the two read
  * each other's blobs from disk. On failure, stops whatever this call started.
  */
-export async function startFirstMachine(name?: string, signal?: AbortSignal): Promise<void> {
+export async function startFirstMachine(
+  name?: string,
+  signal?: AbortSignal,
+  outside?: OutsideAddresses
+): Promise<void> {
   const [coordinatorDir, workerDir] = [dataDirectory('coordinator'), dataDirectory('worker')]
   await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
+  await stopIfMoved(coordinatorDir, outside)
   const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
-  if (!hasCoordinator || (await runsWithoutWorker())) await configureCoordinator(coordinatorDir, workerDir)
+  if (!hasCoordinator || (await runsWithoutWorker())) await configureCoordinator(coordinatorDir, workerDir, outside)
   const coordinator = hasCoordinator ? undefined : startBackgroundNode('coordinator', coordinatorDir, { signal })
   if (hasWorker) {
     await coordinator
@@ -60,11 +72,12 @@ export async function startFirstMachine(name?: string, signal?: AbortSignal): Pr
 }
 
 /** Starts the local coordinator unless it is running, and stops the local worker. Later starts do the same. */
-export async function startWithoutWorker(signal: AbortSignal): Promise<void> {
+export async function startWithoutWorker(signal: AbortSignal, outside?: OutsideAddresses): Promise<void> {
   const [coordinatorDir, workerDir] = [dataDirectory('coordinator'), dataDirectory('worker')]
   await Promise.all([ensurePrivateDirectory(coordinatorDir), ensurePrivateDirectory(workerDir)])
   await stopBackgroundNode('worker', workerDir)
-  await configureCoordinator(coordinatorDir, workerDir, true)
+  await stopIfMoved(coordinatorDir, outside)
+  await configureCoordinator(coordinatorDir, workerDir, outside, true)
   if ((await runningNode('coordinator', coordinatorDir)) === undefined)
     await startBackgroundNode('coordinator', coordinatorDir, { signal })
 }
@@ -74,15 +87,31 @@ export async function runsWithoutWorker(): Promise<boolean> {
   return (await readOwnCluster(dataDirectory('coordinator')))?.noWorker === true
 }
 
-async function configureCoordinator(coordinatorDir: string, workerDir: string, noWorker?: true): Promise<void> {
+/** A coordinator reads its addresses when it starts. Its jobs continue afterwards. */
+async function stopIfMoved(coordinatorDir: string, outside: OutsideAddresses = {}): Promise<void> {
+  const before = await readOwnCluster(coordinatorDir)
+  const hasChanged = (key: keyof OutsideAddresses): boolean =>
+    outside[key] !== undefined && outside[key].join() !== (before?.[key] ?? []).join()
+  if (hasChanged('announce') || hasChanged('relays')) await stopBackgroundNode('coordinator', coordinatorDir)
+}
+
+async function configureCoordinator(
+  coordinatorDir: string,
+  workerDir: string,
+  outside: OutsideAddresses = {},
+  noWorker?: true
+): Promise<void> {
   // An existing open coordinator stays open.
   const isNew = !existsSync(join(coordinatorDir, 'identity.key'))
   const key = networkKeyFile(coordinatorDir)
   // A failed first start, e.g. on a full disk, may have left a key.
   if (isNew && !existsSync(key)) await writeNetworkKey(key, randomBytes(32))
+  const before = await readOwnCluster(coordinatorDir)
   await writeOwnCluster(coordinatorDir, {
     noWorker,
-    ownOnly: isNew || (await readOwnCluster(coordinatorDir))?.ownOnly === true,
+    ownOnly: isNew || before?.ownOnly === true,
+    announce: outside.announce ?? before?.announce,
+    relays: outside.relays ?? before?.relays,
     beside: { peer: (await loadIdentity(workerDir)).peerId, dataDir: workerDir }
   })
 }
@@ -156,11 +185,7 @@ async function enrollWorker(code: JoinCode, name?: string, coordinatorDataDir?: 
   await writeOwnCluster(workerDir, {
     name: own,
     before: known === undefined ? { profile, allow: coordinators?.allow ?? [] } : known.before,
-    coordinator: {
-      peer: joined.peer,
-      name: joined.name,
-      addresses: code.addresses.map(address => `${address}/p2p/${joined.peer}`)
-    },
+    coordinator: { peer: joined.peer, name: joined.name, addresses: coordinatorAddresses(code, joined.peer) },
     beside: coordinatorDataDir === undefined ? undefined : { peer: joined.peer, dataDir: coordinatorDataDir }
   })
   await changeRules(workerDir, settings => ({
@@ -193,10 +218,7 @@ export async function joinWith(text: string, name?: string, address?: string): P
         '"nightshift down --leave" stops it and keeps its jobs; then join again. ' +
         `But if another machine uses ${machineRoot()} too, set NIGHTSHIFT_DATA to a directory for this one instead`
     })
-  const isSame = before?.coordinator?.addresses.some(known =>
-    code.addresses.some(address => known.startsWith(`${address}/`))
-  )
-  if (before !== undefined && isSame !== true)
+  if (before !== undefined && !(await isOfCoordinator(code, before.coordinator)))
     throw new NightshiftError(
       'NS_E_JOIN',
       `this machine belongs to ${before.coordinator?.name ?? 'another one'} already`,
@@ -209,6 +231,40 @@ export async function joinWith(text: string, name?: string, address?: string): P
   await stopBackgroundNode('worker', workerDir)
   await ensurePrivateDirectory(workerDir)
   return await enrollWorker(code, name)
+}
+
+/** Whether a code leads to the coordinator that this machine has joined, at a known address or a new one. */
+async function isOfCoordinator(code: JoinCode, coordinator: OwnCluster['coordinator']): Promise<boolean> {
+  if (coordinator === undefined) return false
+  if (coordinatorAddresses(code, coordinator.peer).some(address => coordinator.addresses.includes(address))) return true
+  if (Buffer.compare(code.networkKey ?? Buffer.of(), (await workerNetworkKey()) ?? Buffer.of()) !== 0) return false
+  const { peerAt } = await import('../network/join-protocol.ts')
+  return (await peerAt(code)) === coordinator.peer
+}
+
+async function workerNetworkKey(): Promise<Uint8Array | undefined> {
+  const file = networkKeyFile(dataDirectory('worker'))
+  return existsSync(file) ? await readNetworkKey(file) : undefined
+}
+
+/**
+ * Gives a joined machine a new address of its coordinator, which needs no code. Stops the worker, which reads it when
+ * it starts.
+ * @throws NS_E_UNREACHABLE, or NS_E_JOIN if another node answers there. Nothing is changed then.
+ */
+export async function followCoordinator(address: string): Promise<void> {
+  const workerDir = dataDirectory('worker')
+  const cluster = await readOwnCluster(workerDir)
+  if (cluster?.coordinator === undefined) return
+  const { peer, name, addresses: before } = cluster.coordinator
+  const { peerAt } = await import('../network/join-protocol.ts')
+  if ((await peerAt({ addresses: [address], networkKey: await workerNetworkKey() })) !== peer)
+    throw new NightshiftError('NS_E_JOIN', `the node at that address is not ${name}, which this machine belongs to`, {
+      remedy: 'check the address with "nightshift status" there; to join another, run "nightshift down --leave" first'
+    })
+  const addresses = [`${address}/p2p/${peer}`, ...before.filter(known => known.includes('/p2p-circuit'))]
+  await stopBackgroundNode('worker', workerDir)
+  await writeOwnCluster(workerDir, { ...cluster, coordinator: { peer, name, addresses } })
 }
 
 /** Starts the worker of this machine, unless it runs. */

@@ -6,7 +6,7 @@ import { NightshiftError } from '../model/errors.ts'
 
 /** What a machine needs to join a coordinator as an own worker. */
 export interface JoinCode {
-  /** where the coordinator listens, most useful first */
+  /** where the coordinator listens, most useful first; a relayed address ends with its peer id */
   readonly addresses: readonly string[]
   /** expiry, in epoch seconds; 0 for a join token */
   readonly endsAt: number
@@ -24,8 +24,9 @@ const CHECKSUM_BYTES = 4
 /** Values of the leading format byte. New formats must use new values. */
 const FORMAT = { open: 1, private: 2 } as const
 const MAX_ADDRESSES = 8
+const MAX_ADDRESS_BYTES = 255
 /** Longer than any valid code. */
-const MAX_CHARS = 1000
+const MAX_CHARS = 3000
 
 /**
  * Encodes as base58, which a double click selects whole and which has no lookalike characters. A trailing checksum
@@ -34,15 +35,13 @@ const MAX_CHARS = 1000
 export function writeJoinCode({ addresses, endsAt, secret, networkKey }: JoinCode): string {
   const time = Buffer.alloc(4)
   time.writeUInt32BE(endsAt)
+  const encoded = addresses.slice(0, MAX_ADDRESSES).map(address => multiaddr(address).bytes)
   const content = Buffer.concat([
     Buffer.of(networkKey === undefined ? FORMAT.open : FORMAT.private),
     time,
     secret,
     ...(networkKey === undefined ? [] : [networkKey]),
-    ...addresses
-      .slice(0, MAX_ADDRESSES)
-      .map(address => multiaddr(address).bytes)
-      .flatMap(bytes => [Buffer.of(bytes.length), bytes])
+    ...encoded.filter(({ length }) => length <= MAX_ADDRESS_BYTES).flatMap(bytes => [Buffer.of(bytes.length), bytes])
   ])
   return toString(Buffer.concat([content, checksumOf(content)]), 'base58btc')
 }
@@ -73,6 +72,11 @@ export function readJoinCode(text: string): JoinCode {
   const addresses: string[] = []
   while (at < content.length) addresses.push(addressOf(take(take(1)[0] ?? 0)))
   return { addresses, endsAt: content.readUInt32BE(1), secret, ...(networkKey === undefined ? {} : { networkKey }) }
+}
+
+/** The addresses of a code, each ending with the coordinator's peer id. */
+export function coordinatorAddresses({ addresses }: Pick<JoinCode, 'addresses'>, peer: string): string[] {
+  return addresses.map(address => `${address.replace(/\/p2p\/\w+$/, '')}/p2p/${peer}`)
 }
 
 function bytesOf(text: string): Buffer {

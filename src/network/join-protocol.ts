@@ -1,11 +1,13 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Connection, Libp2p } from '@libp2p/interface'
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import type { Connection, Libp2p, PrivateKey } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { type Static, Type } from '@sinclair/typebox'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { deadline } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
+import { dialRoutes } from './dial-routes.ts'
 import type { Identity } from './identity.ts'
 import type { JoinCode } from './join-code.ts'
 import { protectorOf } from './libp2p/protector.ts'
@@ -114,8 +116,29 @@ export interface JoinOptions {
  */
 export async function joinCoordinator(code: JoinCode, options: JoinOptions): Promise<Joined> {
   const { identity, signal } = options
+  return await withConnection(code, identity.privateKey, signal, async to => await requestJoin(to, code, options))
+}
+
+/** Where a coordinator may be. The rest of a code only improves the error message. */
+type Whereabouts = Pick<JoinCode, 'addresses' | 'networkKey'> & Partial<JoinCode>
+
+/**
+ * The peer id of the node at these addresses. Uses a throwaway key, since this machine's worker may be running.
+ * @throws NS_E_UNREACHABLE
+ */
+export async function peerAt(place: Whereabouts): Promise<string> {
+  const identify = async ({ remotePeer }: Connection): Promise<string> => await Promise.resolve(remotePeer.toString())
+  return await withConnection(place, await generateKeyPair('Ed25519'), new AbortController().signal, identify)
+}
+
+async function withConnection<T>(
+  code: Whereabouts,
+  privateKey: PrivateKey,
+  signal: AbortSignal,
+  use: (connection: Connection) => Promise<T>
+): Promise<T> {
   const node = await createNode({
-    privateKey: identity.privateKey,
+    privateKey,
     listen: [],
     announce: [],
     profile: 'open',
@@ -125,7 +148,7 @@ export async function joinCoordinator(code: JoinCode, options: JoinOptions): Pro
   })
   try {
     await node.start()
-    return await requestJoin(await dialWithRetry(node, code, signal), code, options)
+    return await use(await dialWithRetry(node, code, signal))
   } catch (error) {
     signal.throwIfAborted()
     throw error instanceof NightshiftError ? error : unreachable(code, toError(error).message, error)
@@ -165,11 +188,11 @@ export async function requestJoin(
 }
 
 /** Retries briefly, since a busy coordinator may time out the handshake. */
-async function dialWithRetry(node: Libp2p, { addresses }: JoinCode, signal: AbortSignal): Promise<Connection> {
+async function dialWithRetry(node: Libp2p, { addresses }: Whereabouts, signal: AbortSignal): Promise<Connection> {
   const targets = addresses.map(address => multiaddr(address))
   for (const end = Date.now() + DIAL_MS; ;) {
     try {
-      return await node.dial(targets, { signal: deadline(DIAL_MS, signal) })
+      return await dialRoutes(node, targets, { signal: deadline(DIAL_MS, signal) })
     } catch (error) {
       if (Date.now() > end || signal.aborted || /ECONNREFUSED/.test(errorMessage(error))) throw error
       await delay(RETRY_MS * (1 + Math.random()))
@@ -177,14 +200,24 @@ async function dialWithRetry(node: Libp2p, { addresses }: JoinCode, signal: Abor
   }
 }
 
-function unreachable({ addresses, endsAt, tokenId }: JoinCode, why: string, cause: unknown): NightshiftError {
-  const targets = addresses.map(address => address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')).join(' or ')
+function unreachable(
+  { addresses, endsAt = Infinity, tokenId }: Whereabouts,
+  why: string,
+  cause: unknown
+): NightshiftError {
+  const targets = addresses.map(placeOf).join(' or ')
   const isExpired = tokenId === undefined && endsAt * 1000 < Date.now()
   return new NightshiftError('NS_E_UNREACHABLE', `nothing answers at ${targets}: ${why}`, {
     remedy: isExpired
       ? 'this code has expired: "nightshift join --new" prints another on the machine that you want to join'
-      : 'check that Nightshift runs there ("nightshift status"), ' +
-        'that both machines are in one network, and that no firewall closes the port',
+      : 'check that Nightshift runs there ("nightshift status") and that no firewall closes the port. ' +
+        'If it is in another network, run "nightshift up --address HOST:PORT" there for a forwarded port, ' +
+        'or "nightshift up --relay HOST:PORT", and use the new code',
     cause
   })
+}
+
+function placeOf(address: string): string {
+  const place = address.replace(/^\/\w+\/([^/]+)\/tcp\/(\d+).*$/, '$1 port $2')
+  return address.includes('/p2p-circuit') ? `the relay ${place}` : place
 }

@@ -27,6 +27,10 @@ const OwnClusterSchema = Type.Object({
   ownOnly: Type.Optional(Type.Boolean()),
   /** coordinators only: `up` starts no worker on this machine */
   noWorker: Type.Optional(Type.Boolean()),
+  /** coordinators only: public addresses that lead to it, such as a forwarded port */
+  announce: Type.Optional(Type.Array(Text, { maxItems: 64 })),
+  /** coordinators only: relays through which it can be reached */
+  relays: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** machine name; default: the host name */
   name: Type.Optional(Text),
   /** the other node on this machine */

@@ -22,6 +22,8 @@ export interface NodeCommand {
   readonly mdns: boolean
   readonly announce?: readonly string[]
   readonly relay?: boolean
+  /** not a flag: the relays named by `up --relay` */
+  readonly relays?: readonly string[]
   readonly dht: boolean
   readonly upnp?: boolean
   readonly networkKey?: string
@@ -123,6 +125,8 @@ export async function withOwnCluster<T extends NodeCommand>(
     ...command,
     ownCluster,
     unsandboxedForOwner: existsSync(unisolatedMark(dirname(resolve(dataDir)))),
+    relays: ownCluster.relays,
+    announce: [...(command.announce ?? []), ...(ownCluster.announce ?? [])],
     ...(ownCluster.beside === undefined ? {} : { beside: [ownCluster.beside] }),
     ...(ownCluster.coordinator === undefined ? {} : { peer: ownCluster.coordinator.addresses }),
     ...(command.networkKey === undefined && existsSync(key) ? { networkKey: key } : {})
@@ -160,9 +164,9 @@ export function nodeLog(command: Pick<NodeCommand, 'logFormat' | 'logLevel'>, ro
   return log
 }
 
-function reachOptions({ announce, relay, dht, upnp, networkKey }: NodeCommand): ReachOptions {
+function reachOptions({ announce, relay, relays, dht, upnp, networkKey }: NodeCommand): ReachOptions {
   // without --no-dht the profile decides: a local cluster has no DHT
-  return { announce, serveRelay: relay === true, upnp: upnp === true, dht: dht ? undefined : false, networkKey }
+  return { announce, relays, serveRelay: relay === true, upnp: upnp === true, dht: dht ? undefined : false, networkKey }
 }
 
 export function containerOptions(command: NodeCommand): ContainerOptions {

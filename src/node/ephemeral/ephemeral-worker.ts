@@ -3,7 +3,7 @@ import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { loadIdentity } from '../../network/identity.ts'
-import type { JoinCode } from '../../network/join-code.ts'
+import { coordinatorAddresses, type JoinCode } from '../../network/join-code.ts'
 import { writeNetworkKey } from '../../network/network-key.ts'
 import { NO_CONTAINERS } from '../../runtime/containers/owner-settings.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
@@ -117,7 +117,7 @@ async function networkOptions({ code, dataDir }: EphemeralWorkerOptions, coordin
   if (code.networkKey !== undefined) await writeNetworkKey(networkKeyFile(dataDir), code.networkKey)
   return {
     listen: ['/ip4/0.0.0.0/tcp/0'],
-    peers: code.addresses.map(address => `${address}/p2p/${coordinator}`),
+    peers: coordinatorAddresses(code, coordinator),
     profile: 'open' as const,
     mdns: false,
     reach: { dht: false, networkKey: code.networkKey && networkKeyFile(dataDir) }

@@ -3,6 +3,7 @@ import { hostname } from 'node:os'
 import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { Clock } from '../../model/services.ts'
+import { advertisedAddresses } from '../../network/advertised.ts'
 import { JOIN_SECRET_BYTES, type JoinCode, writeJoinCode } from '../../network/join-code.ts'
 import type { JoinHandler } from '../../network/join-protocol.ts'
 import type { ServiceKey } from './service-key.ts'
@@ -29,7 +30,12 @@ export class JoinCodes implements JoinHandler {
 
   create(lifeMs: number): { readonly code: string; readonly endsAt: number } {
     const endsAt = Math.ceil((this.#context.clock.now() + lifeMs) / 1000)
-    return { code: writeJoinCode({ ...this.network(), endsAt, secret: this.secretFor(endsAt) }), endsAt: endsAt * 1000 }
+    const network = this.network()
+    // A relay must be told whom to connect to.
+    const ownId = /\/p2p\/\w+$/.exec(this.#context.coordinator.addresses()[0] ?? '')?.[0] ?? ''
+    const addresses = network.addresses.map(address => (address.endsWith('/p2p-circuit') ? address + ownId : address))
+    const code = writeJoinCode({ ...network, addresses, endsAt, secret: this.secretFor(endsAt) })
+    return { code, endsAt: endsAt * 1000 }
   }
 
   /** How a joining machine reaches this coordinator. */
@@ -56,13 +62,4 @@ export class JoinCodes implements JoinHandler {
         `this join code expired at ${new Date(endsAt * 1000).toLocaleString('en-GB')}`
       )
   }
-}
-
-/** Direct addresses to advertise; loopback only as a last resort. */
-function advertisedAddresses(addresses: readonly string[]): readonly string[] {
-  const direct = addresses
-    .filter(address => !address.includes('/p2p-circuit'))
-    .map(address => address.replace(/\/p2p\/\w+$/, ''))
-  const others = direct.filter(address => !/^\/(ip4\/127\.|ip6\/::1\/)/.test(address))
-  return others.length > 0 ? others : direct
 }
