@@ -21,6 +21,8 @@ COPY --from=build /src/package.json /src/LICENSE /opt/nightshift/
 COPY --from=build /src/node_modules /opt/nightshift/node_modules
 COPY --from=build /src/examples /opt/nightshift/examples
 COPY --from=build /src/dist /opt/nightshift/dist
+# GKE mounts the NVIDIA driver here, and sets no search paths
+ENV PATH=${PATH}:/usr/local/nvidia/bin LD_LIBRARY_PATH=/usr/local/nvidia/lib64
 USER 10001:10001
 WORKDIR /data
 # tini reaps the processes that tasks orphan

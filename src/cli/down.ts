@@ -2,6 +2,7 @@ import type { Command } from 'commander'
 import { stopBackgroundNode, waitForAll } from '../cluster/node-process.ts'
 import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
 import { readLending } from '../node/lending.ts'
+import { coordinatorOnOtherHost, wrongHost } from '../node/other-hosts.ts'
 import { readPools, releaseAllocations } from '../server/service/pools/pool-file.ts'
 import { dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
@@ -21,6 +22,10 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
   // A coordinator that crashed, or could not reach Slurm, has left its allocations behind.
   const dataDir = dataDirectory('coordinator')
   await waitForAll((await readPools(dataDir)).map(async pool => await releaseAllocations(dataDir, pool)))
+  const other = stopped.length === 0 ? await coordinatorOnOtherHost() : undefined
+  const isElsewhere = other?.isRunning === true
+  // on a login node, "nothing runs here" would leave the user's allocations running
+  if (isElsewhere && other.hasNoWorker && (await localMachineRole()) === undefined) throw wrongHost(other)
   const left = command.leave === true && (await localMachineRole()) !== undefined
   // Remove the service first: it would restart the worker without its network key, open to any coordinator.
   const manager = left ? await managerOf('worker', dataDirectory('worker')) : undefined
@@ -34,6 +39,7 @@ async function down(command: CommandOptions & { readonly leave?: boolean }): Pro
     stopped.length === 0
       ? 'nothing runs here'
       : `the ${stopped.join(' and the ')} of this machine ${stopped.length === 1 ? 'is' : 'are'} stopped`,
+    isElsewhere && `  your coordinator runs on ${other.host}: stop it there`,
     manager !== undefined && '  the worker does not start by itself any more: its service is removed',
     command.leave === true
       ? '  this machine belongs to no coordinator now: ' +

@@ -1,9 +1,10 @@
 import { hostname } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
+import { watchScratchLimit } from '../fs/scratch-limit.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { machineName } from '../model/machine.ts'
 import type { JoinCode } from '../network/join-code.ts'
-import { openEphemeralDirectory } from '../node/ephemeral/data-dir.ts'
+import { openEphemeralDirectory, shareGpuLocks } from '../node/ephemeral/data-dir.ts'
 import { type EphemeralExit, runEphemeralWorker } from '../node/ephemeral/ephemeral-worker.ts'
 import { exitSoon, hardenProcess, superviseProcess } from '../node/process-lifecycle.ts'
 import { slurmResources } from '../runtime/hardware/slurm-allocation.ts'
@@ -31,6 +32,8 @@ export interface EphemeralFlags extends CommandOptions, SandboxFlags {
   readonly cores?: number
   /** GiB */
   readonly memory?: number
+  /** bytes that TMPDIR may hold */
+  readonly disk?: number
 }
 
 /** Turns this process into an ephemeral worker. */
@@ -40,9 +43,12 @@ export async function joinEphemeral(code: JoinCode, flags: EphemeralFlags): Prom
   const slurm = slurmResources(process.env)
   Object.assign(process.env, slurm.gpuEnv)
   const directory = await openEphemeralDirectory()
+  const ownCache = join(directory.path, 'cache')
   // the home directory may be read-only, or shared by hundreds of workers
-  process.env['NIGHTSHIFT_CACHE'] ||= join(directory.path, 'cache')
+  process.env['NIGHTSHIFT_CACHE'] ||= ownCache
+  const leaveGpuLocks = await shareGpuLocks(ownCache)
   const stop = new AbortController()
+  if (flags.disk !== undefined) void watchScratchLimit(dirname(directory.path), flags.disk, stop.signal)
   const { stopped, hurry } = superviseProcess(say)
   void stopped.then(() => {
     stop.abort()
@@ -68,6 +74,7 @@ export async function joinEphemeral(code: JoinCode, flags: EphemeralFlags): Prom
     return EXIT.done
   } finally {
     await directory.close()
+    await leaveGpuLocks()
     exitSoon()
   }
 }

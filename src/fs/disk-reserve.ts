@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { createSemaphore } from '../limits/semaphore.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
+import { scratchBytesLeft } from './scratch-limit.ts'
 
 /** Disk space kept free, because a node stalls when its database cannot write. */
 export const RESERVE_BYTES = LIMITS.diskReserveBytes
@@ -11,7 +12,7 @@ export const DISK_CHECK_INTERVAL_BYTES = 8 * 1024 * 1024
 
 export async function freeBytes(dir: string): Promise<number> {
   const { bavail, bsize } = await statfs(dir)
-  return bavail * bsize
+  return Math.min(bavail * bsize, scratchBytesLeft(dir))
 }
 
 /** Database writes pause below this much free space: a flush can create a file of several megabytes. */
@@ -36,7 +37,7 @@ const RESERVE_INODES = 50_000
 export async function isDiskLow(dir: string, pendingBytes = 0, pendingFiles = 0): Promise<boolean> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   return (
-    bavail * bsize - pendingBytes < RESERVE_BYTES ||
+    Math.min(bavail * bsize, scratchBytesLeft(dir)) - pendingBytes < RESERVE_BYTES ||
     (files > 0 && ffree - pendingFiles < Math.min(RESERVE_INODES, files / 20))
   )
 }
@@ -49,7 +50,7 @@ async function usableBytes(dir: string): Promise<number> {
   const { bavail, bsize, files, ffree } = await statfs(dir)
   // Reserve at most 5% of the inodes.
   const bytesPerInode = Math.max(MIN_FILE_BYTES, RESERVE_BYTES / (files / 20))
-  return Math.min(bavail * bsize, files > 0 ? ffree * bytesPerInode : Infinity)
+  return Math.min(bavail * bsize, scratchBytesLeft(dir), files > 0 ? ffree * bytesPerInode : Infinity)
 }
 
 /** A record temporarily has several copies: in the log, the tables and the mirror. */

@@ -36,6 +36,17 @@ export function machineRootIn(root: string): string {
   return existsSync(own) || (isOfOtherHost(root) && isSharedRoot(root)) ? own : root
 }
 
+/** The directories of the other machines that share `root`. */
+export function otherMachineRootsIn(root: string): { readonly host: string; readonly root: string }[] {
+  const later = orUndefined(() => readdirSync(join(root, HOSTS))) ?? []
+  const all = [
+    { host: readText(join(root, CLAIM)) ?? 'another host', root },
+    ...later.map(host => ({ host, root: join(root, HOSTS, host) }))
+  ]
+  const own = machineRootIn(root)
+  return all.filter(other => other.root !== own)
+}
+
 /** Makes the choice of `machineRootIn` permanent. Of machines that do this at the same time, one gets `root`. */
 export function claimMachineRootIn(root: string): void {
   mkdirSync(root, { recursive: true, mode: 0o700 })

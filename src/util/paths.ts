@@ -1,6 +1,6 @@
 import { join, resolve } from 'node:path'
 import envPaths from 'env-paths'
-import { claimMachineRootIn, isSharedRoot, machineRootIn } from './machine-root.ts'
+import { claimMachineRootIn, isSharedRoot, machineRootIn, otherMachineRootsIn } from './machine-root.ts'
 
 const paths = envPaths('nightshift', { suffix: '' })
 
@@ -27,6 +27,11 @@ export function claimMachineRoot(): void {
 export function homeSharing(): 'none' | 'first' | 'later' {
   if (dataRoot() !== paths.data || !isSharedRoot(paths.data)) return 'none'
   return machineRoot() === paths.data ? 'first' : 'later'
+}
+
+/** The other machines that use this home directory, with the parents of their nodes. */
+export function otherMachineRoots(): ReturnType<typeof otherMachineRootsIn> {
+  return homeSharing() === 'none' ? [] : otherMachineRootsIn(paths.data)
 }
 
 /** Default directory for a node's durable data. */

@@ -1,5 +1,6 @@
 import { writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { StandInGpus } from '../support/gpus.ts'
 import { UserMachines } from '../support/user-machines.ts'
 
 // Workers run on the coordinator's host, as on a one-node Slurm cluster.
@@ -29,7 +30,8 @@ const terminate = file => spawnSync('sh', ['-c', 'kill $(cat $0)', file], { cwd:
 process.once('SIGCONT', () => {
   terminate('task.pids')
   setTimeout(terminate, 2000, 'all.pids')
-})`
+})
+process.once('SIGUSR2', () => setTimeout(() => process.kill(process.pid), 20))`
 
 let machines: UserMachines
 async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<void> {
@@ -92,6 +94,54 @@ it('survives a restart of the coordinator, and exits when its token is revoked',
     await '[ "$(machines .name)" = [] ]'`,
     1,
     'NS_E_JOIN'
+  )
+})
+
+it('fails an in-place command that exits with 0 when its step gets SIGTERM without a warning', async () => {
+  await expectOutput(
+    `SLURM_STEP_ID=0 slurm_worker >/dev/null & first=$!
+    await '[ "$(machines .slots)" = [1] ]'
+    map --in-place "trap 'kill -USR2 $first; exit 0' TERM; echo partial; kill \\$\\$; : {}" ::: a >/dev/null; echo $?
+    wait $first; await '[ "$(machines .name)" = [] ]'`,
+    3
+  )
+})
+
+it('gives a GPU to one command at a time, although two tasks of a step see it', async () => {
+  const { root } = new StandInGpus(machines.path('gpus'))
+  const command = 'g=$CUDA_VISIBLE_DEVICES; mkdir busy$g && sleep 1 && rmdir busy$g; s=$?; : {}; exit $s'
+  await expectOutput(
+    `export NIGHTSHIFT_GPU_ROOT=${root} PATH=${root}/bin:$PATH CUDA_VISIBLE_DEVICES=0,1
+    for _ in 0 1; do SLURM_JOB_ID=1 SLURM_GTIDS=0,1 SLURM_CPUS_ON_NODE=2 worker >/dev/null & done
+    await '[ "$(machines .slots)" = [1,1] ]'
+    map --gpus 1 --in-place '${command}' ::: 1 2 3 4 5 6; echo $?
+    kill $(jobs -p); wait; await '[ "$(machines .name)" = [] ]'; find ~/scratch -mindepth 1`,
+    0
+  )
+})
+
+it('fails a command that exceeds --disk, and goes on with the next', async () => {
+  await expectOutput(
+    `worker --disk 100Mi --cores 1 >/dev/null &
+    await '[ "$(machines .slots)" = [1] ]'
+    map --retries 1 'head -c {} /dev/zero >big; sleep 250' ::: 95M 2>&1 | grep -om1 'scratch space'
+    map 'sleep 2; echo {}' ::: next
+    kill %1; wait; await '[ "$(machines .name)" = [] ]'`,
+    'scratch space',
+    'next'
+  )
+})
+
+it('names the login node of the coordinator on another one', async () => {
+  await expectOutput(
+    `export HOME=~/cluster-home; mkdir -p ~/.local/share/nightshift/hosts
+    nightshift up --no-worker >/dev/null
+    login2() { bwrap --dev-bind / / --unshare-uts --hostname login2 nightshift "$@"; }
+    for line in 'map --output json echo ::: a' 'down --output json' 'pool list --output json'; do
+      login2 $line | jq -r --arg host "$(hostname)" '.error | .code + " " + (.message | contains($host) | tostring)'
+    done
+    nightshift down >/dev/null`,
+    ...Array.from({ length: 3 }, () => 'NS_E_NO_COORDINATOR true')
   )
 })
 

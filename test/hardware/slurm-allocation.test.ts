@@ -6,6 +6,8 @@ it.each([
   ['sbatch -n4 -c2', { SLURM_CPUS_ON_NODE: '8', SLURM_CPUS_PER_TASK: '2', SLURM_GTIDS: '0' }, 8, Infinity],
   ['srun -n4 --mem', { SLURM_CPUS_ON_NODE: '8', SLURM_GTIDS: '0,1,2,3', SLURM_MEM_PER_NODE: '4000' }, 2, 1000],
   ['--mem-per-cpu', { SLURM_CPUS_PER_TASK: '3', SLURM_MEM_PER_CPU: '500' }, 3, 1500],
+  ['--mem-per-gpu', { SLURM_CPUS_ON_NODE: '2', SLURM_MEM_PER_GPU: '700', SLURM_JOB_GPUS: '1,3' }, 2, 1400],
+  ['srun -n2 --mem-per-gpu', { SLURM_GTIDS: '0,1', SLURM_MEM_PER_GPU: '700', SLURM_GPUS_ON_NODE: '4' }, Infinity, 1400],
   ['--mem=0', { SLURM_CPUS_ON_NODE: '2', SLURM_MEM_PER_NODE: '0' }, 2, Infinity]
 ])('reads the cores and memory of %s', (_, env, cores, memoryMiB) => {
   expect(slurmResources(env)).toMatchObject({ cores, memoryMiB })

@@ -24,6 +24,7 @@ workers:
   cores: 2
   memoryMiB: 4096
   gpus: 0
+  # Disk space for tasks. One that exceeds it fails.
   scratch: 20Gi
   extraArgs: []
   podSpec: {}

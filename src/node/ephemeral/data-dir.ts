@@ -1,6 +1,7 @@
-import { lstat, mkdtemp, readdir, utimes } from 'node:fs/promises'
+import { lstat, mkdir, mkdtemp, readdir, rm, symlink, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
@@ -35,6 +36,29 @@ export async function openEphemeralDirectory(): Promise<{
       clearInterval(toucher)
       await removeTree(path)
     }
+  }
+}
+
+/**
+ * Makes a worker's GPU locks those of all this user's ephemeral workers here: without a binding, the tasks of an
+ * `srun` step all see the same GPUs. Returns the function with which the last worker removes the directory.
+ */
+export async function shareGpuLocks(cacheDir: string): Promise<() => Promise<void>> {
+  const shared = join(resolve(tmpdir()), `nightshift-gpu-locks.${process.getuid?.()}`)
+  await mkdir(cacheDir, { recursive: true, mode: 0o700 })
+  try {
+    await ensurePrivateDirectory(shared)
+  } catch {
+    // another user has taken the name, and must not be able to block this worker
+    return async () => undefined
+  }
+  await symlink(shared, join(cacheDir, 'gpu-locks'))
+  const own = join(shared, `worker.${processMark() ?? process.pid}`)
+  await writeFile(own, '')
+  return async () => {
+    await rm(own, { force: true })
+    const workers = (await readdir(shared).catch(() => [])).filter(name => name.startsWith('worker.'))
+    if (!workers.some(name => isAlive(name.slice('worker.'.length)))) await removeTree(shared)
   }
 }
 

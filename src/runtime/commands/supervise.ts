@@ -1,3 +1,4 @@
+import { isScratchFullSince } from '../../fs/scratch-limit.ts'
 import type { CommandFailure, CommandResources } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { LogStream, RunGate } from '../../model/task.ts'
@@ -11,6 +12,11 @@ const POLLS_PER_IDLE_MEMORY_CHECK = 20
 /** From SIGTERM to SIGKILL. */
 const TERMINATION_GRACE_MS = 400
 export const BACKGROUND_GRACE_MS = 10_000
+const SCRATCH_FULL: CommandFailure = {
+  code: 'DISK_FULL',
+  message: "the worker's scratch space is used up",
+  remedy: 'raise its --disk, or workers.scratch in the Helm chart'
+}
 
 export interface Supervision {
   readonly signal: AbortSignal
@@ -87,6 +93,9 @@ export async function supervise(
       failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs / 1000} s`, remedy: 'raise --timeout' }
       killAtMs = elapsedMs() + TERMINATION_GRACE_MS
       launcher.send(['signal', 'TERM'])
+    } else if (failure === undefined && isScratchFullSince(startedAt)) {
+      failure = SCRATCH_FULL
+      kill()
     } else if (polls++ % (limits.isIdle?.() === true ? POLLS_PER_IDLE_MEMORY_CHECK : POLLS_PER_MEMORY_CHECK) === 0)
       launcher.send(['pids'])
   }, POLL_MS)

@@ -18,13 +18,16 @@ export function slurmResources(env: NodeJS.ProcessEnv): SlurmResources {
   const nodeCores = limit('SLURM_CPUS_ON_NODE')
   const cores = Math.max(1, nodeCores === Infinity ? limit('SLURM_CPUS_PER_TASK') : Math.floor(nodeCores / tasks))
   const seesAllGpus = env['CUDA_VISIBLE_DEVICES'] === undefined && env['ROCR_VISIBLE_DEVICES'] === undefined
+  const allocatedGpus = env['SLURM_STEP_GPUS'] ?? env['SLURM_JOB_GPUS'] ?? ''
+  const nodeGpus = Math.min(limit('SLURM_GPUS_ON_NODE'), allocatedGpus === '' ? Infinity : allocatedGpus.split(',').length)
+  const nodeMemoryMiB = Math.min(limit('SLURM_MEM_PER_NODE'), limit('SLURM_MEM_PER_GPU') * nodeGpus)
   return {
     cores,
-    memoryMiB: Math.floor(Math.min(limit('SLURM_MEM_PER_NODE') / tasks, limit('SLURM_MEM_PER_CPU') * cores)),
+    memoryMiB: Math.floor(Math.min(nodeMemoryMiB / tasks, limit('SLURM_MEM_PER_CPU') * cores)),
     endsAt: limit('SLURM_JOB_END_TIME') * 1000,
     gpuEnv:
       env['SLURM_JOB_ID'] !== undefined && seesAllGpus
-        ? { CUDA_VISIBLE_DEVICES: env['SLURM_STEP_GPUS'] ?? env['SLURM_JOB_GPUS'] ?? '' }
+        ? { CUDA_VISIBLE_DEVICES: allocatedGpus }
         : {}
   }
 }

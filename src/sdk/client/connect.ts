@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
-import { clusterDirectory, dataDirectory } from '../../util/paths.ts'
+import { clusterDirectory, dataDirectory, homeSharing } from '../../util/paths.ts'
 import { hasStopped, readEndpoint, readLogin } from '../../server/api/endpoint.ts'
 import { Nightshift } from './nightshift.ts'
 import { ApiClient } from './api-client.ts'
@@ -48,6 +48,11 @@ export async function findCoordinator(dataDir?: string): Promise<Nightshift> {
     )
   const login = dataDir === undefined ? await readLogin() : undefined
   if (login !== undefined) return new Nightshift(login)
+  if (dataDir === undefined && homeSharing() !== 'none') {
+    const { coordinatorOnOtherHost, wrongHost } = await import('../../node/other-hosts.ts')
+    const other = await coordinatorOnOtherHost()
+    if (other !== undefined) throw wrongHost(other)
+  }
   throw new NightshiftError(
     'NS_E_NO_COORDINATOR',
     dataDir === undefined ? 'no coordinator runs on this machine' : `no coordinator runs on ${dataDir}`,

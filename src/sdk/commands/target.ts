@@ -52,6 +52,11 @@ export async function withCommandCluster<T>(
     throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator is stopped, and was set up with --no-worker', {
       remedy: 'start it with "nightshift up"; add --worker to run commands on this machine too'
     })
+  const { coordinatorOnOtherHost, wrongHost } = await import('../../node/other-hosts.ts')
+  const other = await coordinatorOnOtherHost()
+  // inside an allocation, this host is meant for computing
+  if (other?.hasNoWorker === true && process.env['SLURM_JOB_ID'] === undefined) throw wrongHost(other)
+  if (other?.isRunning === true) frontend.say(`your coordinator is on ${other.host}; this call uses only this machine`)
   const { withTemporaryCluster } = await import('../temporary-cluster.ts')
   const { MAX_WORKERS } = await import('../../cluster/cluster.ts')
   const cores = availableParallelism()

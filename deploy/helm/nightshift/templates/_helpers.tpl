@@ -72,6 +72,8 @@ spec:
         - --allow-process-isolation
         # Some clusters enforce no CPU quota.
         - --cores={{ $workers.cores }}
+        # The volume's limit is no file system size: the kubelet would evict the pod.
+        - --disk={{ $workers.scratch }}
         {{- if .Values.keda.enabled }}
         - --idle-timeout={{ .Values.keda.idleTimeout }}
         {{- end }}
@@ -79,6 +81,8 @@ spec:
         - {{ quote . }}
         {{- end }}
       resources:
+        requests:
+          ephemeral-storage: {{ $workers.scratch }}
         limits:
           cpu: {{ quote $workers.cores }}
           memory: {{ int $workers.memoryMiB }}Mi
