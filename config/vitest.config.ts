@@ -1,10 +1,12 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
+import { durationReporter } from '../test/shares/duration-reporter.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
+import { FULL, SLOW } from '../test/support/full.ts'
 
-const full = process.env.NIGHTSHIFT_TEST_FULL === '1'
-const slow = full || process.env.NIGHTSHIFT_TEST_SLOW === '1'
-const longerTiers = [...(full ? [] : ['test/**/*.full.test.ts']), ...(slow ? [] : ['test/**/*.slow.test.ts'])]
+const { NIGHTSHIFT_TEST_RECORD: record, NIGHTSHIFT_TEST_STAGE: stage } = process.env
+const recorders = FULL && record === '1' && stage !== undefined ? [durationReporter(stage)] : []
+const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */
 const UNIT = [
@@ -41,7 +43,7 @@ function project(
 export default defineConfig({
   test: {
     globalSetup: 'test/support/build.ts',
-    reporters: slow ? ['default', failureReporter] : ['default'],
+    reporters: ['default', ...(SLOW ? [failureReporter] : []), ...recorders],
     // many tests wait for processes and timers, so two cores need more than two workers
     maxWorkers: Math.max(4, availableParallelism()),
     projects: [

@@ -276,9 +276,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('a container, seen from ins
     expect(log).not.toContain('hijacked')
     expect(log).toMatch(/^[1-9]\d*\n\/app\n$/)
     expect([...files]).toEqual([])
-    if (!HAS_ENGINE) return
-    const { Volumes } = await (await rig.engine()).api.listVolumes()
-    expect(Volumes ?? []).toEqual([])
+    if (HAS_ENGINE) expect((await (await rig.engine()).api.listVolumes()).Volumes ?? []).toEqual([])
   })
 
   it.each([true, false])('gets no device nodes or FIFOs from its image (gzip: %s)', async gzip => {

@@ -210,13 +210,8 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile images', () => {
     const { outcome } = await rig.run(lying, 'true')
     expect(outcome).toMatchObject({ ok: false, code: 'IMAGE_UNAVAILABLE' })
     expect(outcome.ok ? '' : outcome.message).toMatch(/does not match its config/)
-    if (!HAS_ENGINE) return
-    const images = await (
-      await rig.engine()
-    ).api.listImages({
-      filters: JSON.stringify({ reference: [`localhost/nightshift/image:${lying.image.config.sha256}`] })
-    })
-    expect(images).toEqual([])
+    const filters = JSON.stringify({ reference: [`localhost/nightshift/image:${lying.image.config.sha256}`] })
+    if (HAS_ENGINE) expect(await (await rig.engine()).api.listImages({ filters })).toEqual([])
   })
 
   it('a stalled transfer blocks no other task', async () => {

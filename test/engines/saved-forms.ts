@@ -1,5 +1,6 @@
 import { gzipSync } from 'node:zlib'
 import fc from 'fast-check'
+import { SOAK } from '../support/full.ts'
 
 const ENCODERS = {
   utf8: (text: string) => Buffer.from(text),
@@ -28,9 +29,9 @@ export function save(lines: readonly string[], { ending, encoding, isCompressed,
   return isCompressed ? gzipSync(bytes) : bytes
 }
 
-/** Options of a seeded property; the full suite runs twenty times as many cases. */
+/** Options of a seeded property; a soak run has twenty times as many cases. */
 export const seeded = (runs: number) => ({
   seed: 20_260_131,
-  numRuns: process.env['NIGHTSHIFT_TEST_FULL'] === '1' ? 20 * runs : runs,
+  numRuns: SOAK ? 20 * runs : runs,
   endOnFailure: true
 })

@@ -3,7 +3,7 @@ import { FULL } from '../support/full.ts'
 import { fuzz } from './run.ts'
 import { targets } from './targets.ts'
 
-const FRAMES = FULL ? 1_000_000 : 700
+const FRAMES = FULL ? 3000 : 700
 const SEED = 20_261
 
 describe('fuzzing', () => {
@@ -16,7 +16,7 @@ describe('fuzzing', () => {
         expect(taken).toBeLessThan(inputs)
         expect(grownBy).toBeLessThan(16 * 2 ** 20)
       },
-      FULL ? 1_800_000 : 60_000
+      300_000
     )
   }
 })

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import zlib, { gzipSync } from 'node:zlib'
@@ -13,15 +14,25 @@ async function read(unpacked: Uint8Array, packed = unpacked, maxBytes = 1024 ** 
   for await (const _ of verifiedLayer(part, `sha256:${sha256(unpacked)}`, data, { bytes: maxBytes }));
 }
 
+const READS_ZSTD = 'createZstdDecompress' in zlib
+const compress = (input: Uint8Array): Buffer => execFileSync('zstd', ['--quiet'], { input })
+
 const file = (name: string, content = 'x'): { name: string; content: string } => ({ name, content })
 
 describe('a compressed layer', () => {
-  it('is rejected with trailing data or an oversized window', async () => {
-    const compress = (zlib as { zstdCompressSync?: typeof gzipSync }).zstdCompressSync
+  it('is rejected with trailing data', async () => {
     const layer = await tar([file('a')])
     await expect(read(layer, Buffer.concat([gzipSync(layer), Buffer.alloc(9)]))).rejects.toThrow(/trailing data/)
     await read(layer, Buffer.concat([gzipSync(layer.subarray(0, 9)), gzipSync(layer.subarray(9))]))
-    if (compress === undefined) return
+  })
+
+  it.skipIf(READS_ZSTD)('is refused with a code where Node cannot read zstd', async () => {
+    const layer = await tar([file('a')])
+    await expect(read(layer, compress(layer))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+  })
+
+  it.runIf(READS_ZSTD)('is rejected with a second zstd frame or an oversized window', async () => {
+    const layer = await tar([file('a')])
     await read(layer, compress(layer))
     await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)
     // A zstd frame with a window of 2^bits bytes and the layer as its only block.

@@ -17,10 +17,10 @@ import { ledgerAt, loadLedger, Replay, sourceOf } from '../../src/billing/ledger
 import type { Write } from '../../src/model/services.ts'
 import { simulatedSigner } from '../simulation/world/signer.ts'
 import { MemoryArchive } from '../support/archive.ts'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 
-const RUNS = FULL ? 10_000 : 100
+const RUNS = SOAK ? 10_000 : 100
 
 type Step =
   | { kind: 'direct' | 'hold'; from: number; to: number; amount: bigint }

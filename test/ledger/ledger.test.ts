@@ -4,9 +4,9 @@ import { available, balance, checkBalances, MINT } from '../../src/billing/ledge
 import { type Entry, entryIsIntact, type Transfer } from '../../src/billing/ledger/journal-entry.ts'
 import { EMPTY_LEDGER, Ledger } from '../../src/billing/ledger/ledger.ts'
 import { replay } from '../../src/billing/ledger/stored-ledger.ts'
-import { FULL } from '../support/full.ts'
+import { SOAK } from '../support/full.ts'
 
-const RUNS = FULL ? 10_000 : 500
+const RUNS = SOAK ? 10_000 : 500
 
 type Step =
   | { kind: 'direct' | 'hold'; from: number; to: number; amount: bigint }

@@ -20,11 +20,11 @@ import { archiveDirs, checkArchive, openJournalArchive, repairArchive } from '..
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { checkedValue, withChecksum } from '../../src/storage/stamps.ts'
 import { SeededRandom } from '../simulation/random.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { SLOW, SOAK } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import { damage } from './damage.ts'
 
-const MUTATIONS = FULL ? 1000 : 5
+const MUTATIONS = SOAK ? 1000 : 5
 const ENTRIES = 230
 const CONFIG = {
   trusted: new Set<string>(),
@@ -156,7 +156,7 @@ describe("a coordinator's persisted ledger", () => {
   }
 
   it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (FULL ? Date.now() % 1_000_000 : 1))
+    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (SOAK ? Date.now() % 1_000_000 : 1))
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
     const tally = { harmless: 0, healed: 0, repaired: 0, archive: 0 }

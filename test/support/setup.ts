@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import fc from 'fast-check'
 import { afterAll, beforeEach, vi } from 'vitest'
 import { removeFolders } from './folder.ts'
-import { FULL } from './full.ts'
+import { FULL, SOAK } from './full.ts'
 import './wait-timeout.ts'
 
 // Tests parse child process output, so it must not inherit the CI's forced colours.
@@ -19,8 +19,8 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined && !FULL) {
 // tests write their own apps, and have no terminal to approve them at
 process.env.NIGHTSHIFT_TRUSTED_FOLDERS = tmpdir()
 
-// only the full tier explores new cases
-if (!FULL) fc.configureGlobal({ seed: 1 })
+// only a soak run explores new cases
+if (!SOAK) fc.configureGlobal({ seed: 1 })
 
 // Commands and nodes set the umask of their process.
 process.umask(0o022)

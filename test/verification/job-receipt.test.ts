@@ -10,7 +10,7 @@ import { openLine, SEAL_END, sealHead, sealLine } from '../../src/verification/r
 import { simulatedJob } from '../simulation/jobs.ts'
 import { SimulatedNetwork } from '../simulation/network.ts'
 import { receiptOf } from '../simulation/receipt.ts'
-import { FULL, SLOW } from '../support/full.ts'
+import { SLOW, SOAK } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import fc from 'fast-check'
 
@@ -90,7 +90,7 @@ describe('a job receipt', () => {
         changed[at] = (changed[at] ?? 0) ^ (1 << bit)
         expect(await problems(changed)).not.toEqual([])
       }),
-      { numRuns: FULL ? 50 * runs : runs }
+      { numRuns: SOAK ? 50 * runs : runs }
     )
   }
 

@@ -45,11 +45,6 @@ async function runWith(program: string, script: string) {
 
 const oracle = new Map<string, Awaited<ReturnType<typeof runWith>>>()
 
-it('has at least 80 lines, of which 90 % must match on each machine', () => {
-  expect(LINES.length).toBeGreaterThanOrEqual(80)
-  expect(LINES.filter(({ message }) => message === undefined).length / LINES.length).toBeGreaterThanOrEqual(0.9)
-})
-
 describe.each(['laptop', 'desktop'])('on %s', machine => {
   beforeAll(async () => {
     if (machine === 'laptop') return

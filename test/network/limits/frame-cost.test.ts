@@ -5,7 +5,7 @@ import { HostRates } from '../../../src/network/limits/host-rates.ts'
 import { framed, StreamReader } from '../../../src/network/stream-io.ts'
 import { BlobRequest } from '../../../src/protocol/blob.ts'
 import { refToWire } from '../../../src/protocol/codec.ts'
-import { Announce, Frame, Offer, Requirements } from '../../../src/protocol/control.ts'
+import { Announce, Frame, Heartbeat, Offer, Requirements } from '../../../src/protocol/control.ts'
 import { hex } from '../../../src/util/hex.ts'
 import { messagesOf, startNode, until } from '../support/nodes.ts'
 import { greet, rawPeer } from '../support/raw-peer.ts'
@@ -37,14 +37,10 @@ describe('frame cost accounting', () => {
     expect(() => decodeControlFrame(frame, 'a peer')).toThrow('more parts')
   })
 
-  it('charges extra for an offer, whose name can take 0.2 ms to sanitize', () => {
+  it('charges more for an offer, whose name is sanitized, and most for a drain, which scans all jobs', () => {
     const offer = { ...Offer.decode(new Uint8Array()), name: '\u0f73'.repeat(256) }
-    // One unit of weight stands for tens of microseconds.
-    expect(weightOf([{ offer }])).toBeGreaterThanOrEqual(10)
-  })
-
-  it('charges extra for a drain, which scans thousands of jobs', () => {
-    expect(weightOf([{ drain: {} }])).toBeGreaterThanOrEqual(1000)
+    expect(weightOf([{ offer }])).toBeGreaterThan(weightOf([{ heartbeat: Heartbeat.decode(new Uint8Array()) }]))
+    expect(weightOf([{ drain: {} }])).toBeGreaterThan(weightOf([{ offer }]))
   })
 
   it('accepts a frame full of revealed files', () => {

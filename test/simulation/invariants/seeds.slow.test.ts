@@ -3,8 +3,9 @@ import { FULL } from '../../support/full.ts'
 import { runSeed } from '../world/run-seed.ts'
 import { runSeeds } from '../world/run-seeds.ts'
 
-const SEEDS = FULL ? 10_000 : 10
-const PER_TEST = FULL ? 500 : 10
+/** `npm run sim` runs thousands. */
+const SEEDS = FULL ? 30 : 10
+const PER_TEST = 10
 /**
  * Regression seeds outside the sample. They cover: a clock set back between starts; a result sent to the result
  * checker after a trusted one; chunks without agreement; a receipt overtaken by "unknown"; a checker verdict on a
@@ -30,7 +31,7 @@ describe('randomized networks under faults and attacks', () => {
       })
       expect(ran).toBe(PER_TEST)
     },
-    FULL ? 600_000 : 120_000
+    600_000
   )
 
   it.runIf(FULL)('passes the regression seeds', async () => {

@@ -1,0 +1,55 @@
+// The slow and full tiers take hours, so they are divided into shares of about equal duration. CI runs one per commit.
+import { readdirSync, readFileSync } from 'node:fs'
+
+export const SHARE_COUNT = 10
+export const DURATIONS_FILE = 'test/shares/durations.tsv'
+
+/** `nodes` runs several files at once. The container tests run one at a time, once for each engine. */
+export const STAGES = ['nodes', 'none', 'docker', 'podman'] as const
+export type Stage = (typeof STAGES)[number]
+
+/** Stands for the Python package's slow and full tests. */
+export const PYTHON = 'python'
+/** The product's main promises, which are in every share. */
+const ALWAYS = /\/(behaviour|lending|detached)\.slow\.test\.ts$/
+const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
+  none: /\/(hardening|interpreters|mounts|gpus|warm|hostile|crashes)[^/]*$/,
+  docker: /./,
+  podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
+}
+const HAS_LONGER_TESTS = /\b(SLOW|FULL)\b|NIGHTSHIFT_TEST_FULL/
+const UNRECORDED_SECONDS = 60
+
+/** Seconds by `STAGE\tFILE`. */
+export function readDurations(): Map<string, number> {
+  const lines = readFileSync(DURATIONS_FILE, 'utf8').matchAll(/^(.+)\t(\d+)$/gm)
+  return new Map([...lines].map(([, key = '', seconds]) => [key, Number(seconds)]))
+}
+
+/** Every file of a stage that has a test which `scripts/test` leaves out. */
+export function filesOf(stage: Stage): string[] {
+  const all = readdirSync('test', { recursive: true, encoding: 'utf8' })
+    .filter(name => name.endsWith('.test.ts'))
+    .map(name => `test/${name}`)
+    .sort()
+  const isOfContainers = (file: string): boolean => file.startsWith('test/containers/')
+  if (stage !== 'nodes') return all.filter(file => isOfContainers(file) && ENGINE_FILES[stage].test(file))
+  const isLonger = (file: string): boolean =>
+    /\.(slow|full)\.test\.ts$/.test(file) || HAS_LONGER_TESTS.test(readFileSync(file, 'utf8'))
+  return [...all.filter(file => !isOfContainers(file) && isLonger(file)), PYTHON]
+}
+
+/** The files of each share. The longest file goes first, each to the share that is shortest so far. */
+export function sharesOf(stage: Stage): string[][] {
+  const durations = readDurations()
+  const secondsOf = (file: string): number => durations.get(`${stage}\t${file}`) ?? UNRECORDED_SECONDS
+  const files = filesOf(stage).sort((a, b) => secondsOf(b) - secondsOf(a))
+  const always = files.filter(file => ALWAYS.test(file))
+  const shares = Array.from({ length: SHARE_COUNT }, () => ({ files: [...always], seconds: 0 }))
+  for (const file of files.filter(name => !always.includes(name))) {
+    const shortest = shares.reduce((best, share) => (share.seconds < best.seconds ? share : best))
+    shortest.files.push(file)
+    shortest.seconds += secondsOf(file)
+  }
+  return shares.map(share => share.files)
+}
