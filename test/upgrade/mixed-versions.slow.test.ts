@@ -4,20 +4,20 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { Internet } from '../support/netns.ts'
 import { LINE_BY_LINE, numberedLines, writeCopyApp } from './copy-app.ts'
-import { builtRelease, environmentIn, exec, mainOf, ROOT } from './releases.ts'
+import { builtRelease, environmentIn, exec, mainOf, RELEASES, ROOT } from './releases.ts'
 
 const TIMEOUT_MS = 900_000
+/** Nodes of the first release speak another protocol. */
+const COMPATIBLE = RELEASES.slice(1)
 const INPUT = numberedLines('line', 6)
 
 let dir: string
-let release: string
 let internet: Internet
 let hosts = 0
 
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'nightshift-mixed-'))
   internet = await Internet.make()
-  release = await builtRelease('2ca80cbd')
 }, TIMEOUT_MS)
 
 afterAll(async () => {
@@ -26,7 +26,8 @@ afterAll(async () => {
 })
 
 /** A machine in its own network namespace. It starts with the release installed. */
-async function machine(name: string) {
+async function machine(prefix: string, commit: string) {
+  const name = `${prefix}${hosts}`
   await internet.host(name, ++hosts)
   onTestFinished(async () => {
     const { stdout } = await exec('ip', ['netns', 'pids', internet.of(name)])
@@ -35,12 +36,12 @@ async function machine(name: string) {
   })
   const cwd = join(dir, `${name}-project`)
   await mkdir(cwd)
-  let installed = release
+  let installed = await builtRelease(commit)
   const run = async (line: string, ...more: string[]): Promise<string> => {
     const [program = '', ...args] = [...internet.on(name), process.execPath, mainOf(installed), ...line.split(' ')]
     return (await exec(program, [...args, ...more], { cwd, env: environmentIn(join(dir, name)) })).stdout
   }
-  return { cwd, run, install: (): void => void (installed = ROOT) }
+  return { cwd, home: join(dir, name), run, install: (): void => void (installed = ROOT) }
 }
 
 type Machine = Awaited<ReturnType<typeof machine>>
@@ -55,32 +56,34 @@ async function expectRemoteWork({ cwd, run }: Machine): Promise<void> {
   expect(await readFile(join(cwd, 'reversed'), 'utf8')).toMatch(/^line 5\n/)
 }
 
-it(
-  'an upgraded coordinator works with a worker of the release, and resumes its map',
+it.each(COMPATIBLE)(
+  'an upgraded coordinator works with a worker of release $version, and resumes its map',
   { timeout: TIMEOUT_MS },
-  async () => {
-    const [first, second] = [await machine('a1'), await machine('a2')]
+  async ({ commit }) => {
+    const [first, second] = [await machine('a', commit), await machine('a', commit)]
     await second.run(`join ${JSON.parse(await first.run('up --output json')).join.code}`)
     await writeFile(join(first.cwd, 'a.txt'), 'ok a\n')
     await writeFile(join(first.cwd, 'b.txt'), 'no\n')
     await expect(first.run('map *.txt -- grep ok {}')).rejects.toMatchObject({ stdout: 'ok a\n' })
 
     first.install()
+    const diagnosis = await first.run('doctor --output json').catch(({ stdout }: { stdout: string }) => stdout)
+    expect.soft(diagnosis).toContain('"VERSION_OLD"')
     await first.run('down')
     await first.run('up')
     await writeFile(join(first.cwd, 'b.txt'), 'ok b\n')
     expect.soft(await first.run('map --resume-failed *.txt -- grep ok {}')).toBe('ok b\n')
-    // map uses workers of the release only while no current one is connected
-    process.kill(JSON.parse(await readFile(join(dir, 'a1/worker/api.json'), 'utf8')).pid as number, 'SIGKILL')
+    // map uses workers of release 0.2 only while no current one is connected
+    process.kill(JSON.parse(await readFile(join(first.home, 'worker/api.json'), 'utf8')).pid as number, 'SIGKILL')
     await expectRemoteWork(first)
   }
 )
 
-it(
-  'a new worker joins a coordinator of the release, which serves both command lines',
+it.each(COMPATIBLE)(
+  'a new worker joins a coordinator of release $version, which serves both command lines',
   { timeout: TIMEOUT_MS },
-  async () => {
-    const [first, second] = [await machine('b1'), await machine('b2')]
+  async ({ commit }) => {
+    const [first, second] = [await machine('b', commit), await machine('b', commit)]
     second.install()
     await second.run(`join ${JSON.parse(await first.run('up --output json')).join.code}`)
     await first.run('node pause')

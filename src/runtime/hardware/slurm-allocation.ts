@@ -19,15 +19,15 @@ export function slurmResources(env: NodeJS.ProcessEnv): SlurmResources {
   const cores = Math.max(1, nodeCores === Infinity ? limit('SLURM_CPUS_PER_TASK') : Math.floor(nodeCores / tasks))
   const seesAllGpus = env['CUDA_VISIBLE_DEVICES'] === undefined && env['ROCR_VISIBLE_DEVICES'] === undefined
   const allocatedGpus = env['SLURM_STEP_GPUS'] ?? env['SLURM_JOB_GPUS'] ?? ''
-  const nodeGpus = Math.min(limit('SLURM_GPUS_ON_NODE'), allocatedGpus === '' ? Infinity : allocatedGpus.split(',').length)
+  const nodeGpus = Math.min(
+    limit('SLURM_GPUS_ON_NODE'),
+    allocatedGpus === '' ? Infinity : allocatedGpus.split(',').length
+  )
   const nodeMemoryMiB = Math.min(limit('SLURM_MEM_PER_NODE'), limit('SLURM_MEM_PER_GPU') * nodeGpus)
   return {
     cores,
     memoryMiB: Math.floor(Math.min(nodeMemoryMiB / tasks, limit('SLURM_MEM_PER_CPU') * cores)),
     endsAt: limit('SLURM_JOB_END_TIME') * 1000,
-    gpuEnv:
-      env['SLURM_JOB_ID'] !== undefined && seesAllGpus
-        ? { CUDA_VISIBLE_DEVICES: allocatedGpus }
-        : {}
+    gpuEnv: env['SLURM_JOB_ID'] !== undefined && seesAllGpus ? { CUDA_VISIBLE_DEVICES: allocatedGpus } : {}
   }
 }
