@@ -55,6 +55,10 @@ export async function startFirstMachine(
   await stopIfMoved(coordinatorDir, outside)
   const hasCoordinator = (await runningNode('coordinator', coordinatorDir)) !== undefined
   const hasWorker = (await runningNode('worker', workerDir)) !== undefined
+  if (hasWorker && (await readOwnCluster(workerDir)) === undefined && (await readLending(workerDir)) !== undefined)
+    throw new NightshiftError('NS_E_USAGE', 'the worker of this machine is lent to others', {
+      remedy: 'stop it with "nightshift down"; after "up", lending rests until "nightshift down --leave"'
+    })
   if (!hasCoordinator || (await runsWithoutWorker())) await configureCoordinator(coordinatorDir, workerDir, outside)
   const coordinator = hasCoordinator ? undefined : startBackgroundNode('coordinator', coordinatorDir, { signal })
   if (hasWorker) {
@@ -226,7 +230,7 @@ export async function joinWith(text: string, name?: string, address?: string): P
     )
   if (before === undefined && (await runningNode('worker', workerDir)) !== undefined)
     throw new NightshiftError('NS_E_JOIN', 'this machine works for others already: a worker runs on it', {
-      remedy: 'stop it first, in its terminal or with "nightshift service uninstall worker"'
+      remedy: 'stop it first: in its terminal, with "nightshift down" or with "nightshift service uninstall worker"'
     })
   await stopBackgroundNode('worker', workerDir)
   await ensurePrivateDirectory(workerDir)
