@@ -43,6 +43,7 @@ export function define(command: Command, run: Run): void {
     )
     .option('--cores <n>', 'with --ephemeral: use fewer cores than allocated', numberIn(0.1, 4096))
     .option('--memory <gib>', 'with --ephemeral: use less memory than allocated', numberIn(0.0625, 100_000))
+    .option('--disk <size>', 'with --ephemeral: the most that TMPDIR may hold, like 20Gi', parseDisk)
     .addOption(allowProcessIsolationOption())
     .action(run(join))
 }
@@ -103,8 +104,17 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   return EXIT.done
 }
 
+/** Bytes, from a quantity as Kubernetes writes it: `20Gi` is binary, and `20G` decimal. */
+function parseDisk(text: string): number {
+  const [, amount, unit = '', binary] = /^(\d+(?:\.\d+)?)(?:([kmgt])(i)?b?)?$/i.exec(text) ?? []
+  const power = unit === '' ? 0 : 'kmgt'.indexOf(unit.toLowerCase()) + 1
+  const bytes = Number(amount) * (binary === undefined ? 1000 : 1024) ** power
+  if (bytes >= 1e6) return bytes
+  throw new InvalidArgumentError('Write a size with its unit, like 20Gi or 500M.')
+}
+
 function checkUsage(argument: string | undefined, code: string | undefined, command: JoinCommand): void {
-  const { ephemeral = false, idleTimeout, lifetime, coordinatorTimeout, cores, memory } = command
+  const { ephemeral = false, idleTimeout, lifetime, coordinatorTimeout, cores, memory, disk } = command
   const usage = (message: string, remedy: string) => new NightshiftError('NS_E_USAGE', message, { remedy })
   if (isJoinToken(argument ?? ''))
     throw usage(
@@ -118,8 +128,8 @@ function checkUsage(argument: string | undefined, code: string | undefined, comm
     )
   if (!ephemeral && isJoinToken(code ?? ''))
     throw usage('join tokens are for ephemeral workers', 'add --ephemeral, or use a code from "nightshift join --new"')
-  if (!ephemeral && (idleTimeout ?? lifetime ?? coordinatorTimeout ?? cores ?? memory) !== undefined)
-    throw usage('timeouts, --lifetime, --cores and --memory are for ephemeral workers', 'add --ephemeral')
+  if (!ephemeral && (idleTimeout ?? lifetime ?? coordinatorTimeout ?? cores ?? memory ?? disk) !== undefined)
+    throw usage('timeouts, --lifetime, --cores, --memory and --disk are for ephemeral workers', 'add --ephemeral')
 }
 
 /** Runs the worker as a child process that never sees the join code. Ctrl-C reaches both. */
