@@ -1,4 +1,5 @@
 import { type Static, Type } from '@sinclair/typebox'
+import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
 
@@ -34,6 +35,7 @@ export const MapParametersSchema = Type.Object(
     gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source, description: 'maximum total cost in BYC' })),
     encoding: Type.Optional(Choice(['utf8', 'base64']))
   },
   closed

@@ -49,7 +49,7 @@ export function withJobOptions(command: Command): Command {
 }
 
 /** Validates a ByteChip amount, which the API takes as a string. */
-function byteChips(text: string): string {
+export function byteChips(text: string): string {
   if (!BYC_PATTERN.test(text))
     throw new InvalidArgumentError('It must be an amount of ByteChips such as 2.5, with at most 9 decimals.')
   return text

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
+import { byteChips } from '../job/job-options.ts'
 import type { CommandOptions } from '../output.ts'
 import type { Halt } from '../../sdk/commands/types.ts'
 import {
@@ -67,6 +68,7 @@ export interface MapOptions extends CommandOptions {
   readonly gpus?: number
   readonly memory?: number
   readonly priority?: number
+  readonly budget?: string
   readonly chunk?: number
   readonly retries?: number
   readonly timeout?: number
@@ -197,6 +199,7 @@ export function withMapOptions(command: Command): Command {
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
     .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', integerInRange(0, 16))
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
+    .option('--budget <byc>', 'maximum total cost on paid workers; default 100, or your balance if lower', byteChips)
     .option('--priority <n>', 'run before your jobs with a lower priority', integerInRange(-100, 100))
     .addOption(
       new Option('--trust <level>', 'open: also on untrusted workers, with verification; default private').choices([

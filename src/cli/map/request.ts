@@ -61,7 +61,7 @@ export async function commandRequestOf(
   const values = sources.flatMap(source => (source.kind === 'values' ? source.values : []))
   if (options.null !== true && values.some(value => value.includes('\n') && !existsSync(value)))
     warn('a value of several lines is one input: pipe it to map for one command per line; -0 silences this warning')
-  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, overwrite } = options
+  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, budget, overwrite } = options
   return {
     ...expansion,
     commands: withCheckpoints(expansion.commands, expansion.template, options.checkpoint),
@@ -78,6 +78,7 @@ export async function commandRequestOf(
     cores,
     gpus,
     priority,
+    budget,
     overwrite,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && 'implied'),

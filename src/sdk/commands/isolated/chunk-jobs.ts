@@ -70,14 +70,19 @@ export class ChunkJobs<C extends FilledCommand> {
       { connect: client.reconnect, signal: session.signal, onAway: session.events.onAway },
       async connected => await connected.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
     )
-    const own = machines.filter(({ connected, trusted }) => connected && trusted)
-    const slots = Math.min(request.jobs ?? Infinity, own.reduce((sum, machine) => sum + machine.slots, 0) || 1)
+    const wantsOthers = allowsUntrustedWorkers(request)
+    if (wantsOthers && request.image === undefined) explainMissingImage(machines, session.events.onNotice)
+    const usable = machines.filter(
+      ({ connected, trusted, platforms }) =>
+        connected && (trusted || (wantsOthers && request.image !== undefined && platforms.includes('docker')))
+    )
+    const slots = Math.min(request.jobs ?? Infinity, usable.reduce((sum, machine) => sum + machine.slots, 0) || 1)
     // Only own machines run commands without an image; with one, allowlisted workers of other people do too.
     const hasAllowlisted = async (): Promise<boolean> =>
       request.image !== undefined &&
       request.trust !== 'local' &&
       (await client.get<{ readonly trustsOthers?: boolean }>('/v1/computing/status')).trustsOthers === true
-    const byOthers = allowsUntrustedWorkers(request) || client.isElsewhere || (await hasAllowlisted()) || undefined
+    const byOthers = wantsOthers || client.isElsewhere || (await hasAllowlisted()) || undefined
     return new ChunkJobs(client, request, session, { slots, byOthers })
   }
 
@@ -141,8 +146,9 @@ export class ChunkJobs<C extends FilledCommand> {
     const trials = TRIALS_PER_SLOT * this.#cluster.slots
     const id = await this.#idOfMainJob()
     if (chunk !== undefined || tasks.length <= 2 * trials) return await this.#runJob(id, tasks, () => chunk ?? 1, name)
-    // A detached job is one job on the coordinator too, which exists as soon as its id is printed.
-    if (this.#session.context.journal.job.isDetached === true) {
+    // A detached job is one job on the coordinator too, which exists as soon as its id is printed. So is one with a
+    // budget, which two jobs could not share.
+    if (this.#session.context.journal.job.isDetached === true || this.#request.budget !== undefined) {
       const countFor: CountFor = left => Math.ceil((left * UNMEASURED_CHUNK_SHARE) / this.#cluster.slots)
       return await this.#runJob(id, tasks, countFor, name)
     }
@@ -249,6 +255,7 @@ export class ChunkJobs<C extends FilledCommand> {
       allowPartial: true,
       taskTimeout: CHUNK_TIMEOUT_S,
       priority: request.priority,
+      budget: request.budget,
       parallel: request.jobs
     }
     await requestWithReconnect(this.#following, async connected => {
@@ -358,6 +365,14 @@ export class ChunkJobs<C extends FilledCommand> {
 }
 
 const newId = (): string => newJobId({ bytes: randomBytes })
+
+/** @throws NS_E_USAGE if there is no own machine, the only kind that runs commands without an image */
+function explainMissingImage(machines: readonly MachineView[], onNotice?: (text: string) => void): void {
+  const text = "other people's machines run commands only in a container image"
+  const remedy = 'add --image with one that has the programs, such as --image debian:12-slim'
+  if (machines.some(({ own }) => own)) return onNotice?.(`${text}, so only your own are used; ${remedy}`)
+  throw new NightshiftError('NS_E_USAGE', `${text}, and this coordinator has no machine of its own`, { remedy })
+}
 
 /** The commands of each chunk. */
 type Groups<C extends FilledCommand> = readonly (readonly PlannedTask<C>[])[]
