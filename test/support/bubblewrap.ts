@@ -3,8 +3,8 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { folder } from './folder.ts'
 
-/** `old` imitates Ubuntu 22.04 (bubblewrap 0.6), `denied` Ubuntu 24.04 without an AppArmor profile. */
-export type BubblewrapKind = 'normal' | 'old' | 'denied'
+/** `old` imitates Ubuntu 22.04 (bubblewrap 0.6), `oldest` RHEL 8 (0.4), `denied` Ubuntu 24.04 without a profile. */
+export type BubblewrapKind = 'normal' | 'old' | 'oldest' | 'denied'
 
 export const DENIED_MESSAGE = 'bwrap: setting up uid map: Permission denied'
 
@@ -18,6 +18,7 @@ const NEWER_OPTIONS = [
 export async function pathWithBubblewrap(kind: BubblewrapKind, path = process.env['PATH'] ?? ''): Promise<string> {
   if (kind === 'normal') return path
   if (kind === 'old') return await pathWithoutOptions(NEWER_OPTIONS, path)
+  if (kind === 'oldest') return await pathWithoutOptions([...NEWER_OPTIONS, '--clearenv', '--perms', '--chmod'], path)
   const unshare = 'unshare: write failed /proc/self/uid_map: Operation not permitted'
   return await pathWith(
     { bwrap: `echo '${DENIED_MESSAGE}' >&2; exit 1`, unshare: `echo '${unshare}' >&2; exit 1` },

@@ -4,9 +4,16 @@ import { dirname, join, resolve } from 'node:path'
 import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
-import { CONTAINERS_UNKILLABLE, ENGINE_WITHOUT_LIMITS, SAMPLED_LIMITS } from '../../runtime/containers/exposure.ts'
+import {
+  CONTAINERS_UNKILLABLE,
+  ENGINE_WITHOUT_LIMITS,
+  NO_NETWORK_NAMESPACE,
+  SAMPLED_LIMITS
+} from '../../runtime/containers/exposure.ts'
 import { containerGpuLimits } from '../../runtime/gpus/containers.ts'
 import { canGetCgroups } from '../../runtime/programs/systemd-scope.ts'
+import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
+import { NETWORK_NAMESPACE_REMEDY } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -137,7 +144,12 @@ function nodeVersion(): Finding {
 
 async function isolation(): Promise<Finding> {
   const problem = await sandboxProblem()
-  if (problem === undefined) return ok('ISOLATION', 'apps run in a bubblewrap sandbox')
+  if (problem === undefined) {
+    const text = 'apps run in a bubblewrap sandbox'
+    if ((await bubblewrapFeatures()).unshareNet) return ok('ISOLATION', text)
+    const limits = 'commands of "map" can use the network, and apps without network access have no loopback'
+    return note('ISOLATION', `${text}, but without network namespaces: ${limits}`, NETWORK_NAMESPACE_REMEDY)
+  }
   const { cause, remedy } = problem
   if (runsUnsandboxed())
     return warning('ISOLATION', `your own jobs run without a sandbox, and others are refused: ${cause}`, remedy)
@@ -196,6 +208,8 @@ async function exposure(gpus: readonly Gpu[], engine?: EngineInfo): Promise<read
 async function containerLimits(engine: EngineInfo | undefined): Promise<Finding> {
   const consent = 'a node here takes containers of other people only with --containers-of-others'
   if (engine === undefined) {
+    if (!(await bubblewrapFeatures()).unshareNet)
+      return note('EXPOSURE', `containers of other people are refused: ${NO_NETWORK_NAMESPACE.text}`)
     if (await canGetCgroups()) return ok('EXPOSURE', consent)
     const remedy = 'for enforced limits, start it from a login session of systemd on cgroup v2, or use Docker or Podman'
     return note('EXPOSURE', `${consent}; ${SAMPLED_LIMITS}`, remedy)

@@ -9,6 +9,7 @@ import type { ImageRules, OwnerRules } from '../../model/owner-rules.ts'
 import type { ContainerTask, Executor, Exposure, FailedOutcome, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, type Failure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'
 import { processMark } from '../processes.ts'
+import { bubblewrapFeatures } from '../sandbox/bubblewrap.ts'
 import { detectIsolation } from '../sandbox/isolation.ts'
 import { selfTestFailure } from '../self-test.ts'
 import { RunningTasks } from '../running-tasks.ts'
@@ -19,6 +20,7 @@ import {
   CONTAINERS_NOT_OPTED_IN,
   CONTAINERS_UNKILLABLE,
   ENGINE_WITHOUT_LIMITS,
+  NO_NETWORK_NAMESPACE,
   SAMPLING_NOT_OPTED_IN
 } from './exposure.ts'
 import { type ContainerGpuLimits, gpuCountOf } from '../../model/gpu.ts'
@@ -93,6 +95,7 @@ export class ContainerExecutor implements Executor {
   /** containers without an engine */
   #direct: DirectContainers | undefined
   #hasInit = true
+  #hasNetworkNamespaces = true
   /** see `CONTAINERS_UNKILLABLE` */
   #canKillAll = false
   #failure: Exposure | undefined
@@ -140,6 +143,7 @@ export class ContainerExecutor implements Executor {
   get exposure(): Exposure | undefined {
     if (this.#options.ofOthers !== true) return CONTAINERS_NOT_OPTED_IN
     const workspace = this.#workspace
+    if (this.#direct !== undefined && !this.#hasNetworkNamespaces) return NO_NETWORK_NAMESPACE
     if (workspace === undefined)
       return this.isSampled && this.#options.needsCgroups === true ? SAMPLING_NOT_OPTED_IN : undefined
     if (!this.#canKillAll) return CONTAINERS_UNKILLABLE
@@ -229,6 +233,7 @@ export class ContainerExecutor implements Executor {
       await direct.close()
       throw error
     }
+    this.#hasNetworkNamespaces = (await bubblewrapFeatures()).unshareNet
     this.#direct = direct
   }
 

@@ -9,9 +9,9 @@ import {
   DEV_ARGS,
   GPU_PROC_ARGS,
   PROC_ARGS,
+  programFilter,
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
-import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { TaskDirs } from '../task-dirs.ts'
 import { APP_DIR } from '../task-layout.ts'
 import { type AppOverlay, imageAppArgs, overlayMounts } from './app-overlay.ts'
@@ -26,8 +26,6 @@ export const CONTAINER_GROUP = 65529
 /** Same sizes as in `containerSpec`. */
 const MAX_TMP_BYTES = 4096 * MIB
 const VOLUME_BYTES = 16 * MIB
-
-const FILTER = seccompFilter('program')
 
 export interface DirectRun {
   readonly image: ReadyImage
@@ -48,10 +46,11 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
   const env = { PATH: DEFAULT_PATH, ...image.env, ...dirs.env }
   const mounts = overlayMounts(dirs.mounts, dirs.overlay)
   const features = await bubblewrapFeatures()
+  const filter = await programFilter(hasNetwork)
   const tmpfs = (path: string, bytes: number): readonly string[] => tmpfsArgs(features, path, bytes)
   const [file = '', ...args] = [
     ...(process.getuid?.() === 0 ? [...AS_NOBODY, ...bubblewrapFor(Number(NOBODY))] : bubblewrapFor()),
-    ...(await bubblewrapArgs(FILTER)),
+    ...(await bubblewrapArgs(filter)),
     ...(hasNetwork ? ['--share-net'] : []),
     ...['--ro-bind', image.id, '/'],
     ...(hasNetwork ? ['--ro-bind-try', RESOLV_CONF, RESOLV_CONF] : []),
@@ -78,7 +77,7 @@ export async function directCommand(run: DirectRun): Promise<ProgramCommand> {
     env: { PATH: process.env['PATH'] ?? '' },
     inNamespaces: true,
     inside: { ...env, ...gpuEnvironment(gpus, env) },
-    filter: FILTER
+    filter
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Exposure } from '../../model/task.ts'
+import { NETWORK_NAMESPACE_REMEDY } from '../sandbox/diagnosis.ts'
 
 /**
  * Containers can cause unaccounted, unkillable kernel work: many inotify watches on one file saturate all cores.
@@ -21,6 +22,12 @@ export const CONTAINERS_UNKILLABLE: Exposure = {
 export const ENGINE_WITHOUT_LIMITS: Exposure = {
   text: 'the container engine cannot limit all their memory here',
   remedy: 'start the node with --engine none, which runs containers in bubblewrap'
+}
+
+/** A seccomp filter keeps containers off the network then, but cannot tell abstract Unix sockets from their own. */
+export const NO_NETWORK_NAMESPACE: Exposure = {
+  text: "this machine has no network namespaces, so a container could reach other programs' abstract sockets",
+  remedy: NETWORK_NAMESPACE_REMEDY
 }
 
 /** What the owner must be told before other people's containers run without cgroups. */

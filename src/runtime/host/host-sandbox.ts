@@ -9,10 +9,10 @@ import {
   DEV_ARGS,
   GPU_PROC_ARGS,
   PROC_ARGS,
+  programFilter,
   tmpfsArgs
 } from '../sandbox/bubblewrap.ts'
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
-import { seccompFilter } from '../sandbox/seccomp.ts'
 import type { Mount, TaskDirs } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
 import { type FoundProgram, isWithin, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
@@ -109,8 +109,6 @@ export async function hostCommand(run: HostRun, isolation: RunnerIsolation): Pro
   return isolation === 'namespaces' ? await inNamespaces(run) : asProcess(run)
 }
 
-const FILTER = seccompFilter('program')
-
 async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
   const { host, dirs, tmp, settings, programs, args, memoryMiB, gpus = [] } = run
   const [program] = programs
@@ -127,12 +125,13 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
   const shown = [...SYSTEM_SETTINGS, ...versionedSettings(), ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
+  const filter = await programFilter(host.network !== 'none')
   const [file = '', ...first] = bubblewrapFor()
   return {
     file,
     args: [
       ...first,
-      ...(await bubblewrapArgs(FILTER)),
+      ...(await bubblewrapArgs(filter)),
       ...(host.network === 'none' ? [] : ['--share-net']),
       ...SYSTEM_PROGRAM_DIRS.flatMap(systemDirArgs),
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
@@ -155,7 +154,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     env: { PATH: process.env['PATH'] ?? '' },
     inNamespaces: true,
     inside: { ...env, ...gpuEnvironment(gpus, env) },
-    filter: FILTER
+    filter
   }
 }
 

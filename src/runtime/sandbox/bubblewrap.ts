@@ -4,6 +4,7 @@ import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { processesOf, processFile, processCmdline, signalProcess } from '../processes.ts'
 import { cachedProbe, PROBE_TIMEOUT_MS } from './probe-cache.ts'
+import { seccompFilter } from './seccomp.ts'
 
 const run = promisify(execFile)
 
@@ -11,21 +12,34 @@ const NOBODY = '65534'
 const HOSTNAME = 'nightshift'
 /** Descriptor from which bubblewrap reads the seccomp filter; see `sendFilter`. */
 const FILTER_FD = 4
+/** bubblewrap is started with only PATH, and shells on the way add the others. */
+const OUTER_VARIABLES = ['PATH', 'PWD', 'OLDPWD', 'SHLVL', '_']
 
 /**
  * Baseline for every sandbox: private namespaces, an unprivileged user, and termination with the node. Options that
  * relax it must come afterwards. Start bubblewrap as a session leader, so that it has no controlling terminal.
  */
 export async function bubblewrapArgs(filter: Uint8Array | undefined): Promise<readonly string[]> {
+  const { clearEnv, disableUserns, unshareNet } = await bubblewrapFeatures()
   return [
     '--unshare-user',
     '--unshare-all',
-    ...((await bubblewrapFeatures()).disableUserns ? ['--disable-userns'] : []),
+    // the filter then keeps the app off the network; see `programFilter`
+    ...(unshareNet ? [] : ['--share-net']),
+    ...(disableUserns ? ['--disable-userns'] : []),
     '--die-with-parent',
-    '--clearenv',
+    ...(clearEnv ? ['--clearenv'] : OUTER_VARIABLES.flatMap(name => ['--unsetenv', name])),
     ...['--uid', NOBODY, '--gid', NOBODY, '--cap-drop', 'ALL', '--hostname', HOSTNAME],
     ...(filter === undefined ? [] : ['--seccomp', String(FILTER_FD)])
   ]
+}
+
+const PROGRAM_FILTER = seccompFilter('program')
+const OFFLINE_PROGRAM_FILTER = seccompFilter('offline-program')
+
+/** The seccomp filter of a host or container app. It denies network sockets where no namespace can isolate them. */
+export async function programFilter(hasNetwork: boolean): Promise<Uint8Array | undefined> {
+  return hasNetwork || (await bubblewrapFeatures()).unshareNet ? PROGRAM_FILTER : OFFLINE_PROGRAM_FILTER
 }
 
 /** These leak the user's keyring and, before Linux 5.13, all processes. Engines mask them too. */
@@ -114,20 +128,28 @@ export function withDescriptors(count: number, command: readonly string[]): read
   return [...CLOSING_SHELL, '-c', CLOSE_OTHERS, 'sh', String(count), ...command]
 }
 
-/** Options that bubblewrap 0.6, the oldest supported version, lacks. */
-export interface BubblewrapFeatures {
-  /** `--size`, since 0.7 */
-  readonly tmpfsSize: boolean
-  /** `--disable-userns`, since 0.8. Without it only the seccomp filter denies nested user namespaces. */
-  readonly disableUserns: boolean
-}
+/** Options that bubblewrap 0.4, the oldest supported version, lacks, or that the kernel can refuse. */
+const OPTIONAL_ARGS = {
+  /** since 0.5 */
+  clearEnv: ['--clearenv'],
+  /** since 0.5 */
+  perms: ['--perms', '1777', '--tmpfs', '/dev'],
+  /** since 0.7 */
+  tmpfsSize: ['--size', '4096', '--tmpfs', '/dev'],
+  /** Since 0.8. Without it only the seccomp filter denies nested user namespaces. */
+  disableUserns: ['--disable-userns'],
+  /** many clusters set `user.max_net_namespaces` to 0 */
+  unshareNet: ['--unshare-net']
+} as const
 
-/** Probes each option. The version does not tell: a setuid bubblewrap rejects both. */
-export const bubblewrapFeatures = cachedProbe<BubblewrapFeatures>(() =>
-  Promise.all([accepts(['--size', '4096', '--tmpfs', '/dev']), accepts(['--disable-userns'])]).then(
-    ([tmpfsSize, disableUserns]) => ({ tmpfsSize, disableUserns })
-  )
-)
+export type BubblewrapFeatures = Readonly<Record<keyof typeof OPTIONAL_ARGS, boolean>>
+
+/** Probes the options, all at once first. The version does not tell: a setuid bubblewrap rejects some. */
+export const bubblewrapFeatures = cachedProbe<BubblewrapFeatures>(async () => {
+  const hasAll = await accepts(Object.values(OPTIONAL_ARGS).flat())
+  const probes = Object.entries(OPTIONAL_ARGS).map(async ([name, args]) => [name, hasAll || (await accepts(args))])
+  return Object.fromEntries(await Promise.all(probes)) as BubblewrapFeatures
+})
 
 async function accepts(options: readonly string[]): Promise<boolean> {
   const args = ['--unshare-user', '--ro-bind', '/', '/', ...options, '--', '/bin/sh', '-c', ':']
@@ -137,9 +159,9 @@ async function accepts(options: readonly string[]): Promise<boolean> {
   )
 }
 
-/** Mounts a world-writable tmpfs. Without `--size` only the task's cgroup, if it has one, bounds its content. */
-export function tmpfsArgs({ tmpfsSize }: BubblewrapFeatures, path: string, bytes: number): readonly string[] {
-  return ['--perms', '1777', ...(tmpfsSize ? ['--size', String(bytes)] : []), '--tmpfs', path]
+/** Mounts a tmpfs that the app can write. Without `--size` only the task's cgroup, if any, bounds its content. */
+export function tmpfsArgs({ perms, tmpfsSize }: BubblewrapFeatures, path: string, bytes: number): readonly string[] {
+  return [...(perms ? ['--perms', '1777'] : []), ...(tmpfsSize ? ['--size', String(bytes)] : []), '--tmpfs', path]
 }
 
 /** Kills bubblewrap's process group. Killing bubblewrap alone during setup would leave PID 1 waiting forever. */

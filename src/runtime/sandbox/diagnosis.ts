@@ -17,8 +17,15 @@ export const NO_SANDBOX_ON_PLATFORM: SandboxProblem = {
 
 export const APPARMOR_PROFILE = join(PACKAGE_ROOT, 'docs', 'nightshift-bwrap.apparmor')
 
-/** Settings that disable user namespaces when they are 0, each with a value that enables them. */
-const NAMESPACE_SYSCTLS = { 'kernel.unprivileged_userns_clone': 1, 'user.max_user_namespaces': 15_000 }
+/** Settings that disable a required namespace when they are 0, each with a value that enables it. */
+const NAMESPACE_SYSCTLS = {
+  'kernel.unprivileged_userns_clone': 1,
+  ...Object.fromEntries(['user', 'mnt', 'pid', 'ipc', 'uts'].map(kind => [`user.max_${kind}_namespaces`, 15_000]))
+}
+
+export const NETWORK_NAMESPACE_REMEDY =
+  'have an administrator allow network namespaces: "sudo sysctl -w user.max_net_namespaces=15000"'
+
 const CONTAINER_MARKERS = ['.dockerenv', 'run/.containerenv', 'run/secrets/kubernetes.io']
 
 /**
@@ -29,7 +36,7 @@ export function diagnoseSandbox(error: string | undefined, root = '/'): SandboxP
   if (error === undefined)
     return { kind: 'missing', cause: 'there is no bwrap in PATH', remedy: 'install the package "bubblewrap"' }
   const cause = error.replace(/\s*\n\s*/g, '; ').slice(0, 500)
-  if (/Unknown option/.test(error)) return { kind: 'outdated', cause, remedy: 'install bubblewrap 0.6 or later' }
+  if (/Unknown option/.test(error)) return { kind: 'outdated', cause, remedy: 'install bubblewrap 0.4 or later' }
   // AppArmor lets bubblewrap create the namespace, then denies it the capabilities to set it up
   if (/setting up [ug]id map: Permission denied|RTM_NEW(ADDR|LINK): Operation not permitted/.test(error))
     return { kind: 'apparmor', cause, remedy: appArmorRemedy() }
@@ -38,7 +45,7 @@ export function diagnoseSandbox(error: string | undefined, root = '/'): SandboxP
       return {
         kind: 'sysctl',
         cause,
-        remedy: `enable user namespaces with "sudo sysctl -w ${name}=${value}", and keep that in /etc/sysctl.d`
+        remedy: `enable namespaces with "sudo sysctl -w ${name}=${value}", and keep that in /etc/sysctl.d`
       }
   if (CONTAINER_MARKERS.some(path => existsSync(join(root, path))))
     return {

@@ -295,19 +295,29 @@ const RUNNER_DENY_RULES: readonly DenyRule[] = [
   ...Object.values(NETWORK_REQUESTS).map((kind): DenyRule => [IOCTL, EPERM, is(1, kind, REQUEST_KIND)])
 ]
 
+const PROGRAM_DENY_RULES: readonly DenyRule[] = [[PROCESS_VM_WRITEV, EPERM, is(0, INIT_PID)]]
+
+const RULES_BY_USE = {
+  runner: RUNNER_DENY_RULES,
+  program: PROGRAM_DENY_RULES,
+  'offline-program': [...PROGRAM_DENY_RULES, [SOCKET, EPERM, { at: 0, above: AF_UNIX }]]
+} as const satisfies Readonly<Record<string, readonly DenyRule[]>>
+
 /**
  * Compiles a seccomp BPF filter; undefined on unsupported architectures. `program` is for host and container apps,
  * `runner` for Python and WebAssembly. A filter cannot inspect `clone3`'s flags, so it returns ENOSYS and callers fall
  * back to `clone`, where CLONE_NEWUSER is denied.
  */
-export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architecture = process.arch): Buffer | undefined {
+export function seccompFilter(
+  use: keyof typeof RULES_BY_USE,
+  arch: NodeJS.Architecture = process.arch
+): Buffer | undefined {
   const known = ARCHITECTURES[arch]
   if (known === undefined) return undefined
   const returnIf = (code: number, value: number, action: number): Instruction[] => [
     [code, 0, 1, value],
     [RETURN, 0, 0, action]
   ]
-  const own: readonly DenyRule[] = use === 'runner' ? RUNNER_DENY_RULES : [[PROCESS_VM_WRITEV, EPERM, is(0, INIT_PID)]]
   const listed = use === 'runner' ? RUNNER_SYSCALLS.flatMap(call => call[known.place] ?? []) : []
   return encode([
     [LOAD, 0, 0, ARCHITECTURE],
@@ -317,7 +327,7 @@ export function seccompFilter(use: 'runner' | 'program', arch: NodeJS.Architectu
     ...returnIf(IF_AT_LEAST, FIRST_UNKNOWN_SYSCALL, ERROR | ENOSYS),
     ...returnIf(IF_EQUAL, CLONE3, ERROR | ENOSYS),
     ...known.forbidden.flatMap(number => returnIf(IF_EQUAL, number, ERROR | EPERM)),
-    ...[...SECCOMP_DENY_RULES, ...own].flatMap(refusal => instructionsOf(refusal, known)),
+    ...[...SECCOMP_DENY_RULES, ...RULES_BY_USE[use]].flatMap(refusal => instructionsOf(refusal, known)),
     [LOAD, 0, 0, NUMBER],
     ...listed.flatMap(number => returnIf(IF_EQUAL, number, ALLOW)),
     [RETURN, 0, 0, use === 'runner' ? ERROR | ENOSYS : ALLOW]

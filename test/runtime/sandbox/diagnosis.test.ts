@@ -9,11 +9,12 @@ const RESTRICTED = { 'proc/sys/kernel/apparmor_restrict_unprivileged_userns': '1
 
 it.each([
   ['missing', undefined, {}],
-  ['outdated', 'bwrap: Unknown option --clearenv', {}],
+  ['outdated', 'bwrap: Unknown option --cap-drop', {}],
   ['apparmor', DENIED_MESSAGE, {}],
   ['apparmor', 'bwrap: loopback: Failed RTM_NEWADDR: Operation not permitted', {}],
   ['apparmor', NO_NAMESPACE, RESTRICTED],
   ['sysctl', NO_NAMESPACE, { 'proc/sys/user/max_user_namespaces': '0\n' }],
+  ['sysctl', NO_NAMESPACE, { 'proc/sys/user/max_pid_namespaces': '0\n' }],
   ['container', NO_NAMESPACE, { ...RESTRICTED, '.dockerenv': '' }],
   ['other', NO_NAMESPACE, {}]
 ])('diagnoses %s from "%s"', async (kind, error, files) => {
