@@ -234,7 +234,10 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'The traffic quota is exhausted. Running tasks may use another 10 %.',
     'Wait for the window to advance, or raise `traffic`.'
   ],
-  DISK_QUOTA: ['The disk quota is exhausted. Running tasks continue.', 'Wait for eviction, or raise `diskGib`.'],
+  DISK_QUOTA: [
+    'The disk quota is exhausted. Running tasks continue.',
+    'Unused images and apps are evicted within a minute. If it persists, raise `diskGib`.'
+  ],
   OWNER_DENIES: [
     'The owner excludes this coordinator, app or image.',
     'Change `coordinators`, `apps` or `images`, or run `node unblock`.'

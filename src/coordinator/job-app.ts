@@ -1,8 +1,9 @@
+import { gpuRequestOf } from '../model/device-requirements.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { totalSize } from '../model/files.ts'
 import type { EarlierApp, JobSpec } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
-import { nodeArch, type RequirementsView } from '../model/machine.ts'
+import { imageBytes, nodeArch, type RequirementsView } from '../model/machine.ts'
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/rules/worker-reputation.ts'
 import { appMemoryMiB } from './scheduling/task.ts'
@@ -90,19 +91,21 @@ function requirements(record: JobRecord): RequirementsView {
   const { app, config } = record.spec
   const device = app.manifest.device_requirements
   const image = record.spec.images?.[app.hash]
+  const gpus = gpuRequestOf(app.manifest) ?? 0
   const appBytes = totalSize(app.files)
   return {
     platform: app.manifest.platform,
     minCores: device.min_cpu ?? 0,
     minMemoryMiB: appMemoryMiB(app),
     minDiskMiB: Math.ceil((device.min_disk ?? 0) * 1024) + Math.floor(appBytes / 1024 ** 2),
-    gpus: typeof device.gpu === 'number' ? [] : (device.gpu ?? []),
-    gpuCount: typeof device.gpu === 'number' ? device.gpu : 0,
+    gpus: typeof gpus === 'number' ? [] : gpus,
+    gpuCount: typeof gpus === 'number' ? gpus : 0,
     isolation: config.isolation,
     network: app.manifest.platform_config.network ?? 'none',
     arch: image === undefined ? '' : nodeArch(image.architecture),
     runtime: app.manifest.platform === 'docker' ? (app.manifest.platform_config.runtime ?? '') : '',
     image: image?.reference ?? '',
+    ...(image === undefined ? {} : { imageBytes: image.unpackedBytes ?? imageBytes(image) }),
     programs: app.manifest.platform_config.programs ?? [],
     pythonModules: app.manifest.platform_config.python_modules ?? []
   }

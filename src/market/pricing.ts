@@ -1,5 +1,6 @@
 import { tariff } from '../model/bytechip.ts'
-import { type OfferView, pickGpus, type RequirementsView, type Isolation } from '../model/machine.ts'
+import { isCompoundSelector, memoryGibOf, pickGpus } from '../model/gpu-selection.ts'
+import type { OfferView, RequirementsView, Isolation } from '../model/machine.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 
 /** A chunk is priced for at least one core and one GiB. */
@@ -121,6 +122,19 @@ function because(cause: string | undefined): string {
   return cause === undefined ? '' : `: ${cause}`
 }
 
+function gpuMismatch({ gpus: selectors, gpuCount }: RequirementsView, offer: OfferedMachine): string | undefined {
+  if (offer.gpus.length < gpuCount) return `needs ${gpuCount} GPUs, offers ${offer.gpus.length}`
+  if (selectors.length === 0) return undefined
+  const isCompound = selectors.some(isCompoundSelector)
+  const needed = `needs GPU ${selectors.join(', ')}`
+  if (isCompound && offer.gpus.length > 0 && offer.gpuMemory === undefined)
+    return `${needed}, and its version of Nightshift matches neither GPU memory nor a choice of models: upgrade it`
+  const devices = offer.gpus.map((model, index) => ({ model, vramMiB: offer.gpuMemory?.mib[index] }))
+  if (pickGpus(devices, selectors) !== undefined) return undefined
+  const names = isCompound ? devices.map(device => `${device.model} with ${memoryGibOf(device)} GiB`) : offer.gpus
+  return `${needed}, offers ${listed(names) || 'none'}`
+}
+
 /** Every reason why a machine does not fit; empty when it fits. */
 export function mismatches(needs: RequirementsView, offer: OfferedMachine): readonly Reason[] {
   const reasons: Reason[] = []
@@ -137,18 +151,8 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
   }
   if (offer.diskMiB < needs.minDiskMiB)
     reasons.push(reason('DISK_TOO_SMALL', `needs ${needs.minDiskMiB} MiB of disk, offers ${offer.diskMiB} MiB`))
-  const gpus = offer.gpus.map(model => ({ model }))
-  if (pickGpus(gpus, needs.gpus) === undefined)
-    reasons.push(
-      reason(
-        'GPU_MISSING',
-        `needs GPU ${needs.gpus.join(', ')}, offers ${listed(offer.gpus) || 'none'}${because(offer.whyNoGpus)}`
-      )
-    )
-  if (gpus.length < needs.gpuCount)
-    reasons.push(
-      reason('GPU_MISSING', `needs ${needs.gpuCount} GPUs, offers ${gpus.length}${because(offer.whyNoGpus)}`)
-    )
+  const gpuProblem = gpuMismatch(needs, offer)
+  if (gpuProblem !== undefined) reasons.push(reason('GPU_MISSING', gpuProblem + because(offer.whyNoGpus)))
   const isolation = isolationOf(needs.platform, offer)
   if (STRENGTH[isolation] < STRENGTH[needs.isolation]) {
     reasons.push(reason('ISOLATION_TOO_WEAK', `needs isolation ${needs.isolation} or better, offers ${isolation}`))

@@ -30,9 +30,9 @@ const ToolName = Type.String({ pattern: '^[A-Za-z0-9_][A-Za-z0-9_.+@-]{0,63}$' }
 export const NetworkSchema = Choice(['none', 'internet', 'egress'])
 export type Network = Static<typeof NetworkSchema>
 
-/** GPUs that an app asks for: models, one device each, or a number of devices of any model. */
+/** GPUs that an app asks for: a selector for each (see gpu-selection.ts), or a number of any model. */
 export const WantedGpus = Type.Union([
-  Type.Array(Type.String({ maxLength: 128 }), { maxItems: 16 }),
+  Type.Array(Type.String({ maxLength: 256 }), { maxItems: 16 }),
   Type.Integer({ minimum: 0, maximum: 16 })
 ])
 
@@ -84,7 +84,11 @@ export const ManifestSchema = Type.Object(
         min_cpu: Type.Optional(Type.Number({ minimum: 0, maximum: 4096 })),
         min_memory: Type.Optional(Type.Number({ minimum: 0, maximum: 65536 })),
         min_disk: Type.Optional(Type.Number({ minimum: 0, maximum: 1048576 })),
-        gpu: Type.Optional(WantedGpus)
+        gpu: Type.Optional(WantedGpus),
+        /** each GPU must be one of these */
+        gpu_models: Type.Optional(Type.Array(Type.String({ pattern: '^[^|]{1,28}$' }), { maxItems: 8 })),
+        /** GiB of each GPU */
+        min_gpu_memory: Type.Optional(Type.Number({ minimum: 0, maximum: 65536 }))
       },
       { additionalProperties: true, default: {} }
     ),

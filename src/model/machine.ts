@@ -13,27 +13,13 @@ export interface Gpu {
   readonly driver?: string
   /** why no task can use it */
   readonly unusable?: string
+  /** stands for an unknown number of GPUs whose driver did not answer in time */
+  readonly isUnanswered?: true
   readonly access?: GpuAccess
 }
 
 export function isLendable({ driver, unusable }: Gpu): boolean {
   return driver !== undefined && unusable === undefined
-}
-
-/** Picks one device for each wanted model, or a number of any. Undefined when there are not enough. */
-export function pickGpus<T extends { readonly model: string }>(
-  devices: readonly T[],
-  wanted: readonly string[] | number
-): readonly T[] | undefined {
-  if (typeof wanted === 'number') return devices.length >= wanted ? devices.slice(0, wanted) : undefined
-  const left = [...devices]
-  const picked: T[] = []
-  for (const name of wanted) {
-    const at = left.findIndex(({ model }) => model.toLowerCase().includes(name.toLowerCase()))
-    if (at < 0) return undefined
-    picked.push(...left.splice(at, 1))
-  }
-  return picked
 }
 
 /** The resources of this machine, or of the container that this process runs in. */
@@ -149,6 +135,8 @@ export interface RequirementsView extends ToolNeeds {
   readonly runtime: string
   /** name of the container image; empty where there is none */
   readonly image: string
+  /** a lower bound of its unpacked size */
+  readonly imageBytes?: number
 }
 
 /** An image blob as a registry serves it. */
@@ -171,7 +159,9 @@ export const ImageSchema = Type.Object(
     /** OCI name, e.g. `amd64` */
     architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
     /** true when a public registry has it; absent for private and local images */
-    registry: Type.Optional(Type.Boolean())
+    registry: Type.Optional(Type.Boolean()),
+    /** a lower bound of its unpacked size, where the coordinator has measured it */
+    unpackedBytes: Type.Optional(Type.Integer({ minimum: 0 }))
   },
   closed
 )

@@ -9,6 +9,7 @@ import { errorMessage } from '../model/errors.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import { type Gpu, type Hardware, numericClassOf } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
+import { abortable } from '../util/deadline.ts'
 import type { Logger } from '../util/logger.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import type { Machine } from '../worker/state.ts'
@@ -55,6 +56,8 @@ export class MachineWatch {
   #hardware: Hardware
   #measured: Measurements
   #gpuStamp = ''
+  /** the last query of the GPUs timed out, so every poll repeats it */
+  #isGpuQueryDue: boolean
   #watching: Promise<unknown> = Promise.resolve()
   #writing: Promise<void> = Promise.resolve()
 
@@ -62,6 +65,8 @@ export class MachineWatch {
     this.#options = options
     this.#hardware = options.hardware
     this.#measured = measured
+    this.#isGpuQueryDue = isUnanswered(options.hardware.gpus)
+    if (this.#isGpuQueryDue) options.log.warn({}, 'nvidia-smi does not answer: its GPUs are offered once it does')
   }
 
   /** Reports cached measurements and starts polling. Benchmarks in the background if needed. */
@@ -94,6 +99,7 @@ export class MachineWatch {
       try {
         await this.#poll(pollCount)
       } catch (error) {
+        if (this.#stop.signal.aborted) return
         this.#options.log.warn({ why: errorMessage(error) }, 'hardware detection failed')
       }
     }
@@ -103,12 +109,13 @@ export class MachineWatch {
     const { dataDir, wanted, bandwidth, post, onGpus, log } = this.#options
     const before = this.#hardware
     const stamp = await gpuStamp()
-    const again = stamp !== this.#gpuStamp || pollCount % POLLS_PER_GPU_QUERY === 0
+    const again = this.#isGpuQueryDue || stamp !== this.#gpuStamp || pollCount % POLLS_PER_GPU_QUERY === 0
     this.#gpuStamp = stamp
-    const hardware = await readHardware(dataDir, undefined, {
-      cpuModel: before.cpuModel,
-      ...(again ? {} : { gpus: before.gpus })
-    })
+    const known = { cpuModel: before.cpuModel, ...(again ? {} : { gpus: before.gpus }) }
+    const found = await abortable(readHardware(dataDir, undefined, known), this.#stop.signal)
+    this.#isGpuQueryDue = isUnanswered(found.gpus)
+    if (this.#isGpuQueryDue) log.warn({}, 'nvidia-smi does not answer: the GPUs are taken to be unchanged')
+    const hardware = this.#isGpuQueryDue ? { ...found, gpus: before.gpus } : found
     this.#hardware = hardware
     const gpusChanged = JSON.stringify(hardware.gpus) !== JSON.stringify(before.gpus)
     if (gpusChanged) {
@@ -159,6 +166,10 @@ export class MachineWatch {
       )
     await this.#writing
   }
+}
+
+function isUnanswered(gpus: readonly Gpu[]): boolean {
+  return gpus.some(gpu => gpu.isUnanswered === true)
 }
 
 /** Measurements cached across restarts. */

@@ -40,6 +40,7 @@ export function offeredBy(
     containerGpus: containers.features?.gpus,
     egress: containers.features?.egress === true,
     isPrivate,
+    maxImageBytes: options?.rules.maxBytes,
     ...(isSampled ? { unenforced: SAMPLED_LIMITS } : {}),
     ...(exposure === undefined ? {} : { exposure: exposure.text, exposureRemedy: exposure.remedy })
   }

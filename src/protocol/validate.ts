@@ -239,6 +239,7 @@ function announce(value: Announce): void {
   for (const name of ['platform', 'isolation', 'network', 'arch', 'runtime'] as const)
     text(`announce.requirements.${name}`, needs[name], NAME_CHARS)
   text('announce.requirements.image', needs.image, IMAGE_CHARS)
+  if (needs.imageBytes !== undefined) integer('announce.requirements.imageBytes', needs.imageBytes)
   integer('announce.requirements.gpuCount', needs.gpuCount, GPUS)
   fraction('announce.requirements.minCores', needs.minCores, CORES)
   texts('announce.requirements.gpus', needs.gpus, GPUS, NAME_CHARS)

@@ -3,7 +3,7 @@ import { missingTools } from '../model/machine-tools.ts'
 import { isLendable, type RequirementsView, type Isolation } from '../model/machine.ts'
 import { reason, type Reason } from '../model/reasons.ts'
 import { MIN_APP_MEMORY_MIB } from '../model/task.ts'
-import { MIB } from '../model/units.ts'
+import { GIB, MIB, roundedMib } from '../model/units.ts'
 import type { Announce } from '../protocol/control.ts'
 import type { AnnouncedRequirements } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
@@ -29,7 +29,7 @@ export function whyIneligible(state: WorkerState, peer: string, announce: Announ
       ...(needs.network === 'internet' ? { egress: state.offered.egress } : {})
     })[0] ??
     toolObstacle(state, needs) ??
-    (needs.image === '' ? undefined : imageObstacle(state, peer, needs.image, now))
+    (needs.image === '' ? undefined : imageObstacle(state, peer, needs, now))
   )
 }
 
@@ -85,11 +85,27 @@ function toolObstacle({ config, machine }: WorkerState, needs: RequirementsView)
 }
 
 /** Why a task with this image would fail here. */
-function imageObstacle(state: WorkerState, peer: string, image: string, now: number): Reason | undefined {
-  const denied = imageDenied(state, image)
+function imageObstacle(state: WorkerState, peer: string, needs: RequirementsView, now: number): Reason | undefined {
+  const { image } = needs
+  const denied = imageDenied(state, image) ?? imageTooLarge(state, needs)
   if (denied !== undefined) return denied
   const failed = state.failedImages.get(`${peer} ${image}`)
   return failed === undefined || failed.until <= now ? undefined : failed.reason
+}
+
+function imageTooLarge(
+  { offered, owner }: WorkerState,
+  { image, imageBytes = 0 }: RequirementsView
+): Reason | undefined {
+  const diskBytes = (owner.rules?.diskGib ?? Infinity) * GIB
+  const maxBytes = Math.min(offered.maxImageBytes ?? Infinity, diskBytes)
+  if (imageBytes <= maxBytes) return undefined
+  const setting = maxBytes === diskBytes ? 'the setting diskGib' : '--max-image-size'
+  return reason(
+    'IMAGE_REFUSED',
+    `the image ${image} unpacks to ${roundedMib(imageBytes)} MiB, and ${setting} of this machine allows ` +
+      `${roundedMib(maxBytes)} MiB`
+  )
 }
 
 /** The resources currently offered to this coordinator. */

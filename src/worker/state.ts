@@ -155,6 +155,8 @@ export interface Offered {
   readonly containerGpus?: ContainerGpuLimits | undefined
   /** platforms that have no sandbox here, and so run only the owner's jobs */
   readonly ownerOnly?: readonly string[]
+  /** the largest unpacked image, before the owner's disk limit */
+  readonly maxImageBytes?: number
   /** why it runs no containers at all */
   readonly containerFailure?: Exposure
   /** which limits of other people's containers the kernel does not enforce */

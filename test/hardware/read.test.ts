@@ -22,7 +22,6 @@ describe('readHardware', () => {
     const hardware = await readHardware('/', 0)
     expect(hardware.cores).toBeGreaterThanOrEqual(1)
     expect(hardware.memoryMiB).toBeGreaterThan(0)
-    expect(hardware.gpus).toEqual([])
   })
 
   it('reports no free disk for a path that does not exist', async () => {

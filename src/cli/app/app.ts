@@ -6,6 +6,7 @@ import { scaffoldBlock } from '../../data/blocks/scaffold.ts'
 import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import type { BlockKind, EngineData, EnginePart, Platform } from '../../model/block.ts'
+import { requirementWarnings } from '../../model/device-requirements.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { deadline } from '../../util/deadline.ts'
@@ -206,6 +207,7 @@ async function readDirectory(noun: Noun, dir: string): Promise<BlockDirectory> {
     throw new NightshiftError('NS_E_BLOCK_INVALID', `${dir} is of type "${type}"`, {
       remedy: `use "nightshift ${nounOf(type)} …"`
     })
+  for (const text of requirementWarnings(blockDir.block.manifest)) say(`warning: ${text}`)
   return blockDir
 }
 

@@ -1,3 +1,4 @@
+import { requirementWarnings } from '../../model/device-requirements.ts'
 import { peerAccount } from '../../billing/ledger/accounts.ts'
 import type { Calibrations } from '../../market/estimate.ts'
 import { formatByc } from '../../model/bytechip.ts'
@@ -71,6 +72,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
 function warningsOf(record: JobRecord): readonly string[] {
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
   return [
+    ...requirementWarnings(record.spec.app.manifest),
     ...partitionerWarnings,
     ...assemblerWarnings,
     ...missingChunks(record),

@@ -1,3 +1,4 @@
+import { gpuRequestOf } from '../../model/device-requirements.ts'
 import { type Block, type Manifest, secretsOf } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
@@ -19,16 +20,19 @@ export function platformSettingsOf(
   images: JobSpec['images']
 ): { container?: ContainerTask; host?: HostTask } {
   const { manifest, hash } = block
-  const { min_cpu: cores, gpu } = manifest.device_requirements
+  const { min_cpu: cores } = manifest.device_requirements
+  const gpu = gpuRequestOf(manifest)
   if (manifest.platform === 'host')
     return { host: { ...hostTaskOf(manifest), ...(gpu === undefined ? {} : { gpus: gpu }) } }
   if (manifest.platform !== 'docker') return {}
   const image = images?.[hash]
   if (image === undefined) throw new NightshiftError('NS_E_INTERNAL', `no image was resolved for ${manifest.name}`)
   const { network, runtime } = manifest.platform_config
+  // workers of earlier releases reject unknown fields
+  const { unpackedBytes: _, ...pinned } = image
   return {
     container: {
-      image,
+      image: pinned,
       network: network ?? 'none',
       ...(runtime === undefined || runtime === '' ? {} : { runtime }),
       gpus: gpu ?? [],

@@ -86,10 +86,13 @@ function gather(raw: JsonObject, text: string): JsonObject {
   if (typeof top['determinism'] === 'string')
     top['determinism'] = top['determinism'].trim().toLowerCase().replace(/_/g, '-')
   for (const key of ['comparator', 'checker']) if (typeof top[key] === 'string') top[key] = relative(top[key])
-  for (const key of ['min_cpu', 'min_memory', 'min_disk']) {
+  for (const key of ['min_cpu', 'min_memory', 'min_disk', 'min_gpu_memory']) {
     if (key in device) device[key] = toNumber(device[key])
   }
   if (typeof device['gpu'] === 'string') device['gpu'] = device['gpu'] === '' ? [] : [device['gpu']]
+  if (typeof device['gpu_models'] === 'string') device['gpu_models'] = [device['gpu_models']]
+  if ([device['gpu'], device['gpu_models']].every(models => Array.isArray(models) && models.length > 0))
+    throw new Error('device_requirements: with gpu_models, gpu must be the number of GPUs')
   return { ...withoutNull(top), platform_config: withoutNull(config), device_requirements: withoutNull(device) }
 }
 

@@ -42,7 +42,8 @@ export const image = object({
   config: blob,
   layers: Type.Array(blob),
   architecture: text,
-  registry: Type.Optional(boolean)
+  registry: Type.Optional(boolean),
+  unpackedBytes: Type.Optional(number)
 })
 export const blockRecord = object({
   manifest: opaque,

@@ -28,6 +28,10 @@ const MAX_CACHED_IMAGES = 256
 /** Over-quota images stay this long after their last task, in case the job sends another. */
 const EVICTION_GRACE_MS = 60_000
 
+/** How soon a lowered quota takes effect. */
+const QUOTA_POLL_MS = 2000
+const MAX_OVERSIZED = 1000
+
 /** Interval between free space checks while unpacking. */
 const DISK_POLL_MS = 50
 
@@ -63,8 +67,10 @@ export class TaskImages {
   readonly #senderLocks = new Limiter(1)
   readonly #rates = new DocumentRates()
   #bytes = 0
-  /** whether the last eviction left the cache over quota */
-  #isOverQuota = false
+  /** the size limit that each image has exceeded while it was unpacked, by `contentKey` */
+  readonly #oversized = new BoundedMap<string, number>(MAX_OVERSIZED)
+  /** the quota at the last eviction, and when to try again if that left the cache above it */
+  #lastEviction = { quotaBytes: Infinity, retryAtMs: Infinity }
   #timer: NodeJS.Timeout | undefined
 
   private constructor({ store, rules, names, dir, log }: ImageOptions) {
@@ -80,10 +86,20 @@ export class TaskImages {
     await images.#evict()
     // loads trigger eviction, but a worker at its disk limit accepts no task that would load an image
     images.#timer = setInterval(() => {
-      if (images.#isOverQuota)
-        images.#evict(Date.now() - EVICTION_GRACE_MS).catch((error: unknown) => images.#log(errorMessage(error)))
-    }, EVICTION_GRACE_MS).unref()
+      images.#evictIfDue().catch((error: unknown) => images.#log(errorMessage(error)))
+    }, QUOTA_POLL_MS).unref()
     return images
+  }
+
+  async #evictIfDue(): Promise<void> {
+    const { quotaBytes } = this.#rules
+    const isLowered = quotaBytes < this.#lastEviction.quotaBytes
+    const isRetryDue = Date.now() >= this.#lastEviction.retryAtMs
+    // set first, because an eviction can outlast the polling interval
+    const retryAtMs = isLowered || isRetryDue ? Date.now() + EVICTION_GRACE_MS : this.#lastEviction.retryAtMs
+    this.#lastEviction = { quotaBytes, retryAtMs }
+    if (isLowered) await this.#evict()
+    else if (isRetryDue) await this.#evict(Date.now() - EVICTION_GRACE_MS)
   }
 
   close(): void {
@@ -112,9 +128,11 @@ export class TaskImages {
     const refusal = sizeRefusal(image, this.#rules) ?? (await this.#nameRefusal(image, signal))
     if (refusal !== undefined) throw new TaskFailure(refusal)
     const key = image.config.sha256
+    const { maxBytes } = this.#rules
     this.#refCounts.set(key, (this.#refCounts.get(key) ?? 0) + 1)
     try {
       const cached = this.#ready.get(key) ?? (await this.#store.find(key))
+      if (cached === undefined && maxBytes <= (this.#oversized.get(contentKey(image)) ?? -1)) throw tooLarge()
       // proof of possession: knowing a hash must not grant access to an image cached for someone else
       if (cached !== undefined && source !== undefined && sender !== '' && !this.#given.has(sender, key))
         verifiedConfig(image.config, await readAll(await source(image.config, signal)))
@@ -127,8 +145,9 @@ export class TaskImages {
       this.release(image)
       if (error instanceof TaskFailure || signal.aborted || engineIsGone(error)) throw error
       const refusedHere = error instanceof NightshiftError && error.code === 'NS_E_TOO_LARGE'
+      if (refusedHere) this.#oversized.set(contentKey(image), maxBytes)
       const why = refusedHere
-        ? `unpacks to more than the ${Math.round(this.#rules.maxBytes / 1024 / 1024)} MiB this machine allows`
+        ? `unpacks to more than the ${roundedMib(maxBytes)} MiB this machine allows`
         : `could not be fetched: ${errorMessage(error)}`
       throw new TaskFailure({
         failureClass: 'transport',
@@ -192,7 +211,7 @@ export class TaskImages {
    * vary for the same config.
    */
   async #shared(image: Image, source: PartSource | undefined, signal: AbortSignal, by: Origin): Promise<ReadyImage> {
-    const key = `${by.sender} ${[image.config, ...image.layers].map(({ sha256 }) => sha256).join()}`
+    const key = `${by.sender} ${contentKey(image)}`
     const known = this.#loading.get(key)
     if (known?.abandoned === false) return await known.wait(signal)
     const load = new SharedLoad(async until => {
@@ -231,11 +250,12 @@ export class TaskImages {
         'NS_E_IMAGE',
         `the image has ${image.layers.length} layers, its config names ${diffIds.length}`
       )
-    const allowance = { bytes: this.#rules.maxBytes, signal }
+    const { maxBytes } = this.#rules
+    const allowance = { bytes: maxBytes, signal }
     const progress = new Progress(imageBytes(image), percent =>
       this.#log(`${percent} % of the image ${image.reference} fetched`)
     )
-    const unpackedBytes = (): number => this.#rules.maxBytes - allowance.bytes
+    const unpackedBytes = (): number => maxBytes - allowance.bytes
     const charge = (bytes: number): void => {
       allowance.bytes -= bytes
       if (allowance.bytes < 0) throw tooLarge()
@@ -354,8 +374,17 @@ export class TaskImages {
       this.#lastUsed.delete(key)
     }
     this.#bytes = total
-    this.#isOverQuota = total > this.#rules.quotaBytes || count > MAX_CACHED_IMAGES
+    const { quotaBytes } = this.#rules
+    const isOverQuota = total > quotaBytes || count > MAX_CACHED_IMAGES
+    this.#lastEviction = { quotaBytes, retryAtMs: isOverQuota ? Date.now() + EVICTION_GRACE_MS : Infinity }
   }
+}
+
+/** Identifies an image with its layers, which a sender can vary for the same config. */
+function contentKey({ config, layers }: Image): string {
+  return createHash('sha256')
+    .update([config, ...layers].map(({ sha256 }) => sha256).join())
+    .digest('hex')
 }
 
 /** The reference to confirm. Registries ignore the tag when given a digest, which would bypass a tag allowlist. */

@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { type GpuAccess, gpuCountOf, type GpuRequest, isGpuVisible } from '../../model/gpu.ts'
-import { type Gpu, pickGpus } from '../../model/machine.ts'
+import { pickGpus, type SelectableGpu } from '../../model/gpu-selection.ts'
+import type { Gpu } from '../../model/machine.ts'
 import type { TaskOutcome, Variables } from '../../model/task.ts'
 import { cacheDirectory } from '../../util/paths.ts'
 import { cancelledFailure, TaskFailure, withoutRun } from '../failures.ts'
@@ -11,9 +12,7 @@ const POLL_MS = 100
 /** Claimed by a node that waits for another's GPU. */
 const WAITING = 'waiting'
 
-export interface GpuDevice extends GpuAccess {
-  readonly model: string
-}
+export type GpuDevice = GpuAccess & SelectableGpu
 
 export interface GpuLease {
   readonly devices: readonly GpuDevice[]
@@ -60,7 +59,9 @@ export class GpuPool {
 
   /** Updates the device list. Existing leases stay valid. */
   replace(gpus: readonly Gpu[]): void {
-    this.#devices = gpus.flatMap(({ model, access }) => (access === undefined ? [] : { ...access, model }))
+    this.#devices = gpus.flatMap(({ model, vramMiB, access }) =>
+      access === undefined ? [] : { ...access, model, vramMiB }
+    )
     if (this.#waiters.size > 0) this.#allocate()
   }
 
@@ -140,7 +141,7 @@ export class GpuPool {
 }
 
 function suits(device: GpuDevice, wanted: GpuRequest): boolean {
-  return typeof wanted === 'number' || wanted.some(model => pickGpus([device], [model]) !== undefined)
+  return typeof wanted === 'number' || wanted.some(selector => pickGpus([device], [selector]) !== undefined)
 }
 
 function missingGpus(): TaskFailure {

@@ -18,12 +18,12 @@ type Known = Partial<Pick<Hardware, 'cpuModel' | 'gpus'>>
 /**
  * Probes the hardware, honouring cgroup limits. Never throws.
  * @param path a directory on the disk to measure
- * @param timeoutMs timeout per probe
+ * @param timeoutMs timeout per probe, except for GPUs: their drivers are slow, and no fallback would be true
  */
 export async function readHardware(path = '.', timeoutMs = PROBE_TIMEOUT_MS, known: Known = {}): Promise<Hardware> {
   const [cpuModel, gpus, limits, diskFreeMiB] = await Promise.all([
     known.cpuModel ?? bounded(probeCpu(), fallbackCpu(), timeoutMs),
-    known.gpus ?? bounded(probeGpus(), [], timeoutMs),
+    known.gpus ?? probeGpus().catch(() => []),
     bounded(cgroupLimits(), NO_LIMITS, timeoutMs),
     bounded(probeDisk(path), 0, timeoutMs)
   ])

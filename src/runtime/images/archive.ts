@@ -26,6 +26,7 @@ interface ReadImage {
   readonly config: ImagePart
   readonly layers: readonly ImagePart[]
   readonly architecture: string
+  readonly unpackedBytes: number
 }
 
 /**
@@ -45,21 +46,22 @@ export async function readArchive(
     const config = contents.part(found.config)
     const parsed = parseConfig(await contents.bytes(found.config), 'the archive')
     const layers = found.layers.map(name => contents.part(name))
-    await verifyLayers(layers, parsed.rootfs.diff_ids, blobs, options)
+    const unpackedBytes = await verifyLayers(layers, parsed.rootfs.diff_ids, blobs, options)
     await contents.dropAllBut([config, ...layers])
-    return { config, layers, architecture: parsed.architecture }
+    return { config, layers, architecture: parsed.architecture, unpackedBytes }
   } catch (error) {
     await contents.dropAllBut([])
     throw error
   }
 }
 
+/** Returns their unpacked size. */
 async function verifyLayers(
   layers: readonly ImagePart[],
   diffIds: readonly string[],
   blobs: BlobStore,
   { maxBytes, signal }: ReadOptions
-): Promise<void> {
+): Promise<number> {
   if (layers.length !== diffIds.length)
     throw new NightshiftError('NS_E_IMAGE', `the image has ${layers.length} layers, its config names ${diffIds.length}`)
   const allowance = { bytes: maxBytes, signal }
@@ -68,6 +70,7 @@ async function verifyLayers(
       if (bytes.byteLength > 0) signal.throwIfAborted()
     }
   }
+  return maxBytes - allowance.bytes
 }
 
 interface ImagePaths {

@@ -131,7 +131,8 @@ export class ImageLibrary {
       reference: formatReference(parseReference(name)),
       config: read.config,
       layers: [...read.layers],
-      architecture: read.architecture
+      architecture: read.architecture,
+      unpackedBytes: read.unpackedBytes
     }
     await this.#storeAndEvict({ image, origin: 'import', usedAt: this.#options.now() })
     return image
@@ -192,9 +193,10 @@ export class ImageLibrary {
     const {
       config,
       layers,
-      architecture: made
+      architecture: made,
+      unpackedBytes
     } = await readArchive(counted(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
-    const image: Image = { reference: full, config, layers: [...layers], architecture: made }
+    const image: Image = { reference: full, config, layers: [...layers], architecture: made, unpackedBytes }
     await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now() })
     return image
   }
@@ -251,6 +253,8 @@ export class ImageLibrary {
       config,
       layers,
       architecture: parsed.architecture,
+      // layers that were here already are not counted
+      unpackedBytes: Math.max(packed, maxBytes - allowance.bytes),
       ...(options.credentials === undefined ? { registry: true } : {})
     }
     await this.#storeAndEvict({ image, origin: 'registry', usedAt: this.#options.now() })

@@ -32,6 +32,7 @@ import { removeTree } from '../../fs/remove-tree.ts'
 import { createLogger } from '../../util/logger.ts'
 import { recipeOf, imageTools } from '../images.ts'
 import type { ImageArchiveSource } from '../imported-images.ts'
+import { gpuRequestOf } from '../../model/device-requirements.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'
 import { probeGpus } from '../../runtime/hardware/gpus/probe.ts'
 import type { Frontend } from '../frontend.ts'
@@ -202,7 +203,7 @@ async function openExecutor(frontend: Frontend, block: Block, options: RunnerOpt
   const { platform, allowProcessIsolation } = options
   if (platform === 'docker') return await openContainerExecutor(frontend, block, options)
   await confirmUnsandboxed(frontend, block.manifest.name, allowProcessIsolation)
-  const gpus = new GpuPool(block.manifest.device_requirements.gpu === undefined ? [] : await probeGpus())
+  const gpus = new GpuPool(gpuRequestOf(block.manifest) === undefined ? [] : await probeGpus())
   const executor = await openEmbeddedExecutor(platform, {
     isolation: await detectIsolation(),
     slots: 1,

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { pickGpus } from '../../../src/model/machine.ts'
+import { pickGpus } from '../../../src/model/gpu-selection.ts'
 import type { Offer } from '../../../src/protocol/control.ts'
 import { SAMPLES } from '../../network/support/samples.ts'
 import { SimulatedNetwork } from '../network.ts'

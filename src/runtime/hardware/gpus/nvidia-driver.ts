@@ -4,25 +4,32 @@ import { realpath } from 'node:fs/promises'
 import { basename, delimiter, dirname, isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import type { GpuAccess } from '../../../model/gpu.ts'
+import { raceTimeout } from '../../../util/deadline.ts'
 import type { CdiDevice } from './cdi.ts'
 import { entriesOrNone, inGpuRoot } from './host-files.ts'
 
 type DriverFiles = GpuAccess['driverFiles']
 
 const run = promisify(execFile)
-const TOOL_TIMEOUT_MS = 10_000
+/** Without persistence mode, each call of nvidia-smi initializes every GPU, which takes seconds each. */
+export const TOOL_TIMEOUT_MS = 45_000
 
 /** These must match the kernel module, unlike the CUDA toolkit's libraries, which an app brings. */
 const DRIVER_LIBRARY = /^lib(cuda|cudadebugger|nvcuvid|nvoptix|dxcore|nvidia-(?!container|gtk)[\w-]+)\.so/
 /** WSL's libcuda loads the Windows driver from here. */
 const WSL_DRIVER_STORE = '/usr/lib/wsl/drivers'
 
-/** Empty if the tool is missing, fails or hangs. */
-export async function driverToolOutput(program: string, args: readonly string[]): Promise<string> {
-  return await run(program, args, { timeout: TOOL_TIMEOUT_MS, maxBuffer: 16 * 1024 * 1024 }).then(
+/** Empty if the tool is missing or fails; undefined if it hangs, which says nothing about the machine's GPUs. */
+export async function driverToolOutput(program: string, args: readonly string[]): Promise<string | undefined> {
+  const running = run(program, args, { maxBuffer: 16 * 1024 * 1024 })
+  const output = running.then(
     ({ stdout }) => stdout,
     () => ''
   )
+  // not execFile's timeout, which waits for an exit that a process stuck in the driver never makes
+  const answer = await raceTimeout<string | undefined>(output, TOOL_TIMEOUT_MS, undefined)
+  if (answer === undefined) running.child.kill('SIGKILL')
+  return answer
 }
 
 /**
@@ -58,7 +65,7 @@ export async function driverFromCdi({ mounts, hooks }: CdiDevice): Promise<Drive
 /** The driver as the dynamic linker finds it, for machines without a usable specification. */
 export async function driverFromLinkerCache(): Promise<DriverFiles> {
   const files: Record<string, string> = {}
-  const listing = await driverToolOutput(inGpuRoot('/sbin/ldconfig'), ['-p'])
+  const listing = (await driverToolOutput(inGpuRoot('/sbin/ldconfig'), ['-p'])) ?? ''
   for (const [, name = '', path = ''] of listing.matchAll(/^\s+(\S+) \([^)]*64[^)]*\) => (.+)$/gm)) {
     const source = DRIVER_LIBRARY.test(name) && !path.includes('/stubs/') ? await resolved(path) : undefined
     if (source !== undefined) files[`lib/${name}`] ??= source

@@ -3,7 +3,7 @@ import { type GpuAccess, isGpuVisible } from '../../../model/gpu.ts'
 import type { Gpu } from '../../../model/machine.ts'
 import { type CdiDevice, readCdiDevices } from './cdi.ts'
 import { inGpuRoot, textOrEmpty, usableNode } from './host-files.ts'
-import { driverFromCdi, driverFromLinkerCache, driverToolOutput } from './nvidia-driver.ts'
+import { driverFromCdi, driverFromLinkerCache, driverToolOutput, TOOL_TIMEOUT_MS } from './nvidia-driver.ts'
 
 const QUERY = '--query-gpu=name,memory.total,driver_version,uuid,pci.bus_id,mig.mode.current'
 const UVM = '/dev/nvidia-uvm'
@@ -11,6 +11,13 @@ const WSL_NODE = '/dev/dxg'
 const GPU_NODE = /^\/dev\/nvidia\d+$/
 /** Only displays and graphics need these. */
 const DISPLAY_NODE = /^\/dev\/(dri\/|nvidia-modeset)/
+
+const UNANSWERED: Gpu = {
+  model: 'NVIDIA GPU',
+  vramMiB: 0,
+  isUnanswered: true,
+  unusable: `nvidia-smi did not answer within ${TOOL_TIMEOUT_MS / 1000} s; "sudo nvidia-smi -pm 1" makes it faster`
+}
 
 interface Installation {
   readonly cdi: readonly CdiDevice[]
@@ -20,7 +27,9 @@ interface Installation {
 
 /** In the order of nvidia-smi, which is that of the PCI bus. */
 export async function nvidiaGpus(): Promise<Gpu[]> {
-  const rows = (await driverToolOutput('nvidia-smi', [QUERY, '--format=csv,noheader,nounits']))
+  const listing = await driverToolOutput('nvidia-smi', [QUERY, '--format=csv,noheader,nounits'])
+  if (listing === undefined) return [UNANSWERED]
+  const rows = listing
     .split('\n')
     .map(line => line.split(', ').map(field => field.trim()))
     .filter(fields => fields.length === QUERY.split(',').length)

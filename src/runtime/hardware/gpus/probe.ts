@@ -2,22 +2,30 @@ import { readlink } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { graphics } from 'systeminformation/lib/graphics.js'
 import { type Gpu, isLendable } from '../../../model/machine.ts'
+import { raceTimeout } from '../../../util/deadline.ts'
 import { amdGpus } from './amd.ts'
 import { entriesOrNone, textOrEmpty } from './host-files.ts'
 import { nvidiaGpus } from './nvidia.ts'
 
 const MAX_GPUS = 64
+/** GPUs of other vendors are only listed, so they are not worth a wait. */
+const OTHERS_TIMEOUT_MS = 5000
 const MIXED_VENDORS = 'a worker offers one vendor; start it with an empty CUDA_VISIBLE_DEVICES to choose AMD'
 
 /** The GPUs whose drivers answer, each with what a task needs to use it or the reason why none can. */
 export async function probeGpus(): Promise<Gpu[]> {
-  const [nvidia, amd, others] = await Promise.all([nvidiaGpus(), amdGpus(), otherGpus().catch(() => [])])
+  const others = raceTimeout(
+    otherGpus().catch(() => []),
+    OTHERS_TIMEOUT_MS,
+    []
+  )
+  const [nvidia, amd, unsupported] = await Promise.all([nvidiaGpus(), amdGpus(), others])
   return [
     ...nvidia,
     ...(nvidia.some(isLendable)
       ? amd.map(({ access: _access, ...gpu }) => ({ ...gpu, unusable: MIXED_VENDORS }))
       : amd),
-    ...others.filter(({ driver }) => driver !== 'amdgpu' || amd.length === 0)
+    ...unsupported.filter(({ driver }) => driver !== 'amdgpu' || amd.length === 0)
   ].slice(0, MAX_GPUS)
 }
 
