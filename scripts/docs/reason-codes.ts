@@ -131,7 +131,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'Add workers elsewhere, use `coordinator --trust PEER-ID`, or lower `--confidence` or `--replicas`.'
   ],
   BUDGET_EXHAUSTED: [
-    'The next chunk costs more than the remaining budget.',
+    'The remaining budget does not cover the next chunk, or a running one, which is then recalled.',
     'Abort the job and resubmit with a higher `--budget`.'
   ],
   PURSE_EMPTY: ['The paying account cannot cover the next chunk.', 'Run `wallet topup AMOUNT`.'],

@@ -4,7 +4,7 @@ import type { Finding } from '../../../src/cluster/doctor/machine-checks.ts'
 import { SAMPLED_LIMITS, SAMPLING_NOT_OPTED_IN } from '../../../src/runtime/containers/exposure.ts'
 import type { WorkerStatus } from '../../../src/worker/reports.ts'
 import { GPUS_NEED_ENGINE } from '../../../src/worker/withheld.ts'
-import { archiveOf, busyboxLayer, makeImage } from '../../containers/support/image.ts'
+import { archiveOf, busyboxLayer, makeImage, tar } from '../../containers/support/image.ts'
 import { until } from '../../support/command.ts'
 import { StandInGpus } from '../../support/gpus.ts'
 import { UserMachines } from '../../support/user-machines.ts'
@@ -38,14 +38,18 @@ async function status(): Promise<WorkerStatus> {
   return JSON.parse(await machines.output('nightshift status --output json', VOLUNTEER)) as WorkerStatus
 }
 
+async function untilPrinted(command: string, text: string): Promise<void> {
+  await until(async () => (await machines.output(command)).includes(text), 60_000)
+}
+
 /** Writes a container app, and runs a `job` command on it. */
-async function job(command: string, name: string, script: string, needs = {}) {
+async function job(command: string, name: string, script: string, needs = {}, container = 'box:1') {
   const manifest = {
     name,
     version: '1.0',
     platform: 'docker',
     entrypoint: 'main.sh',
-    platform_config: { container: 'box:1' },
+    platform_config: { container },
     device_requirements: needs
   }
   await machines.output(`mkdir -p ${name}/app; seq 5 > numbers.txt`)
@@ -101,8 +105,31 @@ it('says what is not limited, then runs an image and stops one that takes too mu
   expect(await readFile(machines.path('sum/sum'), 'utf8')).toBe('15\n')
 
   const hog = `awk 'BEGIN {s = "x"; while (length(s) < 2^29) s = s s; system("sleep 60")}'`
-  const stopped = await job('run --timeout 60 --out nothing', 'hog', hog, { min_memory: 0.125 })
-  expect(stopped.printed).toContain('MEMORY_EXCEEDED')
+  const { printed: submitted } = await job('run --detach', 'hog', hog, { min_memory: 0.125 })
+  const id = /\bj-\w{16}/.exec(submitted)?.[0]
+  await untilPrinted(`nightshift job tasks ${id} --output json`, 'MEMORY_EXCEEDED')
+  await machines.output(`nightshift job abort ${id}`)
+})
+
+it('refuses an image that exceeds its limit without downloading it', async () => {
+  const flags = '--containers-of-others --max-image-size 0.002 --log-format text'
+  const printed = await start(`exec ${worker} ${flags}`, 'takes work from there', VOLUNTEER)
+  const zeros = await tar([{ name: 'zeros', content: '\0'.repeat(4 * 1024 ** 2) }])
+  await writeFile(machines.path('big.tar'), await archiveOf(makeImage([zeros]), 'big:1'))
+  await machines.output('nightshift image import big.tar --name big:1')
+  const { printed: submitted } = await job('run --detach', 'big', 'true', { min_vram: 40 }, 'big:1')
+  const id = /\bj-\w{16}/.exec(submitted)?.[0]
+  await untilPrinted(`nightshift job explain ${id} --output json`, 'IMAGE_REFUSED')
+  expect(printed()).not.toContain('Fetching the image')
+  expect(await machines.output(`nightshift job describe ${id}; nightshift job abort ${id}`)).toContain('min_vram')
+})
+
+it('map says at once that volunteers need an image, and passes its budget on', async () => {
+  const withoutImage = await machines.run('nightshift map --trust open echo ::: a')
+  expect(withoutImage.code).not.toBe(0)
+  expect(withoutImage.stderr).toMatch(/NS_E_USAGE[^]*--image/)
+  const beyondBalance = await machines.run('nightshift map --trust open --image box:1 --budget 999999999 echo ::: a')
+  expect(beyondBalance.stderr).toContain('NS_E_FUNDS')
 })
 
 it('tells both sides why the GPUs are not lent', async () => {
