@@ -24,32 +24,7 @@ export async function benchIdleWorker(): Promise<readonly Measurement[]> {
       ...coordinator.addresses.flatMap(address => ['--peer', address])
     ])
     try {
-      const pid = worker.process.pid as number
-      const ready = await treeOf(pid)
-      // Startup work continues for about 30 s.
-      await Promise.all([waitForSandboxExit(pid), delay(SANDBOX_IDLE_MS)])
-      const [before, start] = [await treeOf(pid), performance.now()]
-      await delay(MEASURED_MS)
-      const [after, ms] = [await treeOf(pid), performance.now() - start]
-      const percent = ((after.cpuS - before.cpuS) / ms) * 1000 * 100
-      return [
-        {
-          name: `idle worker: CPU time over ${MEASURED_MS / 1000} s`,
-          value: `${percent.toFixed(2)} % of one core`,
-          baseline: `goal ${CPU_PERCENT} %`,
-          ratio: CPU_PERCENT / percent,
-          goal: 1
-        },
-        {
-          name: 'idle worker: resident memory',
-          value:
-            `${after.rssMiB.toFixed(0)} MiB in ${after.processes} process ` +
-            `(right after its start ${ready.rssMiB.toFixed(0)} MiB in ${ready.processes})`,
-          baseline: `goal ${RSS_MIB} MiB`,
-          ratio: RSS_MIB / after.rssMiB,
-          goal: 1
-        }
-      ]
+      return await measureIdleWorker(worker.process.pid as number, 'idle worker')
     } finally {
       await worker.stop()
     }
@@ -57,6 +32,34 @@ export async function benchIdleWorker(): Promise<readonly Measurement[]> {
     await coordinator.stop()
     await rm(dir, { recursive: true, force: true })
   }
+}
+
+export async function measureIdleWorker(pid: number, name: string): Promise<readonly Measurement[]> {
+  const ready = await treeOf(pid)
+  // Startup work continues for about 30 s.
+  await Promise.all([waitForSandboxExit(pid), delay(SANDBOX_IDLE_MS)])
+  const [before, start] = [await treeOf(pid), performance.now()]
+  await delay(MEASURED_MS)
+  const [after, ms] = [await treeOf(pid), performance.now() - start]
+  const percent = ((after.cpuS - before.cpuS) / ms) * 1000 * 100
+  return [
+    {
+      name: `${name}: CPU time over ${MEASURED_MS / 1000} s`,
+      value: `${percent.toFixed(2)} % of one core`,
+      baseline: `goal ${CPU_PERCENT} %`,
+      ratio: CPU_PERCENT / percent,
+      goal: 1
+    },
+    {
+      name: `${name}: resident memory`,
+      value:
+        `${after.rssMiB.toFixed(0)} MiB in ${after.processes} process ` +
+        `(right after its start ${ready.rssMiB.toFixed(0)} MiB in ${ready.processes})`,
+      baseline: `goal ${RSS_MIB} MiB`,
+      ratio: RSS_MIB / after.rssMiB,
+      goal: 1
+    }
+  ]
 }
 
 async function waitForSandboxExit(pid: number): Promise<void> {

@@ -28,6 +28,10 @@ interface Resumable {
   sequence: number
 }
 
+interface Accepted extends Resumable {
+  readonly rate: TokenBucket
+}
+
 interface Dialled extends Resumable {
   /** resolves with whether the peer has accepted the ticket */
   readonly agreed: Promise<boolean>
@@ -44,7 +48,7 @@ interface Dialled extends Resumable {
 export class Resumption {
   readonly #dialled = new WeakMap<Link, Dialled>()
   /** by link id */
-  readonly #accepted = new Map<string, Resumable>()
+  readonly #accepted = new Map<string, Accepted>()
   readonly #memory = new Limiter<Link>()
   readonly #stop = new AbortController()
 
@@ -90,7 +94,9 @@ export class Resumption {
     const ticket = Buffer.from(await reader.readExactly(header.TICKET_BYTES, deadline(LIMITS.relayResumeMs)))
     const id = header.idOfTicket(ticket)
     if (this.#accepted.has(id)) throw new Error('the link id is in use')
-    const accepted: Resumable = { link, ticket, sequence: 0 }
+    // Each resumption can make this node send the retained bytes again. Twice the dialler's rate allows for jitter.
+    const rate = new TokenBucket(2 * REDIAL_RATE.perSecond, 2 * REDIAL_RATE.burst, performance.now())
+    const accepted: Accepted = { link, ticket, sequence: 0, rate }
     this.#accepted.set(id, accepted)
     let timer: NodeJS.Timeout | undefined
     const onCut = (): void => {
@@ -145,6 +151,7 @@ export class Resumption {
     const request = accepted === undefined ? undefined : header.decodeHeader(accepted.ticket, bytes)
     if (accepted === undefined || request === undefined || request.sequence <= accepted.sequence)
       throw new Error('there is no such connection to resume')
+    if (!accepted.rate.tryTake(performance.now())) throw new Error('the connection is resumed too often')
     accepted.sequence = request.sequence
     const { link } = accepted
     link.detach()

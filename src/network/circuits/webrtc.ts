@@ -13,6 +13,8 @@ import type { Link } from './link.ts'
 const PACKAGE = 'node-datachannel'
 const MAX_CANDIDATES = 8
 const MAX_MESSAGE_BYTES = 256 * 1024
+/** What a paused peer may still send. Beyond it the link returns to the relay, which has flow control. */
+const MAX_UNREAD_BYTES = 1024 * 1024
 /** Sending stops above `high` queued bytes and continues below `low`. */
 const SEND_QUEUE = { high: 512 * 1024, low: 128 * 1024 } as const
 /** How long to wait for the relay's STUN response. Relays of earlier releases send none. */
@@ -61,7 +63,7 @@ export class WebRtcCarrier extends AbstractMultiaddrConnection {
 
   /** @param stun the relay's address. The library has no default servers, and is given no other. */
   constructor(library: Library, { remoteAddr, direction, log }: Link, stun: DialAddress) {
-    super({ remoteAddr, direction, log, maxMessageSize: MAX_MESSAGE_BYTES })
+    super({ remoteAddr, direction, log, maxMessageSize: MAX_MESSAGE_BYTES, maxReadBufferLength: MAX_UNREAD_BYTES })
     this.#peer = new library.PeerConnection('nightshift', {
       iceServers: isIP(stun.ip) === 4 ? [`stun:${stun.ip}:${stun.port}`] : [],
       disableAutoNegotiation: true,
