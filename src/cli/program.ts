@@ -39,6 +39,8 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
   service: ['run a node as a systemd user unit or launchd agent', async () => await import('./service.ts')],
   wallet: ['manage accounts and payments', async () => await import('./ledger/wallet.ts')],
   ledger: ["verify, export and repair a ledger or a worker's receipts", async () => await import('./ledger/ledger.ts')],
+  backup: ['copy the running coordinator to a directory', async () => await import('./backup.ts')],
+  restore: ["make a coordinator's data directory from a backup", async () => await import('./backup.ts')],
   receipt: ['verify and export signed receipts', async () => await import('./receipt.ts')],
   cluster: ['manage a local test cluster', async () => await import('./cluster.ts')],
   key: ['manage API keys and network keys', async () => await import('./access/key.ts')],

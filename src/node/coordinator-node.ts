@@ -45,6 +45,7 @@ import { openService, openServiceParts, type Service } from '../server/service/s
 import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { DiskReserve } from '../fs/disk-reserve.ts'
 import { lentDirectory } from '../util/paths.ts'
+import { Snapshots } from './backup/snapshots.ts'
 import { BorrowedContent } from './borrowed-content.ts'
 import {
   claimDataDir,
@@ -148,6 +149,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     log.debug({}, STARTUP_STAGES.store)
     const stored = opened.add('blobs', await openNodeBlobs(dataDir, log, signal))
     await requireOwnContent(database, stored, dataDir)
+    const snapshots = await Snapshots.open(dataDir, database, stored)
     const logs = opened.add(
       'logs',
       new JobLogs(join(dataDir, 'logs'), err => log.error({ err }, 'a job log could not be written'))
@@ -376,7 +378,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     // before joins are served, since a worker exits if its token is unknown
     if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
     const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))
-    ready.service = { ...service, pools }
+    ready.service = { ...service, pools, takeSnapshot: async () => await snapshots.take() }
     return {
       peerId: identity.peerId,
       addresses: transport.addresses(),

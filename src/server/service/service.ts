@@ -99,6 +99,8 @@ export interface Service extends ServiceParts {
   readonly coupons: Coupons
   readonly webhooks: Webhooks
   readonly pools: Pools
+  /** Makes a consistent copy of the data directory inside it, for `nightshift backup`. */
+  readonly takeSnapshot: () => Promise<object>
 }
 
 export async function openService(
@@ -106,7 +108,7 @@ export async function openService(
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: CommandService
-): Promise<Omit<Service, 'pools'>> {
+): Promise<Omit<Service, 'pools' | 'takeSnapshot'>> {
   const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
     key: parts.key,

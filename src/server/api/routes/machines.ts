@@ -1,4 +1,5 @@
 import { Type } from '@sinclair/typebox'
+import { NightshiftError } from '../../../model/errors.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
@@ -23,7 +24,7 @@ const JoinCodeResponse = Type.Object({
 })
 
 /** The coordinator itself and its workers. */
-export function machineRoutes(server: Routes, { coordinator, joinCodes }: Service): void {
+export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnapshot }: Service): void {
   const about = (summary: string) => ({ schema: { summary } })
   const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
   /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
@@ -33,6 +34,13 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes }: Servic
       role === 'admin' || (coordinator.jobs.has(jobId) && coordinator.jobs.submitted(jobId).user === id)
   server.get('/status', about('The coordinator'), async () => coordinator.status())
   server.get('/reachability', about('Whether other machines can reach it'), async () => coordinator.reachability())
+  server.post('/snapshots', { config: { isForAdmins: true }, schema: { hide: true } }, async ({ keyId, tokenId }) => {
+    // Only someone who can read the data directory can copy the snapshot, and remove it.
+    if ((keyId ?? tokenId) === undefined) return await takeSnapshot()
+    throw new NightshiftError('NS_E_FORBIDDEN', "a backup is taken on the coordinator's machine, without a key", {
+      remedy: 'run "nightshift backup DIR" there'
+    })
+  })
   server.get('/peers', about('Advertised peers'), async () => ({ peers: coordinator.introductions() }))
   server.get('/machines', about('Workers'), async () => ({ machines: coordinator.workers() }))
   server.get('/machines/:id', aboutOne('One worker, with its incidents'), async ({ params, user }) => {
