@@ -21,6 +21,7 @@ import {
   readOwnCluster,
   writeOwnCluster
 } from '../node/own-cluster.ts'
+import { readLending } from '../node/lending.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
 import { dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
