@@ -53,6 +53,7 @@ await copyFile(join(root, 'src/data/blocks/nightshift_warm.py'), join(dist, 'sta
 await copyFile(join(root, 'src/runtime/python-env/probe.py'), join(dist, 'static/python-probe.py'))
 await copyFile(join(root, 'src/sdk/commands/isolated/runner.sh'), join(dist, 'static/map-runner.sh'))
 await writeFile(join(dist, 'static/commit'), currentCommit())
+await copyFile(join(root, 'src/runtime/commands/launcher.pl'), join(dist, 'static/launcher.pl'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(

@@ -228,6 +228,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const inbox = new LeaseInbox({ state, blobs, locks, given, log, post })
     const meter = new BandwidthMeter(systemClock, (await readMeasured(dataDir)).bandwidth)
     const admission = new Admission(slots, { ...state.owner.allowance, runShare: runShareOf(state) })
+    admission.gpuCount = () => gpus.devices().length
     const peers = new PeerContent({ transport: () => transport, mayUpload: () => !hasNoTrafficLeft(state), log })
     opened.add('peer content', peers)
     const beforeResult =

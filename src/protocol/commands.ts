@@ -1,5 +1,6 @@
-import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningOutput } from '../model/command.ts'
 import { errorMessage } from '../model/errors.ts'
+import type { LossCause } from '../model/lost-time.ts'
 import type { PackageIndexes, PythonInstallation, PythonPackage, PythonPin } from '../model/python-env.ts'
 
 // Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
@@ -81,6 +82,34 @@ export interface Assignment {
   readonly maxCalls?: number | undefined
   /** persistent processes that must get no more requests */
   readonly retired?: readonly string[]
+  /** for another machine: the key of the command's latest checkpoint */
+  readonly checkpointKey?: string
+}
+
+/** A command that has started on a worker. */
+export interface RunProgress {
+  readonly seq: number
+  /** including the time of the checkpoint that it continues */
+  readonly ranMs: number
+  /** since its start or its last checkpoint */
+  readonly unsavedMs: number
+}
+
+/** A command that a worker kept while it could not reach the job. */
+export interface HeldCommand extends RunProgress {
+  readonly digest: string
+  readonly attempt: number
+  readonly isFinished: boolean
+}
+
+/** What a worker has of a job that is opened again. It sends nothing about these commands until they are adopted. */
+export interface Holdings {
+  readonly commands: readonly HeldCommand[]
+  readonly slots: readonly number[]
+  /** slots that it will release */
+  readonly revoked: readonly number[]
+  /** the worker has not restarted, so a command that it does not list has not run there */
+  readonly isIntact: boolean
 }
 
 export interface WorkerOffer {
@@ -93,6 +122,8 @@ export interface WorkerOffer {
   readonly withholdsGpus?: boolean
   /** absent from releases that would ignore `spec.persistent` */
   readonly runsPersistent?: boolean
+  /** it keeps the work of resumable jobs, and saves checkpoints */
+  readonly resumes?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** its slots are an allocation, which `spec.parallel` must not oversubscribe */
@@ -108,6 +139,8 @@ export interface BlobPart {
   readonly type: 'blob'
   readonly name: string
   readonly isLast: boolean
+  /** replaces what an interrupted transfer has left */
+  readonly isFirst?: boolean
   readonly error?: string
 }
 
@@ -118,26 +151,63 @@ export type SchedulingMessage =
   | { readonly type: 'recall'; readonly seqs: readonly number[] }
   /** kill the command and return it */
   | { readonly type: 'cancel'; readonly seq: number }
+  /** report these held commands like assigned ones */
+  | { readonly type: 'adopt'; readonly seqs: readonly number[] }
+  /** delete these results, and kill those of the commands that were not adopted */
+  | { readonly type: 'forget'; readonly seqs: readonly number[] }
+
+export interface OpenMessage {
+  readonly type: 'open'
+  readonly spec: CommandJobSpec
+  readonly origin: JobOrigin
+  /** Only for a resumable job. Work that was kept under another `key` is void. `opened` echoes `nonce` */
+  readonly resumption?: { readonly key: string; readonly nonce: string } | undefined
+}
 
 export type CoordinatorJobMessage =
-  | { readonly type: 'open'; readonly spec: CommandJobSpec; readonly origin: JobOrigin }
+  | OpenMessage
   | { readonly type: 'snapshot'; readonly entries: readonly SnapshotEntry[]; readonly python?: PythonRequest }
   /** a file that the worker sees only if it shares the directory */
   | { readonly type: 'nonce'; readonly path: string }
-  | { readonly type: 'close' }
+  /** with `keepsResults`, the worker keeps those that the client has not acknowledged, until the next `close` */
+  | { readonly type: 'close'; readonly keepsResults?: boolean }
+  | { readonly type: 'output-wanted' }
+  | { readonly type: 'checkpoint-received'; readonly blob: string }
   | SchedulingMessage
   | BlobPart
 
 export type WorkerJobMessage =
+  /** it keeps work of this job; the coordinator closes a job that is over */
+  | { readonly type: 'orphaned' }
+  /** earlier messages belong to an earlier `open` */
+  | { readonly type: 'opened'; readonly nonce: string }
   /** it needs a snapshot or a nonce */
   | { readonly type: 'remote' }
   /** `gpus`: how many the job may use there; absent if the worker ignores `spec.gpus` */
-  | { readonly type: 'ready'; readonly isLocal: boolean; readonly gpus?: number; readonly hasPython?: boolean }
+  | {
+      readonly type: 'ready'
+      readonly isLocal: boolean
+      readonly gpus?: number
+      readonly hasPython?: boolean
+      readonly holdings?: Holdings | undefined
+    }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
   /** the worker's lifetime is over, and this command is still running */
   | { readonly type: 'cut-off'; readonly seq: number; readonly ranMs: number }
-  | { readonly type: 'returned'; readonly seqs: readonly number[] }
+  /** with `wasAttempt`, they count as attempts */
+  | { readonly type: 'returned'; readonly seqs: readonly number[]; readonly wasAttempt?: boolean }
+  /** sent on change: the commands that have run, or waited for a slot, for over a second */
+  | {
+      readonly type: 'progress'
+      readonly running: readonly RunProgress[]
+      readonly blocked?: { readonly seqs: readonly number[]; readonly reason: string } | undefined
+    }
+  /** the blob is the command's new checkpoint. A worker on the caller's machine stores it itself */
+  | { readonly type: 'checkpoint'; readonly seq: number; readonly blob: string }
+  | { readonly type: 'lost'; readonly cause: LossCause; readonly ms: number }
+  /** answers `output-wanted` */
+  | { readonly type: 'output-so-far'; readonly commands: readonly RunningOutput[] }
   | { readonly type: 'fetch'; readonly keys: readonly string[] }
   /** `busyMs` includes the transfer of its files */
   | { readonly type: 'result'; readonly result: CommandResult; readonly busyMs: number }
@@ -174,15 +244,22 @@ export async function sendBlob(
   isUnwanted: () => boolean
 ): Promise<void> {
   try {
+    let isFirst = true
     for await (const payload of data) {
       if (isUnwanted()) throw new Error('the transfer was cancelled')
-      to.send({ type: 'blob', name, isLast: false }, { payload, canWait: true })
+      to.send({ type: 'blob', name, isLast: false, isFirst }, { payload, canWait: true })
+      isFirst = false
       await to.drained()
     }
     to.send({ type: 'blob', name, isLast: true })
   } catch (error) {
     to.send({ type: 'blob', name, isLast: true, error: errorMessage(error) })
   }
+}
+
+/** The name of a command's checkpoint in a directory of its job. */
+export function checkpointName({ seq, digest = '' }: Pick<CommandSpec, 'seq' | 'digest'>): string {
+  return `checkpoint-${seq}-${digest}`
 }
 
 /** Adds a job's id to each message. */

@@ -280,10 +280,22 @@ export class TaskRunner {
     // ignore spec sections for other platforms, whose resources are not charged to the coordinator
     const { container, host } = platformSettings(ready, false)
     const { cores, gpus } = container ?? host ?? {}
-    const hasGpus = gpuCountOf(gpus) > 0
+    const { id, coordinator, priority, mayPause } = ready.task
+    const isOwners = priority !== undefined
+    // another user's coordinator gets one share, however many jobs it has
+    const share = { job: isOwners ? id.jobId : coordinator, priority: priority ?? 0 }
     const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
     const permit = admission.enter(
-      { platform, memoryMiB, cores, hasGpus, isWarm: this.#isWarm(ready.task), mayPause: ready.task.mayPause },
+      {
+        platform,
+        memoryMiB,
+        cores,
+        gpus: gpuCountOf(gpus),
+        isWarm: this.#isWarm(ready.task),
+        mayPause,
+        share,
+        isOwners
+      },
       signal
     )
     this.#permits.set(ready.key, permit)

@@ -3,7 +3,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, ContentRef } from '../../src/model/command.ts'
+import type {
+  CommandSpec,
+  CommandEvent,
+  CommandJobSpec,
+  CommandResult,
+  ContentRef,
+  Resumption
+} from '../../src/model/command.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { removeTree } from '../../src/fs/remove-tree.ts'
 import { Api, launch, type StartedNode } from '../support/nodes.ts'
@@ -37,7 +44,9 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
     await mkdir(join(root, name), { mode: 0o700 })
     own.push('--own', (await loadIdentity(join(root, name))).peerId)
   }
-  const coordinator = await launch(UNPRIVILEGED, 'coordinator', join(root, 'coordinator'), [...LOOPBACK, ...own])
+  const launchCoordinator = async (network: readonly string[]): Promise<StartedNode> =>
+    await launch(UNPRIVILEGED, 'coordinator', join(root, 'coordinator'), [...network, ...own])
+  let coordinator = await launchCoordinator(LOOPBACK)
   const worker = async (name: string, within: readonly string[]): Promise<StartedNode> => {
     const args = [
       '--peer',
@@ -62,23 +71,24 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
   const blind = ['unshare', '-rm', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', projects]
   for (const file of hiddenFiles) blind.push('sh', '-c', 'mount --bind /dev/null "$0" && exec "$@"', file)
   const [laptop, desktop] = await Promise.all([worker('laptop', []), worker('desktop', blind)])
-  const api = await Api.of(coordinator.dataDir)
-  const { url, token } = JSON.parse(await readFile(join(coordinator.dataDir, 'api.json'), 'utf8'))
+  const workers = { laptop, desktop }
+  let api = await Api.of(coordinator.dataDir)
   const project = async (): Promise<string> => await mkdtemp(join(projects, 'p-'))
 
   async function start(
     given: Partial<CommandJobSpec>,
     commands: readonly CommandSpec[],
-    { close = true, snapshot = [] as string[] } = {}
+    { close = true, snapshot = [] as string[], resumption = {} as Resumption } = {}
   ) {
     const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
     const spec = { name: 'test', cwd: given.cwd ?? (await project()), ...given, env }
-    const { id, blobDir } = (await api.call('POST', ROUTES, { spec, commands, close })) as {
+    const { id, blobDir } = (await api.call('POST', ROUTES, { spec, commands, close, ...resumption })) as {
       id: string
       blobDir: string
     }
     const events: CommandEvent[] = []
     const read = async () => {
+      const { url, token } = JSON.parse(await readFile(join(coordinator.dataDir, 'api.json'), 'utf8'))
       const response = await fetch(`${url}${ROUTES}/${id}/events`, { headers: { authorization: `Bearer ${token}` } })
       const results: CommandResult[] = []
       for await (const line of createInterface({ input: Readable.fromWeb(response.body as never) })) {
@@ -100,15 +110,32 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
 
   return {
     root,
-    api,
-    coordinator,
-    laptop,
-    desktop,
+    get api() {
+      return api
+    },
+    get coordinator() {
+      return coordinator
+    },
+    get laptop() {
+      return workers.laptop
+    },
+    get desktop() {
+      return workers.desktop
+    },
+    /** Starts a stopped coordinator again, at the same address. */
+    startCoordinator: async () => {
+      const address = coordinator.addresses[0]?.replace(/\/p2p\/.*/, '') ?? ''
+      coordinator = await launchCoordinator(['--listen', address, '--profile', 'local'])
+      api = await Api.of(coordinator.dataDir)
+    },
+    startWorker: async (name: 'laptop' | 'desktop') => {
+      workers[name] = await worker(name, name === 'desktop' ? blind : [])
+    },
     project,
     start,
     run: async (...job: Parameters<typeof start>) => await (await start(...job)).done,
     stop: async () => {
-      await Promise.all([laptop, desktop, coordinator].map(async node => await node.stop('SIGKILL')))
+      await Promise.all([workers.laptop, workers.desktop, coordinator].map(async node => await node.stop('SIGKILL')))
       await removeTree(root)
     }
   }

@@ -11,7 +11,7 @@ function twoCommands(parallel?: number) {
   const join = (now: number, freeUntil: number) => {
     const name = `until-${freeUntil}`
     const machine = scheduler.join(name, { name, slots: 1, memoryMiB: 1024, isSuspended: false, freeUntil }, now)
-    scheduler.ready(machine, false)
+    scheduler.ready(machine, 0, { isLocal: false })
     scheduler.plan(now, true)
     return machine
   }
@@ -47,7 +47,7 @@ it('oversubscribes only permanent workers, and asks pools for the rest', () => {
   scheduler.submit(Array.from({ length: 300 }, (_, i) => ({ seq: i + 1, argv: ['true'] })))
   const startedOn = (name: string, isEphemeral: boolean): number => {
     const machine = scheduler.join(name, { name, slots: 8, memoryMiB: 1024, isSuspended: false, isEphemeral }, 0)
-    scheduler.ready(machine, false)
+    scheduler.ready(machine, 0, { isLocal: false })
     scheduler.plan(0, true)
     return machine.assigned.size
   }

@@ -13,6 +13,7 @@ import { ResultContent } from '../../src/runtime/commands/result-content.ts'
 import type { ViewKind } from '../../src/runtime/commands/slot-view.ts'
 import { GpuPool } from '../../src/runtime/gpus/pool.ts'
 import { RunningCommandJob } from '../../src/server/service/commands/command-job.ts'
+import { JobDirectory } from '../../src/server/service/commands/job-directory.ts'
 import { JobRecorder } from '../../src/server/service/commands/job-recorder.ts'
 import { WorkerLinks } from '../../src/server/service/commands/worker-links.ts'
 import { folder } from '../support/folder.ts'
@@ -60,12 +61,12 @@ it('keeps exactly the complete replies, however the stream is split or cut off',
 it.each([true, false])("waits a while for a worker on the caller's machine (it comes: %s)", comes => {
   const scheduler = new CommandScheduler(SPEC)
   const remote = scheduler.join('remote', OFFER, 0)
-  scheduler.ready(remote, false)
+  scheduler.ready(remote, 0, { isLocal: false })
   scheduler.submit([{ seq: 1, argv: [] }])
   scheduler.plan(0, true)
   scheduler.result(remote, resultOfFailure(1, 'desktop', needsCallerFailure('wrote'), 0), 1)
   expect(scheduler.plan(10_000, true)).toEqual([])
-  if (comes) scheduler.ready(scheduler.join('local', OFFER, 0), true)
+  if (comes) scheduler.ready(scheduler.join('local', OFFER, 0), 0, { isLocal: true })
   expect(scheduler.plan(20_000, true).at(-1)).toMatchObject(
     comes ? { machine: { peer: 'local' }, message: { type: 'run' } } : { kind: 'deliver' }
   )
@@ -92,12 +93,9 @@ it('does not open the job on a worker that would ignore "persistent"', async () 
     new JobLogs(dir, () => undefined),
     () => undefined
   )
-  const job = new RunningCommandJob(
-    SPEC,
-    { host: '', uid: 0, cwdInode: '', dataDir: dir, blobDir: dir },
-    links,
-    recorder
-  )
+  const directory = new JobDirectory(await folder(), SPEC, false)
+  const origin = { host: '', uid: 0, cwdInode: '', dataDir: dir, blobDir: directory.path }
+  const job = new RunningCommandJob(SPEC, { origin, directory, links, recorder })
   job.syncWorkers()
   job.cancel()
   expect(sent.filter(({ type }) => type !== 'close')).toEqual([])
@@ -122,7 +120,7 @@ async function openSlot(viewKind: ViewKind) {
   onTestFinished(async () => await slot.close())
   const call = async (line: string) => {
     const content = new ResultContent(dir)
-    const { replies, changes } = await slot.run(
+    const outcome = await slot.run(
       {
         argv: [],
         env: {},
@@ -137,6 +135,8 @@ async function openSlot(viewKind: ViewKind) {
       },
       { data: btoa(line), valuePath: () => undefined, replies: new Replies(content) }
     )
+    if (typeof outcome === 'string') return [outcome]
+    const { replies, changes } = outcome
     return [...replyTexts(Buffer.from(text(replies))), ...changes.map(({ path }) => path)]
   }
   return { slot, gpus, call }

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it, vi } from 'vitest'
-import { JobMachine } from '../../src/coordinator/commands/placement.ts'
+import { JobMachine } from '../../src/coordinator/commands/task.ts'
 import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 
@@ -19,7 +19,7 @@ function simulate(
   let now = 0
   const join = (name: string): JobMachine => {
     const machine = scheduler.join(name, { ...OFFER, name }, now)
-    scheduler.ready(machine, name === 'local')
+    scheduler.ready(machine, now, { isLocal: name === 'local' })
     workers.set(machine, { queue: [], running: new Map() })
     return machine
   }

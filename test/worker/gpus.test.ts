@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
-import { JobMachine, offerForJob, slotQuotas } from '../../src/coordinator/commands/placement.ts'
+import { offerForJob, slotQuotas } from '../../src/coordinator/commands/placement.ts'
+import { JobMachine } from '../../src/coordinator/commands/task.ts'
 import type { Announce } from '../../src/protocol/control.ts'
 import { offeredResources, whyIneligible } from '../../src/worker/eligibility.ts'
 import { announceOf, Bench, JOB } from './bench.ts'

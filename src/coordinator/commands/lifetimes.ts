@@ -1,22 +1,37 @@
 import { freeTimeForRetry, lifetimeTooShortText } from '../../model/free-time.ts'
-import type { CommandTask, JobMachine } from './placement.ts'
+import type { CommandTask, JobMachine } from './task.ts'
 
 const MAX_SAMPLES = 50
+/** A command with checkpoints needs only enough time to get further. */
+const MIN_STRETCH_MS = 2000
 
 /** Keeps a job's commands from workers that would exit before they end. */
 export class LifetimeFilter {
+  readonly #hasCheckpoints: boolean
   readonly #samples: number[] = []
   #count = 0
-  #p90Ms: number | undefined
+  #sorted: readonly number[] | undefined
+
+  constructor(hasCheckpoints = false) {
+    this.#hasCheckpoints = hasCheckpoints
+  }
 
   record(ranMs: number): void {
     this.#samples[this.#count++ % MAX_SAMPLES] = ranMs
-    this.#p90Ms = undefined
+    this.#sorted = undefined
+  }
+
+  /** Of the latest run times. Undefined before the first result. */
+  quantileMs(fraction: number): number | undefined {
+    this.#sorted ??= this.#samples.toSorted((a, b) => a - b)
+    return this.#sorted[Math.floor(this.#sorted.length * fraction)]
   }
 
   /** @param task default: one that has not run yet */
-  fits({ offer: { freeUntil } }: JobMachine, now: number, task?: CommandTask): boolean {
-    return freeUntil === undefined || freeUntil - now > this.#neededMs(task)
+  fits({ offer }: JobMachine, now: number, task?: CommandTask): boolean {
+    if (offer.freeUntil === undefined) return true
+    const savesCheckpoints = this.#hasCheckpoints && offer.resumes === true
+    return offer.freeUntil - now > (savesCheckpoints ? MIN_STRETCH_MS : this.#neededMs(task))
   }
 
   /** @param retries the waiting commands; empty if any of them has not run yet */
@@ -26,7 +41,6 @@ export class LifetimeFilter {
   }
 
   #neededMs(task: CommandTask | undefined): number {
-    this.#p90Ms ??= this.#samples.toSorted((a, b) => a - b)[Math.floor(this.#samples.length * 0.9)] ?? 0
-    return Math.max(this.#p90Ms, freeTimeForRetry(task?.cutOffMs ?? 0))
+    return Math.max(this.quantileMs(0.9) ?? 0, freeTimeForRetry(task?.cutOffMs ?? 0))
   }
 }

@@ -1,5 +1,5 @@
 import { MAX_SMALL_POOL } from '../scheduling/pool-scans.ts'
-import type { JobMachine } from './placement.ts'
+import type { JobMachine } from './task.ts'
 
 /** Shorter than the service's tick, so that an idle job is scanned on every tick. */
 const SCAN_INTERVAL_MS = 200

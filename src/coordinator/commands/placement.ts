@@ -1,79 +1,12 @@
-import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { CommandJobSpec } from '../../model/command.ts'
 import type { WorkerOffer } from '../../protocol/commands.ts'
+import type { CommandTask, JobMachine } from './task.ts'
 
 /** A slot's queue holds about this much work, so that it does not wait for the coordinator. */
 const PREFETCH_MS = 400
 const MAX_PREFETCH_PER_SLOT = 128
 /** How long a machine that is still fetching the snapshot keeps its share of a fixed slot count. */
 const PREPARATION_MS = 5000
-
-export interface CommandTask {
-  readonly command: CommandSpec
-  attempts: number
-  assignedAt?: number
-  /** every machine that it was ever assigned to */
-  sentTo?: Set<JobMachine>
-  /** its longest run that the end of a worker's lifetime cut off */
-  cutOffMs?: number
-  /** failures that count against its tries */
-  failures: number
-  /** the error, by machine */
-  failedOn?: Map<JobMachine, string>
-  /** the failure to report if no attempt succeeds */
-  held?: { readonly result: CommandResult; readonly rank: number }
-  /** a request that went wrong on another machine */
-  needsCaller?: boolean
-  /** see `Assignment` */
-  maxCalls?: number
-  /** how many queues and machines have it */
-  copies: number
-  isDone: boolean
-}
-
-/** A worker as one job sees it. */
-export class JobMachine {
-  readonly peer: string
-  readonly joinedAt: number
-  offer: WorkerOffer
-  state: 'preparing' | 'ready' | 'refused' | 'gone' = 'preparing'
-  isLocal = false
-  /** that this job may use; known once it is ready */
-  gpus = 0
-  /** why it gets no commands */
-  dropped: string | undefined
-  /** set while too little of its lifetime is left for any waiting command */
-  expiring: string | undefined
-  suspendedAt: number | undefined
-  readonly slots = new Set<number>()
-  /** slots that are still in use there */
-  readonly revoked = new Set<number>()
-  /** in the order they were sent */
-  readonly assigned = new Map<number, CommandTask>()
-  readonly recalled = new Set<number>()
-  /** in lockstep: results that still occupy a slot */
-  readonly unacknowledged = new Set<number>()
-  meanMs: number | undefined
-  succeeded = 0
-  failed = 0
-  /** commands that failed here and succeeded elsewhere */
-  contradicted = 0
-
-  constructor(peer: string, offer: WorkerOffer, now: number) {
-    this.peer = peer
-    this.offer = offer
-    this.joinedAt = now
-  }
-
-  recordCutOff(seq: number, ranMs: number): void {
-    const task = this.assigned.get(seq)
-    if (task !== undefined) task.cutOffMs = Math.max(ranMs, task.cutOffMs ?? 0)
-  }
-
-  /** Negative while commands are queued there. */
-  get idleSlots(): number {
-    return this.slots.size - this.assigned.size - this.unacknowledged.size
-  }
-}
 
 /** What a worker's offer means for this job. */
 export function offerForJob(offer: WorkerOffer, { gpus = 0 }: CommandJobSpec): WorkerOffer {
@@ -135,7 +68,7 @@ export function isEligibleFor(
   active: readonly JobMachine[]
 ): boolean {
   if (machine.assigned.has(command.seq)) return false
-  if (needsCaller === true) return machine.isLocal
+  if (needsCaller) return machine.isLocal
   if (failedOn === undefined) return true
   const untried = active.find(other => !failedOn.has(other))
   if (untried !== undefined && failedOn.has(machine)) return false

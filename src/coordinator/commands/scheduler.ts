@@ -1,56 +1,93 @@
 import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/command.ts'
-import { LifetimeFilter } from './lifetimes.ts'
-import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
-import { type CommandTask, JobMachine, isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
-import { describeFailure, resultOfFailure, isSuspectReply, LOST_IN_PLACE, missedSomething } from './results.ts'
-import { SeqSet } from './seq-set.ts'
-import { MachineIndex } from './machine-index.ts'
-import { resizeSlots, unusedSlots } from './slots.ts'
+import type { HeldCommand, Holdings, RunProgress, SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { MAX_SMALL_POOL } from '../scheduling/pool-scans.ts'
+import { isCopySooner, isLost } from './absence.ts'
+import { LifetimeFilter } from './lifetimes.ts'
+import { Losses } from './losses.ts'
+import { MachineIndex } from './machine-index.ts'
+import { judge } from './outcomes.ts'
+import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
+import { LOST_IN_PLACE, resultOfFailure } from './results.ts'
+import { SeqSet } from './seq-set.ts'
+import { resizeSlots, restoreSlots, unusedSlots } from './slots.ts'
+import { CommandTask, JobMachine, runFrom } from './task.ts'
+import { TaskQueue } from './task-queue.ts'
 
-const DEFAULT_TRIES = 2
-/** A machine is dropped once others have completed this many of its failures, and more than it has completed. */
-const MAX_CONTRADICTIONS = 2
-/** After this time, a command on a paused machine also starts on an idle one. The first result counts. */
-const MAX_SUSPENDED_MS = 60_000
 /** A command that still waits for its files after this time moves to an idle slot of the caller's machine. */
 const MAX_START_DELAY_MS = 2000
 /** How long requests wait for a worker on the caller's machine, which may be restarting. */
 const MAX_CALLER_ABSENCE_MS = 15_000
+/** How long a client has to submit a command again that a machine holds from before a reopening. */
+const MAX_CLAIM_MS = 30_000
+/** After a reopening, a shorter command is repeated rather than awaited. */
+const MIN_SAVED_RUN_MS = 1000
+/** How long a machine whose slots other jobs use comes last. */
+const BUSY_MS = 30_000
 /** Weight of the latest run time in a machine's mean. */
 const SMOOTHING = 0.2
-/** Of several failures the one on the caller's machine is reported, because the user can reproduce it. */
-const LOCAL_RANK = 2
 
 export type SchedulerEffect =
   | { readonly kind: 'send'; readonly machine: JobMachine; readonly message: SchedulingMessage }
   /** each result is either delivered or discarded */
   | { readonly kind: 'deliver' | 'discard'; readonly result: CommandResult }
+  /** only in a job with checkpoints: the command is done, so its checkpoint can go */
+  | { readonly kind: 'done'; readonly command: CommandSpec }
 
-/** Decides where the commands of one job run, and which attempt counts. It does no I/O: `plan` returns the effects. */
+/** What a reopened job needs to wait for a machine's commands instead of starting them again. */
+export interface SavedMachine {
+  readonly peer: string
+  readonly offer: WorkerOffer
+  readonly isLocal: boolean
+  readonly slots: readonly number[]
+  readonly commands: readonly HeldCommand[]
+}
+
+interface Delivery {
+  readonly command: CommandSpec
+  readonly wallMs: number
+  readonly machine: JobMachine
+}
+
+/**
+ * Decides where the commands of one job run, and which attempt counts. It does no I/O: the other methods record what
+ * has happened, and `plan` returns the effects.
+ *
+ * Each command is a `CommandTask` in one state. A machine gets numbered slots, and commands to fill them; short ones
+ * also queue there. A command returns to the queue when its last holder has given it back, failed it or been lost.
+ *
+ * A machine that keeps work is not lost with its connection, but away. Its commands wait for it until a copy is
+ * expected to finish sooner. On its return it lists what it holds, and each command is adopted or forgotten. The same
+ * exchange continues a job after a restart of the coordinator. A worker keeps each result until the client has
+ * acknowledged it, and a command is done only once, so results are neither lost nor repeated.
+ */
 export class CommandScheduler {
   /** the caller's first */
   readonly machines: JobMachine[] = []
+  readonly losses = new Losses()
   /** the earliest time of the next start */
   nextStartAt = 0
   readonly #spec: CommandJobSpec
   readonly #known = new SeqSet()
+  /** those that are not done */
+  readonly #tasks = new Map<number, CommandTask>()
+  readonly #queue = new TaskQueue()
   readonly #index = new MachineIndex()
-  /** in lockstep: the machine whose slot each result occupies */
-  readonly #unacknowledged = new Map<number, JobMachine>()
-  /** a queue as two stacks */
-  #incoming: CommandTask[] = []
-  #fresh: CommandTask[] = []
-  readonly #lifetimes = new LifetimeFilter()
-  /** retried or given back; these go first */
-  #requeued: CommandTask[] = []
-  #effects: SchedulerEffect[] = []
-  #unfinished = 0
+  readonly #lifetimes: LifetimeFilter
+  /** delivered results that a machine still keeps, or whose slot they occupy in lockstep */
+  readonly #unacknowledged = new Map<number, Delivery>()
+  readonly #toForget = new Map<JobMachine, number[]>()
+  /** machines with claims, and when those expire */
+  readonly #claimants = new Map<JobMachine, number>()
+  /** in place: commands that a lost machine may have run, and that the client has not submitted again yet */
+  readonly #cutShort = new Map<number, JobMachine>()
+  readonly #effects: SchedulerEffect[] = []
+  #isClosed = false
   #isDraining = false
   #callerSeenAt: number | undefined
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
+    this.#lifetimes = new LifetimeFilter(spec.checkpoint !== undefined)
   }
 
   get total(): number {
@@ -58,11 +95,11 @@ export class CommandScheduler {
   }
 
   get unfinished(): number {
-    return this.#unfinished
+    return this.#tasks.size
   }
 
   get queued(): number {
-    return this.#incoming.length + this.#fresh.length + this.#requeued.length
+    return this.#queue.size
   }
 
   /** Machines that have slots. */
@@ -70,13 +107,25 @@ export class CommandScheduler {
     return this.machines.filter(({ slots }) => slots.size > 0)
   }
 
-  submit(commands: readonly CommandSpec[]): void {
+  submit(commands: readonly CommandSpec[], now = 0): void {
     for (const command of commands) {
-      if (this.#known.has(command.seq) || this.#isDraining) continue
-      this.#known.add(command.seq)
-      this.#incoming.push({ command, attempts: 0, failures: 0, copies: 1, isDone: false })
-      this.#unfinished++
+      const { seq } = command
+      if (this.#known.has(seq) || this.#isDraining) continue
+      const task = new CommandTask(command)
+      this.#known.add(seq)
+      this.#tasks.set(seq, task)
+      for (const machine of this.#claimants.keys()) this.#settleClaim(machine, task, now)
+      const lostOn = this.#cutShort.get(seq)
+      if (task.state !== 'queued') continue
+      if (lostOn === undefined) this.#queue.push(task)
+      else this.#failInPlace(task, lostOn, now)
     }
+  }
+
+  /** No more commands will be submitted. */
+  close(): void {
+    this.#isClosed = true
+    for (const machine of this.#claimants.keys()) this.#dropClaims(machine)
   }
 
   has(seq: number): boolean {
@@ -86,58 +135,126 @@ export class CommandScheduler {
   /** Starts nothing more, and lets running commands finish. */
   drain(): void {
     this.#isDraining = true
-    for (const queue of [this.#incoming, this.#fresh, this.#requeued])
-      for (const task of queue.splice(0)) this.#requeue(task)
+    this.close()
+    for (const task of this.#queue.takeAll()) {
+      if (task.state === 'stranded') task.moveTo('assigned')
+      else this.#abandon(task)
+    }
     for (const machine of this.machines) this.#recall(machine, [...machine.assigned.keys()])
   }
 
   /** Drops or kills these commands. They get no result. */
   cancel(seqs: readonly number[]): void {
-    if (seqs.length === 0) return
-    const unwanted = new Set(seqs)
-    const assigned = this.machines.flatMap(machine => [...machine.assigned.values()])
-    for (const task of [...this.#incoming, ...this.#fresh, ...this.#requeued, ...assigned])
-      if (!task.isDone && unwanted.has(task.command.seq)) this.#finish(task, undefined)
-    this.#incoming = this.#incoming.filter(({ isDone }) => !isDone)
-    this.#fresh = this.#fresh.filter(({ isDone }) => !isDone)
-    this.#requeued = this.#requeued.filter(({ isDone }) => !isDone)
+    const tasks = seqs.flatMap(seq => this.#tasks.get(seq) ?? [])
+    for (const task of tasks) this.#finish(task, undefined)
+    if (tasks.length > 0) this.#queue.prune()
   }
 
+  /** A machine that keeps work continues under its earlier record. */
   join(peer: string, offer: WorkerOffer, now: number): JobMachine {
-    const machine = new JobMachine(peer, offer, now)
-    this.machines.push(machine)
+    const earlier = this.machines.find(
+      machine => machine.peer === peer && machine.keepsWork && ['away', 'gone'].includes(machine.state)
+    )
+    const machine = earlier ?? new JobMachine(peer, offer, now)
+    if (earlier === undefined) this.machines.push(machine)
+    machine.state = 'preparing'
+    machine.offer = offer
+    machine.joinedAt = now
     return machine
   }
 
-  ready(machine: JobMachine, isLocal: boolean, gpus = 0): void {
+  /** @param report.holdings from a worker that keeps work, even if it has none */
+  ready(
+    machine: JobMachine,
+    now: number,
+    report: { readonly isLocal: boolean; readonly gpus?: number; readonly holdings?: Holdings | undefined }
+  ): void {
+    const { isLocal, gpus = 0, holdings } = report
+    const fresh = holdings?.commands.filter(command => !this.#wasJudged(machine, command)) ?? []
+    const held = new Map(fresh.map(command => [command.seq, command]))
+    this.#releaseMissing(machine, held, holdings?.isIntact === true, now)
     machine.gpus = gpus
+    machine.blocked = undefined
     machine.state = 'ready'
     machine.isLocal = isLocal
+    machine.keepsWork = holdings !== undefined
     if (isLocal) this.machines.sort((a, b) => Number(b.isLocal) - Number(a.isLocal))
+    if (holdings === undefined) return
+    for (const message of restoreSlots(machine, holdings, this.machines, this.#spec.parallel))
+      this.#send(machine, message)
+    for (const { seq } of holdings.commands) if (!held.has(seq)) this.#forget(machine, seq)
+    for (const command of fresh) this.#reconcile(machine, command, now)
+    if (held.size > 0) this.#queue.prune()
   }
 
   /** For a machine that is still preparing. */
-  refuse(machine: JobMachine, reason: string | undefined): void {
+  refuse(machine: JobMachine, reason: string | undefined, now: number): void {
+    this.#releaseMissing(machine, new Map(), false, now)
     machine.state = 'refused'
     machine.dropped = reason
   }
 
+  /** Its connection has ended. */
   leave(machine: JobMachine, now: number): void {
-    machine.state = 'gone'
-    for (const [seq, task] of machine.assigned) {
-      machine.assigned.delete(seq)
-      if (this.#spec.inPlace === true) this.#finish(task, resultOfFailure(seq, machine.offer.name, LOST_IN_PLACE, now))
-      else this.#requeue(task)
+    if (machine.awaySince === undefined) {
+      const blocked = new Set(machine.blocked?.seqs)
+      for (const task of machine.inSlots)
+        if (!blocked.has(task.command.seq)) machine.runs.set(task.command.seq, machine.runOf(task))
+      machine.awaySince = now
     }
-    for (const held of [machine.slots, machine.revoked]) held.clear()
+    machine.state = 'away'
+    machine.offer = { ...machine.offer, slots: 0, isSuspended: false }
+    machine.blocked = undefined
+    machine.recalled.clear()
+    this.#toForget.delete(machine)
+    // its commands go on under these numbers
+    for (const slot of machine.slots) machine.revoked.add(slot)
+    machine.slots.clear()
+    if (!machine.keepsWork || machine.assigned.size + machine.claims.size === 0) this.#writeOff(machine, now)
   }
 
-  returned(machine: JobMachine, seqs: readonly number[]): void {
+  /** Expects a machine of the job's earlier incarnation. Call it before `submit`. */
+  restore({ peer, offer, isLocal, slots, commands }: SavedMachine, now: number): void {
+    if (commands.length === 0) return
+    const machine = this.join(peer, offer, now)
+    machine.isLocal = isLocal
+    machine.keepsWork = true
+    for (const slot of slots) machine.slots.add(slot)
+    for (const command of commands) this.#claim(machine, command, now)
+    this.leave(machine, now)
+  }
+
+  /** The input of `restore`. */
+  save(now: number): SavedMachine[] {
+    const present = this.machines.filter(({ state }) => state !== 'gone' && state !== 'refused')
+    const held = new Map(present.map(machine => [machine, machine.keepsWork ? machine.heldAt(now) : []]))
+    for (const { machine, command, wallMs } of this.#unacknowledged.values()) {
+      if (wallMs < MIN_SAVED_RUN_MS || !machine.keepsWork) continue
+      const { seq, digest = '' } = command
+      held.get(machine)?.push({ seq, digest, attempt: 1, ranMs: wallMs, unsavedMs: wallMs, isFinished: true })
+    }
+    return [...held].map(([{ peer, offer, isLocal, slots, revoked }, commands]) => ({
+      peer,
+      offer,
+      isLocal,
+      slots: [...slots, ...revoked],
+      commands
+    }))
+  }
+
+  progress(machine: JobMachine, running: readonly RunProgress[], blocked: JobMachine['blocked'], now: number): void {
+    machine.runs.clear()
+    for (const run of running) if (machine.assigned.has(run.seq)) machine.runs.set(run.seq, runFrom(run, now))
+    if ((blocked ?? machine.blocked) !== undefined) machine.busyUntil = now + BUSY_MS
+    machine.blocked = blocked
+  }
+
+  returned(machine: JobMachine, seqs: readonly number[], wasAttempt = false): void {
     for (const seq of seqs) {
       const task = this.#unassign(machine, seq)
       if (task === undefined) continue
-      task.attempts--
-      this.#requeue(task)
+      if (!wasAttempt) task.attempts--
+      this.#requeueIfUnheld(task)
     }
   }
 
@@ -148,40 +265,46 @@ export class CommandScheduler {
   }
 
   acknowledge(seq: number): void {
-    const machine = this.#unacknowledged.get(seq)
+    const machine = this.#unacknowledged.get(seq)?.machine
     if (machine === undefined) return
     this.#unacknowledged.delete(seq)
-    machine.unacknowledged.delete(seq)
-    this.#index.wake(machine)
+    this.#forget(machine, seq)
+    if (machine.unacknowledged.delete(seq)) this.#index.wake(machine)
   }
 
-  result(machine: JobMachine, result: CommandResult, busyMs: number): void {
+  result(machine: JobMachine, result: CommandResult, busyMs: number, now = 0): void {
     const task = this.#unassign(machine, result.seq)
-    if (task === undefined || task.isDone) return void this.#effects.push({ kind: 'discard', result })
+    if (task === undefined || task.state === 'done') {
+      // if the result that counts is from this machine, its acknowledgement ends the keeping
+      if (this.#unacknowledged.get(result.seq)?.machine !== machine) this.#forget(machine, result.seq)
+      this.#effects.push({ kind: 'discard', result })
+      return
+    }
     this.#lifetimes.record(result.wallMs)
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
-    if (this.#spec.persistent !== undefined) return this.#takeReply(machine, task, result)
-    const isExcused = this.#isMachineAtFault(machine, task, result)
-    // a failure on the caller's machine stands against a success for which something was missing
-    const isDoubtful = !machine.isLocal && missedSomething(result)
-    if (result.exitCode === 0 && !isExcused && !(isDoubtful && task.held?.rank === LOCAL_RANK)) {
-      machine.succeeded++
-      if (task.failedOn !== undefined && !missedSomething(result)) this.#contradict(task.failedOn, machine)
-      return this.#finish(task, result, machine)
+    const verdict = judge(this.#spec, this.machines, { machine, task, result })
+    const reported = verdict.kind === 'accept' ? result : this.#keepBestFailure(task, result, verdict.rank)
+    if (verdict.kind === 'retry') {
+      task.failedAttempt = result.attempts
+      this.#forget(machine, result.seq)
+      this.#requeueIfUnheld(task)
+      return
     }
-    machine.failed++
-    task.failedOn = (task.failedOn ?? new Map<JobMachine, string>()).set(machine, describeFailure(result))
-    const reported = this.#hold(task, result, isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1)
-    if (!isExcused) task.failures++
-    const tries = this.#spec.tries ?? (this.#spec.inPlace === true ? 1 : DEFAULT_TRIES)
-    const isPermanent = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
-    if (task.failures < tries && !isPermanent) this.#requeue(task)
-    else this.#finish(task, reported, machine)
+    for (const other of task.holders) this.#countLoss(other, task, now)
+    const wasWaiting = task.isWaiting
+    this.#finish(task, reported)
+    if (wasWaiting) this.#queue.prune()
+    if (this.#spec.lockstep === true) machine.unacknowledged.add(result.seq)
+    if (this.#spec.lockstep === true || machine.keepsWork)
+      this.#unacknowledged.set(result.seq, { machine, command: task.command, wallMs: result.wallMs })
   }
 
-  /** @param mayStart false while the client is behind, or a more urgent job waits */
+  /** @param mayStart false while the client is behind */
   plan(now: number, mayStart: boolean): readonly SchedulerEffect[] {
+    // first, because a command that is forgotten may be sent to the same machine again
+    for (const [machine, seqs] of this.#toForget) this.#send(machine, { type: 'forget', seqs })
+    this.#toForget.clear()
     const isStarting = mayStart && !this.#isDraining
     if (this.#index.isScanDue(this.machines.length, now)) this.#scan(now, isStarting)
     else if (isStarting && this.queued > 0) {
@@ -193,29 +316,140 @@ export class CommandScheduler {
 
   /** Visits every machine: adjusts slots, fills them, and moves waiting commands. */
   #scan(now: number, isStarting: boolean): void {
+    for (const [machine, expiresAt] of this.#claimants) if (now >= expiresAt) this.#dropClaims(machine)
+    this.#watchAbsences(now)
     this.#assignSlots(now)
     const { active } = this
     this.#index.rebuild(active, now)
     if (this.#spec.persistent !== undefined) this.#giveUpOnCaller(now)
     if (!isStarting) return
-    this.#duplicateSuspended(active, now)
-    this.#requeued.sort((a, b) => a.command.seq - b.command.seq)
-    this.#dispatch(active, now, () => 0)
+    this.#queue.requeued.sort((a, b) => a.command.seq - b.command.seq)
+    const busyLast = active.toSorted((a, b) => Number(isBusy(a, now)) - Number(isBusy(b, now)))
+    this.#dispatch(busyLast, now, () => 0)
     this.#prefetch(active, now)
     this.#steal(active, now)
     this.#recallStalled(active, now)
   }
 
-  /** What happens on the caller's machine is final, as in a process pool. Elsewhere only a clean run counts. */
-  #takeReply(machine: JobMachine, task: CommandTask, result: CommandResult): void {
-    const isSuspect = isSuspectReply(result)
-    machine[isSuspect ? 'failed' : 'succeeded']++
-    if (!isSuspect && task.failedOn !== undefined) this.#contradict(task.failedOn, machine)
-    if (!isSuspect || machine.isLocal || this.#spec.placement === 'remote') return this.#finish(task, result, machine)
-    task.failedOn = new Map([[machine, describeFailure(result)]])
-    task.needsCaller = true
-    this.#hold(task, result, 0)
-    this.#requeue(task)
+  /** Queues copies of the commands of unreachable and paused machines, and writes off machines that are lost. */
+  #watchAbsences(now: number): void {
+    for (const machine of this.machines) {
+      const wasPaused = machine.suspendedAt !== undefined
+      machine.suspendedAt = machine.offer.isSuspended ? (machine.suspendedAt ?? now) : undefined
+      if (machine.state === 'away' && (isLost(machine, now) || machine.assigned.size + machine.claims.size === 0))
+        this.#writeOff(machine, now)
+      else if (machine.isAbsent && this.#spec.inPlace !== true) this.#strandOverdue(machine, now)
+      else if (wasPaused && !machine.isAbsent) this.#withdrawCopies(machine)
+    }
+  }
+
+  #strandOverdue(machine: JobMachine, now: number): void {
+    const isAway = machine.awaySince !== undefined
+    if (machine.assigned.size === 0) return
+    // under a fixed slot count, the slots of an unreachable machine could serve another
+    const holdsScarceSlots = isAway && this.#spec.parallel !== undefined
+    const { active } = this
+    // without any other machine, the copy makes a pool start one
+    const isSpare = (isAway && active.length === 0) || active.some(({ idleSlots }) => idleSlots > 0)
+    const hasIdleSlot = holdsScarceSlots || (this.queued === 0 && isSpare)
+    const outlook = { now, typicalMs: this.#lifetimes.quantileMs(0.5), hasIdleSlot }
+    let isAwaited = false
+    for (const [seq, task] of machine.assigned) {
+      if (task.state !== 'assigned' || !task.holders.every(({ isAbsent }) => isAbsent)) continue
+      // a worker that loses its connection drops the commands that it has not started
+      const isOverdue = (holder: JobMachine): boolean =>
+        (holder.awaySince !== undefined && !holder.runs.has(seq)) || isCopySooner(holder, task, outlook)
+      if (!task.holders.every(isOverdue)) isAwaited = true
+      else if (!this.#isDraining) {
+        task.moveTo('stranded')
+        this.#queue.requeued.push(task)
+      } else if (isAway) this.#abandon(task)
+    }
+    if (isAway && !isAwaited) machine.revoked.clear()
+  }
+
+  /** For a machine that runs again before the copies of its commands have started. */
+  #withdrawCopies(machine: JobMachine): void {
+    const stranded = [...machine.assigned.values()].filter(({ state }) => state === 'stranded')
+    for (const task of stranded) task.moveTo('assigned')
+    if (stranded.length > 0) this.#queue.prune()
+  }
+
+  #writeOff(machine: JobMachine, now: number): void {
+    this.#releaseMissing(machine, new Map(), false, now)
+    machine.state = 'gone'
+  }
+
+  /** Ends a machine's absence, and takes back the commands that it no longer holds. */
+  #releaseMissing(machine: JobMachine, held: ReadonlyMap<number, HeldCommand>, isIntact: boolean, now: number): void {
+    const mayHaveRunInPlace = this.#spec.inPlace === true && !isIntact
+    for (const [seq, task] of machine.assigned) {
+      if (task.state !== 'done' && held.has(seq) && held.get(seq)?.digest === task.command.digest) continue
+      if (!isIntact && task.state !== 'done') this.#countLoss(machine, task, now)
+      this.#unassign(machine, seq)
+      if (isIntact) task.attempts--
+      if (mayHaveRunInPlace && task.state !== 'done') this.#failInPlace(task, machine, now)
+      else this.#requeueIfUnheld(task)
+    }
+    if (mayHaveRunInPlace) for (const seq of machine.claims.keys()) if (!held.has(seq)) this.#cutShort.set(seq, machine)
+    this.#claimants.delete(machine)
+    machine.claims.clear()
+    machine.slots.clear()
+    machine.revoked.clear()
+    machine.awaySince = undefined
+  }
+
+  /** Whether it is a failure that was already counted, and that the worker was told to forget in vain. */
+  #wasJudged(machine: JobMachine, { seq, attempt, isFinished }: HeldCommand): boolean {
+    const task = this.#tasks.get(seq)
+    return isFinished && task?.failedOn?.has(machine) === true && attempt <= task.failedAttempt
+  }
+
+  /** Decides what becomes of a command that a returning machine holds. */
+  #reconcile(machine: JobMachine, held: HeldCommand, now: number): void {
+    const task = this.#tasks.get(held.seq)
+    const delivery = this.#unacknowledged.get(held.seq)
+    if (task?.command.digest === held.digest) this.#adopt(machine, task, held, now)
+    else if (delivery?.machine === machine && held.isFinished) return
+    else if (this.#known.has(held.seq) || this.#isClosed) this.#forget(machine, held.seq)
+    else this.#claim(machine, held, now)
+  }
+
+  #claim(machine: JobMachine, held: HeldCommand, now: number): void {
+    machine.claims.set(held.seq, held)
+    // in place, a command that has run must be recognized however late it is submitted
+    this.#claimants.set(machine, this.#spec.inPlace === true ? Infinity : now + MAX_CLAIM_MS)
+  }
+
+  #settleClaim(machine: JobMachine, task: CommandTask, now: number): void {
+    const { seq, digest } = task.command
+    const held = machine.claims.get(seq)
+    if (held === undefined) return
+    machine.claims.delete(seq)
+    if (held.digest === digest) this.#adopt(machine, task, held, now)
+    else this.#forget(machine, seq)
+  }
+
+  #dropClaims(machine: JobMachine): void {
+    for (const seq of machine.claims.keys()) this.#forget(machine, seq)
+    machine.claims.clear()
+    this.#claimants.delete(machine)
+  }
+
+  #adopt(machine: JobMachine, task: CommandTask, held: HeldCommand, now: number): void {
+    const { seq } = held
+    const rival = task.holders.find(other => other !== machine && !other.isAbsent)
+    if (!machine.assigned.has(seq)) this.#assign(machine, task, now)
+    else if (task.state === 'stranded') task.moveTo('assigned')
+    task.attempts = Math.max(task.attempts, held.attempt)
+    machine.runs.set(seq, runFrom(held, now))
+    this.#send(machine, { type: 'adopt', seqs: [seq] })
+    if (rival === undefined || held.isFinished || machine.isAbsent || machine.offer.isSuspended) return
+    // of two running copies, only the one that is further along continues
+    const loser = now - rival.runOf(task).startedAt > held.ranMs ? machine : rival
+    this.#countLoss(loser, task, now)
+    loser.runs.delete(seq)
+    this.#send(loser, { type: 'cancel', seq })
   }
 
   /** Reports another machine's errors if the caller's cannot confirm them. What only it can do waits out a pause. */
@@ -223,82 +457,99 @@ export class CommandScheduler {
     const local = this.machines.filter(({ isLocal, state }) => isLocal && state === 'ready')
     if (this.#callerSeenAt === undefined || local.some(({ slots }) => slots.size > 0)) this.#callerSeenAt = now
     if (now - this.#callerSeenAt < MAX_CALLER_ABSENCE_MS) return
-    for (const task of this.#requeued) {
-      const result = task.held?.result
-      if (result !== undefined && (local.length === 0 || result.failure?.code !== 'NEEDS_CALLER'))
-        this.#finish(task, result)
+    const unconfirmed = this.#queue.requeued.filter(
+      ({ bestFailure }) =>
+        bestFailure !== undefined && (local.length === 0 || bestFailure.result.failure?.code !== 'NEEDS_CALLER')
+    )
+    for (const task of unconfirmed) this.#finish(task, task.bestFailure?.result)
+    if (unconfirmed.length > 0) this.#queue.prune()
+  }
+
+  /** Keeps the failure of the highest rank, and returns it. */
+  #keepBestFailure(task: CommandTask, result: CommandResult, rank: number): CommandResult {
+    const earlier = task.bestFailure
+    if (earlier !== undefined && earlier.rank > rank) {
+      this.#effects.push({ kind: 'discard', result })
+      return earlier.result
     }
-    this.#requeued = this.#requeued.filter(({ isDone }) => !isDone)
+    if (earlier !== undefined) this.#effects.push({ kind: 'discard', result: earlier.result })
+    task.bestFailure = { result, rank }
+    return result
   }
 
-  /** Such an attempt does not count as a try, provided that a better machine is left. */
-  #isMachineAtFault(machine: JobMachine, task: CommandTask, result: CommandResult): boolean {
-    const code = result.failure?.code
-    if (this.#spec.inPlace === true || (code === undefined && machine.isLocal)) return false
-    const hasOther = (isBetter: (other: JobMachine) => boolean): boolean =>
-      this.machines.some(
-        other => other !== machine && other.slots.size > 0 && task.failedOn?.has(other) !== true && isBetter(other)
-      )
-    if (code === undefined) return missedSomething(result) && hasOther(({ isLocal }) => isLocal)
-    if (code !== 'MEMORY_EXCEEDED') return code !== 'TIMEOUT' && hasOther(() => true)
-    return this.#spec.memoryMiB === undefined && hasOther(({ offer }) => offer.memoryMiB > machine.offer.memoryMiB)
-  }
-
-  #contradict(failedOn: ReadonlyMap<JobMachine, string>, by: JobMachine): void {
-    for (const [machine, error] of failedOn) {
-      if (machine.isLocal && by.isLocal) continue
-      if (machine === by || ++machine.contradicted < MAX_CONTRADICTIONS || machine.contradicted <= machine.succeeded)
-        continue
-      machine.dropped ??= `it failed commands that ${by.offer.name} completed: ${error}`
-    }
-  }
-
-  #hold(task: CommandTask, result: CommandResult, rank: number): CommandResult {
-    const [kept, other] =
-      task.held !== undefined && task.held.rank > rank ? [task.held, result] : [{ result, rank }, task.held?.result]
-    if (other !== undefined) this.#effects.push({ kind: 'discard', result: other })
-    task.held = kept
-    return kept.result
-  }
-
-  #finish(task: CommandTask, result: CommandResult | undefined, from?: JobMachine): void {
+  /** The caller prunes the queue if the command was waiting. */
+  #finish(task: CommandTask, result: CommandResult | undefined): void {
     const { seq } = task.command
-    task.isDone = true
-    this.#unfinished--
-    if (task.held !== undefined && task.held.result !== result)
-      this.#effects.push({ kind: 'discard', result: task.held.result })
+    task.moveTo('done')
+    this.#tasks.delete(seq)
+    if (task.bestFailure !== undefined && task.bestFailure.result !== result)
+      this.#effects.push({ kind: 'discard', result: task.bestFailure.result })
     if (result !== undefined) this.#effects.push({ kind: 'deliver', result: { ...result, attempts: task.attempts } })
-    if (this.#spec.lockstep === true && from !== undefined) {
-      from.unacknowledged.add(seq)
-      this.#unacknowledged.set(seq, from)
+    if (this.#spec.checkpoint !== undefined) this.#effects.push({ kind: 'done', command: task.command })
+    for (const machine of task.holders) {
+      if (machine.awaySince === undefined) this.#send(machine, { type: 'cancel', seq })
+      else this.#unassign(machine, seq)
     }
-    if (task.copies > 1) this.#requeued = this.#requeued.filter(other => other !== task)
-    for (const machine of task.sentTo ?? []) if (machine.assigned.has(seq)) this.#send(machine, { type: 'cancel', seq })
+  }
+
+  /** Ends a command of a draining job, with its failure if it has had one. */
+  #abandon(task: CommandTask): void {
+    this.#finish(task, task.failures > 0 ? task.bestFailure?.result : undefined)
+  }
+
+  #failInPlace(task: CommandTask, machine: JobMachine, now: number): void {
+    this.#finish(task, resultOfFailure(task.command.seq, machine.offer.name, LOST_IN_PLACE, now))
+  }
+
+  /** Counts the unsaved work of a copy that will give no result. */
+  #countLoss(machine: JobMachine, task: CommandTask, now: number): void {
+    const run = machine.runs.get(task.command.seq)
+    if (run === undefined) return
+    const { awaySince, suspendedAt, offer } = machine
+    const cause = awaySince === undefined ? 'SUPERSEDED' : 'WORKER_LOST'
+    this.losses.add(offer.name, cause, (awaySince ?? suspendedAt ?? now) - run.savedAt)
+  }
+
+  #assign(machine: JobMachine, task: CommandTask, now: number): void {
+    if (task.state !== 'assigned') task.moveTo('assigned')
+    task.assignedAt = now
+    task.holders.push(machine)
+    machine.assigned.set(task.command.seq, task)
   }
 
   #unassign(machine: JobMachine, seq: number): CommandTask | undefined {
     const task = machine.assigned.get(seq)
+    if (task !== undefined) task.holders = task.holders.filter(holder => holder !== machine)
     machine.assigned.delete(seq)
+    machine.runs.delete(seq)
     machine.recalled.delete(seq)
     this.#index.wake(machine)
     return task
   }
 
-  #requeue(task: CommandTask): void {
-    if (task.isDone) return
-    if (task.copies > 1) task.copies--
-    else if (this.#isDraining) this.#finish(task, task.failures > 0 ? task.held?.result : undefined)
-    else this.#requeued.push(task)
+  #requeueIfUnheld(task: CommandTask): void {
+    if (task.state === 'done' || task.holders.length > 0) return
+    if (this.#isDraining) return this.#abandon(task)
+    if (task.state !== 'stranded') this.#queue.requeued.push(task)
+    task.moveTo('queued')
+  }
+
+  #forget(machine: JobMachine, seq: number): void {
+    if (!machine.keepsWork || machine.state !== 'ready') return
+    const seqs = this.#toForget.get(machine)
+    if (seqs === undefined) this.#toForget.set(machine, [seq])
+    else seqs.push(seq)
   }
 
   #assignSlots(now: number): void {
     const ready = this.machines.filter(({ state }) => state === 'ready')
     // failures with their errors are more useful than a job that waits for ever
     if (ready.every(({ dropped }) => dropped !== undefined)) for (const machine of ready) machine.dropped = undefined
-    const retries = this.queued > this.#requeued.length ? [] : this.#requeued
+    const { requeued } = this.#queue
+    const retries = this.queued > requeued.length ? [] : requeued
     for (const machine of ready) machine.expiring = this.#lifetimes.whyNoneFits(machine, now, retries)
     const quotas = slotQuotas(this.machines, this.#spec, now)
-    const unused = unusedSlots(ready, this.#spec.parallel)
+    const unused = unusedSlots(this.machines, this.#spec.parallel)
     for (const machine of ready) {
       const quota = quotas.get(machine) ?? 0
       if (quota === 0) this.#recall(machine, [...machine.assigned.keys()])
@@ -319,48 +570,46 @@ export class CommandScheduler {
       while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
         const task = this.#next(machine, active, now)
         if (task === undefined) break
-        machine.assigned.set(task.command.seq, task)
-        task.assignedAt = now
-        task.sentTo = (task.sentTo ?? new Set<JobMachine>()).add(machine)
-        this.#send(machine, {
-          type: 'run',
-          assignment: { command: task.command, attempt: ++task.attempts, maxCalls: task.maxCalls }
-        })
+        this.#assign(machine, task, now)
+        task.attempts++
+        const assignment = { command: task.command, attempt: task.attempts, maxCalls: task.maxCalls }
+        this.#send(machine, { type: 'run', assignment })
         if (this.#spec.delayMs !== undefined) this.nextStartAt = now + this.#spec.delayMs
       }
     }
   }
 
   #next(machine: JobMachine, active: readonly JobMachine[], now: number): CommandTask | undefined {
-    const index = this.#requeued.findIndex(
-      task => this.#lifetimes.fits(machine, now, task) && isEligibleFor(task, machine, active)
-    )
-    if (index >= 0) return this.#requeued.splice(index, 1)[0]
-    if (this.#fresh.length === 0) this.#fresh = this.#incoming.splice(0).reverse()
-    return this.#lifetimes.fits(machine, now) ? this.#fresh.pop() : undefined
+    const retry = this.#queue.takeRequeued(task => this.#suits(machine, task, active, now))
+    return retry ?? (this.#lifetimes.fits(machine, now) ? this.#queue.takeFresh() : undefined)
   }
 
-  /** Takes back half of each queue for machines that have run dry. */
+  #suits(machine: JobMachine, task: CommandTask, active: readonly JobMachine[], now: number): boolean {
+    return this.#lifetimes.fits(machine, now, task) && isEligibleFor(task, machine, active)
+  }
+
+  /** Takes back half of each queue for machines that have run dry, and what waits for another job. */
   #steal(active: readonly JobMachine[], now: number): void {
     const idle = active.filter(({ idleSlots }) => idleSlots > 0)
     if (idle.length === 0) return
+    const isMovable = (task: CommandTask): boolean =>
+      idle.some(other => !isBusy(other, now) && this.#suits(other, task, active, now))
     for (const machine of active) {
-      const waiting = [...machine.assigned].slice(machine.slots.size + machine.revoked.size)
-      const movable = waiting.filter(([, task]) =>
-        idle.some(other => this.#lifetimes.fits(other, now, task) && isEligibleFor(task, other, active))
-      )
+      const movable = [...machine.assigned.values()].slice(machine.slots.size + machine.revoked.size).filter(isMovable)
+      const blocked = machine.blocked?.seqs.flatMap(seq => machine.assigned.get(seq) ?? []) ?? []
+      const stolen = [...movable.slice(Math.floor(movable.length / 2)), ...blocked.filter(isMovable)]
       this.#recall(
         machine,
-        movable.slice(Math.floor(movable.length / 2)).map(([seq]) => seq)
+        stolen.map(({ command }) => command.seq)
       )
     }
   }
 
   #recallStalled(active: readonly JobMachine[], now: number): void {
     const local = active.find(({ isLocal, idleSlots }) => isLocal && idleSlots > 0)
-    if (local === undefined) return
+    if (local === undefined || isBusy(local, now)) return
     const isStalled = (task: CommandTask): boolean =>
-      now - (task.assignedAt ?? now) >= MAX_START_DELAY_MS && isEligibleFor(task, local, active)
+      now - task.assignedAt >= MAX_START_DELAY_MS && isEligibleFor(task, local, active)
     for (const machine of active)
       this.#recall(
         machine,
@@ -368,26 +617,19 @@ export class CommandScheduler {
       )
   }
 
-  #duplicateSuspended(active: readonly JobMachine[], now: number): void {
-    for (const machine of this.machines) {
-      machine.suspendedAt = machine.offer.isSuspended ? (machine.suspendedAt ?? now) : undefined
-      if (now - (machine.suspendedAt ?? now) < MAX_SUSPENDED_MS || this.#spec.inPlace === true) continue
-      if (this.queued > 0 || !active.some(({ idleSlots }) => idleSlots > 0)) continue
-      for (const task of machine.assigned.values()) {
-        if (task.copies > 1 || task.isDone) continue
-        task.copies++
-        this.#requeued.push(task)
-      }
-    }
-  }
-
   #recall(machine: JobMachine, wanted: readonly number[]): void {
+    if (machine.awaySince !== undefined) return
     const seqs = wanted.filter(seq => !machine.recalled.has(seq))
     for (const seq of seqs) machine.recalled.add(seq)
     if (seqs.length > 0) this.#send(machine, { type: 'recall', seqs })
   }
 
+  /** A machine that is away gets nothing: its return settles everything. */
   #send(machine: JobMachine, message: SchedulingMessage): void {
-    this.#effects.push({ kind: 'send', machine, message })
+    if (machine.state === 'ready') this.#effects.push({ kind: 'send', machine, message })
   }
+}
+
+function isBusy({ blocked, busyUntil }: JobMachine, now: number): boolean {
+  return blocked !== undefined || now < busyUntil
 }

@@ -1,19 +1,37 @@
-/** A set of sequence numbers that takes constant memory while they arrive without lasting gaps. */
+/** A set of sequence numbers, stored as ranges: it takes constant memory while they arrive in order. */
 export class SeqSet {
-  /** all numbers from 1 to this one are members */
-  #contiguous = 0
-  readonly #others = new Set<number>()
-
-  get size(): number {
-    return this.#contiguous + this.#others.size
-  }
+  size = 0
+  /** ascending and not adjacent */
+  readonly #ranges: { first: number; last: number }[] = []
 
   has(seq: number): boolean {
-    return (seq >= 1 && seq <= this.#contiguous) || this.#others.has(seq)
+    const range = this.#ranges[this.#indexAfter(seq) - 1]
+    return range !== undefined && seq <= range.last
   }
 
   add(seq: number): void {
-    if (!this.has(seq)) this.#others.add(seq)
-    while (this.#others.delete(this.#contiguous + 1)) this.#contiguous++
+    const index = this.#indexAfter(seq)
+    const before = this.#ranges[index - 1]
+    const after = this.#ranges[index]
+    if (before !== undefined && seq <= before.last) return
+    this.size++
+    if (before?.last === seq - 1 && after?.first === seq + 1) {
+      before.last = after.last
+      this.#ranges.splice(index, 1)
+    } else if (before?.last === seq - 1) before.last = seq
+    else if (after?.first === seq + 1) after.first = seq
+    else this.#ranges.splice(index, 0, { first: seq, last: seq })
+  }
+
+  /** The index of the first range that starts after `seq`. */
+  #indexAfter(seq: number): number {
+    let low = 0
+    let high = this.#ranges.length
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if ((this.#ranges[middle]?.first ?? 0) <= seq) low = middle + 1
+      else high = middle
+    }
+    return low
   }
 }

@@ -1,25 +1,40 @@
 import type { CommandCapacity, MachineSummary } from '../../model/command.ts'
-import type { JobMachine } from './placement.ts'
+import type { CommandTask, JobMachine } from './task.ts'
 
-/** The slots that a job has on its connected machines, or why it has none. */
+/** The slots that a job has on its machines, and why nothing runs, if that is so. */
 export function slotStatus(
   machines: readonly JobMachine[],
   poolNotice?: string
 ): { readonly slots: number; readonly waiting?: string } {
-  const slots = machines.reduce(
+  const connected = machines.filter(({ state }) => state !== 'away' && state !== 'gone')
+  const slots = connected.reduce(
     (sum, machine) => sum + machine.slots.size + (machine.offer.slots > 0 ? machine.revoked.size : 0),
     0
   )
-  const isStarting = machines.some(
+  const unreachable = machines.flatMap(({ state, offer, assigned }) =>
+    state === 'away' && assigned.size > 0 ? `${offer.name}: it is unreachable, and may still run its commands` : []
+  )
+  const isStarting = connected.some(
     ({ state, offer, dropped, expiring }) =>
       state !== 'refused' && (dropped ?? expiring) === undefined && offer.slots > 0
   )
-  if (slots > 0 || isStarting) return { slots }
-  const reasons = machines.map(
+  if (slots > 0 || isStarting) {
+    if (connected.some(machine => runningOn(machine).length > 0)) return { slots }
+    const blocked = connected.flatMap(({ offer, blocked }) => (blocked ? `${offer.name}: ${blocked.reason}` : []))
+    const waiting = [...blocked, ...unreachable].join('; ')
+    return waiting === '' ? { slots } : { slots, waiting }
+  }
+  const reasons = connected.map(
     ({ offer, dropped, expiring }) => `${offer.name}: ${dropped ?? offer.reason ?? expiring ?? 'excluded by the job'}`
   )
   if (poolNotice !== undefined) reasons.unshift(poolNotice)
-  return { slots, waiting: reasons.join('; ') || 'none of your machines is connected; start one with "nightshift up"' }
+  const waiting = [...reasons, ...unreachable].join('; ')
+  return { slots, waiting: waiting || 'none of your machines is connected; start one with "nightshift up"' }
+}
+
+/** The commands in a machine's slots that do not wait for another job. */
+export function runningOn({ inSlots, blocked }: JobMachine): CommandTask[] {
+  return blocked === undefined ? inSlots : inSlots.filter(({ command }) => !blocked.seqs.includes(command.seq))
 }
 
 export function machineSummaries(

@@ -1,130 +1,63 @@
-import { createReadStream } from 'node:fs'
-import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
-import { LOST_IN_PLACE, resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
-import type { MemoryPool } from '../../runtime/commands/memory.ts'
-import { Replies } from '../../runtime/commands/persistent/frames.ts'
-import type { CallBatch } from '../../runtime/commands/persistent/persistent-process.ts'
+import type { RunningOutput } from '../../model/command.ts'
+import type { Holdings, SchedulingMessage } from '../../protocol/commands.ts'
 import { PersistentSlot } from '../../runtime/commands/persistent/persistent-slot.ts'
 import { ResultContent } from '../../runtime/commands/result-content.ts'
-import { type CommandAttempt, Slot } from '../../runtime/commands/slot.ts'
-import type { SlotContext } from '../../runtime/commands/slot-view.ts'
-import type { SourcedEntry } from '../../runtime/commands/staging-area.ts'
-import { machineFailure } from '../../runtime/commands/supervise.ts'
-import { readStdin } from '../../runtime/commands/tree.ts'
-import { gpuSelection } from '../../runtime/gpus/injection.ts'
-import type { GpuLease, GpuPool } from '../../runtime/gpus/pool.ts'
-import type { VenvCache } from '../../runtime/python-env/cache.ts'
-import type { CommandResult } from '../../model/command.ts'
-import { MIN_APP_MEMORY_MIB } from '../../model/task.ts'
-import type { Isolation } from '../../model/machine.ts'
-import {
-  type Assignment,
-  type SchedulingMessage,
-  sendBlob,
-  type Sender,
-  type SnapshotEntry,
-  type WorkerJobMessage
-} from '../../protocol/commands.ts'
-import { abortable } from '../../util/deadline.ts'
-import type { Logger } from '../../util/logger.ts'
-import { type Admission, waitForGate } from '../../worker/owner/admission.ts'
-import { isPreempted } from '../../worker/owner/restrictions.ts'
-import type { WorkerState } from '../../worker/state.ts'
-import type { PeerContent } from '../peer-content/peer-content.ts'
-import type { Downloads, FileLease, WantedFile } from './downloads.ts'
-import type { FileCache } from './file-cache.ts'
+import { Slot } from '../../runtime/commands/slot.ts'
+import type { Downloads } from './downloads.ts'
+import { type HeldResults, sendResult } from './held-results.ts'
+import { QueuedTask } from './queued-task.ts'
+import { type JobServices, TaskRunner } from './task-runner.ts'
 
-/** Per stream and attempt. The rest is sent with the result. */
-const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
-/** Lets the updated offer reach the coordinator before an evicted command is returned. */
-const EVICTION_PAUSE_MS = 500
-/** A signal to a whole allocation may reach a command before its worker. */
-const SIGNAL_LAG_MS = 300
-
-/** Resources shared by all jobs on a worker. */
-export interface CommandHost {
-  readonly dataDir: string
-  readonly isolation: Isolation | undefined
-  /** `snapshot`: behave like a remote machine; `copy`: disable overlays */
-  readonly forcedView: readonly string[]
-  readonly state: WorkerState
-  readonly admission: Admission
-  readonly cache: FileCache
-  readonly venvs: VenvCache
-  readonly peers: PeerContent
-  readonly memory: MemoryPool
-  readonly gpus: GpuPool
-  readonly log: Logger
-  /** awaited between the end of a task and its report */
-  readonly beforeResult?: (() => Promise<void>) | undefined
-}
-
-interface QueueParts {
-  readonly host: CommandHost
-  readonly to: Sender<WorkerJobMessage>
-  readonly context: SlotContext
-  readonly downloads: Downloads
-  /** the coordinator's, if it is on this machine; otherwise blobs are sent */
-  readonly blobDir: string | undefined
-}
-
-interface Task {
-  readonly assignment: Assignment
-  readonly lease: FileLease | undefined
-  attempt: number
-  startedAt?: number
-  /** set by an earlier attempt on this worker */
-  maxCalls?: number
-}
+const PROGRESS_INTERVAL_MS = 500
+/** The coordinator hears of a command that has run or waited for this long. */
+const MIN_REPORTED_MS = 1000
 
 /** A job's slot and its current command. */
 interface Lane {
   readonly number: number
   readonly slot: Slot | PersistentSlot
   abort: AbortController
-  task?: Task | undefined
+  task?: QueuedTask | undefined
   working?: Promise<void> | undefined
   isRevoked: boolean
 }
 
-function wantedFiles({ command, entries = [], stdinKey, valueSizes }: Assignment): WantedFile[] {
-  return [
-    ...entries.filter(entry => entry.kind === 'file'),
-    ...(stdinKey === undefined ? [] : [{ key: stdinKey }]),
-    ...(command.request?.values ?? []).map((key, i) => ({ key, size: valueSizes?.[i] }))
-  ]
-}
-
-/** Leaves out files that did not arrive. */
-export function withSources(entries: readonly SnapshotEntry[], paths: ReadonlyMap<string, string>): SourcedEntry[] {
-  return entries.flatMap((entry): SourcedEntry[] => {
-    if (entry.kind !== 'file') return [entry]
-    const source = paths.get(entry.key)
-    return source === undefined ? [] : [{ ...entry, source }]
-  })
-}
-
-/** The commands of one job on one worker. Each slot takes the next one, within the owner's limits. */
+/**
+ * The commands of one job on one worker. Each slot takes the next one, within the owner's limits.
+ *
+ * When a resumable job loses its connection, the queue drops the commands that have not started and goes on with the
+ * others. Those are unclaimed until the coordinator, having seen `holdings`, adopts or forgets each of them.
+ */
 export class CommandQueue {
-  readonly #parts: QueueParts
+  readonly #job: JobServices
+  readonly #downloads: Downloads
+  /** only for a resumable job */
+  readonly #held: HeldResults | undefined
   readonly #lanes = new Map<number, Lane>()
-  #waiting: Task[] = []
+  readonly #stopping = new AbortController()
+  readonly #progressTimer = setInterval(() => this.#reportProgress(), PROGRESS_INTERVAL_MS)
+  #waiting: QueuedTask[] = []
+  /** identifies the last `progress` message */
+  #reported = ''
 
-  constructor(parts: QueueParts) {
-    this.#parts = parts
+  constructor(job: JobServices, downloads: Downloads, held: HeldResults | undefined) {
+    this.#job = job
+    this.#downloads = downloads
+    this.#held = held
   }
 
   get running(): readonly { readonly seq: number; readonly attempt: number; readonly startedAt: number }[] {
     return [...this.#lanes.values()].flatMap(({ task }) =>
-      task?.startedAt === undefined
-        ? []
-        : { seq: task.assignment.command.seq, attempt: task.attempt, startedAt: task.startedAt }
+      task?.startedAt === undefined ? [] : { seq: task.seq, attempt: task.attempt, startedAt: task.startedAt }
     )
   }
 
+  get hasCheckpoints(): boolean {
+    return this.#job.context.spec.checkpoint !== undefined
+  }
+
   handle(message: SchedulingMessage): void {
-    const { host, context, downloads } = this.#parts
+    const { host, context } = this.#job
     switch (message.type) {
       case 'grant':
         this.#lanes.set(message.slot, {
@@ -137,34 +70,100 @@ export class CommandQueue {
       case 'revoke':
         for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
         break
-      case 'run': {
-        const { entries, attempt } = message.assignment
-        const lease = entries === undefined ? undefined : downloads.lease(wantedFiles(message.assignment))
-        this.#waiting.push({ assignment: message.assignment, lease, attempt })
+      case 'run':
+        this.#waiting.push(new QueuedTask(message.assignment, this.#downloads))
+        if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break
-      }
       case 'recall':
-        this.#returnTasks(task => task.startedAt === undefined && message.seqs.includes(task.assignment.command.seq))
+        this.#returnTasks(task => task.startedAt === undefined && message.seqs.includes(task.seq))
         break
       case 'cancel':
-        this.#returnTasks(task => task.assignment.command.seq === message.seq)
+        this.#returnTasks(task => task.seq === message.seq)
+        break
+      case 'adopt':
+        for (const seq of message.seqs) this.#adopt(seq)
+        break
+      case 'forget':
+        for (const seq of message.seqs) this.#held?.forget(seq)
+        for (const { task, abort } of this.#lanes.values())
+          if (task?.isUnclaimed === true && message.seqs.includes(task.seq)) abort.abort()
     }
     this.#wakeLanes()
   }
 
+  /** Call when the link has been detached. */
+  disconnect(): void {
+    for (const { task } of this.#lanes.values()) {
+      if (task === undefined) continue
+      task.isUnclaimed = true
+      task.hasOutputGap = true
+    }
+    this.#returnTasks(task => task.startedAt === undefined)
+    this.#reported = ''
+  }
+
+  /** @param isIntact see `Holdings` */
+  holdings(isIntact: boolean): Holdings {
+    const lanes = [...this.#lanes.values()]
+    const running = this.#runningTasks().map(task => ({
+      ...task.progress,
+      digest: task.assignment.command.digest ?? '',
+      attempt: task.attempt,
+      isFinished: false
+    }))
+    return {
+      commands: [...(this.#held?.list() ?? []), ...running],
+      slots: lanes.flatMap(({ number, isRevoked }) => (isRevoked ? [] : number)),
+      revoked: lanes.flatMap(({ number, isRevoked }) => (isRevoked ? number : [])),
+      isIntact
+    }
+  }
+
+  outputSoFar(): RunningOutput[] {
+    return this.#runningTasks().map(task => task.outputSoFar(this.#job.host.state.config.name ?? ''))
+  }
+
+  /** Gives back every command because the worker stops. Resolves once those with checkpoints have saved them. */
+  async handOver(): Promise<void> {
+    this.#stopping.abort()
+    this.#returnTasks(task => task.startedAt === undefined || (task.checkpointer === undefined && !task.isFinished))
+    await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
+  }
+
   async close(): Promise<void> {
+    clearInterval(this.#progressTimer)
     for (const lane of this.#lanes.values()) lane.isRevoked = true
+    this.disconnect()
     this.#returnTasks(() => true)
     this.#wakeLanes()
     while (this.#lanes.size > 0) await Promise.all([...this.#lanes.values()].map(async ({ working }) => await working))
   }
 
-  #returnTasks(isWanted: (task: Task) => boolean): void {
+  /** Those that have started, and will report. */
+  #runningTasks(): QueuedTask[] {
+    return [...this.#lanes.values()].flatMap(({ task, abort }) =>
+      task?.startedAt === undefined || task.isFinished || abort.signal.aborted ? [] : task
+    )
+  }
+
+  #adopt(seq: number): void {
+    const { link, host } = this.#job
+    const finished = this.#held?.get(seq)
+    const task = this.#runningTasks().find(running => running.seq === seq)
+    const warn = (err: unknown): void => host.log.warn({ err }, 'an adopted command could not be reported')
+    if (task !== undefined) {
+      task.isUnclaimed = false
+      task.resendCheckpoint?.().catch(warn)
+    } else if (finished !== undefined) sendResult(link, finished).catch(warn)
+    // it was evicted since it was listed
+    else link.send({ type: 'returned', seqs: [seq] })
+  }
+
+  #returnTasks(isWanted: (task: QueuedTask) => boolean): void {
     const tasks = this.#waiting.filter(isWanted)
     this.#waiting = this.#waiting.filter(task => !isWanted(task))
-    for (const { lease } of tasks) lease?.release()
-    if (tasks.length > 0)
-      this.#parts.to.send({ type: 'returned', seqs: tasks.map(({ assignment }) => assignment.command.seq) })
+    for (const task of tasks) task.releaseFiles()
+    if (tasks.length > 0) this.#job.link.send({ type: 'returned', seqs: tasks.map(({ seq }) => seq) })
     for (const { task, abort } of this.#lanes.values()) if (task !== undefined && isWanted(task)) abort.abort()
   }
 
@@ -173,7 +172,7 @@ export class CommandQueue {
       if (lane.working !== undefined || (!lane.isRevoked && this.#waiting.length === 0)) continue
       lane.task = lane.isRevoked ? undefined : this.#waiting.shift()
       lane.working = (lane.task === undefined ? this.#release(lane) : this.#process(lane, lane.task))
-        .catch((err: unknown) => this.#parts.host.log.warn({ err }, 'the files of a command could not be removed'))
+        .catch((err: unknown) => this.#job.host.log.warn({ err }, 'the files of a command could not be removed'))
         .then(() => {
           lane.task = lane.working = undefined
           if (lane.abort.signal.aborted) lane.abort = new AbortController()
@@ -182,159 +181,54 @@ export class CommandQueue {
     }
   }
 
-  /** Undefined if the worker's stop signal may have ended the command. In place it cannot run again, so it fails. */
-  async #unlessPreempted(result: CommandResult): Promise<CommandResult | undefined> {
-    const { exitCode, failure } = result
-    const { host, context } = this.#parts
-    if (host.state.config.ephemeral === undefined) return result
-    if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
-    await host.beforeResult?.()
-    if (!isPreempted(host.state, exitCode === 0)) return result
-    if (context.spec.inPlace !== true) return undefined
-    return exitCode === 0 ? { ...result, exitCode: 1, failure: LOST_IN_PLACE } : result
-  }
-
   async #release({ slot, number }: Lane): Promise<void> {
     await slot.close().finally(() => {
       this.#lanes.delete(number)
-      this.#parts.to.send({ type: 'released', slot: number })
+      this.#job.link.send({ type: 'released', slot: number })
     })
   }
 
-  async #process(lane: Lane, task: Task): Promise<void> {
-    const { to, blobDir, context } = this.#parts
+  async #process({ number, slot, abort: { signal } }: Lane, task: QueuedTask): Promise<void> {
+    const { link, blobDir, isLocal } = this.#job
+    const stopping = this.#stopping.signal
     const begunAt = performance.now()
-    const content = new ResultContent(blobDir ?? context.dir)
-    const outcome = await this.#run(lane, task, content)
-    const result = outcome && (await this.#unlessPreempted(outcome))
-    if (result === undefined) to.send({ type: 'returned', seqs: [task.assignment.command.seq] })
-    else {
-      if (blobDir === undefined)
-        for (const blob of content.blobs)
-          await sendBlob(to, blob, createReadStream(content.pathOf(blob)), () => lane.abort.signal.aborted)
-      to.send(
-        { type: 'result', result, busyMs: performance.now() - begunAt },
-        { canWait: lane.slot instanceof Slot && this.#waiting.length > this.#lanes.size }
-      )
+    const content = new ResultContent(blobDir)
+    const place = { number, slot, signal, stopping, slotCount: () => this.#lanes.size }
+    const result = await new TaskRunner(this.#job, place, task, content).run()
+    task.isFinished = true
+    task.releaseFiles()
+    const isForgotten = task.isUnclaimed && signal.aborted && !stopping.aborted
+    if (result === undefined || isForgotten) {
+      const wasAttempt = stopping.aborted && task.startedAt !== undefined
+      if (!task.isUnclaimed) link.send({ type: 'returned', seqs: [task.seq], wasAttempt })
+      return content.discard()
     }
-    task.lease?.release()
-    if (blobDir === undefined) content.discard()
+    const { digest = '' } = task.assignment.command
+    const finished = { result, digest, busyMs: performance.now() - begunAt, blobs: content.blobs, blobDir, isLocal }
+    this.#held?.add(finished)
+    if (task.isUnclaimed) return await this.#held?.persist()
+    await sendResult(link, finished, {
+      canWait: slot instanceof Slot && this.#waiting.length > this.#lanes.size,
+      signal
+    })
+    if (this.#held === undefined && !isLocal) content.discard()
   }
 
-  /** Undefined if the command goes back to the coordinator. */
-  async #run(lane: Lane, task: Task, content: ResultContent): Promise<CommandResult | undefined> {
-    const { host, context } = this.#parts
-    const { spec, env: jobEnv } = context
-    const { seq } = task.assignment.command
-    const { slot } = lane
-    const machine = host.state.config.name ?? ''
-    const fetched = task.lease && (await abortable(task.lease.files, lane.abort.signal).catch(() => undefined))
-    if (lane.abort.signal.aborted) return undefined
-    if (fetched?.errors[0] !== undefined)
-      return resultOfFailure(seq, machine, transferFailure(fetched.errors[0]), Date.now())
-    const invocation = this.#invocation(lane, task, fetched?.paths)
-    const isLimit = spec.memoryMiB !== undefined
-    const hasGpus = (spec.gpus ?? 0) > 0
-    let replies = new Replies(content)
-    for (let wantedMiB = spec.memoryMiB; ; task.attempt++) {
-      const { tasks, memoryMiB: totalMiB } = host.state.owner.allowance
-      // when parallelism exceeds the machine's slots, each command takes a fraction of one
-      const slots = Math.min(spec.cores ?? 1, spec.parallel === undefined ? tasks : tasks / this.#lanes.size)
-      const memoryMiB = Math.min(totalMiB, wantedMiB ?? Math.floor((totalMiB * slots) / tasks))
-      // an in-place command cannot be retried with more memory
-      const reservedMiB = isLimit
-        ? Math.max(slot instanceof Slot ? MIN_APP_MEMORY_MIB : 0, memoryMiB)
-        : spec.inPlace === true
-          ? Infinity
-          : memoryMiB
-      const memory = { reservedMiB, isLimit, usedMiB: 0 }
-      const {
-        gate,
-        givesUp: signal,
-        leave
-      } = host.admission.enter({ platform: 'host', memoryMiB, slots, hasGpus }, lane.abort.signal)
-      let gpus: GpuLease | undefined
-      try {
-        await waitForGate(gate, signal)
-        if (hasGpus && (slot instanceof Slot || !slot.holdsGpus)) {
-          // after admission, as for app tasks: the opposite order could deadlock with them
-          gpus = await host.gpus.acquire(spec.gpus, signal, jobEnv)
-          await waitForGate(gate, signal)
-        }
-        if (gpus !== undefined && slot instanceof PersistentSlot) {
-          slot.adoptGpus(gpus)
-          gpus = undefined
-        }
-        const env = { ...invocation.env, ...gpuSelection(gpus?.devices ?? [], 'all') }
-        const attempt = { signal, ...invocation, env, content, gate, memory, pool: host.memory }
-        task.startedAt = Date.now()
-        const outcome = await slot.run(attempt, this.#batch(task, replies, fetched?.paths))
-        if (outcome !== 'rerun') {
-          if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || isLimit || memoryMiB >= totalMiB)
-            return { seq, ...outcome, machine, slot: lane.number, attempts: task.attempt }
-          wantedMiB = Math.ceil(2 * memory.usedMiB)
-        }
-        // calls that have completed in the real directory are not repeated
-        if (replies.count > 0 && context.viewKind === 'in-place') continue
-        content.discard()
-        replies = new Replies(content)
-      } catch (error) {
-        content.discard()
-        const canRunAgain = spec.inPlace !== true || task.startedAt === undefined
-        if (!signal.aborted || !canRunAgain) return resultOfFailure(seq, machine, machineFailure(error), Date.now())
-        if (!lane.abort.signal.aborted) await delay(EVICTION_PAUSE_MS)
-        return undefined
-      } finally {
-        gpus?.release()
-        leave()
-      }
-    }
-  }
-
-  #batch(task: Task, replies: Replies, paths?: ReadonlyMap<string, string>): CallBatch {
-    const { to, blobDir } = this.#parts
-    const { command, maxCalls, retired } = task.assignment
-    return {
-      data: command.request?.data ?? '',
-      replies,
-      retired,
-      maxCalls: task.maxCalls ?? maxCalls,
-      valuePath: hash => (blobDir === undefined ? paths?.get(hash) : join(blobDir, hash)),
-      onPartial: () => {
-        task.maxCalls = replies.count + 1
-        const early = blobDir === undefined ? {} : { replies: replies.complete() }
-        to.send({ type: 'partial', seq: command.seq, count: replies.count, ...early })
-      }
-    }
-  }
-
-  #invocation(
-    lane: Lane,
-    task: Task,
-    paths?: ReadonlyMap<string, string>
-  ): Pick<CommandAttempt, 'argv' | 'env' | 'inputs' | 'stdin' | 'onOutput'> {
-    const { slotToken, liveOutput, cwd } = this.#parts.context.spec
-    const { command, entries = [], stdinKey = '' } = task.assignment
-    const { seq, stdin } = command
-    const argv = this.#parts.context.redirect?.(command.argv) ?? command.argv
-    const slot = String(lane.number)
-    const fetchedStdin = paths?.get(stdinKey)
-    return {
-      argv: slotToken === undefined ? argv : argv.map(word => word.replaceAll(slotToken, slot)),
-      env: { PARALLEL_SEQ: String(seq), PARALLEL_JOBSLOT: slot, ...command.env },
-      inputs: { paths: command.files ?? [], entries: paths === undefined ? [] : withSources(entries, paths) },
-      stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),
-      onOutput: (stream, offset, bytes) => {
-        if (liveOutput === true && offset < MAX_LIVE_OUTPUT_BYTES)
-          this.#parts.to.send({
-            type: 'output',
-            seq,
-            attempt: task.attempt,
-            stream,
-            offset,
-            data: bytes.toString('base64')
-          })
-      }
-    }
+  /** Tells the coordinator which commands run, and which wait for other jobs, whenever that changes. */
+  #reportProgress(): void {
+    const { link } = this.#job
+    if (!link.isAttached) return
+    const running = this.#runningTasks()
+      .map(task => task.progress)
+      .filter(({ ranMs }) => ranMs >= MIN_REPORTED_MS)
+    const waiting = [...this.#lanes.values()].flatMap(({ task }) =>
+      task?.waiting !== undefined && performance.now() - task.waiting.since >= MIN_REPORTED_MS ? task : []
+    )
+    const reason = waiting[0]?.waiting?.reason()
+    const blocked = reason === undefined ? undefined : { seqs: waiting.map(({ seq }) => seq), reason }
+    const saves = running.map(({ seq, ranMs, unsavedMs }) => [seq, Math.round((ranMs - unsavedMs) / 1000)])
+    const report = running.length === 0 && blocked === undefined ? '' : JSON.stringify([saves, blocked])
+    if (report !== this.#reported) link.send({ type: 'progress', running, blocked })
+    this.#reported = report
   }
 }

@@ -41,7 +41,7 @@ export class Downloads {
   readonly #packs: PackSource
   readonly #pending = new Map<string, Download>()
   readonly #inFlight = new Limiter(MAX_PACKS_IN_FLIGHT)
-  readonly #closing = new AbortController()
+  #closing = new AbortController()
 
   constructor(cache: FileCache, request: (keys: readonly string[]) => void, packs: PackSource) {
     this.#cache = cache
@@ -87,23 +87,30 @@ export class Downloads {
     if (isLast) this.#finish(download, download.error ?? error)
   }
 
+  /** Fails the pending downloads, whose connection has ended. Later ones work again. */
+  interrupt(): void {
+    this.close()
+    this.#closing = new AbortController()
+    expectManyListeners(this.#closing.signal)
+  }
+
   close(): void {
     this.#closing.abort()
     for (const download of this.#pending.values()) this.#finish(download, 'the job has ended')
   }
 
   #fetch(missing: readonly Download[]): void {
+    const { signal } = this.#closing
     const packs = groupIntoPacks(missing)
     const packed = new Set(packs.flat())
     if (packed.size < missing.length) this.#request(missing.filter(it => !packed.has(it)).map(({ key }) => key))
     for (const pack of packs)
       this.#inFlight
-        .run(undefined, async () => await this.#fetchPack(pack))
+        .run(undefined, async () => await this.#fetchPack(pack, signal))
         .catch((error: unknown) => pack.forEach(download => this.#finish(download, errorMessage(error))))
   }
 
-  async #fetchPack(pack: readonly Download[]): Promise<void> {
-    const { signal } = this.#closing
+  async #fetchPack(pack: readonly Download[], signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     const files = pack.map(({ key, size }) => ({ key, size }))
     const put: WantedContent['into']['put'] = async (data, options) => {

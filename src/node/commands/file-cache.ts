@@ -82,9 +82,9 @@ export class FileCache {
   }
 
   /** Not part of `release`: the next command often needs the same large file. */
-  evict(): void {
+  evict(maxUnusedBytes = MAX_UNUSED_BYTES): void {
     for (const file of this.#unused) {
-      if (this.#unusedBytes <= MAX_UNUSED_BYTES) return
+      if (this.#unusedBytes <= maxUnusedBytes) return
       this.use(file)
       this.#complete.delete(file.key)
       removeEntry(file.path)

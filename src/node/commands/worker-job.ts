@@ -11,6 +11,7 @@ import { errorMessage } from '../../model/errors.ts'
 import type {
   CoordinatorJobMessage,
   JobOrigin,
+  OpenMessage,
   PythonRequest,
   Sender,
   SnapshotEntry,
@@ -18,41 +19,72 @@ import type {
 } from '../../protocol/commands.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
-import { CommandQueue, type CommandHost, withSources } from './command-queue.ts'
+import type { CommandHost } from './command-host.ts'
+import { CommandQueue } from './command-queue.ts'
 import { Downloads, type FileLease, type PackSource } from './downloads.ts'
+import type { HeldResults } from './held-results.ts'
+import { JobLink } from './job-link.ts'
+import { withSources } from './task-runner.ts'
+
+interface JobParts {
+  readonly to: Sender<WorkerJobMessage>
+  readonly packs: PackSource
+  /** only for a resumable job */
+  readonly held: HeldResults | undefined
+}
 
 /** A job on one worker: finds out how its commands can see the caller's directory, then hands them to a queue. */
 export class WorkerJob {
   queue: CommandQueue | undefined
   readonly #host: CommandHost
-  readonly #to: Sender<WorkerJobMessage>
+  readonly #jobId: string
+  readonly #to = new JobLink()
+  readonly #held: HeldResults | undefined
   readonly #spec: CommandJobSpec
   readonly #origin: JobOrigin
   readonly #downloads: Downloads
   readonly #closed = new AbortController()
+  #ready: Extract<WorkerJobMessage, { type: 'ready' }> | undefined
   #dir: string | undefined
   #snapshotFiles: FileLease | undefined
   #preparing = Promise.resolve()
 
-  constructor(
-    host: CommandHost,
-    to: Sender<WorkerJobMessage>,
-    spec: CommandJobSpec,
-    origin: JobOrigin,
-    packs: PackSource
-  ) {
+  constructor(host: CommandHost, { spec, origin }: OpenMessage, { to, packs, held }: JobParts) {
     this.#host = host
-    this.#to = to
+    this.#jobId = packs.jobId
+    this.#to.attach(to)
+    this.#held = held
     this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
     this.#origin = origin
-    this.#downloads = new Downloads(host.cache, keys => to.send({ type: 'fetch', keys }), packs)
+    this.#downloads = new Downloads(host.cache, keys => this.#to.send({ type: 'fetch', keys }), packs)
     if (this.#isCallersMachine()) this.#prepare(true)
     else to.send({ type: 'remote' })
+  }
+
+  /** Whether it has something to go on with after a disconnection. */
+  get isReady(): boolean {
+    return this.#ready !== undefined
+  }
+
+  /** Running commands go on. */
+  detach(): void {
+    this.#to.detach()
+    this.queue?.disconnect()
+    this.#downloads.interrupt()
+  }
+
+  /** Continues a detached job on a new connection, or for a reopened one. */
+  attach(to: Sender<WorkerJobMessage>): void {
+    this.#to.attach(to)
+    this.#sendReady(true)
   }
 
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
     if (message.type === 'blob') this.#downloads.receive(message, payload)
     else if (message.type === 'snapshot') this.#prepare(false, message.entries, message.python)
+    else if (message.type === 'checkpoint-received') this.#to.confirmCheckpoint(message.blob)
+    else if (message.type === 'output-wanted')
+      this.#to.send({ type: 'output-so-far', commands: this.queue?.outputSoFar() ?? [] })
     else if (message.type !== 'nonce') this.queue?.handle(message)
     else if (existsSync(message.path)) this.#prepare(false)
     else
@@ -64,6 +96,7 @@ export class WorkerJob {
 
   async close(): Promise<void> {
     this.#closed.abort()
+    this.#to.detach()
     const closing = this.queue?.close()
     this.#downloads.close()
     await Promise.all([closing, this.#preparing])
@@ -81,9 +114,17 @@ export class WorkerJob {
 
   #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): void {
     this.#preparing = this.#openQueue(isLocal, entries, python).then(
-      () => this.#to.send({ type: 'ready', isLocal, gpus: this.#gpuCount(isLocal), hasPython: python !== undefined }),
+      () => {
+        this.#ready = { type: 'ready', isLocal, gpus: this.#gpuCount(isLocal), hasPython: python !== undefined }
+        this.#sendReady(false)
+      },
       (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
     )
+  }
+
+  #sendReady(isIntact: boolean): void {
+    const holdings = this.#held && this.queue?.holdings(isIntact)
+    if (this.#ready !== undefined) this.#to.send({ ...this.#ready, holdings })
   }
 
   async #openQueue(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): Promise<void> {
@@ -114,13 +155,11 @@ export class WorkerJob {
         'there is no sandbox, so commands can use the network, and a write to an absolute path takes effect at once'
       )
     const context = { spec, env: venv?.activate(env) ?? env, redirect: venv?.redirect, layout, dir, viewKind, notify }
-    this.queue = new CommandQueue({
-      host,
-      to,
-      context,
-      downloads: this.#downloads,
-      blobDir: isLocal ? this.#origin.blobDir : undefined
-    })
+    this.#closed.signal.throwIfAborted()
+    if (!isLocal) this.#held?.createDirectory()
+    const blobDir = isLocal ? this.#origin.blobDir : (this.#held?.dir ?? dir)
+    const services = { host, jobId: this.#jobId, link: to, context, blobDir, isLocal }
+    this.queue = new CommandQueue(services, this.#downloads, this.#held)
   }
 
   #provision(request: PythonRequest, commandEnv: NodeJS.ProcessEnv): PythonProvision {

@@ -8,11 +8,13 @@ import { sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, type SourcedEntry, StagingArea } from './staging-area.ts'
 import {
   entryAt,
+  type FoundFile,
   isVirtualEnv,
   lineage,
   listEntries,
   listNames,
   listNamesIfReadable,
+  listTree,
   lstatIfExists,
   makeAccessible,
   readTarget
@@ -64,6 +66,16 @@ export class CopyView implements View {
     const named = listEntries(paths, { cwd, hidden, isRecursive: true }).filter(({ path }) => isWithin(path, recorded))
     for (const entry of named) if (entry.kind === 'directory') this.#expand(this.#baseline, entry.path)
     await this.#copy.update([...this.#baseline.values(), ...named])
+  }
+
+  written(): FoundFile[] {
+    const { dir, staged } = this.#copy
+    return this.#compared
+      .flatMap(root => (root === '/' ? listTree(dir, '') : listTree(dir + root, root)))
+      .filter(({ path, stats }) => {
+        const before = staged.get(path)?.stats
+        return before === undefined || !isUntouched(before, stats)
+      })
   }
 
   async collect(changes: ChangeSet): Promise<void> {

@@ -4,8 +4,8 @@ import { isAbsolute, join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import type { LogStream } from '../../model/task.ts'
 import { encodeOsString } from '../../util/os-string.ts'
+import { cachedProgramSource } from '../../util/program-files.ts'
 import { signalProcess, reniceProcess } from '../processes.ts'
-import { LAUNCHER_SCRIPT } from './launcher-script.ts'
 
 /** Linux's numbers for mount, umount2, unshare, prctl and lgetxattr. */
 const GENERIC_SYSCALLS = [40, 39, 97, 167, 9]
@@ -32,6 +32,14 @@ type Request =
   | readonly ['signal', 'STOP' | 'CONT' | 'TERM' | 'KILL']
   | readonly ['mount', type: string, target: string, flags: number, options: string]
   | readonly ['umount' | 'remove', path: string]
+  | readonly [
+      'place',
+      kind: 'file' | 'symlink' | 'directory',
+      source: string,
+      path: string,
+      mode: number,
+      mtime: number
+    ]
 
 type Query =
   | readonly ['ping']
@@ -71,7 +79,9 @@ export class Launcher {
   constructor(sandbox: readonly string[], cwd: string, { niceness, isPersistent = false }: LauncherOptions) {
     const perl = [findPerl() ?? 'perl', '-e', 'eval $ENV{LAUNCHER}; die $@', ...(SYSCALLS ?? []).map(String)]
     const [file = '', ...args] = [...sandbox, ...perl]
-    const env = { PATH: process.env['PATH'] ?? '', LAUNCHER: LAUNCHER_SCRIPT, PERSISTENT: isPersistent ? '1' : '' }
+    // in the environment, because the sandbox may hide the installation
+    const script = cachedProgramSource('static/launcher.pl').toString()
+    const env = { PATH: process.env['PATH'] ?? '', LAUNCHER: script, PERSISTENT: isPersistent ? '1' : '' }
     this.#child = spawn(file, args, {
       cwd,
       env,

@@ -5,7 +5,7 @@ import type { ChangeSet } from './change-set.ts'
 import { CAN_MOUNT, Launcher } from './launcher.ts'
 import { mountPoints, sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, StagingArea } from './staging-area.ts'
-import { listNames, listNamesIfReadable, lstatIfExists, permissions } from './tree.ts'
+import { type FoundFile, listNames, listNamesIfReadable, listTree, lstatIfExists, permissions } from './tree.ts'
 import { readUpperLayer } from './upper-layer.ts'
 import type { CommandInputs, ViewLayout, View } from './view.ts'
 
@@ -89,6 +89,12 @@ export class OverlayView implements View {
     for (const { target, mountedAt } of affected.toReversed())
       if (mountedAt !== undefined) this.launcher.send(['umount', target])
     for (const mount of affected) this.#mount(mount)
+  }
+
+  written(): FoundFile[] {
+    return this.#mounts.flatMap(({ id, target, role }) =>
+      role === 'recorded' ? listTree(`${this.#dir}/${id}/upper`, target) : []
+    )
   }
 
   async collect(changes: ChangeSet): Promise<void> {

@@ -92,6 +92,11 @@ export class OutputCapture {
     else truncateSync(this.#content.pathOf(this.#blob), size)
   }
 
+  /** The file of a stream that is too long to be inline. */
+  get path(): string {
+    return this.#content.pathOf(this.#blob ?? '')
+  }
+
   /** All of a short stream, the end of a long one. */
   get tail(): string {
     return Buffer.concat(this.#pieces).toString()

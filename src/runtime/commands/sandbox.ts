@@ -12,11 +12,17 @@ import type { ViewLayout } from './view.ts'
  * @param mountPoints directories that must exist in it, even if this machine lacks them
  */
 export function sandboxArgs(
-  { network, mounts = new Map() }: Pick<ViewLayout, 'network' | 'mounts'>,
+  {
+    network,
+    mounts = new Map(),
+    writableMounts = new Map()
+  }: Pick<ViewLayout, 'network' | 'mounts' | 'writableMounts'>,
   shared: readonly string[],
   mountPoints: readonly string[]
 ): string[] {
-  const missing = outermost([...mountPoints, ...mounts.values()]).filter(path => !existsSync(path))
+  const missing = outermost([...mountPoints, ...mounts.values(), ...writableMounts.values()]).filter(
+    path => !existsSync(path)
+  )
   // a read-only directory takes no new entry, so it is replaced by a tmpfs with the same entries
   const rebuilt = [...new Set(missing.map(path => lineage(dirname(path)).findLast(existsSync) ?? '/'))].sort()
   const rebuild = (directory: string): string[] =>
@@ -36,6 +42,7 @@ export function sandboxArgs(
     ...rebuilt.flatMap(path => (path === '/' ? [] : ['--tmpfs', path, ...rebuild(path)])),
     ...missing.flatMap(path => ['--dir', path]),
     ...[...mounts].flatMap(([source, target]) => ['--ro-bind', source, target]),
+    ...[...writableMounts].flatMap(([source, target]) => ['--bind', source, target]),
     ...rebuilt.flatMap(path => (isWithin(path, shared) ? [] : ['--remount-ro', path]))
   ]
 }

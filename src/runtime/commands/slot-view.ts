@@ -35,10 +35,12 @@ export interface OpenView {
 /** Opens the best view that works for a slot, and reuses it for as long as it can. */
 export class SlotView {
   readonly #context: SlotContext
+  readonly #writableMounts: ViewLayout['writableMounts']
   #open: OpenView | undefined
 
-  constructor(context: SlotContext) {
+  constructor(context: SlotContext, writableMounts?: ViewLayout['writableMounts']) {
     this.#context = context
+    this.#writableMounts = writableMounts
   }
 
   async close(): Promise<void> {
@@ -63,7 +65,7 @@ export class SlotView {
     await this.close()
     try {
       const dir = mkdtempSync(join(this.#context.dir, 'slot-'))
-      const view = createView(kind, { ...layout, imported, isPersistent }, dir)
+      const view = createView(kind, { ...layout, imported, isPersistent, writableMounts: this.#writableMounts }, dir)
       const opened = (this.#open = { view, kind, dir, imported })
       if (kind !== 'in-place' || isPersistent) view.launcher.send(['reap'])
       const variables =
@@ -93,7 +95,8 @@ export class SlotView {
 function createView(kind: ViewKind, layout: ViewLayout, dir: string): View {
   if (kind === 'in-place') {
     const nothing = async (): Promise<void> => undefined
-    return { launcher: new Launcher([], dir, layout), cwd: layout.cwd, reset: nothing, collect: nothing }
+    const launcher = new Launcher([], dir, layout)
+    return { launcher, cwd: layout.cwd, reset: nothing, written: () => [], collect: nothing }
   }
   if (kind !== 'overlay') return new CopyView(layout, dir, kind === 'copy')
   if (layout.snapshot === undefined && process.getuid?.() !== 0) {

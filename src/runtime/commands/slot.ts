@@ -1,13 +1,17 @@
 import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import type { CommandJobSpec, CommandResult } from '../../model/command.ts'
-import type { LogStream, Variables } from '../../model/task.ts'
+import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { ChangeSet } from './change-set.ts'
+import type { Checkpointer } from './checkpoints/checkpointer.ts'
+import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
 import { OutputCapture, type ResultContent } from './result-content.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
-import { BACKGROUND_GRACE_MS, supervise, type Supervision } from './supervise.ts'
+import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
+import { type FoundFile, permissions, readTarget } from './tree.ts'
 import type { CommandInputs } from './view.ts'
 
+const MAX_LISTED_FILES = 16
 /** Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. */
 const OVERLAY_LIMIT = /Invalid cross-device link|EXDEV|Value too large for defined data type|EOVERFLOW/i
 const NETWORK_ERROR =
@@ -20,6 +24,27 @@ export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'm
   readonly stdin: (() => AsyncIterable<Uint8Array>) | undefined
   readonly content: ResultContent
   readonly onOutput: (stream: LogStream, offset: number, bytes: Buffer) => void
+  readonly checkpoints?: AttemptCheckpoints | undefined
+}
+
+export interface AttemptCheckpoints {
+  readonly checkpointer: Checkpointer
+  readonly patterns: readonly string[]
+  /** asks for a planned stop, whereas the attempt's `signal` kills */
+  readonly stop: AbortSignal
+}
+
+/** Collects an attempt's output, and passes each piece on. */
+export function captureOutput({ content, onOutput }: CommandAttempt): {
+  readonly output: CapturedOutput
+  readonly print: (stream: LogStream, bytes: Buffer) => void
+} {
+  const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
+  const print = (stream: LogStream, bytes: Buffer): void => {
+    onOutput(stream, output[stream].size, bytes)
+    output[stream].write(bytes)
+  }
+  return { output, print }
 }
 
 export type AttemptOutcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'attempts'>
@@ -35,8 +60,8 @@ export class Slot {
   }
 
   /**
-   * Resolves with `rerun` if the view was at fault and the next attempt gets another. Rejects if the attempt is
-   * aborted or the machine fails.
+   * Resolves with `rerun` if the view or a checkpoint was at fault and the next attempt does without it. Rejects if the
+   * attempt is aborted or stopped, or the machine fails.
    */
   async run(attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
     try {
@@ -53,40 +78,44 @@ export class Slot {
     await this.#view.close()
   }
 
-  async #run({ view, kind, dir }: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
+  async #run(open: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
+    const { view, kind, dir } = open
     const { spec } = this.#context
-    const { argv, content, signal, gate, memory, pool } = attempt
+    const { argv, content, signal, memory, pool, checkpoints } = attempt
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
-    const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
-    const exit = await supervise(
-      view.launcher,
-      {
-        cwd: view.cwd,
-        stdin: attempt.stdin === undefined ? '/dev/null' : 'stdin',
-        env: envAssignments(attempt.env),
-        argv
-      },
-      {
+    const { output, print } = captureOutput(attempt)
+    const command = {
+      cwd: view.cwd,
+      stdin: attempt.stdin === undefined ? '/dev/null' : 'stdin',
+      env: envAssignments(attempt.env),
+      argv
+    }
+    const start = async (gate: RunGate, spentMs = 0): Promise<Exit> =>
+      await supervise(view.launcher, command, {
         signal,
         gate,
         memory,
         pool,
         timeoutMs: spec.timeoutMs ?? Infinity,
+        spentMs,
         backgroundMs: kind === 'in-place' ? Infinity : BACKGROUND_GRACE_MS,
-        onOutput: (stream, bytes) => {
-          attempt.onOutput(stream, output[stream].size, bytes)
-          output[stream].write(bytes)
-        }
-      }
-    )
+        onOutput: print
+      })
+    await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files), print)
+    const exit = await (checkpoints === undefined
+      ? start(attempt.gate)
+      : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, start }))
     const errors = output.stderr.tail + (exit.exitCode === 0 ? '' : output.stdout.tail)
     if (kind === 'overlay' && OVERLAY_LIMIT.test(errors)) {
       this.#view.fallBack('a command renames a directory, or changes files of another user or group')
       return 'rerun'
     }
+    if (exit.exitCode !== 0 && exit.failure === undefined && checkpoints?.checkpointer.blamesCheckpoint() === true)
+      return 'rerun'
     const changeSet = new ChangeSet(spec.cwd, argv, content)
     if (exit.failure === undefined) await view.collect(changeSet)
-    const { changes, discarded } = changeSet
+    const { changes } = changeSet
+    const discarded = exit.failure === undefined ? changeSet.discarded : firstFiles(view.written(), spec.cwd)
     const notes = [
       ...exit.notes,
       ...changeSet.notes,
@@ -94,6 +123,50 @@ export class Slot {
     ]
     return { changes, ...exit, stdout: output.stdout.content, stderr: output.stderr.content, notes, discarded }
   }
+
+  /** A command that asks for a restart gets it in the same view, and its output continues. */
+  async #runWithRestarts(
+    { view, kind, dir }: OpenView,
+    { checkpointer, patterns, stop }: AttemptCheckpoints,
+    {
+      gate,
+      output,
+      start
+    }: { gate: RunGate; output: CapturedOutput; start: (gate: RunGate, spentMs: number) => Promise<Exit> }
+  ): Promise<Exit> {
+    const select = stateSelector(this.#context.spec.cwd, patterns)
+    const state = kind === 'in-place' ? undefined : () => select(view.written())
+    const total = { startedAt: Date.now(), wallMs: 0, cpuMs: 0 }
+    const startAndCount = async (inner: RunGate): Promise<Exit> => {
+      const exit = await start(inner, total.wallMs)
+      total.wallMs = exit.wallMs
+      total.cpuMs += exit.resources.cpuMs
+      return { ...exit, startedAt: total.startedAt, resources: { ...exit.resources, cpuMs: total.cpuMs } }
+    }
+    const run = { launcher: view.launcher, dir, gate, stop, output, state, keepsFiles: true, start: startAndCount }
+    for (;;) {
+      const exit = await checkpointer.run(run)
+      if (exit !== 'restart') return exit
+    }
+  }
+
+  /** The launcher writes a checkpoint's files through the view, so that they become part of the change set. */
+  async #place({ view, dir }: OpenView, files: readonly FoundFile[]): Promise<void> {
+    // without a sandbox, the view is below another directory
+    const prefix = view.cwd.slice(0, view.cwd.length - this.#context.spec.cwd.length)
+    for (const { path, file, stats } of files) {
+      const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
+      const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
+      view.launcher.send(['place', kind, source, prefix + path, permissions(stats), Math.floor(stats.mtimeMs / 1000)])
+    }
+    await view.launcher.ask(['ping'])
+  }
+}
+
+/** Named as in a change set. */
+function firstFiles(written: readonly FoundFile[], cwd: string): string[] {
+  const files = written.filter(({ stats }) => !stats.isDirectory()).slice(0, MAX_LISTED_FILES)
+  return files.map(({ path }) => (path.startsWith(`${cwd}/`) ? path.slice(cwd.length + 1) : path))
 }
 
 /** Remedies for errors that the sandbox may have caused. */

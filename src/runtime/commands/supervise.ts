@@ -22,6 +22,8 @@ export interface Supervision {
   readonly signal: AbortSignal
   readonly gate: RunGate
   readonly timeoutMs: number
+  /** the time of earlier runs, which counts towards the timeout and the result */
+  readonly spentMs?: number
   /** how long background processes may go on after the command has exited */
   readonly backgroundMs: number
   readonly memory: MemoryClaim
@@ -61,7 +63,12 @@ export async function supervise(
   const notes: string[] = []
   let peakMiB = 0
   let failure: CommandFailure | undefined
-  let [countedMs, countedAt, isRunning, hasEnded, killAtMs, polls] = [0, performance.now(), true, false, Infinity, 0]
+  let countedMs = limits.spentMs ?? 0
+  let countedAt = performance.now()
+  let isRunning = true
+  let hasEnded = false
+  let killAtMs = Infinity
+  let polls = 0
   const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
   const kill = (): void => launcher.send(['signal', 'KILL'])
   const followGate = (): void => {

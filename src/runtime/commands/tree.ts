@@ -58,6 +58,25 @@ export function listNamesIfReadable(directory: string): string[] {
   }
 }
 
+/** An entry as a command sees it (`path`), and where it is on this machine (`file`). */
+export interface FoundFile {
+  readonly path: string
+  readonly file: string
+  readonly stats: Stats
+}
+
+/** The files, symlinks and directories below `directory`, parents first, without Python's bytecode caches. */
+export function listTree(directory: string, path: string): FoundFile[] {
+  return listNamesIfReadable(directory).flatMap(name => {
+    const file = `${directory}/${name}`
+    const stats = name === '__pycache__' ? undefined : lstatIfExists(file)
+    if (stats === undefined) return []
+    const found = { path: `${path}/${name}`, file, stats }
+    if (stats.isDirectory()) return [found, ...listTree(file, found.path)]
+    return stats.isFile() || stats.isSymbolicLink() ? [found] : []
+  })
+}
+
 export function readTarget(symlink: string): string {
   return decodeOsString(readlinkSync(osPath(symlink), 'buffer'))
 }

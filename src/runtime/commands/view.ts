@@ -1,6 +1,7 @@
 import type { ChangeSet } from './change-set.ts'
 import type { Launcher, LauncherOptions } from './launcher.ts'
 import type { SourcedEntry, StagingArea } from './staging-area.ts'
+import type { FoundFile } from './tree.ts'
 
 /** The directories of a job on one machine, as real paths. Everything else is read-only. */
 export interface ViewLayout extends LauncherOptions {
@@ -19,6 +20,8 @@ export interface ViewLayout extends LauncherOptions {
   readonly snapshot: StagingArea | undefined
   /** directories that are also shown read-only at another path */
   readonly mounts?: ReadonlyMap<string, string>
+  /** the same, but writable */
+  readonly writableMounts?: ReadonlyMap<string, string> | undefined
   readonly network: boolean
   /** each command must see what the client has committed before it starts */
   readonly seesCommits: boolean
@@ -38,6 +41,8 @@ export interface View {
   readonly cwd: string
   /** Undoes the last command's changes and adds the next one's inputs. */
   readonly reset: (inputs: CommandInputs) => Promise<void>
+  /** What the command has written so far, parents first. Changes nothing. */
+  readonly written: () => FoundFile[]
   /** Records what the command changed. A view whose changes were not collected cannot be used again. */
   readonly collect: (changes: ChangeSet) => Promise<void>
 }

@@ -4,6 +4,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
 import { CpuThrottle } from './cpu-throttle.ts'
 import { BothGates, DutyCycleGate } from './duty-cycle.ts'
+import { type Contender, FairShare, type Share } from './fair-share.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
 export interface AdmissionLimits {
@@ -35,6 +36,9 @@ const CPU_ONLY_PAUSES: readonly (string | undefined)[] = ['MACHINE_IN_USE', 'OTH
 const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 /** A task still missing content after this long is late and no longer blocks others. */
 export const LATE_MS = 2000
+/** When a task ends while other jobs wait, its job competes for the slot this long, until its next task is here. */
+const RESERVATION_MS = 500
+const NO_SHARE: Share = { job: '', priority: 0 }
 /** Floating-point tolerance for sums of cores and slots. */
 const EPSILON = 1e-6
 
@@ -47,7 +51,13 @@ interface Needs {
   readonly memoryMiB: number
   /** default: its share of the offered cores */
   readonly cores?: number | undefined
-  readonly hasGpus?: boolean
+  /** how many it has to itself; default 0 */
+  readonly gpus?: number
+  readonly share?: Share
+  /** see `Contender` */
+  readonly hasTurn?: boolean
+  /** one of the owner's tasks: its slot is kept briefly for its successor, and others may be told of its job */
+  readonly isOwners?: boolean
   /** its memory belongs to a warm process */
   readonly isWarm?: boolean
   /** its coordinator reassigns the chunk by itself, so a long pause need not evict the task */
@@ -60,6 +70,8 @@ interface Entry extends RunGate {
   /** undefined while its content is downloading */
   readonly needs: Needs | undefined
   readonly enteredAtMs: number
+  /** only on a reservation, which stands in for a job's next task: ends it */
+  reservation?: NodeJS.Timeout
   isOpen: boolean
   /** its gate has been open at some point */
   begun: boolean
@@ -99,6 +111,8 @@ export interface AdmissionPermit {
   readonly givesUp: AbortSignal
   /** the eviction reason, if any */
   readonly why: () => Reason | undefined
+  /** what keeps it from starting, as a phrase about the machine */
+  readonly waitsFor: () => string
   /** evicts the task unless it has had a slot */
   readonly withdraw: (why: Reason) => void
   /** read immediately after `leave` */
@@ -107,10 +121,14 @@ export interface AdmissionPermit {
 }
 
 /**
- * Decides which tasks run when the owner allows fewer than there are slots. The oldest continue; the newest are
- * suspended, then evicted after a timeout.
+ * Decides which tasks run, whichever scheduler sent them. A free slot goes to the job that `FairShare` picks, and a task
+ * whose GPUs are taken waits without one. When the owner allows less than is running, the oldest tasks continue; the
+ * newest are suspended, then evicted after a timeout.
  */
 export class Admission {
+  /** the machine's GPUs */
+  gpuCount: () => number = () => Infinity
+  readonly #fairShare = new FairShare()
   readonly #slots: number
   readonly #maxSuspendedMs: number
   /** Oldest first. Copied on change, since listeners may add or remove entries during a scan. */
@@ -153,6 +171,8 @@ export class Admission {
 
   /** @param signal also aborts the task, without an eviction reason */
   enter(needs: Needs, signal?: AbortSignal): AdmissionPermit {
+    const reserved = this.#entries.find(it => it.reservation !== undefined && it.needs?.share?.job === needs.share?.job)
+    if (reserved !== undefined) this.#remove(reserved)
     const entry = this.#add(needs, signal)
     this.#decide()
     const gate = new BothGates(entry, this.#dutyCycle)
@@ -168,12 +188,34 @@ export class Admission {
       },
       givesUp: entry.givesUp.signal,
       why: () => entry.why,
+      waitsFor: () => this.#describeWait(needs),
       withdraw: why => this.#withdraw(entry, why),
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.enteredAtMs - entry.slotMs }),
       leave: () => {
-        if (this.#remove(entry)) this.#decide()
+        if (!this.#remove(entry)) return
+        if (needs.isOwners === true && entry.hadSlot && !entry.givesUp.signal.aborted) this.#reserve(needs)
+        this.#decide()
       }
     }
+  }
+
+  /** Without this a waiting job would get every other slot, whatever its priority and used time. */
+  #reserve(needs: Needs): void {
+    const waiting = this.#entries.filter(it => isWaiting(it) && !it.isOpen && it.reservation === undefined)
+    const isOfJob = (entry: Entry): boolean => entry.needs?.share?.job === needs.share?.job
+    if (waiting.length === 0 || waiting.some(isOfJob)) return
+    const entry = this.#add(needs, undefined)
+    entry.reservation = setTimeout(() => this.#remove(entry) && this.#decide(), RESERVATION_MS)
+  }
+
+  #describeWait({ gpus = 0, share }: Needs): string {
+    if (this.#limits.suspended) return this.#limits.reason?.text ?? 'it is paused'
+    const holders = this.#entries.filter(({ hadSlot }) => hadSlot)
+    const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount()
+    const rivals = lacksGpus ? holders.filter(entry => gpusOf([entry]) > 0) : holders
+    const names = rivals.flatMap(({ needs }) => (needs?.share?.job === share?.job ? [] : nameOf(needs)))
+    const users = [...new Set(names)].join(', ') || 'this job'
+    return `its ${lacksGpus ? 'GPUs are' : 'slots or memory are'} in use by ${users}`
   }
 
   /**
@@ -219,6 +261,7 @@ export class Admission {
       givesUp,
       close: () => {
         clearTimeout(entry.timer)
+        clearTimeout(entry.reservation)
         signal?.removeEventListener('abort', follow)
       },
       why: undefined,
@@ -248,6 +291,9 @@ export class Admission {
   #decide(isByOwner = false): void {
     this.#setGates(isByOwner)
     this.#countSlotTime()
+    const tasks = this.#entries.filter(({ needs }) => needs !== undefined)
+    const running = tasks.filter(({ hadSlot, isOpen }) => hadSlot && isOpen)
+    this.#fairShare.update(running.map(contenderOf), tasks.filter(isWaiting).map(contenderOf), performance.now())
   }
 
   /**
@@ -266,10 +312,11 @@ export class Admission {
     this.#idlePart = Math.min(1, empty / this.#awaited.length)
     const runnable = all.filter(({ needs, isOpen }) => needs !== undefined && isOpen)
     const open = runnable.filter(({ hadSlot }) => hadSlot).concat(runnable.filter(({ hadSlot }) => !hadSlot))
-    for (const entry of open.slice(0, this.#slots)) entry.hadSlot = true
+    // a command starts as soon as its gate opens, also on a fraction of a slot
+    for (const [i, entry] of open.entries()) entry.hadSlot ||= i < this.#slots || entry.needs?.slots !== undefined
     // the other GPU tasks may be waiting for this one's device
-    const withGpu = open.find(({ needs }) => needs?.hasGpus === true)
-    this.#inSlots = open.filter(entry => entry.needs?.hasGpus !== true || entry === withGpu).slice(0, this.#slots)
+    const withGpu = open.find(entry => gpusOf([entry]) > 0)
+    this.#inSlots = open.filter(entry => gpusOf([entry]) === 0 || entry === withGpu).slice(0, this.#slots)
   }
 
   /**
@@ -303,13 +350,33 @@ export class Admission {
 
   /**
    * Unstarted tasks never preempt slot holders: suspended tasks keep their memory, so a coordinator could fill the
-   * memory limit once per slot. New tasks must also fit in age order, so that large ones do not starve.
+   * memory limit once per slot. New tasks must also fit in their order, so that large ones do not starve.
    */
   #selectRunnable(all: readonly Entry[]): ReadonlySet<Entry> {
-    const next = this.#fitting(all).filter(({ hadSlot }) => !hadSlot)
     const holders = all.filter(({ hadSlot }) => hadSlot)
+    // the waiting tasks trade places among themselves
+    const candidates = this.#candidates(all.filter(isWaiting), holders).reverse()
+    const ordered = all.flatMap(entry => (isWaiting(entry) ? (candidates.pop() ?? []) : entry))
+    const next = this.#fitting(ordered).filter(({ hadSlot }) => !hadSlot)
     const going = this.#fitting(holders)
     return new Set(this.#fitting([...going, ...next], memoryOf(holders) - memoryOf(going)))
+  }
+
+  /** The waiting tasks in the order in which they should start, without those whose GPUs are taken. */
+  #candidates(waiting: readonly Entry[], holders: readonly Entry[]): Entry[] {
+    const job = waiting[0]?.needs?.share?.job
+    const ordered = waiting.every(({ needs }) => needs?.share?.job === job)
+      ? waiting
+      : this.#fairShare.order(waiting.map(contenderOf), holders.map(contenderOf), performance.now()).map(it => it.entry)
+    let taken = gpusOf(holders)
+    return ordered.filter(entry => {
+      const wanted = gpusOf([entry])
+      if (wanted === 0) return true
+      // One that asks for more than there are goes on to its error. One that waits keeps later ones from starving it.
+      const fits = taken === 0 || taken + wanted <= this.gpuCount()
+      taken += wanted
+      return fits
+    })
   }
 
   /**
@@ -337,17 +404,19 @@ export class Admission {
 
   #isWithinLimits(needs: Needs): boolean {
     const { memoryMiB, gpus = true } = this.#limits
-    return needs.memoryMiB <= memoryMiB && (gpus || needs.hasGpus !== true)
+    return needs.memoryMiB <= memoryMiB && (gpus || (needs.gpus ?? 0) === 0)
   }
 
   /** False if only one platform is in use and all its slots fit the limits. */
   #isLimited(): boolean {
     const { tasks, memoryMiB } = this.#limits
-    let platform: string | undefined
+    let first: Needs | undefined
     for (const { needs } of this.#entries) {
       if (needs === undefined) continue
-      platform ??= needs.platform
-      if (needs.slots !== undefined || needs.platform !== platform) return true
+      first ??= needs
+      if (needs.slots !== undefined || needs.platform !== first.platform) return true
+      // a sandbox would give a slot to a task that then waits for a GPU
+      if (!needs.gpus !== !first.gpus) return true
       if (needs.memoryMiB * this.#slots > memoryMiB) return true
       if (this.#coresOf(needs) * this.#slots > this.#offeredCores + EPSILON) return true
     }
@@ -429,6 +498,23 @@ export class Admission {
     entry.why ??= this.#limits.reason ?? reason('MACHINE_IN_USE', 'its owner lends less of the machine')
     entry.givesUp.abort(new NightshiftError('NS_E_ABORTED', `given back: ${entry.why.text}`))
   }
+}
+
+function isWaiting({ needs, hadSlot }: Entry): boolean {
+  return needs !== undefined && !hadSlot
+}
+
+function contenderOf(entry: Entry): Contender & { readonly entry: Entry } {
+  const { share = NO_SHARE, slots = 1, hasTurn = false } = entry.needs ?? {}
+  return { entry, share, slots, hasTurn }
+}
+
+function nameOf(needs: Needs | undefined): string {
+  return needs?.isOwners === true && needs.share !== undefined ? `job ${needs.share.job}` : 'tasks of other users'
+}
+
+function gpusOf(entries: readonly Entry[]): number {
+  return entries.reduce((sum, { needs }) => sum + (needs?.gpus ?? 0), 0)
 }
 
 function memoryOf(entries: readonly Entry[]): number {

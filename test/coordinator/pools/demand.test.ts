@@ -27,7 +27,7 @@ it.each([
 
 it.each([{}, { parallel: 40 }])('counts a busy worker of the group, but not a desktop, with %o', options => {
   const { scheduler, demand } = jobOf40(options)
-  for (const peer of ['pod', 'desktop']) scheduler.ready(scheduler.join(peer, OFFER, 0), false)
+  for (const peer of ['pod', 'desktop']) scheduler.ready(scheduler.join(peer, OFFER, 0), 0, { isLocal: false })
   scheduler.plan(0, true)
   const scaling = new DemandEstimator().estimate(demand(), [{ peer: 'pod', isBusy: true }], SIZE)
   expect(scaling).toEqual({ workersWanted: 9, workersBusy: 1, workersConnected: 1, tasksWaiting: 32 })
@@ -37,7 +37,7 @@ it('wants no worker for a job that the group rejected, even after that worker ha
   const { scheduler, demand } = jobOf40()
   const estimator = new DemandEstimator()
   const machine = scheduler.join('pod', OFFER, 0)
-  scheduler.refuse(machine, 'no shared file system')
+  scheduler.refuse(machine, 'no shared file system', 0)
   expect(estimator.estimate(demand(), [{ peer: 'pod', isBusy: false }], SIZE).workersWanted).toBe(0)
   scheduler.leave(machine, 0)
   expect(estimator.estimate(demand(), [], SIZE).workersWanted).toBe(0)
@@ -48,7 +48,7 @@ it('stops replacing workers once the job has dropped all that it had', () => {
   const estimator = new DemandEstimator()
   const machines = ['a', 'b'].map(peer => scheduler.join(peer, OFFER, 0))
   const workers = machines.map(({ peer }) => ({ peer, isBusy: false }))
-  for (const machine of machines) scheduler.ready(machine, false)
+  for (const machine of machines) scheduler.ready(machine, 0, { isLocal: false })
   for (const machine of machines) {
     expect(estimator.estimate(demand(), workers, SIZE).workersWanted).toBe(10)
     machine.dropped = 'it failed commands that the laptop completed'

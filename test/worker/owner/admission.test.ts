@@ -129,9 +129,9 @@ describe('Admission', () => {
 
   it('suspends or releases GPU tasks when the owner reclaims the GPU', () => {
     const admission = new Admission(4, ALL, 60_000)
-    const [begun, other] = [admission.enter({ ...wasm(1), hasGpus: true }), admission.enter(wasm(1))]
+    const [begun, other] = [admission.enter({ ...wasm(1), gpus: 1 }), admission.enter(wasm(1))]
     admission.set({ ...ALL, gpus: false })
-    const late = admission.enter({ ...wasm(1), hasGpus: true })
+    const late = admission.enter({ ...wasm(1), gpus: 1 })
     expect([begun, other, late].map(({ gate, givesUp }) => [gate.isOpen, givesUp.aborted])).toEqual([
       [false, false],
       [true, false],

@@ -3,7 +3,7 @@ import { createReadStream, statSync } from 'node:fs'
 import { constants } from 'node:os'
 import type { CommandFailure, PathAccess } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
-import type { RunGate } from '../../../model/task.ts'
+import { SettableGate } from '../gate.ts'
 import type { Launcher } from '../launcher.ts'
 import type { MemoryPool } from '../memory.ts'
 import { type Exit, machineFailure, supervise, type SupervisedCommand, type Supervision } from '../supervise.ts'
@@ -161,20 +161,4 @@ function brokenExchange(error: unknown): CommandFailure {
   if (failure.code === 'DISK_FULL')
     return { ...failure, remedy: "free space on the disk of Nightshift's data directory" }
   return { code: 'PROCESS_EXITED', message: errorMessage(error), remedy: 'submit the call again' }
-}
-
-class SettableGate implements RunGate {
-  isOpen = true
-  readonly #listeners = new Set<() => void>()
-
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
-  }
-
-  set(isOpen: boolean): void {
-    if (isOpen === this.isOpen) return
-    this.isOpen = isOpen
-    for (const listener of this.#listeners) listener()
-  }
 }

@@ -1,13 +1,15 @@
-import { resolve } from 'node:path'
+import { mkdtempSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import type { PathAccess } from '../../../model/command.ts'
+import type { RunGate } from '../../../model/task.ts'
 import { gpuSelection } from '../../gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../gpus/pool.ts'
 import { isWithin } from '../../host/machine-programs.ts'
 import { ChangeSet } from '../change-set.ts'
-import { OutputCapture } from '../result-content.ts'
-import type { AttemptOutcome, CommandAttempt } from '../slot.ts'
+import { copyFiles, type TaskState } from '../checkpoints/state.ts'
+import { type AttemptOutcome, captureOutput, type CommandAttempt } from '../slot.ts'
 import { envAssignments, type SlotContext, SlotView } from '../slot-view.ts'
-import { portableVersion } from '../tree.ts'
+import { listNames, listTree, portableVersion, removeEntry } from '../tree.ts'
 import type { View } from '../view.ts'
 import { type BatchEnd, type CallBatch, PersistentProcess } from './persistent-process.ts'
 
@@ -15,10 +17,16 @@ const MAX_IDLE_MS = 300_000
 const IDLE_POLL_MS = 500
 /** A busy process keeps contended GPUs this long, because its successor has to load its model again. */
 const GPU_TURN_MS = 30_000
+/** Where a sandbox shows the slot's state directory. */
+const SANDBOX_STATE_DIRECTORY = '/nightshift-checkpoints'
+
+/** `rerun`: the process has asked for a restart. `afresh`: it failed on its checkpoint, so its replies are void. */
+type RequestOutcome = AttemptOutcome | 'rerun' | 'afresh'
 
 interface Warm {
   readonly process: PersistentProcess
   readonly view: View
+  readonly dir: string
   /** the entries that its view lays over the snapshot; their list only grows */
   readonly entryCount: number
 }
@@ -28,6 +36,8 @@ export class PersistentSlot {
   readonly #context: SlotContext
   readonly #gpuPool: GpuPool
   readonly #view: SlotView
+  /** in a job with checkpoints: the state of the current request */
+  readonly #stateDir: string | undefined
   #warm: Warm | undefined
   #gpus: { readonly lease: GpuLease; readonly since: number } | undefined
   #idleSince: number | undefined
@@ -37,11 +47,18 @@ export class PersistentSlot {
   constructor(context: SlotContext, gpuPool: GpuPool) {
     this.#context = context
     this.#gpuPool = gpuPool
-    this.#view = new SlotView(context)
+    this.#stateDir = context.spec.checkpoint && mkdtempSync(join(context.dir, 'state-'))
+    const mounts = this.#stateDir === undefined ? undefined : new Map([[this.#stateDir, SANDBOX_STATE_DIRECTORY]])
+    this.#view = new SlotView(context, mounts)
   }
 
   get holdsGpus(): boolean {
     return this.#gpus !== undefined
+  }
+
+  /** Whether its next request goes before those of other jobs, so that the process keeps its GPUs. */
+  get hasGpuTurn(): boolean {
+    return this.#gpus !== undefined && performance.now() - this.#gpus.since < GPU_TURN_MS
   }
 
   /** The lease lasts as long as the process, which keeps memory on the devices between requests. */
@@ -50,19 +67,22 @@ export class PersistentSlot {
   }
 
   /** Rejects if the attempt is aborted or the machine fails. */
-  async run(attempt: CommandAttempt, batch: CallBatch): Promise<AttemptOutcome> {
+  async run(attempt: CommandAttempt, batch: CallBatch): Promise<RequestOutcome> {
     this.#idleSince = undefined
     try {
       const outcome = await this.#run(attempt, batch)
-      const { failure, changes, discarded = [] } = outcome
-      if (failure !== undefined || changes.length + discarded.length > 0 || this.#owesGpus(GPU_TURN_MS))
-        await this.close()
+      const isClean =
+        typeof outcome !== 'string' &&
+        outcome.failure === undefined &&
+        outcome.changes.length + (outcome.discarded?.length ?? 0) === 0
+      if (!isClean || this.#owesGpus(GPU_TURN_MS)) await this.close()
       return outcome
     } catch (error) {
       await this.close()
       throw error
     } finally {
       this.#idleSince = performance.now()
+      this.#clearState()
     }
   }
 
@@ -72,25 +92,41 @@ export class PersistentSlot {
     await this.#stop().finally(gpus?.lease.release)
   }
 
-  async #run(attempt: CommandAttempt, batch: CallBatch): Promise<AttemptOutcome> {
-    const { content, inputs, signal, gate, memory } = attempt
+  async #run(attempt: CommandAttempt, batch: CallBatch): Promise<RequestOutcome> {
+    const { content, inputs, signal, gate, memory, checkpoints } = attempt
+    const { output, print } = captureOutput(attempt)
+    const stateDir = this.#stateDir ?? ''
+    // first, because the process must be alive when it gets the request
+    await checkpoints?.checkpointer.restore(stateDir, async files => await copyFiles(files, stateDir), print)
     const warm = this.#warm
     const isUsable =
       warm?.process.isAlive === true &&
       warm.entryCount >= inputs.entries.length &&
       batch.retired?.includes(warm.process.id) !== true
-    const { process, view } = isUsable ? warm : await this.#start(attempt)
-    const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
+    const { process, view, dir } = isUsable ? warm : await this.#start(attempt)
     const [startedAt, begunAt] = [Date.now(), performance.now()]
-    const { paths, last, ...end } = await process.request(batch, {
-      signal,
-      gate,
-      memory,
-      onOutput: (stream, bytes) => {
-        attempt.onOutput(stream, output[stream].size, bytes)
-        output[stream].write(bytes)
-      }
+    const start = async (inner: RunGate): Promise<BatchEnd> =>
+      await process.request(batch, { signal, gate: inner, memory, onOutput: print })
+    const state = (): TaskState => ({
+      files: listTree(stateDir, ''),
+      omitted: view.written().find(({ stats }) => !stats.isDirectory())?.path
     })
+    const ending = await (checkpoints === undefined
+      ? start(gate)
+      : checkpoints.checkpointer.run({
+          launcher: view.launcher,
+          dir,
+          gate,
+          stop: checkpoints.stop,
+          output,
+          state,
+          keepsFiles: false,
+          start
+        }))
+    if (ending === 'restart') return 'rerun'
+    const { paths, last, ...end } = ending
+    const hasFailed = end.error !== undefined || end.failure?.code === 'PROCESS_EXITED'
+    if (hasFailed && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'afresh'
     const wallMs = performance.now() - begunAt
     const changeSet = new ChangeSet(this.#context.spec.cwd, [], content)
     if (end.failure === undefined) await view.collect(changeSet)
@@ -112,20 +148,32 @@ export class PersistentSlot {
   async #start({ inputs, pool }: CommandAttempt): Promise<Warm> {
     const { spec, layout } = this.#context
     await this.#stop()
-    const { view } = await this.#view.prepare(inputs)
+    const { view, dir } = await this.#view.prepare(inputs)
     const env = envAssignments({
       ...gpuSelection(this.#gpus?.lease.devices ?? [], 'all'),
-      ...(layout.snapshot === undefined ? {} : { NIGHTSHIFT_REMOTE: '1' })
+      ...(layout.snapshot === undefined ? {} : { NIGHTSHIFT_REMOTE: '1' }),
+      ...(this.#visibleStateDir === undefined ? {} : { NIGHTSHIFT_CHECKPOINTS: this.#visibleStateDir })
     })
     const argv = spec.persistent?.argv ?? []
     const command = { cwd: view.cwd, stdin: '/dev/null', env, argv: this.#context.redirect?.(argv) ?? argv }
     this.#warm = {
       process: new PersistentProcess(view.launcher, command, pool),
       view,
+      dir,
       entryCount: inputs.entries.length
     }
     this.#idleTimer = setInterval(() => this.#closeIfUnused(), IDLE_POLL_MS)
     return this.#warm
+  }
+
+  get #visibleStateDir(): string | undefined {
+    const isSandboxed = this.#context.viewKind === 'overlay' || this.#context.viewKind === 'copy'
+    return this.#stateDir !== undefined && isSandboxed ? SANDBOX_STATE_DIRECTORY : this.#stateDir
+  }
+
+  #clearState(): void {
+    if (this.#stateDir === undefined) return
+    for (const name of listNames(this.#stateDir)) removeEntry(join(this.#stateDir, name))
   }
 
   async #stop(): Promise<void> {
@@ -154,7 +202,9 @@ export class PersistentSlot {
   #accesses(paths: BatchEnd['paths']): PathAccess[] | undefined {
     const { cwd, recorded, snapshot } = this.#context.layout
     if (snapshot === undefined) return undefined
-    return Object.entries(paths ?? {}).map(([given, state]) => {
+    const stateDirs = this.#visibleStateDir === undefined ? [] : [this.#visibleStateDir]
+    const used = Object.entries(paths ?? {}).filter(([given]) => !isWithin(resolve(cwd, given), stateDirs))
+    return used.map(([given, state]) => {
       const path = resolve(cwd, given)
       const isRedirected = this.#context.viewKind !== 'unsandboxed-copy' ? isWithin(path, recorded) : path !== given
       return { path, state, version: isRedirected ? undefined : portableVersion(path) }

@@ -1,6 +1,12 @@
 import { open } from 'node:fs/promises'
 import { Type } from '@sinclair/typebox'
-import { CommandJobSpecSchema, CommandSchema, ProcessRequestSchema, ValueHash } from '../../../model/command.ts'
+import {
+  CommandJobSpecSchema,
+  CommandSchema,
+  ProcessRequestSchema,
+  ResumptionSchema,
+  ValueHash
+} from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { Choice, Count } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
@@ -19,7 +25,12 @@ const Progress = Type.Object(
   { succeeded: Count, failed: Count, total: Count },
   { description: 'the commands that have ended before this request, and all that the job has' }
 )
-const NewJob = Type.Object({ spec: CommandJobSpecSchema, progress: Type.Optional(Progress), ...Batch.properties })
+const NewJob = Type.Object({
+  spec: CommandJobSpecSchema,
+  progress: Type.Optional(Progress),
+  ...ResumptionSchema.properties,
+  ...Batch.properties
+})
 const Snapshot = Type.Object({
   paths: Type.Optional(
     Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: LIMITS.snapshotPaths })
@@ -56,8 +67,8 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
     '/commands',
     { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },
     async ({ body }) => {
-      const created = await commands.create(body.spec)
-      if (body.progress !== undefined) commands.history.markResumable(created.id, body.progress)
+      const created = await commands.create(body.spec, body)
+      if ((body.id ?? body.progress) !== undefined) commands.history.markResumable(created.id, body.progress)
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
       return { ...created, commitLog: commands.history.commitLogOf(created.id) }
     }
@@ -130,6 +141,11 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
       commands.job(params.id).acknowledge(body.seqs)
       return {}
     }
+  )
+  server.get(
+    '/commands/:id/output',
+    { schema: { summary: 'What the running commands have printed so far', params: ById } },
+    async ({ params }) => ({ commands: await commands.job(params.id).runningOutput() })
   )
   server.get(
     '/commands/:id/blobs/:blob',

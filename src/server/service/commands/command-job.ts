@@ -1,28 +1,29 @@
 import { randomUUID } from 'node:crypto'
-import { appendFileSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
-import { type JobMachine, offerForJob } from '../../../coordinator/commands/placement.ts'
+import { existsSync } from 'node:fs'
+import { offerForJob } from '../../../coordinator/commands/placement.ts'
 import { resultOfFailure, transferFailure, withRemoteHint } from '../../../coordinator/commands/results.ts'
 import { CommandScheduler, type SchedulerEffect } from '../../../coordinator/commands/scheduler.ts'
-import { machineSummaries, slotStatus } from '../../../coordinator/commands/status.ts'
+import { machineSummaries, runningOn, slotStatus } from '../../../coordinator/commands/status.ts'
+import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
 import { commandDemand, type JobDemand, type PoolOutlook } from '../../../coordinator/pools/demand.ts'
 import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
-import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult } from '../../../model/command.ts'
+import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningOutput } from '../../../model/command.ts'
 import { errorMessage, errorView, NightshiftError } from '../../../model/errors.ts'
 import {
-  type BlobPart,
+  type Assignment,
   type ChannelToWorker,
   type CoordinatorJobMessage,
   forJob,
   type JobOrigin,
-  sendBlob,
-  type Sender,
+  type SchedulingMessage,
   type SnapshotEntry,
   type WorkerJobMessage
 } from '../../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
+import { type JobDirectory, withDigest } from './job-directory.ts'
+import { JobMember } from './job-member.ts'
 import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
@@ -32,19 +33,16 @@ import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 /** How long an in-place job waits for other machines to look for their nonce files. */
 const MAX_PROBE_MS = 1000
 /** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
-const RECONNECTION_SECONDS = 15
+const RECONNECTION_MS = 15_000
+const SAVE_INTERVAL_MS = 1000
 
 type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
-interface Member {
-  readonly machine: JobMachine
-  readonly to: Sender<CoordinatorJobMessage>
-  wantsSnapshot?: boolean
-  nonce?: string
-  /** files go out one after the other */
-  uploads: Promise<void>
-  /** messages behind a request that waits for the snapshot to be checked */
-  outbox?: Promise<void>
+interface JobParts {
+  readonly origin: JobOrigin
+  readonly directory: JobDirectory
+  readonly links: WorkerLinks
+  readonly recorder: JobRecorder
 }
 
 /** One running command job: connects its scheduler to workers, the caller's files and the client. */
@@ -53,39 +51,48 @@ export class RunningCommandJob {
   readonly origin: JobOrigin
   readonly events = new EventQueue()
   readonly persistent: PersistentJob | undefined
-  /** a job of higher priority has commands waiting */
-  isOutranked = false
   poolOutlook: () => PoolOutlook | undefined = () => undefined
   readonly #scheduler: CommandScheduler
+  readonly #directory: JobDirectory
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
   readonly #files: ProjectFiles
   readonly #python: JobPython
-  readonly #members = new Map<ChannelToWorker, Member>()
-  readonly #channels = new Map<JobMachine, ChannelToWorker>()
+  readonly #members = new Map<ChannelToWorker, JobMember>()
+  readonly #memberOf = new Map<JobMachine, JobMember>()
+  readonly #createdAt = Date.now()
+  /** after a reopening: the worker on the caller's machine, until it is back */
+  #awaitedCaller: string | undefined
   #lastJoinAt = -Infinity
-  /** why a blob is incomplete */
-  readonly #brokenBlobs = new Map<string, string>()
-  /** or why there is none */
+  #savedAt = -Infinity
+  /** the reason, if there can be none */
   #snapshot: readonly SnapshotEntry[] | string | undefined
-  #phase: 'open' | 'closed' | 'draining' | 'ended' = 'open'
+  /** `ended`: workers still keep the unacknowledged results. `released`: they keep nothing */
+  #phase: 'open' | 'closed' | 'draining' | 'ended' | 'released' = 'open'
   #planning: NodeJS.Immediate | undefined
   #delay: NodeJS.Timeout | undefined
 
-  constructor(spec: CommandJobSpec, origin: JobOrigin, links: WorkerLinks, recorder: JobRecorder) {
+  constructor(spec: CommandJobSpec, { origin, directory, links, recorder }: JobParts) {
     this.spec = spec
     this.origin = origin
+    this.#directory = directory
     this.#links = links
     this.#recorder = recorder
     this.#scheduler = new CommandScheduler(spec)
     const hidden = hiddenDirectories([origin.dataDir], [spec.cwd])
     this.#files = new ProjectFiles(spec.cwd, hidden)
     this.#python = new JobPython(spec, this.#files)
-    this.persistent = spec.persistent && new PersistentJob(spec, origin.blobDir, hidden, this.#files)
+    this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
+    if (directory.isReopened) this.#restore()
   }
 
   get hasEnded(): boolean {
-    return this.#phase === 'ended'
+    return this.#phase === 'ended' || this.#phase === 'released'
+  }
+
+  /** Whether workers should drop what they keep of it. */
+  get isReleased(): boolean {
+    return this.#phase === 'released'
   }
 
   get machines(): readonly JobMachine[] {
@@ -96,23 +103,23 @@ export class RunningCommandJob {
     return commandDemand(this.#recorder.record.id, this.spec, this.#scheduler, this.events.isFull)
   }
 
-  /** Whether it would use a slot that became free. */
-  get wantsSlots(): boolean {
-    const isThrottled = this.events.isFull || this.spec.parallel !== undefined || this.spec.delayMs !== undefined
-    return !this.hasEnded && !isThrottled && this.#scheduler.queued > 0 && this.#scheduler.active.length > 0
-  }
-
-  submit(commands: readonly CommandSpec[], close: boolean): void {
-    if (this.#phase !== 'open' && commands.some(({ seq }) => !this.#scheduler.has(seq)))
+  submit(given: readonly CommandSpec[], close: boolean): void {
+    const unknown = given.filter(({ seq }) => !this.#scheduler.has(seq))
+    if (this.#phase !== 'open' && unknown.length > 0)
       throw new NightshiftError('NS_E_JOB_STATE', `job ${this.#recorder.record.id} takes no more commands`, {
         remedy: 'create a new job'
       })
-    this.persistent?.admit(commands.filter(({ seq }) => !this.#scheduler.has(seq)))
-    this.#scheduler.submit(commands)
+    const needsDigests = this.#directory.key !== undefined || this.spec.checkpoint !== undefined
+    const commands = needsDigests ? unknown.map(withDigest) : unknown
+    this.persistent?.admit(commands)
+    this.#scheduler.submit(commands, Date.now())
     this.#python.observe(commands)
     if (this.persistent === undefined) this.#recorder.lines.add(commands)
     this.#recorder.record.total = this.#scheduler.total
-    if (close && this.#phase === 'open') this.#phase = 'closed'
+    if (close && this.#phase === 'open') {
+      this.#phase = 'closed'
+      this.#scheduler.close()
+    }
     this.#planSoon()
   }
 
@@ -123,9 +130,10 @@ export class RunningCommandJob {
 
   acknowledge(seqs: readonly number[]): void {
     for (const seq of seqs) {
-      this.#removeBlobs(this.events.acknowledge(seq))
+      this.#directory.removeBlobs(this.events.acknowledge(seq))
       this.#scheduler.acknowledge(seq)
     }
+    if (this.#phase === 'ended' && this.events.unacknowledged === 0) this.#release()
     this.#planSoon()
   }
 
@@ -136,7 +144,7 @@ export class RunningCommandJob {
 
   #useSnapshot(snapshot: readonly SnapshotEntry[] | string): void {
     this.#snapshot = snapshot
-    for (const member of this.#members.values()) if (member.wantsSnapshot === true) this.#prepareRemote(member)
+    for (const member of this.#members.values()) if (member.wantsSnapshot) this.#prepareRemote(member)
     this.#planSoon()
   }
 
@@ -153,17 +161,33 @@ export class RunningCommandJob {
   }
 
   cancel(error?: EndEvent['error']): void {
-    if (this.hasEnded) return
-    for (const effect of this.#scheduler.plan(Date.now(), false)) this.#apply(effect)
-    this.#end('CANCELLED', error)
+    if (!this.hasEnded) {
+      for (const effect of this.#scheduler.plan(Date.now(), false)) this.#apply(effect)
+      this.#end('CANCELLED', error)
+    }
+    this.#release()
+  }
+
+  /** Stops without telling the workers or the client, so that a job of the same id can take over. */
+  suspend(): void {
+    if (!this.hasEnded) this.#saveProgress()
+    this.#stop()
+    this.#phase = 'released'
+    this.events.dropReader()
   }
 
   filesFor(peer: string): ProjectFiles | undefined {
-    return [...this.#members.values()].some(({ machine }) => machine.peer === peer) ? this.#files : undefined
+    return [...this.#memberOf.keys()].some(machine => machine.peer === peer) ? this.#files : undefined
   }
 
   blobPath(name: string): string {
-    return join(this.origin.blobDir, basename(name))
+    return this.#directory.blobPath(name)
+  }
+
+  /** Asks the workers for what their commands have printed so far. */
+  async runningOutput(): Promise<RunningOutput[]> {
+    const answers = await Promise.all([...this.#members.values()].map(async member => await member.runningOutput()))
+    return answers.flat().sort((a, b) => a.seq - b.seq)
   }
 
   /** Follows the workers that have come, gone or changed their offer. */
@@ -183,56 +207,81 @@ export class RunningCommandJob {
       if (link !== undefined) this.#join(link)
     } else if (link !== undefined) member.machine.offer = offerForJob(link.offer, this.spec)
     else {
-      this.#channels.delete(member.machine)
+      this.#memberOf.delete(member.machine)
       this.#members.delete(channel)
-      this.#removeNonce(member)
+      member.close()
       this.#scheduler.leave(member.machine, Date.now())
     }
     this.#planSoon()
   }
 
+  #restore(): void {
+    const { machines, lost } = this.#directory.loadProgress()
+    for (const machine of machines) this.#scheduler.restore(machine, this.#createdAt)
+    for (const { machine, cause, ms, attempts } of lost) this.#scheduler.losses.add(machine, cause, ms, attempts)
+    this.#awaitedCaller = machines.find(({ isLocal }) => isLocal)?.peer
+  }
+
+  #saveProgress(): void {
+    if (this.#directory.key === undefined) return
+    this.#savedAt = Date.now()
+    const lost = this.#scheduler.losses.totals ?? []
+    this.#directory.saveProgress({ machines: this.#scheduler.save(this.#savedAt), lost })
+  }
+
+  get #isReconnecting(): boolean {
+    return this.#directory.isReopened && Date.now() - this.#createdAt < RECONNECTION_MS
+  }
+
   #join({ peer, channel, offer: general }: WorkerLink): void {
+    // A result that missed a file is repeated on the caller's machine, so that one has to be back first.
+    if (this.#isReconnecting && (this.#awaitedCaller ?? peer) !== peer) return
+    // a worker's new stream may open before the end of its old one is noticed
+    for (const [old, { machine }] of this.#members) if (machine.peer === peer) this.syncWorker(old, undefined)
     const offer = offerForJob(general, this.spec)
     const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
-    const member = { machine: this.#scheduler.join(peer, offer, Date.now()), to, uploads: Promise.resolve() }
+    const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
     this.#members.set(channel, member)
-    this.#channels.set(member.machine, channel)
+    this.#memberOf.set(member.machine, member)
     this.#lastJoinAt = Date.now()
     if (this.persistent !== undefined && offer.runsPersistent !== true)
-      this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
-    else to.send({ type: 'open', spec: this.spec, origin: this.origin })
+      return this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
+    if (this.spec.checkpoint !== undefined && offer.resumes !== true)
+      this.#notify(member, 'its release saves no checkpoints; upgrade Nightshift there')
+    const { key } = this.#directory
+    const resumption = key === undefined || offer.resumes !== true ? undefined : { key, nonce: randomUUID() }
+    member.awaitedEcho = resumption?.nonce
+    to.send({ type: 'open', spec: this.spec, origin: this.origin, resumption })
   }
 
   reportStatus(): void {
     if (this.hasEnded) return
-    const machines = [...this.#members.values()].map(({ machine }) => machine)
+    const machines = this.machines.filter(({ state }) => state !== 'gone')
     const { slots, waiting } = slotStatus(machines, this.poolOutlook()?.text)
+    const running = machines.flatMap(machine => (machine.state === 'ready' ? runningOn(machine) : [])).length
     this.#announceDropped()
     this.#recorder.progress(machines, waiting)
-    this.events.push({
-      type: 'status',
-      running: this.#recorder.running.length,
-      slots,
-      ...(waiting === undefined ? {} : { waiting })
-    })
+    this.events.push({ type: 'status', running, slots, waiting, lost: this.#scheduler.losses.totals })
+    if (Math.abs(Date.now() - this.#savedAt) >= SAVE_INTERVAL_MS) this.#saveProgress()
   }
 
   handle(channel: ChannelToWorker, message: WorkerJobMessage, payload: Uint8Array): void {
     const member = this.#members.get(channel)
     if (member === undefined) return
+    if (member.awaitedEcho !== undefined) {
+      if (message.type === 'opened' && message.nonce === member.awaitedEcho) member.awaitedEcho = undefined
+      return
+    }
     const { machine } = member
     switch (message.type) {
+      case 'opened':
+      case 'orphaned':
+        return
       case 'remote':
         this.#prepareRemote(member)
         break
       case 'ready':
-        this.#removeNonce(member)
-        if (message.isLocal && this.spec.placement === 'remote') this.#refuse(member, undefined)
-        else if ((this.spec.gpus ?? 0) > 0 && message.gpus === undefined)
-          this.#refuse(member, 'its release cannot assign GPUs; upgrade Nightshift there')
-        else if (!message.isLocal && this.#python.request !== undefined && message.hasPython !== true)
-          this.#refuse(member, 'its release cannot match your Python environment; upgrade Nightshift there')
-        else this.#scheduler.ready(machine, message.isLocal, message.gpus)
+        this.#admit(member, message)
         break
       case 'refused':
         this.#refuse(member, message.reason)
@@ -243,25 +292,54 @@ export class RunningCommandJob {
       case 'cut-off':
         return machine.recordCutOff(message.seq, message.ranMs)
       case 'returned':
-        this.#scheduler.returned(machine, message.seqs)
+        this.#scheduler.returned(machine, message.seqs, message.wasAttempt)
         break
+      case 'progress':
+        this.#scheduler.progress(machine, message.running, message.blocked, Date.now())
+        break
+      case 'lost':
+        return this.#scheduler.losses.add(machine.offer.name, message.cause, message.ms)
+      case 'checkpoint':
+        return this.#takeCheckpoint(member, message.seq, message.blob)
       case 'result':
-        this.#takeResult(machine, message.result, message.busyMs)
+        this.#takeResult(member, message.result, message.busyMs)
         break
       case 'fetch':
-        member.uploads = member.uploads.then(async () => await this.#upload(member, message.keys))
-        return
+        return member.upload(message.keys, this.#files)
       case 'blob':
-        return this.#writeBlob(message, payload)
+        return this.#directory.writeBlob(message, payload)
       case 'notice':
-        return this.events.push({ type: 'notice', message: `${machine.offer.name}: ${message.message}` })
+        return this.#notify(member, message.message)
       case 'partial':
         this.#scheduler.shorten(machine, message.seq, message.count + 1)
         return this.events.push(message)
       case 'output':
         return this.events.push(message)
+      case 'output-so-far':
+        return member.takeOutput(message.commands)
     }
     this.#planSoon()
+  }
+
+  #notify({ machine }: JobMember, text: string): void {
+    this.events.push({ type: 'notice', message: `${machine.offer.name}: ${text}` })
+  }
+
+  #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
+    member.endProbe()
+    if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
+    if ((this.spec.gpus ?? 0) > 0 && ready.gpus === undefined)
+      return this.#refuse(member, 'its release cannot assign GPUs; upgrade Nightshift there')
+    if (!ready.isLocal && this.#python.request !== undefined && ready.hasPython !== true)
+      return this.#refuse(member, 'its release cannot match your Python environment; upgrade Nightshift there')
+    for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
+    this.#scheduler.ready(member.machine, Date.now(), ready)
+    if (!ready.isLocal) return
+    // a reopening must know which worker is the caller's
+    this.#saveProgress()
+    if (this.#awaitedCaller === undefined) return
+    this.#awaitedCaller = undefined
+    this.syncWorkers()
   }
 
   /** A persistent job may stay open for days, so its client does not wait for the summary. */
@@ -271,16 +349,13 @@ export class RunningCommandJob {
       if (dropped !== undefined) this.events.push({ type: 'notice', message: `${name} was left out: ${dropped}` })
   }
 
-  #prepareRemote(member: Member): void {
+  #prepareRemote(member: JobMember): void {
     const { placement, inPlace, cwd } = this.spec
     member.wantsSnapshot = false
     if (placement === 'local') this.#refuse(member, undefined)
     else if (inPlace === true) {
-      const path = join(cwd, `.nightshift-${randomUUID()}`)
       try {
-        writeFileSync(path, '', { flag: 'wx' })
-        member.nonce = path
-        member.to.send({ type: 'nonce', path })
+        member.probe(cwd)
       } catch (error) {
         this.#refuse(member, `it could not be checked for a shared file system: ${errorMessage(error)}`)
       }
@@ -293,54 +368,44 @@ export class RunningCommandJob {
     }
   }
 
-  async #sendSnapshot(member: Member, entries: readonly SnapshotEntry[]): Promise<void> {
+  async #sendSnapshot(member: JobMember, entries: readonly SnapshotEntry[]): Promise<void> {
     const refusal = await this.#python.describe(entries)
-    if (this.hasEnded || member.machine.state !== 'preparing') return
+    if (member.isClosed || member.machine.state !== 'preparing') return
     if (refusal === undefined) member.to.send({ type: 'snapshot', entries, python: this.#python.request })
     else this.#refuse(member, refusal)
     this.#planSoon()
   }
 
-  #refuse(member: Member, reason: string | undefined): void {
-    this.#removeNonce(member)
-    this.#scheduler.refuse(member.machine, reason)
+  #refuse(member: JobMember, reason: string | undefined): void {
+    member.endProbe()
+    if (member.machine.peer === this.#awaitedCaller) this.#awaitedCaller = undefined
+    this.#scheduler.refuse(member.machine, reason, Date.now())
     member.to.send({ type: 'close' })
   }
 
-  #removeNonce(member: Member): void {
-    if (member.nonce !== undefined) removeEntry(member.nonce)
-    delete member.nonce
+  #takeCheckpoint(member: JobMember, seq: number, blob: string): void {
+    const task = member.machine.assigned.get(seq)
+    member.to.send({ type: 'checkpoint-received', blob })
+    if (task === undefined || task.state === 'done') return this.#directory.removeBlobs([blob])
+    const error = this.#directory.storeCheckpoint(blob, task.command)
+    if (error !== undefined) this.#notify(member, `a checkpoint did not reach the coordinator: ${error}`)
   }
 
-  async #upload({ to, machine }: Member, keys: readonly string[]): Promise<void> {
-    const isUnwanted = (): boolean => this.hasEnded || machine.state === 'gone'
-    for (const key of keys) if (!isUnwanted()) await sendBlob(to, key, this.#files.read(key), isUnwanted)
-  }
-
-  #writeBlob({ name, error }: BlobPart, payload: Uint8Array): void {
-    try {
-      if (error !== undefined) throw new Error(error)
-      if (!this.#brokenBlobs.has(name)) appendFileSync(this.blobPath(name), payload)
-    } catch (cause) {
-      this.#brokenBlobs.set(name, errorMessage(cause))
+  #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
+    const { machine } = member
+    const isIncomplete = member.adopted.delete(sent.seq) && !this.#directory.hasContentOf(sent)
+    const error = this.#directory.transferError(sent) ?? (isIncomplete ? 'its output is gone' : undefined)
+    if (error !== undefined) this.#directory.removeBlobs(blobsOf(sent))
+    if (isIncomplete && this.spec.inPlace !== true) {
+      member.to.send({ type: 'forget', seqs: [sent.seq] })
+      return this.#scheduler.returned(machine, [sent.seq])
     }
-  }
-
-  #removeBlobs(names: readonly string[]): void {
-    for (const name of names) removeEntry(this.blobPath(name))
-  }
-
-  #takeResult(machine: JobMachine, sent: CommandResult, busyMs: number): void {
-    const [broken] =
-      this.#brokenBlobs.size === 0 ? [] : blobsOf(sent).flatMap(name => this.#brokenBlobs.get(name) ?? [])
-    if (broken !== undefined) this.#removeBlobs(blobsOf(sent))
-    let result =
-      broken === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(broken), Date.now())
-    const isWanted = machine.assigned.get(sent.seq)?.isDone === false
+    let result = error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
+    const isWanted = (machine.assigned.get(sent.seq)?.state ?? 'done') !== 'done'
     if (!machine.isLocal && this.spec.inPlace !== true)
       result = { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
     this.#recorder.attempt(machine.peer, result)
-    this.#scheduler.result(machine, result, busyMs)
+    this.#scheduler.result(machine, result, busyMs, Date.now())
   }
 
   #planSoon(): void {
@@ -359,7 +424,9 @@ export class RunningCommandJob {
     const now = Date.now()
     // in place, a result that no client records would be run again by --resume, and commands must not see a nonce
     const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#isProbing(now))
-    for (const effect of scheduler.plan(now, !this.events.isFull && !this.isOutranked && !isUnsafe)) this.#apply(effect)
+    const effects = scheduler.plan(now, !this.events.isFull && !isUnsafe)
+    if (this.spec.inPlace === true) this.#directory.recordStarts(startsOf(effects))
+    for (const effect of effects) this.#apply(effect)
     clearTimeout(this.#delay)
     if (scheduler.nextStartAt > now)
       this.#delay = setTimeout(() => this.#planSoon(), Math.min(scheduler.nextStartAt - now, 1000))
@@ -369,7 +436,7 @@ export class RunningCommandJob {
     if (this.#phase !== 'open' && scheduler.unfinished === 0)
       this.#end(this.#phase === 'draining' ? 'CANCELLED' : hasFailed ? 'FAILED' : 'COMPLETED')
     else if (scheduler.machines.length > 0 && scheduler.machines.every(({ state }) => state === 'refused')) {
-      if (this.persistent !== undefined && process.uptime() < RECONNECTION_SECONDS) return
+      if (this.#isReconnecting || (this.persistent !== undefined && process.uptime() * 1000 < RECONNECTION_MS)) return
       if (this.poolOutlook()?.canHelp === true) return
       const reasons = scheduler.machines.map(
         ({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`
@@ -391,47 +458,91 @@ export class RunningCommandJob {
   }
 
   #apply(effect: SchedulerEffect): void {
-    if (effect.kind !== 'send') {
-      if (effect.kind === 'discard') return this.#removeBlobs(blobsOf(effect.result))
-      this.#files.finished(effect.result.seq)
-      this.#recorder.finished(effect.result)
-      return this.events.push({ type: 'result', result: effect.result })
+    switch (effect.kind) {
+      case 'send':
+        return this.#send(effect.machine, effect.message)
+      case 'discard':
+        return this.#directory.removeBlobs(blobsOf(effect.result))
+      case 'done':
+        return removeEntry(this.#directory.checkpointPath(effect.command))
+      case 'deliver':
+        this.#files.finished(effect.result.seq)
+        this.#recorder.finished(effect.result)
+        return this.events.push({ type: 'result', result: effect.result })
     }
-    const { machine, message } = effect
-    const channel = this.#channels.get(machine)
-    const member = channel && this.#members.get(channel)
-    if (member === undefined) return
+  }
+
+  #send(machine: JobMachine, message: SchedulingMessage): void {
+    const member = this.#memberOf.get(machine)
+    // a message that was planned for an earlier connection is void
+    if (member === undefined || machine.state !== 'ready') return
     const { to } = member
-    if (this.persistent !== undefined && !machine.isLocal) {
-      member.outbox = Promise.all([this.persistent.forRemote(message), member.outbox]).then(([next]) => to.send(next))
+    if (machine.isLocal) return to.send(message)
+    if (this.persistent !== undefined) {
+      const prepared = this.persistent.forRemote(
+        message.type === 'run' ? { type: 'run', assignment: this.#withCheckpoint(message.assignment) } : message
+      )
+      member.outbox = Promise.all([prepared, member.outbox]).then(([next]) => to.send(next))
       return
     }
-    if (message.type !== 'run' || machine.isLocal) return to.send(message)
+    if (message.type !== 'run') return to.send(message)
     try {
-      to.send({ type: 'run', assignment: this.#files.attach(message.assignment, this.spec.inPlace !== true) })
+      const assignment = this.#files.attach(message.assignment, this.spec.inPlace !== true)
+      to.send({ type: 'run', assignment: this.#withCheckpoint(assignment) })
     } catch (error) {
-      const failure = transferFailure(errorMessage(error))
-      this.#takeResult(
-        machine,
-        resultOfFailure(message.assignment.command.seq, machine.offer.name, failure, Date.now()),
-        machine.meanMs ?? 1000
-      )
+      const { seq } = message.assignment.command
+      const result = resultOfFailure(seq, machine.offer.name, transferFailure(errorMessage(error)), Date.now())
+      this.#takeResult(member, result, machine.meanMs ?? 1000)
       this.#planSoon()
     }
   }
 
-  #end(state: EndEvent['state'], error?: EndEvent['error']): void {
-    this.#phase = 'ended'
+  /** Lets another machine fetch the command's checkpoint, if it has one. */
+  #withCheckpoint(assignment: Assignment): Assignment {
+    const path = this.spec.checkpoint && this.#directory.checkpointPath(assignment.command)
+    if (path === undefined || !existsSync(path)) return assignment
+    // workers cache files by key, and this file changes
+    const checkpointKey = randomUUID()
+    this.#files.share(checkpointKey, path)
+    return { ...assignment, checkpointKey }
+  }
+
+  #stop(): void {
     this.#python.close()
     clearTimeout(this.#delay)
-    const members = [...this.#members.values()]
+    for (const member of this.#members.values()) member.close()
     this.#members.clear()
-    for (const { to } of members) to.send({ type: 'close' })
-    for (const member of members) this.#removeNonce(member)
+    this.#memberOf.clear()
+  }
+
+  #end(state: EndEvent['state'], error?: EndEvent['error']): void {
+    this.#phase = 'ended'
+    const keepsResults = this.#directory.key !== undefined && this.events.unacknowledged > 0
+    if (keepsResults) this.#saveProgress()
+    for (const { to } of this.#members.values()) to.send({ type: 'close', keepsResults })
+    this.#stop()
+    if (!keepsResults) this.#release()
     this.#announceDropped()
     const machines = machineSummaries(this.#scheduler.machines, this.#links.unsupported)
-    const end: EndEvent = { type: 'end', state, machines, ...(error === undefined ? {} : { error }) }
+    const lost = this.#scheduler.losses.totals
+    const end: EndEvent = { type: 'end', state, machines, ...(lost && { lost }), ...(error && { error }) }
     this.#recorder.end(end)
     this.events.push(end)
   }
+
+  #release(): void {
+    if (this.#phase === 'released') return
+    this.#phase = 'released'
+    if (this.#directory.key === undefined) return
+    this.#directory.seal()
+    this.#links.closeJob(this.#recorder.record.id)
+  }
+}
+
+function startsOf(effects: readonly SchedulerEffect[]): { peer: string; command: CommandSpec }[] {
+  return effects.flatMap(effect =>
+    effect.kind === 'send' && effect.message.type === 'run'
+      ? { peer: effect.machine.peer, command: effect.message.assignment.command }
+      : []
+  )
 }

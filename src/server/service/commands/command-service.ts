@@ -1,22 +1,37 @@
-import { mkdir, realpath, rm } from 'node:fs/promises'
+import { readdir, realpath, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import type { JobMachine } from '../../../coordinator/commands/placement.ts'
+import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { CoordinatorIo } from '../../../coordinator/io/coordinator-io.ts'
 import type { JobDemand, PoolOutlook } from '../../../coordinator/pools/demand.ts'
-import type { CommandCapacity, CommandJobSpec, CreatedCommandJob } from '../../../model/command.ts'
+import type { CoordinatorGauges } from '../../../coordinator/reports/metrics.ts'
+import { OFFLINE_HOLD_MS } from '../../../model/checkpoint.ts'
+import type {
+  CommandCapacity,
+  CommandJobSpec,
+  CreatedCommandJob,
+  Resumption,
+  RunningOutput
+} from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
+import { jobEnded } from '../../../model/states.ts'
 import { newJobId } from '../../../model/task.ts'
 import { shortPeer } from '../../../model/labels.ts'
+import type { ChannelToWorker } from '../../../protocol/commands.ts'
+import { removeEntry } from '../../../runtime/commands/tree.ts'
 import { commandScratch } from '../../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
+import { JobDirectory } from './job-directory.ts'
 import { checkPersistentSpec } from './persistent/persistent-job.ts'
 import { type ProjectFiles, resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
 
 const TICK_MS = 250
+/** A longer gap between two ticks is sleep, which the client has shared. */
+const MAX_TICK_MS = 1000
 const EXPIRY_CHECK_MS = 60_000
+const ORPHAN_CHECK_MS = 2000
 /** A job is cancelled when nobody has read its events for this long; at its start, for the longer time. */
 const READER_TIMEOUT_MS = 5000
 const FIRST_READER_TIMEOUT_MS = 30_000
@@ -30,13 +45,17 @@ const EXPIRED = {
 
 interface LiveJob {
   readonly job: RunningCommandJob
-  cancelAt: number
-  usedAt: number
+  readonly readerTimeoutMs: number
+  /** until it is cancelled for want of a reader */
+  patienceMs: number
+  /** since its last request or reader */
+  unusedMs: number
 }
 
 /**
  * Runs the owner's commands on the owner's machines, without auction, verification or payment. A job lives in memory
- * and no longer than its client, which commits the results and knows what is left after a crash.
+ * and no longer than its client, which commits the results and knows what is left after a crash. Of a resumable job the
+ * directory outlasts a restart, and its workers go on, until the client reopens it.
  */
 export class CommandService {
   readonly history: CommandHistory
@@ -45,14 +64,21 @@ export class CommandService {
   readonly #dataDir: string
   readonly #links: WorkerLinks
   readonly #jobs = new Map<string, LiveJob>()
-  readonly #expiry: NodeJS.Timeout
+  /** resumable jobs of the last start that no client has reopened yet */
+  readonly #reopenable = new Set<string>()
+  readonly #timers: readonly NodeJS.Timeout[]
+  readonly #startedAt = performance.now()
   #ticker: NodeJS.Timeout | undefined
+  #tickedAt = 0
+  /** until then, a worker may come back with work of a job that is over */
+  #expectsOrphansUntil = 0
 
   static async open(io: CoordinatorIo, dataDir: string, dial: WorkerDirectory['dial']): Promise<CommandService> {
-    await rm(commandScratch(dataDir), { recursive: true, force: true })
     const history = new CommandHistory(io, join(dataDir, 'logs'))
     await history.load()
-    return new CommandService(io, await realpath(dataDir), history, dial)
+    const service = new CommandService(io, await realpath(dataDir), history, dial)
+    await service.#sortDirectories()
+    return service
   }
 
   private constructor(io: CoordinatorIo, dataDir: string, history: CommandHistory, dial: WorkerDirectory['dial']) {
@@ -63,10 +89,16 @@ export class CommandService {
       { workers: () => this.#workers(), dial },
       {
         onChange: (channel, link) => this.#jobs.forEach(({ job }) => job.syncWorker(channel, link)),
-        onMessage: (channel, message, payload) => this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
+        onMessage: (channel, message, payload) => {
+          if (message.type === 'orphaned') this.#closeIfOver(channel, message.jobId)
+          else this.#jobs.get(message.jobId)?.job.handle(channel, message, payload)
+        }
       }
     )
-    this.#expiry = setInterval(() => this.#inBackground(history.removeExpired()), EXPIRY_CHECK_MS)
+    this.#timers = [
+      setInterval(() => this.#removeExpired(), EXPIRY_CHECK_MS),
+      setInterval(() => this.#lookForOrphans(), ORPHAN_CHECK_MS)
+    ]
   }
 
   async capacity(): Promise<CommandCapacity> {
@@ -76,12 +108,16 @@ export class CommandService {
   }
 
   /** @throws NS_E_PLATFORM if the commands have to be submitted as an ordinary job */
-  async create(given: CommandJobSpec): Promise<CreatedCommandJob> {
+  async create(given: CommandJobSpec, resumption: Resumption = {}): Promise<CreatedCommandJob> {
     checkPersistentSpec(given)
     const [spec, { machines, unsupported }] = await Promise.all([resolveDirectories(given), this.capacity()])
     const workers = this.#workers()
     const mayRespond = workers.filter(({ isOwn }) => isOwn).length > unsupported.length
-    if (machines.length === 0 && workers.length > 0 && !mayRespond) {
+    const { id = newJobId(this.#io.random), readerTimeoutMs = READER_TIMEOUT_MS } = resumption
+    const blobDir = this.#directoryOf(id)
+    if (this.#io.state.jobs.has(id))
+      throw new NightshiftError('NS_E_USAGE', `${id} is not a command job`, { remedy: 'choose another id' })
+    if (machines.length === 0 && workers.length > 0 && !mayRespond && !JobDirectory.canReopen(blobDir)) {
       const reasons = unsupported.map(({ name, reason }) => `${name}: ${reason}`).join('; ')
       throw new NightshiftError(
         'NS_E_PLATFORM',
@@ -89,9 +125,10 @@ export class CommandService {
         { remedy: 'start one with "nightshift up", or add one with "nightshift join"' }
       )
     }
-    const id = newJobId(this.#io.random)
-    const blobDir = join(commandScratch(this.#dataDir), id)
-    await mkdir(blobDir, { recursive: true, mode: 0o700 })
+    this.#jobs.get(id)?.job.suspend()
+    this.#jobs.delete(id)
+    this.#reopenable.delete(id)
+    const directory = new JobDirectory(blobDir, spec, resumption.id !== undefined)
     const origin = {
       host: hostname(),
       uid: process.getuid?.() ?? 0,
@@ -99,12 +136,14 @@ export class CommandService {
       dataDir: this.#dataDir,
       blobDir
     }
-    const job = new RunningCommandJob(spec, origin, this.#links, this.history.begin(id, spec.name, spec.priority ?? 0))
-    this.#jobs.set(id, { job, cancelAt: Date.now() + FIRST_READER_TIMEOUT_MS, usedAt: Date.now() })
+    const recorder = this.history.begin(id, spec.name, spec.priority ?? 0)
+    const job = new RunningCommandJob(spec, { origin, directory, links: this.#links, recorder })
+    const patienceMs = Math.max(readerTimeoutMs, FIRST_READER_TIMEOUT_MS)
+    this.#jobs.set(id, { job, readerTimeoutMs, patienceMs, unusedMs: 0 })
     if (spec.placement !== 'local') job.poolOutlook = () => this.poolOutlook(job)
     this.#ticker ??= setInterval(() => this.#tick(), TICK_MS)
     job.syncWorkers()
-    return { id, blobDir }
+    return { id, blobDir, ...(directory.isReopened ? { isReopened: true } : {}) }
   }
 
   /** @throws NS_E_JOB_STATE once its results are gone, NS_E_JOB_UNKNOWN */
@@ -114,8 +153,30 @@ export class CommandService {
       throw new NightshiftError('NS_E_JOB_STATE', `job ${this.history.get(id).id} has ended`, {
         remedy: 'submit the remaining commands as a new job'
       })
-    live.usedAt = Date.now()
+    live.unusedMs = 0
     return live.job
+  }
+
+  /** Empty for a job that is not running. */
+  async runningOutput(id: string): Promise<RunningOutput[]> {
+    return (await this.#jobs.get(id)?.job.runningOutput()) ?? []
+  }
+
+  /** Counts command jobs like other jobs of the owner, and commands like chunks. */
+  addTo(gauges: CoordinatorGauges): CoordinatorGauges {
+    const jobs = new Map(gauges.jobs)
+    const stalled = new Map(gauges.stalled)
+    const { user } = this.#io.state.config
+    const owner = { running: 0, queued: 0, spent: 0, available: 0, ...gauges.users.get(user) }
+    for (const id of this.history.ids()) {
+      const { state, reason, chunks } = this.history.get(id)
+      jobs.set(state, (jobs.get(state) ?? 0) + 1)
+      if (reason !== undefined) stalled.set(reason.code, (stalled.get(reason.code) ?? 0) + 1)
+      if (jobEnded(state)) continue
+      owner.running += chunks.active
+      owner.queued += Math.max(0, (chunks.total ?? 0) - chunks.done - chunks.failed - chunks.active)
+    }
+    return { ...gauges, jobs, stalled, users: new Map([...gauges.users, [user, owner]]) }
   }
 
   demands(): JobDemand[] {
@@ -143,12 +204,16 @@ export class CommandService {
 
   abort(id: string): void {
     this.#jobs.get(id)?.job.cancel()
+    if (!this.#reopenable.delete(id)) return
+    removeEntry(this.#directoryOf(id))
+    this.#links.closeJob(id)
   }
 
   /** Running jobs get no end event, so their clients continue with the next coordinator. */
   async close(): Promise<void> {
     clearInterval(this.#ticker)
-    clearInterval(this.#expiry)
+    for (const timer of this.#timers) clearInterval(timer)
+    for (const { job } of this.#jobs.values()) job.suspend()
     this.#jobs.clear()
     this.#links.close()
     await this.history.close()
@@ -164,22 +229,57 @@ export class CommandService {
     })
   }
 
+  #directoryOf(id: string): string {
+    return join(commandScratch(this.#dataDir), id)
+  }
+
+  /** Keeps the directories of jobs that can be reopened, and removes the others. */
+  async #sortDirectories(): Promise<void> {
+    for (const id of await readdir(commandScratch(this.#dataDir)).catch(() => [])) {
+      if (JobDirectory.canReopen(this.#directoryOf(id))) this.#reopenable.add(id)
+      else await rm(this.#directoryOf(id), { recursive: true, force: true })
+    }
+    if (this.#reopenable.size > 0) this.#expectsOrphansUntil = Date.now() + OFFLINE_HOLD_MS
+  }
+
+  #removeExpired(): void {
+    this.#inBackground(this.history.removeExpired())
+    if (performance.now() - this.#startedAt >= OFFLINE_HOLD_MS) for (const id of this.#reopenable) this.abort(id)
+  }
+
+  /** A worker names the jobs whose work it keeps when a stream is opened to it. */
+  #lookForOrphans(): void {
+    if (Date.now() < this.#expectsOrphansUntil) this.#inBackground(this.#links.refresh())
+  }
+
+  #closeIfOver(channel: ChannelToWorker, jobId: string): void {
+    const isOver = this.#jobs.get(jobId)?.job.isReleased ?? !this.#reopenable.has(jobId)
+    if (isOver) channel.send({ type: 'close', jobId })
+  }
+
   #tick(): void {
-    const now = Date.now()
+    const elapsedMs = Math.min(MAX_TICK_MS, performance.now() - this.#tickedAt)
+    this.#tickedAt = performance.now()
     this.#inBackground(this.#links.refresh())
-    const waiting = [...this.#jobs.values()].filter(({ job }) => job.wantsSlots)
-    const topPriority = Math.max(...waiting.map(({ job }) => job.spec.priority ?? 0))
     for (const [id, live] of this.#jobs) {
-      const { job } = live
-      if (job.events.hasReader) Object.assign(live, { cancelAt: now + READER_TIMEOUT_MS, usedAt: now })
-      else if (now > live.cancelAt) job.cancel(job.spec.persistent && EXPIRED)
-      job.isOutranked = (job.spec.priority ?? 0) < topPriority
+      const { job, readerTimeoutMs } = live
+      live.patienceMs = job.events.hasReader ? readerTimeoutMs : live.patienceMs - elapsedMs
+      live.unusedMs = job.events.hasReader ? 0 : live.unusedMs + elapsedMs
+      if (live.patienceMs < 0 && !job.hasEnded) job.cancel(job.spec.persistent && EXPIRED)
       job.syncWorkers()
       job.reportStatus()
-      if (!job.hasEnded || now - live.usedAt < (job.events.unacknowledged > 0 ? RETENTION_MS : FIRST_READER_TIMEOUT_MS))
+      const resultsMs = job.isReleased ? RETENTION_MS : Math.max(RETENTION_MS, readerTimeoutMs)
+      if (!job.hasEnded || live.unusedMs < (job.events.unacknowledged > 0 ? resultsMs : FIRST_READER_TIMEOUT_MS))
         continue
+      job.cancel()
+      if (job.machines.some(({ keepsWork }) => keepsWork)) this.#expectsOrphansUntil = Date.now() + OFFLINE_HOLD_MS
       this.#jobs.delete(id)
-      this.#inBackground(rm(job.origin.blobDir, { recursive: true, force: true }))
+      try {
+        // not in the background: the id may be used again at once
+        removeEntry(job.origin.blobDir)
+      } catch (err) {
+        this.#io.log.error({ err, job: id }, 'the files of a command job could not be removed')
+      }
     }
     if (this.#jobs.size > 0) return
     clearInterval(this.#ticker)

@@ -54,6 +54,13 @@ export class EventQueue {
     return result?.blobs ?? []
   }
 
+  /** Ends the reader's stream without an `end` event. */
+  dropReader(): void {
+    const reader = this.#reader
+    this.#reader = undefined
+    reader?.wake?.()
+  }
+
   async *read(signal: AbortSignal): AsyncGenerator<string> {
     const results = [...this.#results.values()].map(({ line }) => line)
     const reader: { unsent: string; wake?: () => void } = {

@@ -1,7 +1,8 @@
 import type { AttemptView } from '../../../coordinator/access/chunks.ts'
 import type { RunningTask } from '../../../coordinator/access/jobs.ts'
-import type { JobMachine } from '../../../coordinator/commands/placement.ts'
 import { describeFailure, inlineText } from '../../../coordinator/commands/results.ts'
+import { runningOn } from '../../../coordinator/commands/status.ts'
+import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { JobLogs } from '../../../coordinator/io/job-logs.ts'
 import { commandAppName, type CommandEvent, type CommandResources, type CommandResult } from '../../../model/command.ts'
 import type { JobView } from '../../../model/job.ts'
@@ -126,16 +127,14 @@ export class JobRecorder {
 
   progress(machines: readonly JobMachine[], waiting: string | undefined): void {
     this.#waiting = waiting
-    this.running = machines.flatMap(({ peer, assigned, slots, revoked }) =>
-      [...assigned]
-        .slice(0, slots.size + revoked.size)
-        .map(([chunk, { attempts }]) => ({
-          id: chunkTaskId({ jobId: this.record.id, chunk }),
-          chunk,
-          attempt: attempts,
-          worker: peer,
-          state: 'RUNNING'
-        }))
+    this.running = machines.flatMap(machine =>
+      runningOn(machine).map(({ command: { seq: chunk }, attempts }) => ({
+        id: chunkTaskId({ jobId: this.record.id, chunk }),
+        chunk,
+        attempt: attempts,
+        worker: machine.peer,
+        state: 'RUNNING'
+      }))
     )
     this.#startTimes = new Map(this.running.map(task => [keyOf(task), this.startOf(task)]))
     this.#onChange()

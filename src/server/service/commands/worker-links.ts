@@ -82,6 +82,11 @@ export class WorkerLinks {
     await Promise.all([...this.#links.values()].map(async ({ settled }) => await settled.promise))
   }
 
+  /** Tells every worker to drop what it has of a job. */
+  closeJob(jobId: string): void {
+    for (const { channel } of this.usable) channel.send({ type: 'close', jobId })
+  }
+
   close(): void {
     for (const { channel } of this.#links.values()) channel?.close()
     this.#links.clear()

@@ -25,6 +25,13 @@ const CACHE = /\/(\.cache|\.nightshift-python|Library\/Caches)(\/|$)/
 /** A symlink to itself. It shows in listings, and opening it is an error that no program takes for an optional file. */
 const placeholder = (path: string): SnapshotEntry => ({ kind: 'symlink', path, target: basename(path) })
 
+export interface Listing {
+  /** parents first */
+  readonly entries: readonly SnapshotEntry[]
+  /** the entries that are not placeholders or parents of a root */
+  readonly sent: readonly SnapshotEntry[]
+}
+
 /** The project as other machines have it, and how it differs from the caller's, who goes on changing it. */
 export class LiveSnapshot {
   readonly #roots: readonly string[]
@@ -48,8 +55,8 @@ export class LiveSnapshot {
     return this.#withdrawn.size > LIMITS.withdrawnFiles
   }
 
-  /** Parents first. Throws if the project is too large. */
-  async list(): Promise<SnapshotEntry[]> {
+  /** Throws if the project is too large. */
+  async list(): Promise<Listing> {
     const entries = new Map<string, SnapshotEntry>()
     let bytes = 0
     for (const root of this.#roots) {
@@ -59,15 +66,19 @@ export class LiveSnapshot {
         const entry = stats && entryAt(hostPath, stats)
         if (stats === undefined || entry === undefined) continue
         entries.set(hostPath, entry)
-        this.#sent.set(hostPath, entry)
-        this.#childCounts.set(dirname(hostPath), (this.#childCounts.get(dirname(hostPath)) ?? 0) + 1)
+        this.#add(entry)
         if (stats.isFile()) bytes += stats.size
         checkSize(root, bytes, entries.size)
         await yieldIfBusy()
       }
       checkSize(root, bytes, entries.size)
     }
-    return [...entries.values()]
+    return { entries: [...entries.values()], sent: [...this.#sent.values()] }
+  }
+
+  /** Takes the place of `list`. */
+  restore({ sent }: Listing): void {
+    for (const entry of sent) this.#add(entry)
   }
 
   /** Requests from now on must not see files as they were before. */
@@ -101,6 +112,12 @@ export class LiveSnapshot {
       if (version !== undefined) return version !== portableVersion(path)
       return stats.isDirectory() ? !this.#hasSameNames(real) : !this.#isCurrent(real)
     })?.path
+  }
+
+  #add(entry: SnapshotEntry): void {
+    const parent = dirname(entry.path)
+    this.#sent.set(entry.path, entry)
+    this.#childCounts.set(parent, (this.#childCounts.get(parent) ?? 0) + 1)
   }
 
   #walk(root: string, onIgnored: (path: string) => unknown): Iterable<TreeEntry> {

@@ -1,17 +1,25 @@
-import { basename, join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { describeFailure, isSuspectReply, needsCallerFailure } from '../../../../coordinator/commands/results.ts'
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../../../model/command.ts'
 import { errorMessage, NightshiftError } from '../../../../model/errors.ts'
 import { LIMITS } from '../../../../model/limits.ts'
 import type { SchedulingMessage, SnapshotEntry } from '../../../../protocol/commands.ts'
-import { removeEntry } from '../../../../runtime/commands/tree.ts'
 import { blobsOf } from '../event-queue.ts'
+import type { JobDirectory } from '../job-directory.ts'
 import type { ProjectFiles } from '../project-files.ts'
-import { LiveSnapshot } from './live-snapshot.ts'
+import { type Listing, LiveSnapshot } from './live-snapshot.ts'
 import { createNewFiles } from './new-files.ts'
 import { SharedValues } from './shared-values.ts'
 
 const COMMAND_ONLY_FIELDS = ['inPlace', 'lockstep', 'tries', 'timeoutMs', 'slotToken'] as const
+/** Workers keep their snapshot and their processes through a reopening, so the job has to remember both. */
+const SAVED_LISTING = 'snapshot.json'
+const SAVED_TAINTS = 'tainted.json'
+
+interface Taint {
+  readonly processId: string
+  readonly why: string
+}
 
 /** @throws NS_E_USAGE */
 export function checkPersistentSpec(spec: CommandJobSpec): void {
@@ -24,19 +32,29 @@ export function checkPersistentSpec(spec: CommandJobSpec): void {
 export class PersistentJob {
   readonly values: SharedValues
   readonly #cwd: string
-  readonly #blobDir: string
+  readonly #directory: JobDirectory
   readonly #files: ProjectFiles
   readonly #snapshot: LiveSnapshot
   /** by slot: its latest process that saw other files than the caller has, and may have cached them */
-  readonly #tainted = new Map<number, { readonly processId: string; readonly why: string }>()
+  readonly #tainted = new Map<number, Taint>()
   #listing: Promise<readonly SnapshotEntry[] | string> | undefined
 
-  constructor({ cwd, writable = [] }: CommandJobSpec, blobDir: string, hidden: readonly string[], files: ProjectFiles) {
-    this.values = new SharedValues(blobDir, files)
+  constructor(
+    { cwd, writable = [] }: CommandJobSpec,
+    directory: JobDirectory,
+    hidden: readonly string[],
+    files: ProjectFiles
+  ) {
+    this.values = new SharedValues(directory.path, files)
     this.#cwd = cwd
-    this.#blobDir = blobDir
+    this.#directory = directory
     this.#files = files
     this.#snapshot = new LiveSnapshot([cwd, ...writable], hidden)
+    for (const [slot, taint] of directory.read<[number, Taint][]>(SAVED_TAINTS) ?? []) this.#tainted.set(slot, taint)
+    const listing = directory.read<Listing>(SAVED_LISTING)
+    if (listing === undefined) return
+    this.#snapshot.restore(listing)
+    this.#listing = Promise.resolve(this.#share(listing))
   }
 
   /** @throws NS_E_USAGE, NS_E_BLOB_MISSING */
@@ -57,9 +75,9 @@ export class PersistentJob {
 
   /** Resolves with the reason if there can be none. */
   async listSnapshot(): Promise<readonly SnapshotEntry[] | string> {
-    this.#listing ??= this.#snapshot.list().then(entries => {
-      for (const entry of entries) if (entry.kind === 'file') this.#files.share(entry.key, entry.path)
-      return entries
+    this.#listing ??= this.#snapshot.list().then(listing => {
+      this.#directory.write(SAVED_LISTING, listing)
+      return this.#share(listing)
     }, errorMessage)
     return await this.#listing
   }
@@ -76,14 +94,21 @@ export class PersistentJob {
 
   /** Brings back the new files of another machine's result, or replaces its replies by a failure. */
   settle(sent: CommandResult, isWanted: boolean): CommandResult {
-    const why = this.#whyInvalid(sent) ?? createNewFiles(isWanted ? sent.changes : [], this.#cwd, this.#blobDir)
-    if (why !== undefined && sent.processId !== undefined)
+    const why = this.#whyInvalid(sent) ?? createNewFiles(isWanted ? sent.changes : [], this.#cwd, this.#directory.path)
+    if (why !== undefined && sent.processId !== undefined) {
       this.#tainted.set(sent.slot, { processId: sent.processId, why })
+      this.#directory.write(SAVED_TAINTS, [...this.#tainted])
+    }
     const failed = why === undefined ? {} : { exitCode: 1, failure: needsCallerFailure(why), replies: undefined }
     const result = { ...sent, ...failed, changes: [], accesses: undefined }
     const kept = blobsOf(result)
-    for (const blob of blobsOf(sent)) if (!kept.includes(blob)) removeEntry(join(this.#blobDir, basename(blob)))
+    this.#directory.removeBlobs(blobsOf(sent).filter(blob => !kept.includes(blob)))
     return result
+  }
+
+  #share({ entries }: Listing): readonly SnapshotEntry[] {
+    for (const entry of entries) if (entry.kind === 'file') this.#files.share(entry.key, entry.path)
+    return entries
   }
 
   #whyInvalid(result: CommandResult): string | undefined {

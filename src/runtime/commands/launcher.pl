@@ -1,11 +1,8 @@
-/**
- * The process that starts a slot's commands. It is Perl because Node can neither mount nor fork cheaply, a shell needs
- * a process for each mount, and Perl is part of the base system of Debian, Ubuntu and macOS. It makes no decisions.
- *
- * A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
- * launcher.ts. When its input closes it kills the running command, so none outlives the worker.
- */
-export const LAUNCHER_SCRIPT = String.raw`
+# The process that starts a slot's commands. It is Perl because Node can neither mount nor fork cheaply, a shell needs
+# a process for each mount, and Perl is part of the base system of Debian, Ubuntu and macOS. It makes no decisions.
+#
+# A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
+# launcher.ts. When its input closes it kills the running command, so none outlives the worker.
 use strict;
 my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LGETXATTR) = map { $_ + 0 } @ARGV;
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
@@ -78,6 +75,25 @@ sub remove {
     remove(map { "$path/$_" } names($path));
     rmdir $path or die "cannot remove $path: $!\n";
   }
+}
+
+# Creates an entry of a checkpoint as the command would have. The source of a symlink is its target.
+sub place {
+  my ($kind, $source, $path, $mode, $mtime) = @_;
+  if ($kind eq 'directory') { -d $path or mkdir $path or die "cannot create $path: $!\n"; return }
+  remove($path);
+  if ($kind eq 'symlink') { symlink $source, $path or die "cannot create $path: $!\n"; return }
+  open(my $in, '<:raw', $source) or die "cannot read $source: $!\n";
+  open(my $out, '>:raw', $path) or die "cannot create $path: $!\n";
+  while (1) {
+    my $count = read $in, my $bytes, 1 << 20;
+    defined $count or die "cannot read $source: $!\n";
+    last if !$count;
+    print $out $bytes or die "cannot write $path: $!\n";
+  }
+  close $out or die "cannot write $path: $!\n";
+  chmod $mode, $path;
+  utime $mtime, $mtime, $path;
 }
 
 sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
@@ -153,6 +169,7 @@ my %requests = (
   run => \&run,
   signal => \&signal_all,
   remove => \&remove,
+  place => \&place,
   ping => sub { reply('r', '') },
   pids => sub { reply('p', join ' ', descendants()) if $child },
   env => sub { umask shift; setpriority 0, 0, shift; %ENV = (); set_env(@_) },
@@ -176,4 +193,3 @@ my %requests = (
 
 sub serve { my ($name, @fields) = split /\0/, take(unpack 'N', take(4)), -1; $requests{$name}->(@fields) }
 serve() while 1;
-`

@@ -1,0 +1,77 @@
+import { randomUUID } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { JobMachine } from '../../../coordinator/commands/task.ts'
+import type { RunningOutput } from '../../../model/command.ts'
+import { type CoordinatorJobMessage, sendBlob, type Sender } from '../../../protocol/commands.ts'
+import { removeEntry } from '../../../runtime/commands/tree.ts'
+import { raceTimeout } from '../../../util/deadline.ts'
+import type { ProjectFiles } from './project-files.ts'
+
+const OUTPUT_TIMEOUT_MS = 2000
+
+/** One connection of a worker to a job. */
+export class JobMember {
+  readonly machine: JobMachine
+  readonly to: Sender<CoordinatorJobMessage>
+  wantsSnapshot = false
+  /** until the worker has echoed this, its messages are for an earlier job of the same id */
+  awaitedEcho: string | undefined
+  /** the commands that it brought along, until their results arrive */
+  readonly adopted = new Set<number>()
+  /** messages behind a request that waits for the snapshot to be checked */
+  outbox: Promise<void> | undefined
+  #isClosed = false
+  #probeFile: string | undefined
+  /** files go out one after the other */
+  #uploads = Promise.resolve()
+  #output: PromiseWithResolvers<readonly RunningOutput[]> | undefined
+
+  constructor(machine: JobMachine, to: Sender<CoordinatorJobMessage>) {
+    this.machine = machine
+    this.to = to
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /** Asks the worker to look for a new file in `cwd`, which it finds only on a shared file system. */
+  probe(cwd: string): void {
+    const path = join(cwd, `.nightshift-${randomUUID()}`)
+    writeFileSync(path, '', { flag: 'wx' })
+    this.#probeFile = path
+    this.to.send({ type: 'nonce', path })
+  }
+
+  endProbe(): void {
+    if (this.#probeFile !== undefined) removeEntry(this.#probeFile)
+    this.#probeFile = undefined
+  }
+
+  upload(keys: readonly string[], files: ProjectFiles): void {
+    this.#uploads = this.#uploads.then(async () => {
+      for (const key of keys) if (!this.#isClosed) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
+    })
+  }
+
+  /** Empty if the worker does not answer in time, or is of an earlier release. */
+  async runningOutput(): Promise<readonly RunningOutput[]> {
+    if (this.machine.offer.resumes !== true || this.machine.assigned.size === 0) return []
+    this.#output ??= Promise.withResolvers()
+    this.to.send({ type: 'output-wanted' })
+    return await raceTimeout(this.#output.promise, OUTPUT_TIMEOUT_MS, [])
+  }
+
+  takeOutput(commands: readonly RunningOutput[]): void {
+    this.#output?.resolve(commands)
+    this.#output = undefined
+  }
+
+  /** Sends nothing. */
+  close(): void {
+    this.#isClosed = true
+    this.endProbe()
+    this.takeOutput([])
+  }
+}
