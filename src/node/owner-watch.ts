@@ -10,7 +10,6 @@ import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rul
 import { ignoreMissing } from '../util/fallible.ts'
 import { isObject, tryParseJson } from '../util/json.ts'
 import type { Logger } from '../util/logger.ts'
-import { commandScratch } from '../util/paths.ts'
 import { freeBytes } from '../fs/disk-reserve.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { type Conditions, IDLE_CONDITIONS } from '../worker/owner/allowance.ts'
@@ -223,7 +222,7 @@ export class OwnerWatch {
     const { dataDir } = this.#watched
     this.#freeBytes = free
     this.#scanStartPoll = pollCount
-    this.#scanning = dirSize(dataDir, [...untrustedDirs(dataDir), commandScratch(dataDir)], this.#stop.signal)
+    this.#scanning = dirSize(dataDir, untrustedDirs(dataDir), this.#stop.signal)
       .then(bytes => {
         this.#countedFreeBytes = free
         this.#seen = { ...this.#seen, diskBytes: bytes + this.#watched.containersBytes() }

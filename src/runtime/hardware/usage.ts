@@ -137,14 +137,20 @@ export async function dirSize(dir: string, excluded: readonly string[], signal: 
   const pending = [dir]
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     signal.throwIfAborted()
-    for await (const entry of (await opendir(next).catch(ignoreMissing)) ?? []) {
+    for await (const entry of (await opendir(next).catch(ignoreUnreadable)) ?? []) {
       // U+FFFD replaces invalid UTF-8, and an app could plant a symlink under the decoded name.
       if (entry.name.includes('\uFFFD')) continue
       const path = join(next, entry.name)
       if (entry.isDirectory() && !excluded.includes(path)) pending.push(path)
-      const file = entry.isFile() ? await lstat(path).catch(ignoreMissing) : undefined
+      const file = entry.isFile() ? await lstat(path).catch(ignoreUnreadable) : undefined
       if (file !== undefined) bytes += Math.min(file.size, file.blocks * 512)
     }
   }
   return bytes
+}
+
+/** Commands replace their files at any time, and an overlay's work directory has no permissions. */
+function ignoreUnreadable(error: unknown): undefined {
+  const { code } = error as NodeJS.ErrnoException
+  return code === 'EACCES' || code === 'ENOTDIR' ? undefined : ignoreMissing(error)
 }

@@ -179,11 +179,11 @@ function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): 
 }
 
 /** Serves a liveness probe, and metrics at Prometheus's default path. */
-function monitoringRoutes(server: FastifyInstance, { coordinator }: Service): void {
+function monitoringRoutes(server: FastifyInstance, { coordinator, commands }: Service): void {
   server.get('/healthz', { config: { isPublic: true, rateLimit: false }, schema: { hide: true } }, async () => 'ok')
   const config = { isForAdmins: true, isForMonitoring: true }
   server.get('/metrics', { config, schema: { hide: true } }, async (_, reply) => {
-    const metrics = coordinatorMetrics(coordinator)
+    const metrics = coordinatorMetrics(coordinator, commands)
     return await reply.header('content-type', metrics.contentType).send(await metrics.metrics())
   })
 }

@@ -60,7 +60,9 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
     const remote = await listenRemotely(node.service, options)
     if (remote !== undefined) closers.push(remote.close)
     if (metrics !== undefined)
-      closers.push(await serveMetrics(metrics, coordinatorMetrics(node.service.coordinator), log))
+      closers.push(
+        await serveMetrics(metrics, coordinatorMetrics(node.service.coordinator, node.service.commands), log)
+      )
     return {
       peerId: node.peerId,
       addresses: node.addresses,

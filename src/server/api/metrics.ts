@@ -4,6 +4,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { MIB } from '../../model/units.ts'
 import type { WorkerNode } from '../../node/worker-node.ts'
 import type { Logger } from '../../util/logger.ts'
+import type { CommandService } from '../service/commands/command-service.ts'
 import { createServer, listenAtHost, requireLocalHostHeader } from './server.ts'
 
 let processRegistry: Registry | undefined
@@ -47,8 +48,8 @@ function metricsOf(node: object, role: 'coordinator' | 'worker', addAll: (add: A
   return registry
 }
 
-export function coordinatorMetrics(coordinator: CoordinatorAccess): Registry {
-  const gauges = () => coordinator.gauges()
+export function coordinatorMetrics(coordinator: CoordinatorAccess, commands?: CommandService): Registry {
+  const gauges = () => commands?.addTo(coordinator.gauges()) ?? coordinator.gauges()
   return metricsOf(coordinator, 'coordinator', add => {
     const byUser = (name: string, help: string, field: 'running' | 'queued' | 'spent' | 'available'): void =>
       add(name, help, () => [...gauges().users].map(([user, of]) => [user, of[field]] as const), 'user')
