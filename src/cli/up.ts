@@ -91,10 +91,10 @@ async function up(command: UpCommand): Promise<void> {
     return
   }
   await startUnlessInterrupted(command, hasWorker)
-  for (const line of await continueDetachedJobs()) say(line)
   const relayProblem = await awaitRelay()
   if (relayProblem !== undefined) say(`${relayProblem.message}\n  what to do: ${relayProblem.remedy}`)
   const data = dataDirectory('coordinator')
+  for (const line of [...(await continueDetachedJobs(data)), ...(await continueDetachedJobs())]) say(line)
   const [status, join, page] = await Promise.all([
     hasWorker ? localWorkerStatus() : undefined,
     newJoinCode(),

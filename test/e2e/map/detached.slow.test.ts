@@ -42,6 +42,23 @@ it('detaches, attaches from the start, and keeps the environment secret until th
   )
 })
 
+it('logs what a running command has printed, once', async () => {
+  await expectOutput(
+    `id=$(map --detach "echo early; $gate; echo late {}" ::: a); await 'job logs $id | grep -q early'
+    touch ../gate; job wait $id >&2; echo $(job logs $id | sed 's/.*  //')`,
+    'early late a'
+  )
+})
+
+it('restores the checkpoint of each command, and refuses the option where it cannot work', async () => {
+  await expectOutput(
+    `echo 'echo step >>"$1.ckpt"; [ $(wc -l <"$1.ckpt") = 3 ] || exit 85; echo "$1" done' >go.sh
+    map --retries 1 --checkpoint '{}.ckpt' sh go.sh ::: a 'b[1]'
+    map --isolated --checkpoint x true ::: a; echo $?`,
+    ...['a done', 'b[1] done', 2]
+  )
+})
+
 it('reports an error instead of an id when the job cannot start', async () => {
   const stderr = await expectOutput(`map --detach --joblog missing/log echo ::: a; echo $?`, 2)
   expect(stderr).toContain('NS_E_USAGE')

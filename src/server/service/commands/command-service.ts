@@ -85,6 +85,7 @@ export class CommandService {
     this.#io = io
     this.#dataDir = dataDir
     this.history = history
+    history.runningOutput = async id => await this.runningOutput(id)
     this.#links = new WorkerLinks(
       { workers: () => this.#workers(), dial },
       {

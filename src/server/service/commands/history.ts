@@ -7,6 +7,7 @@ import type { JobAccess, RunningTask } from '../../../coordinator/access/jobs.ts
 import type { CoordinatorIo } from '../../../coordinator/io/coordinator-io.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
 import type { MachineTask } from '../../../coordinator/reports/machine-load.ts'
+import type { RunningOutput } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { JobView } from '../../../model/job.ts'
 import { UNKNOWN_HASH } from '../../../model/pending-hash.ts'
@@ -20,6 +21,7 @@ import { type ClientProgress, JobRecorder, type RecordedAttempt } from './job-re
 import type { CommandJobRecord } from '../records.ts'
 
 const SAVE_INTERVAL_MS = 1000
+const OUTPUT_POLL_MS = 1000
 /** After a restart, a resumable job counts as failed when its client has not opened it for this long. */
 const REOPEN_TIMEOUT_MS = 120_000
 const INTERRUPTED = {
@@ -31,6 +33,7 @@ const INTERRUPTED = {
 /** Command jobs, running and ended, behind the same queries as other jobs. */
 export class CommandHistory {
   readonly results = new CommittedResults(this)
+  runningOutput: (id: string) => Promise<readonly RunningOutput[]> = async () => []
   readonly #io: CoordinatorIo
   readonly #dir: string
   readonly #jobs = new Map<string, JobRecorder>()
@@ -173,8 +176,17 @@ export class CommandHistory {
     return viewsOfJob(this.#io, job, () => job.view(), signal)
   }
 
-  log(...[id, { chunk, follow }, signal]: Parameters<JobAccess['log']>): AsyncIterable<LogLine> {
-    return linesOfJob(this.#io, this.#find(id), line => chunk === undefined || line.chunk === chunk, follow, signal)
+  /** Workers send the output of running commands only when asked, so a reader of the log asks. */
+  async *log(...[id, { chunk, follow }, signal]: Parameters<JobAccess['log']>): AsyncIterable<LogLine> {
+    const job = this.#find(id)
+    const pull = async (): Promise<void> => job.logRunning(await this.runningOutput(id))
+    await pull()
+    const timer = follow ? setInterval(() => void pull().catch(() => undefined), OUTPUT_POLL_MS) : undefined
+    try {
+      yield* linesOfJob(this.#io, job, line => chunk === undefined || line.chunk === chunk, follow, signal)
+    } finally {
+      clearInterval(timer)
+    }
   }
 
   async attempts(

@@ -1,14 +1,15 @@
 import type { AttemptView } from '../../../coordinator/access/chunks.ts'
 import type { RunningTask } from '../../../coordinator/access/jobs.ts'
-import { describeFailure, inlineText } from '../../../coordinator/commands/results.ts'
+import { describeFailure } from '../../../coordinator/commands/results.ts'
 import { runningOn } from '../../../coordinator/commands/status.ts'
 import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { JobLogs } from '../../../coordinator/io/job-logs.ts'
-import { commandAppName, type CommandEvent, type CommandResources, type CommandResult } from '../../../model/command.ts'
+import { commandAppName, type CommandEvent, type CommandResources, type CommandResult, type RunningOutput } from '../../../model/command.ts'
 import type { JobView } from '../../../model/job.ts'
 import { reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
 import { OWNER } from '../users.ts'
+import { LoggedStream } from './running-log.ts'
 import type { CommandJobRecord } from '../records.ts'
 import { CommandLines } from './command-lines.ts'
 
@@ -28,7 +29,10 @@ export interface ClientProgress {
   readonly total: number
 }
 
-const keyOf = ({ chunk, attempt, worker }: RunningTask): string => `${chunk}/${attempt}/${worker}`
+const STREAMS = ['stdout', 'stderr'] as const
+
+const keyOf = ({ chunk, attempt, worker }: Pick<RunningTask, 'chunk' | 'attempt' | 'worker'>): string =>
+  `${chunk}/${attempt}/${worker}`
 
 /**
  * Keeps what `job list`, `job tasks` and `job logs` show of one command job. A job that is opened again submits only
@@ -49,6 +53,8 @@ export class JobRecorder {
   #countsFailures = false
   /** when each running attempt was first seen with a slot */
   #startTimes = new Map<string, number>()
+  /** the running attempts whose output someone has asked for */
+  readonly #logged = new Map<string, Record<(typeof STREAMS)[number], LoggedStream>>()
 
   constructor(record: CommandJobRecord, logs: JobLogs, onChange: () => void) {
     this.record = record
@@ -105,17 +111,30 @@ export class JobRecorder {
     if (result.exitCode === 0) succeededOn[worker] = (succeededOn[worker] ?? 0) + 1
     const command = this.lines.textOf(result.seq)
     this.attempts.push({ worker, command, ...id, price: '0', usage, startedAt, limits, ...outcome })
-    for (const stream of ['stdout', 'stderr'] as const) {
-      const { size } = result[stream]
-      if (size > 0)
-        this.#logs.add(
-          { jobId: this.record.id, ...id },
-          worker,
-          stream,
-          inlineText(result[stream]) || `[${size} bytes, not logged]\n`
-        )
+    const key = keyOf({ chunk: result.seq, attempt: result.attempts, worker })
+    for (const stream of STREAMS) {
+      if (result[stream].size === 0) continue
+      const logged = this.#logged.get(key)?.[stream] ?? new LoggedStream()
+      this.#logs.add({ jobId: this.record.id, ...id }, worker, stream, logged.end(result[stream]))
     }
     this.#logs.attemptEnded({ jobId: this.record.id, ...id })
+    this.#logged.delete(key)
+    this.#startTimes.delete(key)
+  }
+
+  /** Adds what running commands have printed to the job's log. */
+  logRunning(outputs: readonly RunningOutput[]): void {
+    for (const output of outputs) {
+      const task = this.running.find(({ chunk, attempt }) => chunk === output.seq && attempt === output.attempt)
+      // The attempt may have ended since its worker answered.
+      if (task === undefined || !this.#startTimes.has(keyOf(task))) continue
+      const logged = this.#logged.get(keyOf(task)) ?? { stdout: new LoggedStream(), stderr: new LoggedStream() }
+      this.#logged.set(keyOf(task), logged)
+      const id = { jobId: this.record.id, chunk: task.chunk, epoch: task.attempt }
+      for (const stream of STREAMS) this.#logs.add(id, task.worker, stream, logged[stream].add(output[stream]))
+      // The latest output matters most, so only the job's limit applies, and not the attempt's.
+      this.#logs.attemptEnded(id)
+    }
   }
 
   finished(result: CommandResult): void {
@@ -160,6 +179,7 @@ export class JobRecorder {
       }
     this.lines.clear()
     this.#logs.ended(record.id)
+    this.#logged.clear()
     this.progress([], undefined)
   }
 
