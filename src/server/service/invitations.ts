@@ -19,6 +19,8 @@ import type { UserRegistry } from './users.ts'
 const INVITATION_ID_BYTES = 8
 const LOGIN_SECRET_BYTES = 16
 const MAX_LOGIN_CODES = 1000
+/** A worker without earnings may log in this often, and only while the coordinator has fewer users than this. */
+const UNPAID = { logins: 5, users: LIMITS.users / 10 } as const
 
 interface InvitationContext {
   readonly store: Store
@@ -224,12 +226,13 @@ export class Invitations {
         remedy: 'ask the operator for a code from "nightshift login --new --user NAME"'
       })
     if (known?.disabled === true) throw new NightshiftError('NS_E_FORBIDDEN', `${id} is disabled`)
-    if (known !== undefined) return known
-    // Keys are free, so those that earned nothing must leave room for volunteers and for the operator's users.
-    if (users.length >= LIMITS.users / 2 && !coordinator.ledger.wasEverFunded(id, worker))
-      throw new NightshiftError('NS_E_TOO_LARGE', 'this coordinator has too many users to add one without earnings', {
+    // Workers' keys cost nothing, so those that have earned nothing get few records.
+    const isFull = known === undefined ? users.length >= UNPAID.users : people.keysOf(id).length >= UNPAID.logins
+    if (isFull && !coordinator.ledger.wasEverFunded(id, worker))
+      throw new NightshiftError('NS_E_TOO_LARGE', 'this coordinator takes no more logins without earnings', {
         remedy: 'log in once this machine has been paid'
       })
+    if (known !== undefined) return known
     return await people.addUser({ id, name: `lender of ${shortPeer(worker)}`, role: 'member', worker })
   }
 

@@ -139,6 +139,13 @@ describe('an invitation', () => {
     expect(await member.upload(Readable.from([Buffer.from('a')]))).toMatchObject({ size: 1 })
   })
 
+  it('bounds the logins of a worker that has earned nothing', async () => {
+    const { invitation } = await invite()
+    const { dir } = await newWorker()
+    for (let i = 0; i < 5; i++) await logInAsLender(invitation, dir)
+    await failsWith(logInAsLender(invitation, dir), 'NS_E_TOO_LARGE')
+  })
+
   it("takes only the worker's own signature, made for this coordinator", async () => {
     const { id } = await invite()
     const [victim, other] = [await newWorker(), await newWorker()]
