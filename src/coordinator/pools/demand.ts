@@ -70,13 +70,14 @@ export function commandDemand(
   const { cores = 1, memoryMiB = 0, gpus = 0, parallel = Infinity, delayMs = 0 } = spec
   const task = { cores, memoryMiB, gpus }
   const present = scheduler.machines.filter(({ state }) => state !== 'gone')
-  const machines = new Map(present.map(machine => [machine.peer, machine]))
+  const machines = new Map(present.flatMap(machine => (machine.state === 'away' ? [] : [[machine.peer, machine]])))
   let waiting = isBlocked ? 0 : Math.min(scheduler.unfinished, parallel)
   for (const { offer, slots, assigned } of present) {
     // --jobs oversubscribes the machines that are there, so their slots overstate what they provide
     const provided = Math.min(slots.size, tasksPerWorker(task, { cores: offer.slots, memoryMiB: offer.memoryMiB }))
     const isFinishing = slots.size === 0 && !offer.isSuspended
-    waiting -= isFinishing ? assigned.size : provided
+    // a stranded command waits for a second copy
+    waiting -= isFinishing ? [...assigned.values()].filter(({ isWaiting }) => !isWaiting).length : provided
   }
   if (delayMs > 0) waiting = Math.min(waiting, present.some(({ idleSlots }) => idleSlots > 0) ? 0 : 1)
   const fits = (peer: string): boolean | undefined => {
