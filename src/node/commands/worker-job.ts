@@ -45,6 +45,8 @@ export class WorkerJob {
   readonly #downloads: Downloads
   readonly #closed = new AbortController()
   #ready: Extract<WorkerJobMessage, { type: 'ready' }> | undefined
+  /** the coordinator has seen its first `ready`, and so knows that earlier commands are gone */
+  #isConfirmed = false
   #dir: string | undefined
   #snapshotFiles: FileLease | undefined
   #preparing = Promise.resolve()
@@ -76,10 +78,11 @@ export class WorkerJob {
   /** Continues a detached job on a new connection, or for a reopened one. */
   attach(to: Sender<WorkerJobMessage>): void {
     this.#to.attach(to)
-    this.#sendReady(true)
+    this.#sendReady()
   }
 
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
+    this.#isConfirmed ||= message.type === 'grant'
     if (message.type === 'blob') this.#downloads.receive(message, payload)
     else if (message.type === 'snapshot') this.#prepare(false, message.entries, message.python)
     else if (message.type === 'checkpoint-received') this.#to.confirmCheckpoint(message.blob)
@@ -116,14 +119,14 @@ export class WorkerJob {
     this.#preparing = this.#openQueue(isLocal, entries, python).then(
       () => {
         this.#ready = { type: 'ready', isLocal, gpus: this.#gpuCount(isLocal), hasPython: python !== undefined }
-        this.#sendReady(false)
+        this.#sendReady()
       },
       (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
     )
   }
 
-  #sendReady(isIntact: boolean): void {
-    const holdings = this.#held && this.queue?.holdings(isIntact)
+  #sendReady(): void {
+    const holdings = this.#held && this.queue?.holdings(this.#isConfirmed)
     if (this.#ready !== undefined) this.#to.send({ ...this.#ready, holdings })
   }
 
