@@ -42,13 +42,14 @@ def definition(key: str) -> Any:
 
 def is_definition(obj: Any) -> bool:
     if type(obj) is FunctionType:
-        return obj.__globals__ is main_globals() and obj.__closure__ is None and _is_top_level(obj)
+        return known_key(obj) is not None or _is_plain_function_of_script(obj)
     is_python_class = issubclass(type(obj), type) and obj.__flags__ & (_IS_HEAP_TYPE | _IS_IMMUTABLE_TYPE)
     return is_python_class == _IS_HEAP_TYPE and not is_importable(obj)
 
 
-def _is_top_level(function: FunctionType) -> bool:
-    return known_key(function) is not None or ("." not in function.__qualname__ and is_found_by_name(function))
+def _is_plain_function_of_script(function: FunctionType) -> bool:
+    is_plain = function.__globals__ is main_globals() and function.__closure__ is None
+    return is_plain and "." not in function.__qualname__ and is_found_by_name(function)
 
 
 def known_key(obj: object) -> str | None:

@@ -37,6 +37,11 @@ MAX_INLINE_BYTES = 128 * 1024
 RECONNECT_INTERVAL_S = 0.5
 WAITING_NOTICE_S = 5
 JOB_LOST_CODES = {"NS_E_NO_COORDINATOR", "NS_E_JOB_STATE", "NS_E_JOB_UNKNOWN", "NS_E_JOB_TIMEOUT"}
+REMEDIES = {
+    "SANDBOX_CRASHED": "submit the call again",
+    "DISK_FULL": "free space on the disk of Nightshift's data directory",
+}
+"""In place of those that name options of `nightshift map`."""
 
 logger = logging.getLogger("nightshift")
 _running: set["Dispatcher"] = set()
@@ -312,7 +317,7 @@ class Dispatcher:
         if limit is not None and result.get("signal") == TIMEOUT_SIGNAL:
             failure = {"code": "TIMEOUT", "message": f"it ran longer than {limit:g} s", "remedy": "raise call_timeout"}
         message = f"{call.function_name} failed on {result['machine']}: {failure['message']}"
-        error = NightshiftError(failure["code"], message, failure["remedy"])
+        error = NightshiftError(failure["code"], message, REMEDIES.get(failure["code"], failure["remedy"]))
         if error.code == "START_FAILED":
             raise error
         if error.code == "NEEDS_CALLER" and len(unanswered) > 1:  # Any of them may be the cause.

@@ -76,6 +76,9 @@ class Namespace:
                 raise errors[digest]
             for name in group.variables:
                 self._left_out[name] = f"{label_of(name)} could not be unpickled: {errors[digest]!r}"
+                if name[0] != MAIN and name[0] not in self._definitions:  # No error would tell that it is missing.
+                    message = "nightshift: calls lack %s, because creating it failed: %r"
+                    logging.getLogger("nightshift").warning(message, name[0].partition("#")[0], errors[digest])
         for name, reason in self._left_out.items():
             if isinstance(self._definitions.get(name[0]), type) and self._needs(name, b""):
                 self._set(name, _LeftOut(reason), b"")

@@ -61,7 +61,7 @@ def dump_call(
     try:
         # Memo indexes depend on what came before, so large containers go first.
         for piece in sorted((function, *args, *kwargs.values()), key=_is_large_container, reverse=True):
-            if type(piece) not in _SCALARS:
+            if type(piece) not in _SCALARS and not _definitions.is_definition(piece):
                 pickler.dump(piece)
                 writer.end_part()
         piece = call
@@ -150,6 +150,11 @@ class CallPickler(_OutboundPickler):
         self._reducer = reducer
 
     def reducer_override(self, obj: Any) -> Any:
+        if obj is _definitions.definition:  # Nearly every call has this one, and the checks below take time.
+            return NotImplemented
+        if key := _definitions.known_key(obj):
+            self.needs.definitions[key] = obj
+            return _definitions.definition, (key,)
         if _is_wrapped_in_script(obj) and not _definitions.is_definition(obj):
             self.needs.names.add(obj.__qualname__.partition(".")[0])
             return attribute_of, ("__main__", obj.__qualname__)

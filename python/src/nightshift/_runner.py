@@ -68,6 +68,7 @@ class Runner:
         self._channel = channel
         self._finder = finder
         self._sources = task[0]
+        self._callers_modules = set(finder.sources)
         self._options: RunOptions = pickle.loads(task[2]).options
         self._time_limit = TimeLimit(self._options.call_timeout) if self._options.call_timeout else None
         self._checkpoints = os.environ.pop("NIGHTSHIFT_CHECKPOINTS", None)
@@ -77,10 +78,10 @@ class Runner:
         finder.around_import = self._modules.importing
         self._imports: list[str] | None = None
         """Those that are still to be made."""
-        self._late_imports = 0, b""
+        self._late_imports: tuple[object, bytes] = None, b""
         self._namespace = Namespace(self._fetch)
         self._settings = AppliedSettings()
-        self._wanted_settings: Changes | None = None
+        self._wanted_settings: Changes = {}
         self._state = b""
         self._replaced_env: dict[str, str | None] = {}
         self._own_path = list(sys.path)
@@ -183,10 +184,9 @@ class Runner:
         if self._imports is not None:
             imports, self._imports = self._imports, None
             self._modules.import_all(imports)
+            self._settings.look_again()
         self._namespace.install()
-        if self._wanted_settings is not None:
-            self._settings.update(self._wanted_settings)
-            self._wanted_settings = None
+        self._settings.update(self._wanted_settings)
 
     def _initialize(self, initializer: Request) -> None:
         image, parts = initializer
@@ -212,14 +212,14 @@ class Runner:
 
     def _imported_files(self) -> bytes:
         """The project's files that calls have imported and the caller has not. A stored result depends on them."""
-        if self._late_imports[0] != len(sys.modules):
-            names = sys.modules.keys() - self._finder.sources.keys() - {"__main__", "__mp_main__"}
+        if self._late_imports[0] != (now := (len(sys.modules), self._sources)):
+            names = sys.modules.copy().keys() - self._callers_modules - {"__main__", "__mp_main__"}
             paths = [getattr(sys.modules[name], "__dict__", {}).get("__file__") for name in names]
             own = [path for path in paths if isinstance(path, str) and not is_installed(path)]
             digests = json.loads(self._late_imports[1] or b"{}")
             for path in own:
                 digests.setdefault(portable_path(path, self._finder.root), file_digest(path))
-            self._late_imports = len(sys.modules), json.dumps(digests).encode() + b"\n"
+            self._late_imports = now, json.dumps(digests).encode() + b"\n"
         return self._late_imports[1]
 
     def _dump_exception(self, error: BaseException) -> bytes:
@@ -244,7 +244,7 @@ class Runner:
             self._channel.restart()
         known.update(sources)
         importlib.invalidate_caches()
-        self._sources = digest
+        self._sources, self._callers_modules = digest, set(sources)
 
     def _update_modules(self, digest: str) -> None:
         if digest != self._variables:

@@ -223,7 +223,7 @@ class Script:
             if need is Need.REQUIRED and name[1] not in self._set_by_initializer:
                 raise error
             reason = str(error)
-        if name[1] in reach.strings and name[1] not in self._set_by_initializer:
+        if name[1] == SKELETON or (name[1] in reach.strings and name[1] not in self._set_by_initializer):
             self._warn(reason)
         return reason
 

@@ -1,5 +1,6 @@
 """Process-wide settings of Python and common packages, which a forked process would inherit."""
 
+import functools
 import logging
 import pickle
 import sys
@@ -50,9 +51,12 @@ def _portable_filters(filters: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
 
 
 def _read_levels(module: Any) -> Values:
-    loggers = module.root.manager.loggerDict.copy()
-    levels = {name: logger.level for name, logger in loggers.items() if getattr(logger, "level", 0)}
-    return levels | {"": module.root.level, "<disable>": module.root.manager.disable}
+    root = module.root
+    levels = {"": root.level, "<disable>": root.manager.disable}
+    for name, logger in root.manager.loggerDict.copy().items():
+        if type(logger) is not module.PlaceHolder and logger.level:
+            levels[name] = logger.level
+    return levels
 
 
 def _write_level(module: Any, name: str, level: int | None) -> None:
@@ -60,6 +64,12 @@ def _write_level(module: Any, name: str, level: int | None) -> None:
         module.disable(level)
     else:
         module.getLogger(name).setLevel(level or module.NOTSET)
+
+
+@functools.lru_cache(1)
+def _read_locale(all_categories: str) -> Values:
+    locale = sys.modules["locale"]
+    return {name: locale.setlocale(getattr(locale, name)) for name in _LOCALE_CATEGORIES}
 
 
 def _read_decimal(context: Any) -> Values:
@@ -100,7 +110,7 @@ _SETTINGS = {
         lambda module: _read_decimal(module.Context(28, module.ROUND_HALF_EVEN, -999999, 999999, 1, 0)),
     ),
     "locale": _Setting(
-        lambda module: {name: module.setlocale(getattr(module, name)) for name in _LOCALE_CATEGORIES},
+        lambda module: _read_locale(module.setlocale(module.LC_ALL)),
         lambda module, name, value: module.setlocale(getattr(module, name), value),
         lambda _: dict.fromkeys(_LOCALE_CATEGORIES, "C"),
     ),
@@ -187,7 +197,13 @@ class AppliedSettings:
         self._applied: Changes = {}
         self._pinned: set[tuple[str, str]] = set()
 
+    def look_again(self) -> None:
+        """After imports, which may have set what the caller has since reset."""
+        self._applied = changes_in(read_settings())
+
     def update(self, changes: Changes) -> None:
+        if changes is self._applied:
+            return
         for key in (self._applied | changes).keys() - self._pinned:
             if self._applied.get(key) != changes.get(key):
                 self._write(*key, changes.get(key))

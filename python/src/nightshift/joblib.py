@@ -16,6 +16,7 @@ from joblib._parallel_backends import AutoBatchingMixin, FallbackToBackend, Para
 
 from . import _runner
 from ._pickling import dump_call
+from ._reducers import dump_copy
 
 if not _runner.is_worker:  # There loops are sequential, and need no HTTP client.
     from ._endpoint import find_local
@@ -142,13 +143,21 @@ def _warm_executor(options: dict[str, Any]) -> Executor:
     """Reuses the last executor and its interpreters. One that is replaced shuts down once no backend refers to it."""
     global _last_used
     endpoint = find_local(options.get("data_dir"))
-    key = os.getpid(), os.getcwd(), endpoint.data_dir, dump_call((dict, (), options)).parts
+    key = os.getpid(), os.getcwd(), endpoint.data_dir, _pickle_of(options)
     last = _last_used
     if last is None or last[0] != key or last[1]._broken:
         last = _last_used = key, Executor(**options)
         # As with joblib's default backend. Otherwise later loops would see the values of the first.
         last[1]._dispatcher.caller.leave_modules_fresh()
     return last[1]
+
+
+def _pickle_of(options: dict[str, Any]) -> object:
+    """Includes the globals that the initializer uses, so that it runs again when they change."""
+    try:
+        return dump_copy(options)
+    except Exception:
+        return dump_call((dict, (), options)).parts
 
 
 def _reduce_memmap(obj: Any) -> Any:
