@@ -19,9 +19,13 @@ from ._definitions import DISPATCH_REGISTRY, set_attribute
 from ._fingerprint import Fingerprint
 from ._needs import Needs
 from ._pickling import VariablePickler
-from ._reducers import is_single_dispatch
+from ._reducers import is_generator, is_single_dispatch
 
 MAX_STATE_BYTES = 64 * 1024**2
+GENERATOR_WARNING = (
+    "each interpreter has a copy of the random generator in %s, so different calls draw the same numbers; "
+    "pass a seed to each call"
+)
 _MISSING = object()
 
 Name = tuple[str, ...]
@@ -136,6 +140,8 @@ class ModuleRestorer:
         self._restored: dict[str, dict[Name, Variable]] = {}
         self._objects: dict[tuple[int, bytes | None], object] = {}
         self._failed: dict[Name, tuple[object, bytes | None]] = {}
+        self._generators: dict[Name, bytes | None] = {}
+        """Random generators that an import has seeded, with their state then."""
         self._importing_threads: set[int] = set()
 
     def update(self, modules: dict[str, dict[Name, Variable]]) -> bool:
@@ -188,6 +194,19 @@ class ModuleRestorer:
                     "differs in your program and cannot be copied" if digest else "is too large to compare",
                 )
 
+    def forget_changed_generators(self) -> list[Name]:
+        changed = [name for name, state in self._generators.items() if self._digest_of(name) != state]
+        for name in changed:
+            del self._generators[name]
+        return changed
+
+    def warn_of_generators(self) -> None:
+        for name in self.forget_changed_generators():
+            logging.getLogger("nightshift").warning("nightshift: %s", GENERATOR_WARNING % ".".join(name))
+
+    def _digest_of(self, name: Name) -> bytes | None:
+        return Fingerprint(_get(name), self._root).digest
+
     def _matches(self, value: object, variable: Variable) -> bool:
         is_comparable = value is not _MISSING and variable.digest is not None
         return is_comparable and Fingerprint(value, self._root).digest == variable.digest
@@ -204,11 +223,13 @@ class ModuleRestorer:
             value = _get(name)
             if not self._matches(value, variable) or self._objects.setdefault(variable[:2], value) is not value:
                 changed.append((name, variable))
+            elif is_generator(type(value)):
+                self._generators[name] = variable.digest
         for name, variable in changed:
             try:
                 set_attribute(_get(name[:-1]), name[-1], self._resolve(variable))
             except Exception:
-                self._failed[name] = _get(name), Fingerprint(_get(name), self._root).digest
+                self._failed[name] = _get(name), self._digest_of(name)
 
 
 def _import_variable(name: Name) -> Any:

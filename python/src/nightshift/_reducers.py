@@ -90,6 +90,13 @@ def is_single_dispatch(obj: object) -> bool:
     return type(obj) is FunctionType and obj.__globals__ is vars(functools) and "registry" in vars(obj)
 
 
+def is_generator(kind: type) -> bool:
+    """Whether it draws random numbers from a state that a copy would share."""
+    if any(base.__module__ == "random" for base in kind.__mro__):
+        return kind.__name__ != "SystemRandom"
+    return kind.__name__ in ("Generator", "RandomState") and kind.__module__.startswith(("numpy", "torch"))
+
+
 def _sentinel_name(obj: object) -> str | None:
     """The name of an empty object in the standard module of its class, such as `dataclasses.MISSING`."""
     kind = type(obj)

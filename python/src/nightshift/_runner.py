@@ -119,6 +119,8 @@ class Runner:
             kind, reply = self._answer(state, initializer, call)
             self._modules.warn_of_failures()
             self._call_count += 1
+            if self._call_count.bit_count() == 1:  # Ever more rarely, because it takes a millisecond.
+                self._modules.warn_of_generators()
             reply_bytes += len(reply)
             with self._lock:
                 self._channel.send(b"R", kind, reply)
@@ -193,6 +195,7 @@ class Runner:
         self._prepare(image)
         with self._namespace.initializing(), self._settings.initializing():
             self._call(parts)
+        self._modules.forget_changed_generators()
         self._is_initialized = True
 
     @contextlib.contextmanager

@@ -20,7 +20,7 @@ from . import _definitions
 from ._digest import digest_of
 from ._errors import SerializationError
 from ._image import MAIN, Contents, Group, Image, ImageEncoder, Name, label_of
-from ._module_state import ModuleSnapshot, ModuleVariable
+from ._module_state import GENERATOR_WARNING, ModuleSnapshot, ModuleVariable
 from ._needs import Needs
 from ._reach import ABSENT, SKELETON, Need, Project, Reach, names_in_strings, subclasses_of
 from ._reducers import main_globals
@@ -201,10 +201,7 @@ class Script:
             else:
                 sent[name] = snapshot
             if snapshot.has_generator and need < Need.POSSIBLE and name[1] not in self._set_by_initializer:
-                self._warn(
-                    f"each interpreter gets a copy of the random generator in {label_of(name)}, so different calls "
-                    "draw the same numbers; pass a seed to each call"
-                )
+                self._warn(GENERATOR_WARNING % label_of(name))
         self._add_groups(contents, sent, reach)
         for message in self._source.unshared_settings(reach.words, self._initializer_words):
             self._warn(message)

@@ -16,7 +16,7 @@ from ._reducers import main_globals
 _SETTER = re.compile(r"(set|register|unregister|enable|disable|install|patch|monkey_patch|configure|add)(_\w+)?|set\w+")
 _OTHER_SETTERS = {"use", "seed", "manual_seed", "update", "append", "pickle"}
 _SHARED = re.compile(
-    r"(os\.environ|sys|warnings|logging|decimal|locale|signal|atexit|faulthandler|multiprocessing|joblib|nightshift"
+    r"(os\.environ|sys|warnings|logging|decimal|locale|gc|signal|atexit|faulthandler|multiprocessing|joblib|nightshift"
     r"|random|socket\.setdefaulttimeout|numpy\.(seterr|set_printoptions|add|append|setdiff1d|setxor1d)"
     r"|pandas\.(set_option|options)|mpmath\.mp|sklearn\.set_config|torch\.(set_default_dtype|set_num_threads)"
     r"|matplotlib\.(use|(pyplot\.)?(rcParams|style))|seaborn\.set\w*)(\.|$)"
@@ -112,9 +112,10 @@ class ScriptSource:
 
     def _record_change(self, target: ast.expr) -> None:
         path: list[str] = []
-        while isinstance(target, (ast.Attribute, ast.Subscript, ast.Call)):
+        target = target.func if isinstance(target, ast.Call) else target
+        while isinstance(target, (ast.Attribute, ast.Subscript)):  # Not through a call, as in plt.gca().set_title().
             path[:0] = [target.attr] if isinstance(target, ast.Attribute) else []
-            target = target.func if isinstance(target, ast.Call) else target.value
+            target = target.value
         origin = self._bound.get(target.id) if isinstance(target, ast.Name) else None
         module = sys.modules.get(origin[0]) if origin else None
         if origin and module and is_installed(str(getattr(module, "__file__", os.__file__))):

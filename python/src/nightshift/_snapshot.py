@@ -2,7 +2,6 @@
 
 import gc
 import math
-import random
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -13,7 +12,7 @@ from . import _definitions
 from ._file_access import is_installed
 from ._needs import Needs
 from ._pickling import Cell, VariablePickler
-from ._reducers import CachedFunction, attribute_of, main_globals
+from ._reducers import CachedFunction, attribute_of, is_generator, main_globals
 from ._values import PartWriter, Value
 from ._witness import Witness, is_constant, is_transparent
 
@@ -72,7 +71,7 @@ class Snapshot:
         for kind, objects in pickler.copied.items():
             if is_constant(kind):
                 continue
-            self.has_generator |= _is_generator(kind)
+            self.has_generator |= is_generator(kind)
             if kind is Cell:
                 objects = [each.cell for each in objects]
             if _has_identity(kind):
@@ -118,9 +117,3 @@ def _has_identity(kind: type) -> bool:
         return kind is not MappingProxyType
     path = getattr(sys.modules.get(kind.__module__), "__file__", None)
     return kind.__module__ == "__main__" or (path is not None and not is_installed(path))
-
-
-def _is_generator(kind: type) -> bool:
-    if issubclass(kind, random.Random):
-        return not issubclass(kind, random.SystemRandom)
-    return kind.__name__ in ("Generator", "RandomState") and kind.__module__.startswith(("numpy", "torch"))
