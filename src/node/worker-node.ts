@@ -194,19 +194,22 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     if (options.sandboxes === undefined) opened.onClose('executors', async () => await closeExecutors(sandboxes))
     // assigned later: the self-test runs before the transport opens
     let seenAt: Transport['seenAt'] = () => []
-    const containers = createContainerExecutor(withinDisk(containerOptions, state.owner.rules), {
-      dataDir,
-      node: identity.peerId,
-      slots,
-      // below one core, tasks are limited by time slicing, as in the other sandboxes
-      cores: cores < 1 ? slots : cores,
-      gpus,
-      niceness,
-      imageNames: () => state.owner.rules?.images,
-      isOnlyForOthers: (options.own ?? []).length === 0 && options.reach?.networkKey === undefined,
-      seenAt: () => seenAt(),
-      log
-    })
+    const containers = createContainerExecutor(
+      withinDisk(containerOptions, () => state.owner.rules),
+      {
+        dataDir,
+        node: identity.peerId,
+        slots,
+        // below one core, tasks are limited by time slicing, as in the other sandboxes
+        cores: cores < 1 ? slots : cores,
+        gpus,
+        niceness,
+        imageNames: () => state.owner.rules?.images,
+        isOnlyForOthers: (options.own ?? []).length === 0 && options.reach?.networkKey === undefined,
+        seenAt: () => seenAt(),
+        log
+      }
+    )
     opened.add('containers', containers)
     let containersWork = containerOptions.enabled && (await passesSelfTest(containers, log, signal, selfTests.record))
     const executors = new Map<string, Executor>([...sandboxes, [containers.platform, containers]])

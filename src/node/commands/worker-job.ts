@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
 import { commandEnvironment, jobDirectories, withAllocatedGpus } from '../../runtime/commands/environment.ts'
 import type { ViewKind } from '../../runtime/commands/slot-view.ts'
 import { StagingArea } from '../../runtime/commands/staging-area.ts'
@@ -143,16 +144,20 @@ export class WorkerJob {
     const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
     const venv = python && (await JobVenv.create(this.#provision(python, env), place))
     const snapshot = entries && (await this.#stageSnapshot(venv?.extendSnapshot(entries) ?? entries, dir))
+    const wantsNetwork = spec.network ?? spec.persistent !== undefined
+    const isSandboxed = viewKind === 'overlay' || viewKind === 'copy'
+    const canBlockNetwork = !isSandboxed || (await bubblewrapFeatures()).unshareNet
     const layout = {
       ...directories,
       mounts: venv?.mounts,
       imported: [],
       snapshot,
-      network: spec.network ?? spec.persistent !== undefined,
+      network: wantsNetwork || !canBlockNetwork,
       seesCommits: spec.lockstep === true,
       niceness: host.state.owner.rules?.nice ?? 0
     }
     const notify = (message: string): void => to.send({ type: 'notice', message })
+    if (!wantsNetwork && !canBlockNetwork) notify('there are no network namespaces, so commands can use the network')
     if (viewKind === 'unsandboxed-copy')
       notify(
         'there is no sandbox, so commands can use the network, and a write to an absolute path takes effect at once'

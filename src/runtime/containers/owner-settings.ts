@@ -28,21 +28,28 @@ export interface ContainerOptions {
 export const NO_CONTAINERS: ContainerOptions = { enabled: false, rules: DEFAULT_IMAGE_RULES, egress: false }
 
 /**
- * Fits the image quota into the owner's disk limit; by default images get at most half.
- * @throws NS_E_CONFIG if an explicit image quota exceeds the disk limit
+ * Fits the image limits into the owner's disk limit, also after that changes; by default images get at most half.
+ * @throws NS_E_CONFIG if an explicit image quota exceeds the present disk limit
  */
-export function withinDisk(options: ContainerOptions, owner: OwnerRules | undefined): ContainerOptions {
-  if (owner === undefined) return options
-  const diskLimit = owner.diskGib * 1024 ** 3
-  const { quotaBytes, maxBytes } = options.rules
-  const rules = { ...options.rules, maxBytes: Math.min(maxBytes, diskLimit) }
-  if (quotaBytes === DEFAULT_IMAGE_RULES.quotaBytes)
-    return { ...options, rules: { ...rules, quotaBytes: Math.min(quotaBytes, diskLimit / 2) } }
-  if (quotaBytes <= diskLimit) return { ...options, rules }
+export function withinDisk(options: ContainerOptions, ownerRules: () => OwnerRules | undefined): ContainerOptions {
+  const { registries, quotaBytes, maxBytes } = options.rules
+  const diskLimit = (): number => (ownerRules()?.diskGib ?? Infinity) * 1024 ** 3
+  const isDefaultQuota = quotaBytes === DEFAULT_IMAGE_RULES.quotaBytes
+  const rules: ImageRules = {
+    registries,
+    get maxBytes() {
+      return Math.min(maxBytes, diskLimit())
+    },
+    get quotaBytes() {
+      // an explicit quota that a later limit undercuts would leave no space for tasks
+      return isDefaultQuota || quotaBytes > diskLimit() ? Math.min(quotaBytes, diskLimit() / 2) : quotaBytes
+    }
+  }
+  if (isDefaultQuota || quotaBytes <= diskLimit()) return { ...options, rules }
   throw new NightshiftError(
     'NS_E_CONFIG',
     `the settings "--image-quota" (${quotaBytes / 1024 ** 3}) and "diskGib" ` +
-      `(${owner.diskGib}) contradict each other: images are part of the disk space`,
+      `(${ownerRules()?.diskGib}) contradict each other: images are part of the disk space`,
     { remedy: 'change "--image-quota" or "diskGib"' }
   )
 }

@@ -11,7 +11,9 @@ import { makeImage, tar } from '../../containers/support/image.ts'
 import { MIB } from '../support/tasks.ts'
 
 it.runIf((await detectIsolation()) === 'namespaces')('scales the app directory cache to the disk quota', async () => {
-  const { rules } = withinDisk({ enabled: true, egress: false, rules: DEFAULT_IMAGE_RULES }, rulesOf({ diskGib: 0.1 }))
+  const { rules } = withinDisk({ enabled: true, egress: false, rules: DEFAULT_IMAGE_RULES }, () =>
+    rulesOf({ diskGib: 0.1 })
+  )
   const rig = await openRig({ socket: NO_ENGINE, rules })
   onTestFinished(rig.close)
   const image = makeImage([await tar([{ name: 'empty', content: Buffer.alloc(0) }])])

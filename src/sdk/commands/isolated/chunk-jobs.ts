@@ -366,11 +366,12 @@ export class ChunkJobs<C extends FilledCommand> {
 
 const newId = (): string => newJobId({ bytes: randomBytes })
 
-/** @throws NS_E_USAGE if there is no own machine, the only kind that runs commands without an image */
+/** @throws NS_E_USAGE if all machines are other people's. With none at all, a pool may still start own ones. */
 function explainMissingImage(machines: readonly MachineView[], onNotice?: (text: string) => void): void {
   const text = "other people's machines run commands only in a container image"
   const remedy = 'add --image with one that has the programs, such as --image debian:12-slim'
-  if (machines.some(({ own }) => own)) return onNotice?.(`${text}, so only your own are used; ${remedy}`)
+  const mayRun = machines.length === 0 || machines.some(({ own }) => own)
+  if (mayRun) return onNotice?.(`${text}, so only your own are used; ${remedy}`)
   throw new NightshiftError('NS_E_USAGE', `${text}, and this coordinator has no machine of its own`, { remedy })
 }
 
