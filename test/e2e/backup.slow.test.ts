@@ -2,7 +2,7 @@ import { readdir, rm, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Restored } from '../../src/node/backup/restore.ts'
-import { nightshift, until } from '../support/command.ts'
+import { nightshift } from '../support/command.ts'
 import { type CrashRig, crashRig } from '../support/crash.ts'
 import { Api } from '../support/nodes.ts'
 
@@ -31,16 +31,17 @@ beforeAll(async () => {
   key = await json('key', 'create', 'laptop', ...data)
   const api = await Api.of(coordinator.dataDir)
   jobId = (await rig.submit(api)) ?? ''
-  const worker = await rig.start('worker', 'worker', ['--peer', coordinator.addresses[0] ?? ''])
-  await until(() => Promise.resolve(rig.runs().size > 0))
-  // A stopped worker keeps the job open however slow the backup is.
-  worker.process.kill('SIGSTOP')
+  const flags = ['--peer', coordinator.addresses[0] ?? '', '--slots', '1', '--faults', '{"slowMs":1000}']
+  const workers = await Promise.all(['w0', 'w1'].map(async name => await rig.start('worker', name, flags)))
+  await api.waitFor(jobId, job => job.chunks.done > 0, 180_000).catch(() => expect.fail(rig.tails()))
+  // Stopped workers keep the job open however slow the backup is.
+  for (const worker of workers) worker.process.kill('SIGSTOP')
   await json('backup', backup, ...data)
   expect(await api.job(jobId)).toMatchObject({ state: 'RUNNING' })
   expect(await readdir(join(coordinator.dataDir, 'snapshots'))).toEqual([])
   expect(await errorOf('backup', backup, ...data)).toBe('NS_E_USAGE')
   await json('key', 'revoke', key.id, ...data)
-  await Promise.all([coordinator.stop('SIGKILL'), worker.stop('SIGKILL')])
+  await Promise.all([coordinator, ...workers].map(async node => await node.stop('SIGKILL')))
   await rm(coordinator.dataDir, { recursive: true })
 })
 afterAll(async () => await rig.close())

@@ -136,6 +136,10 @@ export class Internet {
   async move(name: string, last: number): Promise<void> {
     await this.#in(this.#edge(name), 'ip', 'addr', 'flush', 'dev', 'eth')
     await this.#in(this.#edge(name), 'ip', 'addr', 'add', `11.22.33.${last}/24`, 'dev', 'eth')
+    if (this.#edge(name) === name) return
+    // The router would go on translating packets for its old address.
+    const rule = `add rule ip router other_addresses iifname "eth" ip daddr != 11.22.33.${last} drop`
+    await this.#in(this.#edge(name), 'nft', `flush chain ip router other_addresses; ${rule}`)
   }
 
   /** Command prefix that runs a program on a host. */

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { DISMISSED, OWN_MACHINES } from '../../coordinator/tables.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'
 import { loadIdentity } from '../../network/identity.ts'
 import { API_KEYS, INVITATIONS, JOIN_TOKENS, USERS } from '../../server/service/tables.ts'
@@ -52,8 +52,9 @@ export async function restoreBackup(
     await checkDataDir(partial)
     const identity = await loadIdentity(partial)
     await requireEntries(partial, entries).catch((error: unknown) => {
-      if (!(error instanceof NightshiftError) || error.code !== 'NS_E_DATA_CORRUPT') throw error
-      throw new NightshiftError(error.code, error.message.replaceAll(partial, backup), { remedy: 'use another backup' })
+      if (error instanceof NightshiftError && error.code !== 'NS_E_DATA_CORRUPT') throw error
+      const message = `the backup is damaged: ${errorMessage(error).replaceAll(partial, backup)}`
+      throw new NightshiftError('NS_E_DATA_CORRUPT', message, { remedy: 'use another backup', cause: error })
     })
     const store = await openNodeStore(partial, identity, createLogger('silent'))
     try {
