@@ -12,6 +12,7 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> =
   receipts: async () => await (await import('./receipts.ts')).benchReceipts(),
   crowd: async () => await (await import('./large-cluster.ts')).benchLargeCluster(),
   idle: async () => await (await import('./idle-worker.ts')).benchIdleWorker(),
+  nat: async () => await (await import('./nat.ts')).benchNat(),
   market: async () => await (await import('./market.ts')).benchMarket(),
   engines: async () => await (await import('./engines.ts')).benchEngines(),
   service: async () => await (await import('./service.ts')).benchService(),
