@@ -1,5 +1,6 @@
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -58,10 +59,11 @@ def test_another_machine_builds_the_callers_package_version(desktop: Machine, tm
 
 
 def test_joblib_asks_for_more_as_machines_join(cluster: Machine, desktop: Machine, tmp_path: Path) -> None:
-    text = """
-        import os, time, joblib, nightshift.joblib
+    gate = socket.create_server(("127.0.0.1", 0))  # Calls on both machines wait until it is closed.
+    text = f"""
+        import contextlib, socket, joblib, nightshift.joblib
         def work():
-            while not os.path.exists("../go"): time.sleep(0.1)
+            with contextlib.suppress(OSError), socket.create_connection({gate.getsockname()}) as gate: gate.recv(1)
         def calls():
             for _ in range(100):
                 with open("../taken", "a") as log: log.write("x")
@@ -80,7 +82,7 @@ def test_joblib_asks_for_more_as_machines_join(cluster: Machine, desktop: Machin
     until(lambda: taken.exists() and len(taken.read_text()) >= 2 * slots())
     desktop.cli("up")
     until(lambda: len(taken.read_text()) >= 2 * both)
-    (tmp_path / "go").touch()
+    gate.close()
     assert output_of(script) == "100\n"
 
 
