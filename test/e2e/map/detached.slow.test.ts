@@ -91,6 +91,25 @@ it('aborts a detached job, with or without its process, and retries what is left
   )
 })
 
+it('runs a command in place once across a restart of the coordinator, and retries a failure', async () => {
+  await expectOutput(
+    `id=$(map --detach --in-place "echo x >>{}.count; $gate; [ {} = a ] || [ -e fixed ]" ::: a b)
+    await '[ -e a.count ]'; kill -KILL $(node -p 'JSON.parse(fs.readFileSync(0)).pid' <~/.local/share/nightshift/coordinator/api.json)
+    touch ../gate; nightshift up >&2; job attach $id; echo $?; cat *.count | wc -l
+    touch fixed; job retry $id; echo $?; cat *.count | wc -l; state $id`,
+    ...[3, 2, 0, 3, 'COMPLETED 2 0 2']
+  )
+})
+
+it('stops on Ctrl-C, and can be retried', async () => {
+  await expectOutput(
+    `nightshift map --joblog ../log "echo {} >>all; [ {} = a ] || $gate" ::: a b &
+    await '[ $(wc -l <../log) = 2 ]'; kill -INT $!; wait $!; echo $?; id=$(latest); state $id
+    touch ../gate; job retry $id; echo $(cat all)`,
+    ...[130, 'CANCELLED 1 0 2', 'a b']
+  )
+})
+
 it('goes on when its terminal hangs up, and can be attached to', async () => {
   await expectOutput(
     `export gate; echo 'eval "$gate"; echo $1; [ $1 = a ]' >go.sh

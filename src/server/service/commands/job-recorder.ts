@@ -4,7 +4,13 @@ import { describeFailure } from '../../../coordinator/commands/results.ts'
 import { runningOn } from '../../../coordinator/commands/status.ts'
 import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { JobLogs } from '../../../coordinator/io/job-logs.ts'
-import { commandAppName, type CommandEvent, type CommandResources, type CommandResult, type RunningOutput } from '../../../model/command.ts'
+import {
+  commandAppName,
+  type CommandEvent,
+  type CommandResources,
+  type CommandResult,
+  type RunningOutput
+} from '../../../model/command.ts'
 import type { JobView } from '../../../model/job.ts'
 import { reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
