@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { type Gpu, isLendable } from '../../src/model/machine.ts'
@@ -21,20 +21,23 @@ beforeEach(async () => {
   vi.stubEnv('CUDA_VISIBLE_DEVICES', undefined)
 })
 afterEach(() => {
-  vi.useRealTimers()
+  vi.restoreAllMocks()
   vi.unstubAllEnvs()
 })
 
-/** Makes nvidia-smi hang, and returns a function that lets its next call time out. */
-function hang(): () => Promise<void> {
-  const mark = join(machine.root, 'called')
-  machine.write('bin/nvidia-smi', `#!/bin/sh\ntouch ${mark}\nexec sleep 300\n`)
-  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
-  return async () => {
-    await until(() => Promise.resolve(existsSync(mark)))
-    rmSync(mark)
-    vi.advanceTimersByTime(TOOL_TIMEOUT_MS)
-  }
+/** Makes nvidia-smi hang, and shortens the wait for it. Returns a function that counts its calls. */
+function hang(): () => number {
+  machine.write('bin/nvidia-smi', '#!/bin/sh\nexec sleep 300\n')
+  const realSetTimeout = setTimeout
+  const timers = vi
+    .spyOn(globalThis, 'setTimeout')
+    .mockImplementation((onEnd, ms, ...args) => realSetTimeout(onEnd, ms === TOOL_TIMEOUT_MS ? 100 : ms, ...args))
+  return () => timers.mock.calls.filter(([, ms]) => ms === TOOL_TIMEOUT_MS).length
+}
+
+function recover(): void {
+  machine.write('bin/nvidia-smi', quick)
+  vi.restoreAllMocks()
 }
 
 async function watch(hardware: Awaited<ReturnType<typeof readHardware>>): Promise<(readonly Gpu[])[]> {
@@ -60,12 +63,10 @@ it('waits for an nvidia-smi that takes six seconds', async () => {
 })
 
 it('says that nvidia-smi hangs, and offers the GPUs once it answers', async () => {
-  const timeOut = hang()
-  const reading = readHardware(machine.root)
-  await timeOut()
-  const hardware = await reading
+  hang()
+  const hardware = await readHardware(machine.root)
   expect(hardware.gpus).toMatchObject([{ unusable: expect.stringContaining('nvidia-smi') }])
-  machine.write('bin/nvidia-smi', quick)
+  recover()
   const changes = await watch(hardware)
   await until(() => Promise.resolve(changes.length > 0))
   expect(changes[0]?.filter(isLendable)).toHaveLength(2)
@@ -73,11 +74,10 @@ it('says that nvidia-smi hangs, and offers the GPUs once it answers', async () =
 
 it('keeps the GPUs while nvidia-smi hangs', async () => {
   const hardware = await readHardware(machine.root)
-  const timeOut = hang()
+  const calls = hang()
   const changes = await watch(hardware)
-  await timeOut()
   // a second call shows that the first has been dealt with
-  await timeOut()
-  machine.write('bin/nvidia-smi', quick)
+  await until(() => Promise.resolve(calls() >= 2))
   expect(changes).toEqual([])
+  recover()
 })

@@ -21,7 +21,8 @@ nightshift up > /dev/null
 trap 'nightshift down > /dev/null' EXIT
 nightshift doctor --output json > ~/doctor.json || true
 echo a > input
-nightshift map 'echo {} > kept; echo {} > ~/escaped' ::: inside 2> ~/notices || true
+# only a sandbox can discard a failed command's write to an absolute path
+nightshift map --retries 1 'echo {} > ~/escaped; exit 1' ::: inside 2> ~/notices || true
 nightshift map 'echo {} > kept' ::: inside
 nightshift job run --app probe --input input --out result > /dev/null
 cat kept result/seen`

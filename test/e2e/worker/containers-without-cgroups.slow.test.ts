@@ -104,10 +104,12 @@ it('says what is not limited, then runs an image and stops one that takes too mu
   expect(summed.code, summed.printed).toBe(0)
   expect(await readFile(machines.path('sum/sum'), 'utf8')).toBe('15\n')
 
-  const hog = `awk 'BEGIN {s = "x"; while (length(s) < 2^29) s = s s; system("sleep 60")}'`
+  const hog = `awk 'BEGIN {s = "x"; while (length(s) < 500000000) s = s s; system("sleep 60")}'`
   const { printed: submitted } = await job('run --detach', 'hog', hog, { min_memory: 0.125 })
   const id = /\bj-\w{16}/.exec(submitted)?.[0]
-  await untilPrinted(`nightshift job tasks ${id} --output json`, 'MEMORY_EXCEEDED')
+  const tasks = `nightshift job tasks ${id} --output json`
+  await untilPrinted(tasks, '"FAILED"')
+  expect(await machines.output(tasks)).toContain('MEMORY_EXCEEDED')
   await machines.output(`nightshift job abort ${id}`)
 })
 
