@@ -11,7 +11,7 @@ export type Stage = (typeof STAGES)[number]
 /** Stands for the Python package's slow and full tests. */
 export const PYTHON = 'python'
 /** The product's main promises, which are in every share. */
-const ALWAYS = /\/(behaviour|lending|detached)\.slow\.test\.ts$/
+const ALWAYS = /\/(behaviour|lending|night)\.slow\.test\.ts$/
 const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
   none: /\/(hardening|interpreters|mounts|gpus|warm|hostile|crashes)[^/]*$/,
   docker: /./,
