@@ -31,7 +31,9 @@ it('keeps the records and blobs that are deleted while a snapshot is taken', asy
       yield entry
     }
   }
-  const snapshot = await (await Snapshots.open(dir, Object.create(store, { range: { value: range } }) as Store, blobs)).take()
+  const snapshot = await (
+    await Snapshots.open(dir, Object.create(store, { range: { value: range } }) as Store, blobs)
+  ).take()
 
   expect(await collect(blobs.hashes())).toEqual([])
   const [savedStore, savedBlobs] = [await openStore(snapshot.dir), await openBlobStore(join(snapshot.dir, 'blobs'))]

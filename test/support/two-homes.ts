@@ -69,7 +69,9 @@ export class TwoHomes {
   async waitForWorkerLog(text: string): Promise<void> {
     await until(async () => (await this.workerLog()).includes(text), 240_000).catch(async () => {
       const coordinatorLog = await readFile(this.machines.path('.local/share/nightshift/coordinator/node.log'), 'utf8')
-      throw new Error(`no "${text}" in the worker's log:\n${await this.workerLog()}\nThe coordinator's:\n${coordinatorLog}`)
+      throw new Error(
+        `no "${text}" in the worker's log:\n${await this.workerLog()}\nThe coordinator's:\n${coordinatorLog}`
+      )
     })
   }
 

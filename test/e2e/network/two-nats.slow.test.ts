@@ -47,6 +47,16 @@ describe.skipIf((await whyNoNetworks()) !== undefined)('two machines behind NAT 
     expect(await homes.workerLog()).not.toContain(WENT_DIRECT)
   })
 
+  it('work through the relay on a machine without the native WebRTC library', async () => {
+    const code = await homes.up(`--relay ${await homes.startRelay()}`)
+    const binaries = '"$(dirname "$(readlink -f "$(command -v nightshift)")")/../../node_modules/@node-datachannel"'
+    const withoutBinaries = `bwrap --dev-bind / / --tmpfs "$(realpath ${binaries})"`
+    await homes.machines.output(`echo ${code} | ${withoutBinaries} nightshift join -`, { on: 'desktop' })
+    await homes.waitForWorkerLog('WebRTC is not available')
+    const expected = await homes.makeInput(1)
+    expect((await homes.hashRemotely()).hash).toBe(expected)
+  })
+
   it('join through a forwarded port, and follow its new address without leaving', async () => {
     const { machines } = homes
     await machines.internet.forward('laptop', COORDINATOR_PORT)
