@@ -24,7 +24,7 @@ export async function wheel(
 ): Promise<Files> {
   const info = `${name}-${version}.dist-info`
   const metadata = `Metadata-Version: 2.1\nName: ${name}\nVersion: ${version}\n`
-  const files = Object.entries({
+  const files = Object.entries<string>({
     [`${name}/__init__.py`]: `value = "${value}"\ndef main(): print(value)\n`,
     ...Object.fromEntries(Array.from({ length: modules }, (_, i) => [`${name}/m${i}.py`, ''])),
     ...extra,
