@@ -75,7 +75,9 @@ describe.runIf(hasNetworks)('lending with an invitation', () => {
     for (const on of VOLUNTEERS) {
       // the default profile would pause under the load of other tests
       await machines.output('nightshift config set profile always', { on })
-      expect(await machines.output(`nightshift lend ${invitation} --containers-of-others`, { on })).toContain('Glacier lab')
+      expect(await machines.output(`nightshift lend ${invitation} --containers-of-others`, { on })).toContain(
+        'Glacier lab'
+      )
       const status = await json<WorkerStatus>(on, 'status')
       expect(status.rules?.pauseAbove).toBeNull()
       expect(status.containersRefused).toBeUndefined()
