@@ -110,6 +110,18 @@ describe('a resumable job', () => {
     expect((await lines('kept')).sort()).toEqual(['a', 'b', 'c'])
   })
 
+  it('says that it waits for a sleeping machine, and continues its command afterwards', async () => {
+    const line = `echo once >> ${signals}/slept; ${awaitSignal('awake')}; echo done`
+    const job = await cluster.start({ placement: 'remote' }, shell(line), resumable())
+    await until(async () => (await lines('slept')).length === 1)
+    cluster.desktop.process.kill('SIGSTOP')
+    await until(() => job.events.some(event => event.type === 'status' && event.waiting?.includes('unreachable')))
+    await signal('awake')
+    cluster.desktop.process.kill('SIGCONT')
+    const { results, lost } = await job.done
+    expect([text(results[0]?.stdout), await lines('slept'), lost]).toEqual(['done\n', ['once'], undefined])
+  })
+
   it('runs an in-place command once when its client opens the job again', async () => {
     await bothWorkers()
     const spec = { cwd: await cluster.project(), inPlace: true }
