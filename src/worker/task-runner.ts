@@ -33,6 +33,7 @@ import { type Admission, type SlotOccupancy, waitForGate, type AdmissionPermit }
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
+import { shareOfLease } from './owner/fair-share.ts'
 import type { CoordinatorPolicy } from './coordinator-policy.ts'
 import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
@@ -280,24 +281,9 @@ export class TaskRunner {
     // ignore spec sections for other platforms, whose resources are not charged to the coordinator
     const { container, host } = platformSettings(ready, false)
     const { cores, gpus } = container ?? host ?? {}
-    const { id, coordinator, priority, mayPause } = ready.task
-    const isOwners = priority !== undefined
-    // another user's coordinator gets one share, however many jobs it has
-    const share = { job: isOwners ? id.jobId : coordinator, priority: priority ?? 0 }
     const memoryMiB = Math.max(MIN_APP_MEMORY_MIB, limits.memoryMiB)
-    const permit = admission.enter(
-      {
-        platform,
-        memoryMiB,
-        cores,
-        gpus: gpuCountOf(gpus),
-        isWarm: this.#isWarm(ready.task),
-        mayPause,
-        share,
-        isOwners
-      },
-      signal
-    )
+    const needs = { platform, memoryMiB, cores, gpus: gpuCountOf(gpus), isWarm: this.#isWarm(ready.task) }
+    const permit = admission.enter({ ...needs, mayPause: ready.task.mayPause, ...shareOfLease(ready.task) }, signal)
     this.#permits.set(ready.key, permit)
     let unwatch: (() => void) | undefined
     try {

@@ -53,7 +53,7 @@ async function stoppedCommand(viewKind: ViewKind, line: string, given: Partial<C
       gate: { isOpen: true, onChange: () => () => undefined },
       memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
       pool: new MemoryPool(() => 512),
-      onOutput: () => void (isStopped && stop.abort()),
+      onOutput: () => (isStopped ? stop.abort() : undefined),
       checkpoints: { checkpointer, patterns: ['*.ckpt', 'a [1].state'], stop: stop.signal }
     })
   }

@@ -78,7 +78,11 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
   async function start(
     given: Partial<CommandJobSpec>,
     commands: readonly CommandSpec[],
-    { close = true, snapshot = [] as string[], resumption = {} as Resumption } = {}
+    {
+      close = true,
+      snapshot = [],
+      resumption = {}
+    }: { close?: boolean; snapshot?: string[]; resumption?: Resumption } = {}
   ) {
     const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
     const spec = { name: 'test', cwd: given.cwd ?? (await project()), ...given, env }

@@ -37,6 +37,16 @@ export function runningOn({ inSlots, blocked }: JobMachine): CommandTask[] {
   return blocked === undefined ? inSlots : inSlots.filter(({ command }) => !blocked.seqs.includes(command.seq))
 }
 
+/** For a job that every machine has refused. */
+export function notPlacedError(machines: readonly JobMachine[]): { code: string; message: string; remedy: string } {
+  const reasons = machines.map(({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`)
+  return {
+    code: 'NS_E_NOT_PLACED',
+    message: `no machine can run these commands (${reasons.join('; ')})`,
+    remedy: 'change what the message names, or add a machine'
+  }
+}
+
 export function machineSummaries(
   machines: readonly JobMachine[],
   unsupported: CommandCapacity['unsupported']

@@ -36,7 +36,7 @@ export class JobLink implements JobSender {
     const to = this.#to
     if (to === undefined) return false
     const isCurrent = (): boolean => this.#to === to
-    const bound: JobSender = { send: (...args) => void (isCurrent() && to.send(...args)), drained: to.drained }
+    const bound: JobSender = { send: (...args) => (isCurrent() ? to.send(...args) : undefined), drained: to.drained }
     const isUnwanted = (): boolean => !isCurrent() || signal?.aborted === true
     for (const [name, path] of files) if (isCurrent()) await sendBlob(bound, name, createReadStream(path), isUnwanted)
     return isCurrent()

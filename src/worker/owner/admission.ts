@@ -4,7 +4,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
 import { CpuThrottle } from './cpu-throttle.ts'
 import { BothGates, DutyCycleGate } from './duty-cycle.ts'
-import { type Contender, FairShare, type Share } from './fair-share.ts'
+import { type Contender, FairShare, NO_SHARE, type Share } from './fair-share.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
 export interface AdmissionLimits {
@@ -38,7 +38,6 @@ const QUOTAS: readonly string[] = ['DISK_QUOTA', 'TRAFFIC_QUOTA']
 export const LATE_MS = 2000
 /** When a task ends while other jobs wait, its job competes for the slot this long, until its next task is here. */
 const RESERVATION_MS = 500
-const NO_SHARE: Share = { job: '', priority: 0 }
 /** Floating-point tolerance for sums of cores and slots. */
 const EPSILON = 1e-6
 
@@ -121,9 +120,9 @@ export interface AdmissionPermit {
 }
 
 /**
- * Decides which tasks run, whichever scheduler sent them. A free slot goes to the job that `FairShare` picks, and a task
- * whose GPUs are taken waits without one. When the owner allows less than is running, the oldest tasks continue; the
- * newest are suspended, then evicted after a timeout.
+ * Decides which tasks run, whichever scheduler sent them. A free slot goes to the job that `FairShare` picks, and a
+ * task whose GPUs are taken waits without one. When the owner allows less than is running, the oldest tasks continue;
+ * the newest are suspended, then evicted after a timeout.
  */
 export class Admission {
   /** the machine's GPUs */
@@ -214,8 +213,7 @@ export class Admission {
     const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount()
     const rivals = lacksGpus ? holders.filter(entry => gpusOf([entry]) > 0) : holders
     const names = rivals.flatMap(({ needs }) => (needs?.share?.job === share?.job ? [] : nameOf(needs)))
-    const users = [...new Set(names)].join(', ') || 'this job'
-    return `its ${lacksGpus ? 'GPUs are' : 'slots or memory are'} in use by ${users}`
+    return `its ${lacksGpus ? 'GPUs are' : 'slots or memory are'} in use by ${[...new Set(names)].join(', ') || 'this job'}`
   }
 
   /**

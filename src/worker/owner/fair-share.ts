@@ -5,6 +5,19 @@ export interface Share {
   readonly priority: number
 }
 
+export const NO_SHARE: Share = { job: '', priority: 0 }
+
+/** Only the owner's leases have a priority. Another user's coordinator gets one share, however many jobs it has. */
+export function shareOfLease(lease: {
+  readonly id: { readonly jobId: string }
+  readonly coordinator: string
+  readonly priority?: number
+}): { readonly share: Share; readonly isOwners: boolean } {
+  const { id, coordinator, priority } = lease
+  const isOwners = priority !== undefined
+  return { isOwners, share: { job: isOwners ? id.jobId : coordinator, priority: priority ?? 0 } }
+}
+
 export interface Contender {
   readonly share: Share
   readonly slots: number
@@ -91,7 +104,8 @@ export class FairShare {
     for (const job of isContended ? this.#jobs : [])
       this.#accounts.set(job, { usedMs: this.#usedBy(job) * 0.5 ** (elapsedMs / HALF_LIFE_MS), seenAt: now })
     for (const [job, { seenAt }] of this.#accounts) if (now - seenAt > MAX_ABSENCE_MS) this.#accounts.delete(job)
-    for (const { share, slots } of isContended ? this.#running : []) {
+    if (!isContended) return
+    for (const { share, slots } of this.#running) {
       const account = this.#accounts.get(share.job)
       if (account !== undefined) account.usedMs += elapsedMs * slots
     }

@@ -64,9 +64,9 @@ export interface CheckpointedRun<End extends Ending> {
 }
 
 /**
- * The checkpoints of one task on one worker. The state is copied at intervals while the task is frozen, and after it has
- * exited with code 85, been stopped or exceeded a limit. A checkpoint that cannot be saved or restored costs a message
- * and time, never the result.
+ * The checkpoints of one task on one worker. The state is copied at intervals while the task is frozen, and after it
+ * has exited with code 85, been stopped or exceeded a limit. A checkpoint that cannot be saved or restored costs a
+ * message and time, never the result.
  */
 export class Checkpointer {
   readonly #options: CheckpointOptions
@@ -218,8 +218,8 @@ export class Checkpointer {
   }
 
   /**
-   * Resolves with whether the latest checkpoint has the current state. An unchanged state is not saved again: the output
-   * since then would be printed a second time by the next attempt.
+   * Resolves with whether the latest checkpoint has the current state. An unchanged state is not saved again: the
+   * output since then would be printed a second time by the next attempt.
    */
   async #save(run: CheckpointedRun<Ending>, freeze?: (isFrozen: boolean) => void): Promise<boolean> {
     const { label, identity, path, maxBytes, notify, onSaved } = this.#options

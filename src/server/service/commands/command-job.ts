@@ -1,24 +1,22 @@
 import { randomUUID } from 'node:crypto'
-import { existsSync } from 'node:fs'
+import type { SchedulerEffect } from '../../../coordinator/commands/job-state.ts'
 import { offerForJob } from '../../../coordinator/commands/placement.ts'
-import { resultOfFailure, transferFailure, withRemoteHint } from '../../../coordinator/commands/results.ts'
-import { CommandScheduler, type SchedulerEffect } from '../../../coordinator/commands/scheduler.ts'
-import { machineSummaries, runningOn, slotStatus } from '../../../coordinator/commands/status.ts'
+import { resultOfFailure } from '../../../coordinator/commands/results.ts'
+import { CommandScheduler } from '../../../coordinator/commands/scheduler.ts'
+import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../../../coordinator/commands/status.ts'
 import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
 import { commandDemand, type JobDemand, type PoolOutlook } from '../../../coordinator/pools/demand.ts'
 import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningOutput } from '../../../model/command.ts'
-import { errorMessage, errorView, NightshiftError } from '../../../model/errors.ts'
+import { errorView, NightshiftError } from '../../../model/errors.ts'
 import {
-  type Assignment,
   type ChannelToWorker,
   type CoordinatorJobMessage,
   forJob,
   type JobOrigin,
   type SchedulingMessage,
-  type SnapshotEntry,
   type WorkerJobMessage
 } from '../../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
@@ -28,10 +26,9 @@ import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
 import { ProjectFiles } from './project-files.ts'
+import { RemoteFiles } from './remote-files.ts'
 import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 
-/** How long an in-place job waits for other machines to look for their nonce files. */
-const MAX_PROBE_MS = 1000
 /** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
 const RECONNECTION_MS = 15_000
 const SAVE_INTERVAL_MS = 1000
@@ -58,15 +55,13 @@ export class RunningCommandJob {
   readonly #links: WorkerLinks
   readonly #files: ProjectFiles
   readonly #python: JobPython
+  readonly #remote: RemoteFiles
   readonly #members = new Map<ChannelToWorker, JobMember>()
   readonly #memberOf = new Map<JobMachine, JobMember>()
   readonly #createdAt = Date.now()
   /** after a reopening: the worker on the caller's machine, until it is back */
   #awaitedCaller: string | undefined
-  #lastJoinAt = -Infinity
   #savedAt = -Infinity
-  /** the reason, if there can be none */
-  #snapshot: readonly SnapshotEntry[] | string | undefined
   /** `ended`: workers still keep the unacknowledged results. `released`: they keep nothing */
   #phase: 'open' | 'closed' | 'draining' | 'ended' | 'released' = 'open'
   #planning: NodeJS.Immediate | undefined
@@ -83,6 +78,11 @@ export class RunningCommandJob {
     this.#files = new ProjectFiles(spec.cwd, hidden)
     this.#python = new JobPython(spec, this.#files)
     this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
+    const parts = { directory, files: this.#files, python: this.#python, persistent: this.persistent }
+    this.#remote = new RemoteFiles(spec, parts, {
+      askForSnapshot: () => this.events.push({ type: 'snapshot-wanted' }),
+      refuse: (member, reason) => this.#refuse(member, reason)
+    })
     if (directory.isReopened) this.#restore()
   }
 
@@ -137,15 +137,8 @@ export class RunningCommandJob {
     this.#planSoon()
   }
 
-  setSnapshot({ paths = [], refused }: { readonly paths?: readonly string[]; readonly refused?: string }): void {
-    if (this.#snapshot === undefined && this.persistent === undefined)
-      this.#useSnapshot(refused ?? this.#files.offer([...paths, ...(this.spec.writable ?? [])], false))
-  }
-
-  #useSnapshot(snapshot: readonly SnapshotEntry[] | string): void {
-    this.#snapshot = snapshot
-    for (const member of this.#members.values()) if (member.wantsSnapshot) this.#prepareRemote(member)
-    this.#planSoon()
+  setSnapshot(listing: Parameters<RemoteFiles['setSnapshot']>[0]): void {
+    this.#remote.setSnapshot(listing)
   }
 
   drain(): void {
@@ -225,8 +218,8 @@ export class RunningCommandJob {
   #saveProgress(): void {
     if (this.#directory.key === undefined) return
     this.#savedAt = Date.now()
-    const lost = this.#scheduler.losses.totals ?? []
-    this.#directory.saveProgress({ machines: this.#scheduler.save(this.#savedAt), lost })
+    const machines = this.#scheduler.save(this.#savedAt)
+    this.#directory.saveProgress({ machines, lost: this.#scheduler.losses.totals ?? [] })
   }
 
   get #isReconnecting(): boolean {
@@ -243,7 +236,7 @@ export class RunningCommandJob {
     const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
     this.#members.set(channel, member)
     this.#memberOf.set(member.machine, member)
-    this.#lastJoinAt = Date.now()
+    this.#remote.expect(member)
     if (this.persistent !== undefined && offer.runsPersistent !== true)
       return this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
     if (this.spec.checkpoint !== undefined && offer.resumes !== true)
@@ -278,7 +271,7 @@ export class RunningCommandJob {
       case 'orphaned':
         return
       case 'remote':
-        this.#prepareRemote(member)
+        this.#remote.prepare(member)
         break
       case 'ready':
         this.#admit(member, message)
@@ -300,7 +293,7 @@ export class RunningCommandJob {
       case 'lost':
         return this.#scheduler.losses.add(machine.offer.name, message.cause, message.ms)
       case 'checkpoint':
-        return this.#takeCheckpoint(member, message.seq, message.blob)
+        return this.#notify(member, this.#remote.takeCheckpoint(member, message))
       case 'result':
         this.#takeResult(member, message.result, message.busyMs)
         break
@@ -321,25 +314,22 @@ export class RunningCommandJob {
     this.#planSoon()
   }
 
-  #notify({ machine }: JobMember, text: string): void {
-    this.events.push({ type: 'notice', message: `${machine.offer.name}: ${text}` })
+  #notify({ machine }: JobMember, text: string | undefined): void {
+    if (text !== undefined) this.events.push({ type: 'notice', message: `${machine.offer.name}: ${text}` })
   }
 
   #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
     member.endProbe()
     if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
-    if ((this.spec.gpus ?? 0) > 0 && ready.gpus === undefined)
-      return this.#refuse(member, 'its release cannot assign GPUs; upgrade Nightshift there')
-    if (!ready.isLocal && this.#python.request !== undefined && ready.hasPython !== true)
-      return this.#refuse(member, 'its release cannot match your Python environment; upgrade Nightshift there')
+    const obstacle = this.#remote.whyTooOld(ready)
+    if (obstacle !== undefined) return this.#refuse(member, obstacle)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
     this.#scheduler.ready(member.machine, Date.now(), ready)
     if (!ready.isLocal) return
     // a reopening must know which worker is the caller's
     this.#saveProgress()
-    if (this.#awaitedCaller === undefined) return
+    // the next tick lets the other machines join
     this.#awaitedCaller = undefined
-    this.syncWorkers()
   }
 
   /** A persistent job may stay open for days, so its client does not wait for the summary. */
@@ -349,46 +339,12 @@ export class RunningCommandJob {
       if (dropped !== undefined) this.events.push({ type: 'notice', message: `${name} was left out: ${dropped}` })
   }
 
-  #prepareRemote(member: JobMember): void {
-    const { placement, inPlace, cwd } = this.spec
-    member.wantsSnapshot = false
-    if (placement === 'local') this.#refuse(member, undefined)
-    else if (inPlace === true) {
-      try {
-        member.probe(cwd)
-      } catch (error) {
-        this.#refuse(member, `it could not be checked for a shared file system: ${errorMessage(error)}`)
-      }
-    } else if (typeof this.#snapshot === 'string') this.#refuse(member, this.#snapshot)
-    else if (this.#snapshot !== undefined) void this.#sendSnapshot(member, this.#snapshot)
-    else {
-      member.wantsSnapshot = true
-      if (this.persistent === undefined) this.events.push({ type: 'snapshot-wanted' })
-      else void this.persistent.listSnapshot().then(snapshot => this.#useSnapshot(snapshot))
-    }
-  }
-
-  async #sendSnapshot(member: JobMember, entries: readonly SnapshotEntry[]): Promise<void> {
-    const refusal = await this.#python.describe(entries)
-    if (member.isClosed || member.machine.state !== 'preparing') return
-    if (refusal === undefined) member.to.send({ type: 'snapshot', entries, python: this.#python.request })
-    else this.#refuse(member, refusal)
-    this.#planSoon()
-  }
-
   #refuse(member: JobMember, reason: string | undefined): void {
     member.endProbe()
     if (member.machine.peer === this.#awaitedCaller) this.#awaitedCaller = undefined
     this.#scheduler.refuse(member.machine, reason, Date.now())
     member.to.send({ type: 'close' })
-  }
-
-  #takeCheckpoint(member: JobMember, seq: number, blob: string): void {
-    const task = member.machine.assigned.get(seq)
-    member.to.send({ type: 'checkpoint-received', blob })
-    if (task === undefined || task.state === 'done') return this.#directory.removeBlobs([blob])
-    const error = this.#directory.storeCheckpoint(blob, task.command)
-    if (error !== undefined) this.#notify(member, `a checkpoint did not reach the coordinator: ${error}`)
+    this.#planSoon()
   }
 
   #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
@@ -400,10 +356,9 @@ export class RunningCommandJob {
       member.to.send({ type: 'forget', seqs: [sent.seq] })
       return this.#scheduler.returned(machine, [sent.seq])
     }
-    let result = error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
-    const isWanted = (machine.assigned.get(sent.seq)?.state ?? 'done') !== 'done'
-    if (!machine.isLocal && this.spec.inPlace !== true)
-      result = { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
+    const whole =
+      error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
+    const result = machine.isLocal ? whole : this.#remote.settle(machine, whole)
     this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(machine, result, busyMs, Date.now())
   }
@@ -423,9 +378,9 @@ export class RunningCommandJob {
     const scheduler = this.#scheduler
     const now = Date.now()
     // in place, a result that no client records would be run again by --resume, and commands must not see a nonce
-    const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#isProbing(now))
+    const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#remote.isProbing(now))
     const effects = scheduler.plan(now, !this.events.isFull && !isUnsafe)
-    if (this.spec.inPlace === true) this.#directory.recordStarts(startsOf(effects))
+    if (this.spec.inPlace === true) this.#directory.recordStarts(effects)
     for (const effect of effects) this.#apply(effect)
     clearTimeout(this.#delay)
     if (scheduler.nextStartAt > now)
@@ -438,23 +393,8 @@ export class RunningCommandJob {
     else if (scheduler.machines.length > 0 && scheduler.machines.every(({ state }) => state === 'refused')) {
       if (this.#isReconnecting || (this.persistent !== undefined && process.uptime() * 1000 < RECONNECTION_MS)) return
       if (this.poolOutlook()?.canHelp === true) return
-      const reasons = scheduler.machines.map(
-        ({ offer, dropped }) => `${offer.name}: ${dropped ?? 'excluded by the job'}`
-      )
-      const message = `no machine can run these commands (${reasons.join('; ')})`
-      this.#end('FAILED', {
-        code: 'NS_E_NOT_PLACED',
-        message,
-        remedy: 'change what the message names, or add a machine'
-      })
+      this.#end('FAILED', notPlacedError(scheduler.machines))
     }
-  }
-
-  #isProbing(now: number): boolean {
-    if (now - this.#lastJoinAt >= MAX_PROBE_MS) return false
-    return this.#scheduler.machines.some(
-      ({ state, joinedAt }) => state === 'preparing' && now - joinedAt < MAX_PROBE_MS
-    )
   }
 
   #apply(effect: SchedulerEffect): void {
@@ -476,35 +416,11 @@ export class RunningCommandJob {
     const member = this.#memberOf.get(machine)
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
-    const { to } = member
-    if (machine.isLocal) return to.send(message)
-    if (this.persistent !== undefined) {
-      const prepared = this.persistent.forRemote(
-        message.type === 'run' ? { type: 'run', assignment: this.#withCheckpoint(message.assignment) } : message
-      )
-      member.outbox = Promise.all([prepared, member.outbox]).then(([next]) => to.send(next))
-      return
-    }
-    if (message.type !== 'run') return to.send(message)
-    try {
-      const assignment = this.#files.attach(message.assignment, this.spec.inPlace !== true)
-      to.send({ type: 'run', assignment: this.#withCheckpoint(assignment) })
-    } catch (error) {
-      const { seq } = message.assignment.command
-      const result = resultOfFailure(seq, machine.offer.name, transferFailure(errorMessage(error)), Date.now())
-      this.#takeResult(member, result, machine.meanMs ?? 1000)
-      this.#planSoon()
-    }
-  }
-
-  /** Lets another machine fetch the command's checkpoint, if it has one. */
-  #withCheckpoint(assignment: Assignment): Assignment {
-    const path = this.spec.checkpoint && this.#directory.checkpointPath(assignment.command)
-    if (path === undefined || !existsSync(path)) return assignment
-    // workers cache files by key, and this file changes
-    const checkpointKey = randomUUID()
-    this.#files.share(checkpointKey, path)
-    return { ...assignment, checkpointKey }
+    if (machine.isLocal) return member.to.send(message)
+    const failed = this.#remote.send(member, message)
+    if (failed === undefined) return
+    this.#takeResult(member, failed, machine.meanMs ?? 1000)
+    this.#planSoon()
   }
 
   #stop(): void {
@@ -537,12 +453,4 @@ export class RunningCommandJob {
     this.#directory.seal()
     this.#links.closeJob(this.#recorder.record.id)
   }
-}
-
-function startsOf(effects: readonly SchedulerEffect[]): { peer: string; command: CommandSpec }[] {
-  return effects.flatMap(effect =>
-    effect.kind === 'send' && effect.message.type === 'run'
-      ? { peer: effect.machine.peer, command: effect.message.assignment.command }
-      : []
-  )
 }

@@ -1,8 +1,9 @@
 import { hash, randomUUID } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import type { SavedMachine } from '../../../coordinator/commands/adoption.ts'
+import type { SchedulerEffect } from '../../../coordinator/commands/job-state.ts'
 import { contentsOf } from '../../../coordinator/commands/results.ts'
-import type { SavedMachine } from '../../../coordinator/commands/scheduler.ts'
 import { tryStat } from '../../../fs/entries.ts'
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
@@ -105,10 +106,13 @@ export class JobDirectory {
   }
 
   /** In place a command must never run twice, so each start is recorded before it is sent. */
-  recordStarts(starts: readonly { readonly peer: string; readonly command: CommandSpec }[]): void {
-    if (starts.length === 0 || this.key === undefined) return
-    const lines = starts.map(({ peer, command }) => `${command.seq} ${command.digest} ${peer}\n`)
-    appendFileSync(join(this.path, STARTS), lines.join(''))
+  recordStarts(effects: readonly SchedulerEffect[]): void {
+    const lines = effects.flatMap(effect => {
+      if (effect.kind !== 'send' || effect.message.type !== 'run') return []
+      const { seq, digest } = effect.message.assignment.command
+      return `${seq} ${digest} ${effect.machine.peer}\n`
+    })
+    if (lines.length > 0 && this.key !== undefined) appendFileSync(join(this.path, STARTS), lines.join(''))
   }
 
   /** The saved progress, in which each machine also holds the commands that were started on it in place. */

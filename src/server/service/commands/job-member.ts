@@ -14,7 +14,6 @@ const OUTPUT_TIMEOUT_MS = 2000
 export class JobMember {
   readonly machine: JobMachine
   readonly to: Sender<CoordinatorJobMessage>
-  wantsSnapshot = false
   /** until the worker has echoed this, its messages are for an earlier job of the same id */
   awaitedEcho: string | undefined
   /** the commands that it brought along, until their results arrive */
