@@ -35,9 +35,9 @@ it('downloads an image that unpacks beyond the limit once, and again when the li
   const owner = { diskGib: (3 * MIB) / GIB }
   const images = await openImages(owner)
   let downloads = 0
-  const source: TaskIo['imagePart'] = async (part, signal) => {
+  const source: TaskIo['imagePart'] = async part => {
     if (part.sha256 !== image.config.sha256) downloads++
-    return await imagePart(part, signal)
+    return await imagePart(part)
   }
   const refusal = { failure: { code: 'IMAGE_REFUSED' } }
   await expect(images.acquire(image, source, deadline(60_000))).rejects.toMatchObject(refusal)
