@@ -90,6 +90,8 @@ interface Lease {
   savedMs?: number
   /** run time that it has lost by going back to a checkpoint */
   lostMs?: number
+  /** the run time that was assumed when the coordinator restarted */
+  unobservedMs?: number
   /** time spent waiting for a slot; set when the slot is released */
   queuedMs?: number
   /** end of the run, if there is no commitment to date it */

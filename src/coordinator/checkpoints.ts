@@ -92,9 +92,15 @@ export function dropCheckpointsOf(turn: Turn, workers: readonly string[]): void 
 /** Accounts for a task that went back to its checkpoint, or to its beginning. */
 export function onRollback(turn: Turn, found: AttemptContext, keptMs: number, why: Reason): void {
   const { job, chunk, attempt } = found
-  if (attempt.commitment !== undefined || checkpointSettingsOf(job.record.spec.app.manifest) === undefined) return
-  const lostMs = Math.max(0, progressMs(turn.state, found, turn.now) - keptMs)
-  attempt.lostMs = (attempt.lostMs ?? 0) + lostMs
+  const settings = checkpointSettingsOf(job.record.spec.app.manifest)
+  if (attempt.commitment !== undefined || settings === undefined) return
+  const assumedMs = progressMs(turn.state, found, turn.now)
+  const unkeptMs = Math.max(0, assumedMs - keptMs)
+  // the worker may have been down for all the time that this process did not observe
+  const observedMs = Math.max(0, assumedMs - (attempt.unobservedMs ?? 0))
+  const lostMs = keptMs === 0 ? unkeptMs : Math.min(unkeptMs, observedMs + settings.intervalMs)
+  attempt.lostMs = (attempt.lostMs ?? 0) + unkeptMs
+  delete attempt.unobservedMs
   turn.saveChunk(job, chunk)
   if (why.code !== 'CHECKPOINT_UNUSABLE') return void recordLoss(turn, found, causeOfRestart(why), lostMs)
   const { resumedMs = 0 } = attempt

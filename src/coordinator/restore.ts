@@ -48,6 +48,7 @@ import { doubtPaidResults } from '../verification/pipeline/paid-results.ts'
 import { askForReveals } from '../verification/pipeline/reveal-requests.ts'
 import { newWorker } from './workers.ts'
 import { lastChange, type WorkerReputation } from '../verification/rules/worker-reputation.ts'
+import { lastSeenAt, progressMs } from './scheduling/absence.ts'
 
 /** The identity of a coordinator, and the random id of this start. */
 interface BootIdentity {
@@ -307,6 +308,7 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
     if (attempt.worker !== self) {
       // count from now, as no heartbeat could arrive during startup
       attempt.expiresAt = turn.now + Math.max(config.leaseTtlMs, RECONNECT_GRACE_MS)
+      attempt.unobservedMs = progressMs(turn.state, { job, chunk, attempt }, lastSeenAt(turn.state, attempt))
       if (attempt.state === 'COMMITTED') attempt.reveal = { lost: attempt.reveal.lost }
     } else if (attempt.state === 'RUNNING') {
       const why = reason('WORKER_GONE', 'the coordinator was restarted during its reference run')

@@ -184,6 +184,7 @@ const attempt = object({
   resumedMs: optional(number),
   savedMs: optional(number),
   lostMs: optional(number),
+  unobservedMs: optional(number),
   queuedMs: optional(number),
   endedAt: optional(number),
   usage: optional(usage),
