@@ -8,9 +8,9 @@ const HOUR = 3_600_000
 
 describe('an honest worker', () => {
   it.each([
-    { away: 'a minute', awayMs: 60_000, runs: 1 },
-    { away: 'most of an hour', awayMs: 0.9 * HOUR, runs: 2 }
-  ])('that is offline for $away runs a one-hour task $runs times', ({ awayMs, runs }) => {
+    { away: 'a minute', awayMs: 60_000 },
+    { away: 'most of an hour', awayMs: 0.9 * HOUR }
+  ])('that is offline for $away runs a one-hour task once', ({ awayMs }) => {
     const network = new SimulatedNetwork(1, { trusted: ['laptop'], platforms: [] })
     network.addWorker('laptop', { taskMs: HOUR })
     network.submit(simulatedJob(ID, { replicas: 1, taskTimeout: 7200, estimate: 3600 }, 90_000_000_000n), 1)
@@ -20,7 +20,7 @@ describe('an honest worker', () => {
     network.quiet(awayMs)
     network.reconnect('laptop')
     network.run(3 * HOUR)
-    expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: runs })
+    expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
   it('gets no leases over a half-open connection and no backoff afterwards', () => {
