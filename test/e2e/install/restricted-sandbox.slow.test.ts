@@ -21,9 +21,8 @@ nightshift up > /dev/null
 trap 'nightshift down > /dev/null' EXIT
 nightshift doctor --output json > ~/doctor.json || true
 echo a > input
-# only a sandbox can discard a failed command's write to an absolute path
-nightshift map --retries 1 'echo {} > ~/escaped; exit 1' ::: inside 2> ~/notices || true
-nightshift map 'echo {} > kept' ::: inside
+readlink /proc/self/ns/mnt > ~/outside
+nightshift map 'echo {} > kept; readlink /proc/self/ns/mnt' ::: inside > ~/inside 2> ~/notices
 nightshift job run --app probe --input input --out result > /dev/null
 cat kept result/seen`
 
@@ -33,8 +32,8 @@ async function workOn(prefix: string) {
   await machines.output(`${WRITE_APP}\ncat > work.sh <<'WORK'\n${WORK}\nWORK`, { cwd: 'project' })
   const printed = await machines.output(`${prefix} bash work.sh`, { cwd: 'project' })
   const { checks } = JSON.parse(await machines.output('cat doctor.json')) as { checks: readonly Finding[] }
-  const hasEscaped = (await machines.run('test -e escaped')).code === 0
-  return { printed, hasEscaped, notices: await machines.output('cat notices'), checks }
+  const isSandboxed = (await machines.run('grep -q mnt inside && ! cmp -s inside outside')).code === 0
+  return { printed, isSandboxed, notices: await machines.output('cat notices'), checks }
 }
 
 function expectSelfTests(checks: readonly Finding[]): void {
@@ -47,15 +46,15 @@ it('keeps the sandbox without network namespaces, and apps stay offline', async 
   // the limit holds for this user namespace and all below it
   const limit = `unshare --user --map-current-user --keep-caps sh -c \
     'echo 0 > /proc/sys/user/max_net_namespaces && exec setpriv --inh-caps -all --ambient-caps -all "$@"' sh`
-  const { printed, hasEscaped, notices, checks } = await workOn(limit)
-  expect({ printed, hasEscaped }).toEqual({ printed: 'inside\nno socket []', hasEscaped: false })
+  const { printed, isSandboxed, notices, checks } = await workOn(limit)
+  expect({ printed, isSandboxed }).toEqual({ printed: 'inside\nno socket []', isSandboxed: true })
   expect(notices).toContain('network namespaces')
   expect(checks.find(({ code }) => code === 'ISOLATION')?.remedy).toContain('user.max_net_namespaces')
   expectSelfTests(checks)
 })
 
 it('keeps the sandbox with bubblewrap 0.4', async () => {
-  const { printed, hasEscaped, checks } = await workOn(`PATH=${await pathWithBubblewrap('oldest', '$PATH')}`)
-  expect({ printed, hasEscaped }).toEqual({ printed: 'inside\nsocket []', hasEscaped: false })
+  const { printed, isSandboxed, checks } = await workOn(`PATH=${await pathWithBubblewrap('oldest', '$PATH')}`)
+  expect({ printed, isSandboxed }).toEqual({ printed: 'inside\nsocket []', isSandboxed: true })
   expectSelfTests(checks)
 })
