@@ -13,8 +13,9 @@ import { DUCKDB_MEMORY_MB } from '../../src/data/engines/programs/tables/databas
 import { createHostExecutor } from '../../src/runtime/host/host-executor.ts'
 import { detectIsolation } from '../../src/runtime/sandbox/isolation.ts'
 import type { Executor, InputFile } from '../../src/model/task.ts'
+import { benchEngineMemory } from './engine-memory.ts'
 import type { Measurement } from './measurement.ts'
-import { benchLogs } from './text-engines.ts'
+import { benchLogs, rowsOf } from './text-engines.ts'
 
 const run = promisify(execFile)
 const PACKAGES = fileURLToPath(new URL('../../node_modules', import.meta.url))
@@ -38,18 +39,19 @@ interface Outcome extends ResourceUsage {
   readonly dir: string
 }
 
+/** NIGHTSHIFT_BENCH_ONLY is a pattern for the groups to run, such as `tables|memory: range`. */
+const isWanted = (name: string): boolean => new RegExp(process.env['NIGHTSHIFT_BENCH_ONLY'] ?? '').test(name)
+
 /** Compares the CPU time of sandboxed engines with their underlying tools on the same input. */
 export async function benchEngines(): Promise<readonly Measurement[]> {
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
   const executor = await createHostExecutor({ isolation: await detectIsolation(), slots: 1 })
   try {
-    return [
-      ...(await tables(executor, dir)),
-      ...(await benchLogs(dir, TABLE_BYTES)),
-      ...(await images(executor, dir)),
-      ...(await media(executor, dir)),
-      ...(await video(executor, dir))
-    ]
+    const measurements: Measurement[] = []
+    const logs = async (): Promise<readonly Measurement[]> => await benchLogs(dir, TABLE_BYTES)
+    for (const [name, bench] of Object.entries({ tables, logs, images, media, video }))
+      if (isWanted(name)) measurements.push(...(await bench(executor, dir)))
+    return [...measurements, ...(await benchEngineMemory(dir, TABLE_BYTES, isWanted))]
   } finally {
     await executor.close()
     await rm(dir, { recursive: true, force: true })
@@ -164,21 +166,6 @@ async function tables(executor: Executor, dir: string): Promise<readonly Measure
     ...measurements('range: the same with a date format', interpreted, cutDirectly),
     ...measurements('sorted: sort and merge of the parts', sorted, sortedDirectly)
   ]
-}
-
-function* rowsOf(bytes: number): Iterable<string> {
-  yield 'id,day,place,amount,note\n'
-  let written = 0
-  for (let id = 0; written < bytes;) {
-    let text = ''
-    for (let i = 0; i < 1000; i++, id++) {
-      const mixed = (id * 2_654_435_761) % 4_294_967_296
-      const day = `2026-${String((mixed % 12) + 1).padStart(2, '0')}-${String((mixed % 28) + 1).padStart(2, '0')}`
-      text += `${id},${day},place ${mixed % 997},${(mixed % 100_000) / 100},"some words, and ${mixed}"\n`
-    }
-    written += text.length
-    yield text
-  }
 }
 
 async function images(executor: Executor, dir: string): Promise<readonly Measurement[]> {

@@ -70,7 +70,22 @@ async function cpuSeconds(work: () => Promise<unknown>): Promise<number> {
   return (ticks() - before) / 100
 }
 
-function* linesOf(bytes: number): Iterable<string> {
+export function* rowsOf(bytes: number): Iterable<string> {
+  yield 'id,day,place,amount,note\n'
+  let written = 0
+  for (let id = 0; written < bytes;) {
+    let text = ''
+    for (let i = 0; i < 1000; i++, id++) {
+      const mixed = (id * 2_654_435_761) % 4_294_967_296
+      const day = `2026-${String((mixed % 12) + 1).padStart(2, '0')}-${String((mixed % 28) + 1).padStart(2, '0')}`
+      text += `${id},${day},place ${mixed % 997},${(mixed % 100_000) / 100},"some words, and ${mixed}"\n`
+    }
+    written += text.length
+    yield text
+  }
+}
+
+export function* linesOf(bytes: number): Iterable<string> {
   for (let [line, written] = [0, 0]; written < bytes;) {
     let text = ''
     for (let i = 0; i < 1000; i++, line++)

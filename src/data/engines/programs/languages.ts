@@ -29,7 +29,7 @@ async function audioLanguage(): Promise<void> {
         await ffmpeg(piece, ['-i', local(piece.path), ...streams, '-f', container, chunks.next()])
         languages.push(language)
       }
-      const declared = canonicalLanguage(track.tags?.language)
+      const declared = canonicalLanguage(track.tags?.['language'])
       if (declared !== UNKNOWN) {
         await add(file, number, declared)
         continue

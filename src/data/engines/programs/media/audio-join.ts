@@ -1,12 +1,14 @@
 import { createHash } from 'node:crypto'
+import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Group, Piece } from '../joining.ts'
 import { type ProgramFile, warn } from '../program.ts'
 import type { AudioNotes, AudioSpan } from './audio-cut.ts'
 import { formatExtension, isLossless, isQuickTime, losslessCodec, type SampleType, sampleType } from './codecs.ts'
-import { batches, ffmpeg, inputs, isCover, local, probeAudio, type Stream } from './ffmpeg.ts'
+import { batches, ffmpeg, inputs, isCover, local, probe, probeAudio, type Stream } from './ffmpeg.ts'
 import { concatInput, mux } from './mux.ts'
 import { differing, type Scan, scan } from './packets.ts'
+import { formatOptions, mainTrackOptions, warnOfLostTags } from './tags.ts'
 
 type Scanned = Piece & Scan
 type Source = ProgramFile & Awaited<ReturnType<typeof probeAudio>>
@@ -32,8 +34,13 @@ export async function joinAudio(group: Group): Promise<void> {
 
   // Unchanged lossy packets form one stream again. Only the source still has its encoder delay and padding.
   if (source?.track.codec_name === codec && !isLossless(codec) && (await hashPackets(source)) === hash.digest('hex')) {
-    const bitRate = bitRateOf(pieces)
-    return await write(inputs([source]), canCopy ? COPY : encoderFor(output, codec, 's16', bitRate))
+    const isSameKind = formatExtension(source.path) === formatExtension(output.path)
+    const hasOneTrack = source.streams.every(stream => stream === source.track || isCover(stream))
+    // a muxer would state the padding anew, and join the links of a chained Ogg file
+    if (isSameKind && hasOneTrack) return await copyFile(source.path, output.path)
+    await write(inputs([source]), canCopy ? COPY : encoderFor(output, codec, 's16', bitRateOf(pieces)))
+    if (canCopy) await warnOfPadding(output, source)
+    return
   }
   const isExact = codec.startsWith('pcm_') && (source === undefined || isLossless(source.track.codec_name))
   const isUncut = spans === undefined && !isLossless(codec) && differing(pieces, ['extradata']) === undefined
@@ -58,8 +65,24 @@ async function writeAudio(
   const main = ['-map', '0:a:0', ...encoder, ...(formatExtension(output.path) === 'wav' ? ['-rf64', 'auto'] : [])]
   if (source === undefined) return await mux(output, [...input, ...main], [])
   const tags = ['-map_metadata', source.format === 'ogg' ? '1:s:a:0' : '1', '-map_chapters', '1']
+  const carried = [...mainTrackOptions(source.track), ...formatOptions(output, source)]
   const covers = source.streams.filter(isCover).map(stream => ({ input: 1, stream }))
-  await mux(output, [...input, ...inputs([source]), ...main, ...tags], covers)
+  await mux(output, [...input, ...inputs([source]), ...main, ...tags, ...carried], covers)
+  warnOfLostTags(output.name, source, source.track, await probe(output))
+}
+
+/** Containers differ in how much of the encoder's delay and padding they can hide. */
+async function warnOfPadding(output: ProgramFile, source: Source): Promise<void> {
+  const added = (await countSamples(output)) - (await countSamples(source))
+  if (added !== 0)
+    warn(`${output.name} decodes to ${Math.abs(added)} samples ${added > 0 ? 'more' : 'fewer'} than the input`)
+}
+
+async function countSamples(file: ProgramFile): Promise<number> {
+  let count = 0
+  const args = [...inputs([file]), '-map', '0:a:0', '-af', 'aformat=channel_layouts=mono,volumedetect', '-f', 'null', '-']
+  await ffmpeg(file, args, line => (count += Number(/^\[Parsed_volumedetect.* n_samples: (\d+)/.exec(line)?.[1] ?? 0)))
+  return count
 }
 
 async function hashPackets(source: Source): Promise<string> {

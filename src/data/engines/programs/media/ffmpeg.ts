@@ -10,6 +10,16 @@ export interface Media {
   /** without tracks of unknown codecs, such as a phone's spatial audio */
   readonly audio: readonly Stream[]
   readonly video: Stream | undefined
+  readonly tags: Tags
+  /** in order of time */
+  readonly chapters: readonly Chapter[]
+}
+
+export type Tags = Readonly<Record<string, string>>
+
+interface Chapter {
+  readonly start_time: string
+  readonly tags?: Tags
 }
 
 /** In ffprobe's spelling. */
@@ -30,14 +40,14 @@ export interface Stream {
   readonly sample_rate?: string
   readonly channels?: number
   readonly bits_per_raw_sample?: string
-  readonly disposition?: { readonly attached_pic?: number }
-  readonly tags?: { readonly language?: string }
+  readonly disposition?: Readonly<Record<string, number>>
+  readonly tags?: Tags
 }
 
 /** Keeps ffmpeg from parsing a path as an option, URL or pattern. */
 export const local = (path: string): string => `file:${path}`
 
-export const isCover = (stream: Stream): boolean => stream.disposition?.attached_pic === 1
+export const isCover = (stream: Stream): boolean => stream.disposition?.['attached_pic'] === 1
 
 export function trackName({ index, codec_type: type, codec_name: codec, codec_tag_string: tag }: Stream): string {
   return `${type} track ${index} (${codec ?? tag ?? 'unknown'})`
@@ -67,17 +77,20 @@ function explained(error: unknown, what: string): unknown {
 }
 
 export async function probe(file: ProgramFile): Promise<Media> {
-  const args = ['-v', 'error', '-show_streams', '-show_format', '-of', 'json', local(file.path)]
+  const args = ['-v', 'error', '-show_streams', '-show_format', '-show_chapters', '-of', 'json', local(file.path)]
   try {
-    const { streams = [], format } = JSON.parse(await call('ffprobe', args)) as {
+    const { streams = [], chapters = [], format } = JSON.parse(await call('ffprobe', args)) as {
       streams?: Stream[]
-      format?: { duration?: string; start_time?: string; format_name?: string }
+      chapters?: Chapter[]
+      format?: { duration?: string; start_time?: string; format_name?: string; tags?: Tags }
     }
     return {
       seconds: Number(format?.duration ?? 0),
       origin: Math.max(0, Number(format?.start_time ?? 0)),
       format: format?.format_name?.split(',')[0] ?? '',
       streams,
+      tags: format?.tags ?? {},
+      chapters: chapters.toSorted((a, b) => Number(a.start_time) - Number(b.start_time)),
       audio: streams.filter(it => it.codec_type === 'audio' && it.sample_fmt !== undefined && it.channels !== 0),
       video: streams.find(stream => stream.codec_type === 'video' && !isCover(stream))
     }

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
 import { copyCodec, formatExtension, isLossless, isQuickTime, losslessCodec, sampleType } from './codecs.ts'
 import { ffmpeg, local, type Stream, trackName } from './ffmpeg.ts'
+import { flagOptions } from './tags.ts'
 
 /**
  * Arguments that read pieces as one input.
@@ -35,10 +36,11 @@ export interface Track {
  * @param main ffmpeg arguments for all inputs and for output stream 0
  */
 export async function mux(output: ProgramFile, main: readonly string[], tracks: readonly Track[]): Promise<void> {
+  const keepsFlags = /^(mk[av]|webm)$/.test(formatExtension(output.path)) ? ['-default_mode', 'passthrough'] : []
   type Coded = Track & { readonly codec: string }
   const write = async (coded: readonly Coded[], ...more: string[]): Promise<Error | undefined> => {
-    const maps = coded.flatMap((it, i) => ['-map', `${it.input}:${it.stream.index}`, `-c:${i + 1}`, it.codec])
-    const args = [...main, ...maps, '-max_muxing_queue_size', '100000', ...more, local(output.path)]
+    const maps = coded.flatMap((it, i) => ['-map', `${it.input}:${it.stream.index}`, `-c:${i + 1}`, it.codec, ...flagOptions(i + 1, it.stream)])
+    const args = [...main, ...maps, ...keepsFlags, '-max_muxing_queue_size', '100000', ...more, local(output.path)]
     return await ffmpeg(output, args).then(
       () => undefined,
       (error: Error) => error

@@ -5,6 +5,7 @@ import { isQuickTime } from './codecs.ts'
 import { batches, ffmpeg, inputs, local, type Media, probe, probeVideo, type Stream } from './ffmpeg.ts'
 import { concatInput, mux, type Track } from './mux.ts'
 import { differing, type Scan, scan } from './packets.ts'
+import { mainTrackOptions, warnOfLostTags } from './tags.ts'
 import { place } from './timeline.ts'
 import type { VideoNotes } from './video-cut.ts'
 
@@ -37,11 +38,15 @@ export async function joinVideo(group: Group): Promise<void> {
   const main = [
     ...['-copyts', ...(await concatInput(placed, group.scratch))],
     ...(source === undefined ? [] : [...inputs([source]), '-map_metadata', '1', '-map_chapters', '1']),
-    ...['-map', `0:${result.video.index}`, '-c:0', 'copy', '-output_ts_offset', (-origin).toFixed(6)]
+    ...['-map', `0:${result.video.index}`, '-c:0', 'copy', '-output_ts_offset', (-origin).toFixed(6)],
+    ...(source?.video === undefined ? [] : mainTrackOptions(source.video))
   ]
   await mux(output, main, tracks)
-  if (sound !== 'results' || source === undefined || audioLead(source) <= MAX_PRIMING_SECONDS) return
-  const lost = audioLead(source) - audioLead(await probe(output))
+  if (source === undefined) return
+  const written = await probe(output)
+  warnOfLostTags(output.name, source, source.video, written)
+  if (sound !== 'results' || audioLead(source) <= MAX_PRIMING_SECONDS) return
+  const lost = audioLead(source) - audioLead(written)
   if (lost > MAX_PRIMING_SECONDS)
     warn(`${output.name} lacks ${lost.toFixed(2)} s of audio before the first frame; sound=source keeps it`)
 }
