@@ -26,7 +26,8 @@ const VALUES = {
 } as const
 
 const KINDS = `CSV, TSV, JSON Lines and Parquet are known by their extensions; a chunk is of the same kind, CSV with
-its header. gzip, zstd and xlsx are read too. Rows keep their order and their values.`
+its header. gzip, zstd and xlsx are read too. Rows keep their order and their values, and Parquet its
+types and metadata.`
 
 const WITH_DUCKDB = 'Needs DuckDB: "nightshift engine install tables" installs it.'
 
