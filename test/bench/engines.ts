@@ -27,6 +27,8 @@ const MIB = 1024 ** 2
 const MAX_MIB = 1024
 /** The sandbox kills a sort above this. The peak that it reports can include the page cache. */
 const MAX_SORT_MIB = 512
+/** The memory limit of plain DuckDB where it splits a table. */
+const BASELINE_MB = 600
 const MAX_SILENCE_CPU_S = 5
 
 interface ResourceUsage {
@@ -133,7 +135,7 @@ const TABLE_BYTES = TABLE_MB * 1e6
 async function tables(executor: Executor, dir: string): Promise<readonly Measurement[]> {
   const table = join(dir, 'table.csv')
   await pipeline(Readable.from(rowsOf(TABLE_BYTES)), createWriteStream(table))
-  const duckdb = async (sql: string, mb = DUCKDB_MEMORY_MB.default): Promise<ResourceUsage> =>
+  const duckdb = async (sql: string, mb = BASELINE_MB): Promise<ResourceUsage> =>
     await directly(
       dir,
       `const { DuckDBInstance } = require('@duckdb/node-api'); ` +

@@ -69,6 +69,12 @@ it('warns that directories give text tables no column', async () => {
     expect([...new Set(found)]).toEqual([expect.stringContaining('"year"')])
 })
 
+it('cuts by negative numbers where the delimiter is a minus sign', async () => {
+  const params = { column: 'n', every: 1, delimiter: '-', format: '1,234.5' }
+  const { texts: chunks } = await runTables('range', { 'a.csv': 'n-v\n2-a\n"-1"-b\n' }, params)
+  expect(chunks).toEqual(['n-v\n"-1"-b\n', 'n-v\n2-a\n'])
+})
+
 it('cuts by a key that is empty in some or all rows', async () => {
   const cut = async (text: string): Promise<string[]> =>
     (await runTables('key', { 'a.csv': text }, { column: 'k' })).texts

@@ -12,7 +12,7 @@ import { writeTable } from './write.ts'
 const TABLES = /\.((csv|tsv|tab|txt|jsonl|ndjson)(\.gz|\.zst)?|parquet)$/i
 
 /** Opens the results as one table, and writes the rows of the query that `select` builds. */
-async function assemble(options: OpenOptions, select: (session: TableSession) => Promise<string>): Promise<void> {
+async function assemble(options: OpenOptions & { readonly memoryMB: number }, select: (session: TableSession) => Promise<string>): Promise<void> {
   const params = paramsOf('ASSEMBLER')
   // a workbook beside other tables is a report, not one of them
   const files =
@@ -52,13 +52,16 @@ export async function sorted(): Promise<void> {
   })
 }
 
+const SAMPLE_ROWS = 50_000
+const FEW_KEYS = 5000
+
 /** One row for each key, with the columns of all results. */
 export async function merge(): Promise<void> {
   const { key, combine } = paramsOf('ASSEMBLER') as {
     key: string | string[]
     combine: Combine | Record<string, Combine>
   }
-  await assemble({ isMerge: true }, async session => {
+  await assemble({ isMerge: true, memoryMB: DUCKDB_MEMORY_MB.group }, async session => {
     const { table } = session
     const keys = [key].flat().map(name => columnOf(table, name))
     const [fallback, named] = typeof combine === 'string' ? [combine, {}] : ['same' as const, combine]
@@ -73,6 +76,10 @@ export async function merge(): Promise<void> {
       values.push(value)
     }
     const groups = keys.map(column => identityOf(table, column)).join(', ')
+    const sample = `select distinct ${groups} from (from ${table.from} limit ${SAMPLE_ROWS})`
+    // spilling many groups would take twice as long
+    if (Number(await session.db.value(`select count(*) from (${sample})`)) > FEW_KEYS)
+      await session.db.raiseMemoryLimit(DUCKDB_MEMORY_MB.manyKeys)
     const columns = columnList(table)
     const from = `(select ${values.join(', ')} from ${numbered(table)} group by ${groups}) merged(${columns})`
     const order = keys.map(column => ({ field: session.fieldOf(column), isIncidental: true }))

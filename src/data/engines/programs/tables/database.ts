@@ -1,3 +1,4 @@
+import { rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,8 +10,11 @@ const { DuckDBInstance, DuckDBScalarFunction, VARCHAR } = createRequire(import.m
   '@duckdb/node-api'
 ) as typeof DuckDB
 
-/** DuckDB spills to disk above its limit. Where that is not enough, as with very long rows, the engine takes `max`. */
-export const DUCKDB_MEMORY_MB = { sort: 256, default: 600, max: 1000 }
+/**
+ * DuckDB keeps what it has read until it reaches its limit, and spills to disk above it. Where that is not enough, as
+ * with very long rows, the engine starts again with `max`.
+ */
+export const DUCKDB_MEMORY_MB = { scan: 64, group: 128, sort: 256, manyKeys: 600, max: 1000 }
 /** Results that a function remembers: dates and categories repeat. */
 const MAX_CACHED_VALUES = 10_000
 const MAX_CACHED_CHARS = 64
@@ -22,8 +26,13 @@ export const sqlMatches = (value: string, pattern: string): string => `regexp_fu
 export const sqlFiles = (paths: readonly string[]): string =>
   `[${paths.map(path => sqlText(path.replaceAll(/[*?[]/g, '[$&]'))).join(',')}]`
 
-let scratchFiles = 0
-export const scratchFile = (): string => join(tmpdir(), `table-${scratchFiles++}`)
+const scratchFiles: string[] = []
+
+export function scratchFile(): string {
+  const path = join(tmpdir(), `table-${scratchFiles.length}`)
+  scratchFiles.push(path)
+  return path
+}
 
 /** DuckDB's explanation, without its advice about options that users cannot set here. */
 export class QueryFailure extends ReportedFailure {
@@ -53,17 +62,34 @@ export class QueryFailure extends ReportedFailure {
   }
 }
 
+/** Runs `work`, and again from its start if it needs more memory. */
+export async function withDatabase<T>(memoryMB: number, work: (db: Duckdb) => Promise<T>): Promise<T> {
+  const db = await Duckdb.open(memoryMB)
+  try {
+    return await work(db)
+  } catch (error) {
+    if (!(error instanceof QueryFailure && error.isOutOfMemory) || memoryMB === DUCKDB_MEMORY_MB.max) throw error
+  } finally {
+    db.close()
+  }
+  // the first attempt's files would count against the disk limit
+  for (const path of scratchFiles.splice(0)) rmSync(path, { recursive: true, force: true })
+  return await withDatabase(DUCKDB_MEMORY_MB.max, work)
+}
+
 export class Duckdb {
   readonly #instance: DuckDB.DuckDBInstance
   readonly #connection: DuckDB.DuckDBConnection
   #functions = 0
+  #memoryMB: number
 
-  private constructor(instance: DuckDB.DuckDBInstance, connection: DuckDB.DuckDBConnection) {
+  private constructor(instance: DuckDB.DuckDBInstance, connection: DuckDB.DuckDBConnection, memoryMB: number) {
+    this.#memoryMB = memoryMB
     this.#instance = instance
     this.#connection = connection
   }
 
-  static async open(memoryMB = DUCKDB_MEMORY_MB.default): Promise<Duckdb> {
+  static async open(memoryMB: number): Promise<Duckdb> {
     const instance = await DuckDBInstance.create(':memory:', {
       // with several threads, rows would not be numbered and written in the order of their files
       threads: '1',
@@ -75,7 +101,7 @@ export class Duckdb {
       memory_limit: `${memoryMB}MB`,
       temp_directory: scratchFile()
     })
-    return new Duckdb(instance, await instance.connect())
+    return new Duckdb(instance, await instance.connect(), memoryMB)
   }
 
   close(): void {
@@ -89,6 +115,11 @@ export class Duckdb {
     } catch (error) {
       throw new QueryFailure(error as Error)
     }
+  }
+
+  async raiseMemoryLimit(memoryMB: number): Promise<void> {
+    this.#memoryMB = Math.max(this.#memoryMB, memoryMB)
+    await this.query(`set memory_limit = '${this.#memoryMB}MB'`)
   }
 
   async value(sql: string): Promise<unknown> {

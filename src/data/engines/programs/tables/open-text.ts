@@ -22,7 +22,6 @@ export interface OpenOptions extends TableOptions {
   readonly rewritesAll?: boolean
   /** whether the files are expected to have different columns */
   readonly isMerge?: boolean
-  readonly memoryMB?: number
 }
 
 const bytesOf = ({ path }: ProgramFile) => createReadStream(path, { highWaterMark: 256 * 1024 })

@@ -5,18 +5,22 @@ import { cited } from '../../values/column.ts'
 import { type Decimal, floorDivide, parseDecimal, unitsAt } from '../../values/decimal.ts'
 import { type Period, periodOf } from '../../values/times.ts'
 import { Chunks, paramsOf, ReportedFailure, sourceFiles, warn } from '../program.ts'
-import { cut, MAX_PARTS, noRows } from './cut.ts'
-import { Duckdb, DUCKDB_MEMORY_MB, sqlMatches } from './database.ts'
+import { cut, noRows } from './cut.ts'
+import { type Duckdb, DUCKDB_MEMORY_MB, sqlMatches, withDatabase } from './database.ts'
 import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
 import { FILE, readFooter } from './parquet/footer.ts'
 import { directoryTypes, openParquet } from './parquet/open.ts'
 import { type Field, type TableSession, tableFiles, tableFormatOf, withTable } from './session.ts'
 
+const MAX_PARTS = 100_000
+
 async function withColumn(work: (session: TableSession, field: Field) => Promise<void>): Promise<void> {
   const params = paramsOf('PARTITIONER')
   const run = async (session: TableSession): Promise<void> =>
     await work(session, await session.field(params['column'] as string))
-  if (!(await withTable(sourceFiles(), params, { memoryMB: DUCKDB_MEMORY_MB.sort }, run))) throw noRows()
+  const files = sourceFiles()
+  const isParquet = files.some(({ path }) => tableFormatOf(path) === 'parquet')
+  if (!(await withTable(files, params, { memoryMB: DUCKDB_MEMORY_MB[isParquet ? 'group' : 'scan'] }, run))) throw noRows()
 }
 
 export async function key(): Promise<void> {
@@ -132,8 +136,11 @@ const DEFAULT_PARQUET_BYTES = 16 * 1024 * 1024
 
 /** Rows of Parquet by count or size. Rows of text are cut without DuckDB. */
 export async function rows(): Promise<void> {
+  await withDatabase(DUCKDB_MEMORY_MB.group, cutRows)
+}
+
+async function cutRows(db: Duckdb): Promise<void> {
   const { count, size } = paramsOf('PARTITIONER') as { count?: number; size?: string | number }
-  const db = await Duckdb.open()
   const chunks = new Chunks()
   const files = tableFiles(sourceFiles())
   const types = await directoryTypes(db, files)

@@ -1,4 +1,4 @@
-import { createReadStream } from 'node:fs'
+import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { quotedField, tableBlocks } from '../../input/records.ts'
 import type { ProgramFile } from '../program.ts'
 
@@ -15,7 +15,7 @@ const BLOCK_BYTES = 256 * 1024
 
 export async function quotingFaults({ name, path }: ProgramFile, delimiter: string): Promise<QuotingFaults> {
   const faults = { hasPadding: false, hasStrayQuotes: false }
-  if (delimiter === ' ' || !(await hasSpaceBesideQuote(path))) return faults
+  if (delimiter === ' ' || !hasSpaceBesideQuote(path)) return faults
   const separator = delimiter.charCodeAt(0)
   const startsField = (character: string | undefined): boolean => [undefined, delimiter, '\n', '\r'].includes(character)
   for await (const { bytes } of tableBlocks(createReadStream(path, { highWaterMark: BLOCK_BYTES }), delimiter, name)) {
@@ -35,14 +35,18 @@ export async function quotingFaults({ name, path }: ProgramFile, delimiter: stri
 }
 
 /** Most files have none, and this is several times cheaper than finding their fields. */
-async function hasSpaceBesideQuote(path: string): Promise<boolean> {
-  let last = ''
-  for await (const bytes of createReadStream(path, { highWaterMark: BLOCK_BYTES })) {
-    const text = (bytes as Buffer).toString('latin1')
-    if (/" | "/.test(last + text.charAt(0))) return true
-    for (let quote = text.indexOf('"'); quote !== -1; quote = text.indexOf('"', quote + 1))
-      if (text[quote - 1] === ' ' || text[quote + 1] === ' ') return true
-    last = text.slice(-1)
+function hasSpaceBesideQuote(path: string): boolean {
+  const buffer = Buffer.allocUnsafeSlow(BLOCK_BYTES)
+  const fd = openSync(path, 'r')
+  try {
+    // blocks overlap by a byte
+    for (let position = 0; ; position += BLOCK_BYTES - 1) {
+      const block = buffer.subarray(0, readSync(fd, buffer, 0, BLOCK_BYTES, position))
+      // each search starts from the quote, which is rarer than the space
+      if (block.includes('" ') || block.lastIndexOf(' "') !== -1) return true
+      if (block.length < BLOCK_BYTES) return false
+    }
+  } finally {
+    closeSync(fd)
   }
-  return false
 }

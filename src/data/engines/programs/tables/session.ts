@@ -6,7 +6,7 @@ import { ColumnProfile } from '../../values/column.ts'
 import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { Duckdb, DUCKDB_MEMORY_MB, QueryFailure, sqlText } from './database.ts'
+import { type Duckdb, QueryFailure, sqlText, withDatabase } from './database.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
 import { openParquet } from './parquet/open.ts'
 import { zonedValue } from './parquet/write.ts'
@@ -198,22 +198,17 @@ async function openTable(db: Duckdb, files: readonly ProgramFile[], options: Ope
 export async function withTable(
   files: readonly ProgramFile[],
   params: Params,
-  options: OpenOptions,
+  options: OpenOptions & { readonly memoryMB: number },
   work: (session: TableSession) => Promise<void>
 ): Promise<boolean> {
-  const db = await Duckdb.open(options.memoryMB)
-  let retry: OpenOptions
   try {
-    const table = await openTable(db, tableFiles(files), { ...inputOptions(params, warn), ...options })
-    if (table !== undefined) await new TableSession(db, table, params).run(work)
-    return table !== undefined
+    return await withDatabase(options.memoryMB, async db => {
+      const table = await openTable(db, tableFiles(files), { ...inputOptions(params, warn), ...options })
+      if (table !== undefined) await new TableSession(db, table, params).run(work)
+      return table !== undefined
+    })
   } catch (error) {
-    if (!(error instanceof QueryFailure)) throw error
-    if (error.isOutOfMemory && options.memoryMB !== DUCKDB_MEMORY_MB.max) retry = { memoryMB: DUCKDB_MEMORY_MB.max }
-    else if (error.isSyntax && options.rewritesAll !== true) retry = { rewritesAll: true }
-    else throw error
-  } finally {
-    db.close()
+    if (!(error instanceof QueryFailure && error.isSyntax) || options.rewritesAll === true) throw error
+    return await withTable(files, params, { ...options, rewritesAll: true }, work)
   }
-  return await withTable(files, params, { ...options, ...retry }, work)
 }
