@@ -13,7 +13,7 @@ import { programOfEngine } from '../../src/data/engines/optional-dependencies.ts
 import type { Measurement } from './measurement.ts'
 import { linesOf, rowsOf } from './text-engines.ts'
 
-// Peak RSS of an engine's largest process at two input sizes. It runs outside the sandbox, whose peak has the page cache.
+// Peak RSS of an engine's largest process at two input sizes, outside the sandbox, whose peak includes the page cache.
 
 const run = promisify(execFile)
 const DIST = fileURLToPath(new URL('../../dist', import.meta.url))

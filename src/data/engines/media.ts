@@ -140,7 +140,8 @@ Needs ffmpeg.`,
       data: 'audio',
       summary: 'Pieces of sound in one recording again, in order',
       about: `Joins the recordings that the tasks wrote, in chunk order. Where the input was several files
-and a partitioner for audio cut them, each becomes one file again. Needs ffmpeg.`,
+and a partitioner for audio cut them, each becomes one file again, with its tags and chapters.
+Needs ffmpeg.`,
       params: FORMAT_SELECTION,
       example: '--partitioner audio-silence --assembler audio --input talk.wav --out result'
     }),
@@ -153,8 +154,8 @@ and a partitioner for audio cut them, each becomes one file again. Needs ffmpeg.
       data: 'video',
       summary: 'Pieces or scenes of a video in one again, in order',
       about: `Joins the videos that the tasks wrote, each at the time it was cut from. Audio that was cut
-and encoded in pieces would crackle, so it comes whole from the input, as do subtitles, chapters
-and tags. Where the input was several videos, each becomes one again. Needs ffmpeg.`,
+and encoded in pieces would crackle, so it comes whole from the input, as do subtitles, chapters,
+flags and tags. Where the input was several videos, each becomes one again. Needs ffmpeg.`,
       params: {
         ...FORMAT_SELECTION,
         sound: {

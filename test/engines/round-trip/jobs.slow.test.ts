@@ -24,13 +24,30 @@ async function succeeding(...args: readonly string[]): Promise<string> {
 async function roundTrip(engine: string, input: string, ...params: readonly string[]) {
   const out = join(await folder(), 'out')
   const engines = ['--partitioner', engine, '--assembler', engine, ...params.flatMap(param => ['--param', param])]
-  const shown = await succeeding('job', 'run', '--app', app, '--input', input, ...engines, '--replicas', '1', '--out', out)
+  const shown = await succeeding(
+    'job',
+    'run',
+    '--app',
+    app,
+    '--input',
+    input,
+    ...engines,
+    '--replicas',
+    '1',
+    '--out',
+    out
+  )
   return { out, id: /j-[a-z0-9]+/.exec(shown)?.[0] ?? '' }
 }
 
 it('returns a document with links and without spaces byte for byte', async () => {
   const text = `${'See [this](https://example.org/a/long/path?x=1) too. '.repeat(20)}\n\n${'吾輩は猫である。名前はまだ無い。'.repeat(40)}`
-  const { out } = await roundTrip('document', join(await folder({ 'a.md': text }), 'a.md'), 'partitioner.size=500', 'app.name=p.md')
+  const { out } = await roundTrip(
+    'document',
+    join(await folder({ 'a.md': text }), 'a.md'),
+    'partitioner.size=500',
+    'app.name=p.md'
+  )
   expect(await readFile(join(out, 'result.md'), 'utf8')).toBe(text)
 })
 
@@ -50,5 +67,16 @@ it('keeps executable files, names symlinks and empty directories, and reruns the
   const receipt = join(saved, 'receipt.json')
   const { recipe } = JSON.parse(await readFile(receipt, 'utf8')) as { recipe: object }
   expect(JSON.stringify(recipe)).not.toContain('secret-name')
-  await succeeding('receipt', 'verify', receipt, '--rerun', '2', '--allow-process-isolation', '--app', app, '--input', input)
+  await succeeding(
+    'receipt',
+    'verify',
+    receipt,
+    '--rerun',
+    '2',
+    '--allow-process-isolation',
+    '--app',
+    app,
+    '--input',
+    input
+  )
 })

@@ -11,7 +11,8 @@ async function tree(): Promise<string> {
   const dir = await folder({ 'bin/run': 'x', 'bin/note': 'y' })
   await chmod(join(dir, 'bin/run'), 0o755)
   await symlink('bin', join(dir, 'tools'))
-  for (const path of ['var/empty', '.private/empty', 'node_modules/empty']) await mkdir(join(dir, path), { recursive: true })
+  for (const path of ['var/empty', '.private/empty', 'node_modules/empty'])
+    await mkdir(join(dir, path), { recursive: true })
   return dir
 }
 

@@ -79,7 +79,11 @@ function explained(error: unknown, what: string): unknown {
 export async function probe(file: ProgramFile): Promise<Media> {
   const args = ['-v', 'error', '-show_streams', '-show_format', '-show_chapters', '-of', 'json', local(file.path)]
   try {
-    const { streams = [], chapters = [], format } = JSON.parse(await call('ffprobe', args)) as {
+    const {
+      streams = [],
+      chapters = [],
+      format
+    } = JSON.parse(await call('ffprobe', args)) as {
       streams?: Stream[]
       chapters?: Chapter[]
       format?: { duration?: string; start_time?: string; format_name?: string; tags?: Tags }

@@ -39,7 +39,13 @@ export async function mux(output: ProgramFile, main: readonly string[], tracks: 
   const keepsFlags = /^(mk[av]|webm)$/.test(formatExtension(output.path)) ? ['-default_mode', 'passthrough'] : []
   type Coded = Track & { readonly codec: string }
   const write = async (coded: readonly Coded[], ...more: string[]): Promise<Error | undefined> => {
-    const maps = coded.flatMap((it, i) => ['-map', `${it.input}:${it.stream.index}`, `-c:${i + 1}`, it.codec, ...flagOptions(i + 1, it.stream)])
+    const maps = coded.flatMap((it, i) => [
+      '-map',
+      `${it.input}:${it.stream.index}`,
+      `-c:${i + 1}`,
+      it.codec,
+      ...flagOptions(i + 1, it.stream)
+    ])
     const args = [...main, ...maps, ...keepsFlags, '-max_muxing_queue_size', '100000', ...more, local(output.path)]
     return await ffmpeg(output, args).then(
       () => undefined,

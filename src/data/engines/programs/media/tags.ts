@@ -12,7 +12,9 @@ const TECHNICAL = [
 ]
 
 const descriptive = (tags: Tags = {}): readonly (readonly [string, string])[] =>
-  Object.entries(tags).filter(([name, value]) => !TECHNICAL.some(kind => kind.test(name)) && !['', 'und'].includes(value.trim()))
+  Object.entries(tags).filter(
+    ([name, value]) => !TECHNICAL.some(kind => kind.test(name)) && !['', 'und'].includes(value.trim())
+  )
 
 /** Unless told, ffmpeg makes the first track of each kind the default. */
 export function flagOptions(position: number, { disposition = {} }: Stream): readonly string[] {
@@ -29,7 +31,9 @@ export function mainTrackOptions(track: Stream): readonly string[] {
 const MAX_TAG_CHARS = 30_000
 
 function tagOptions(option: string, tags: readonly (readonly [string, string | undefined])[]): readonly string[] {
-  return tags.flatMap(([name, value]) => (value === undefined || value.length > MAX_TAG_CHARS ? [] : [option, `${name}=${value}`]))
+  return tags.flatMap(([name, value]) =>
+    value === undefined || value.length > MAX_TAG_CHARS ? [] : [option, `${name}=${value}`]
+  )
 }
 
 /** ffmpeg reads the fields of a broadcast WAV under other names than it writes them. */
@@ -44,7 +48,14 @@ const BROADCAST_FIELDS = {
 export function formatOptions({ path }: ProgramFile, { tags, chapters }: Media): readonly string[] {
   const extension = formatExtension(path)
   if (extension === 'wav' && 'time_reference' in tags)
-    return ['-write_bext', '1', ...tagOptions('-metadata', Object.entries(BROADCAST_FIELDS).map(([field, tag]) => [field, tags[tag]]))]
+    return [
+      '-write_bext',
+      '1',
+      ...tagOptions(
+        '-metadata',
+        Object.entries(BROADCAST_FIELDS).map(([field, tag]) => [field, tags[tag]])
+      )
+    ]
   if (extension !== 'flac') return []
   const comments = chapters.slice(0, MAX_FLAC_CHAPTERS).flatMap((chapter, i) => {
     const name = `CHAPTER${String(i).padStart(3, '0')}`

@@ -12,7 +12,10 @@ import { writeTable } from './write.ts'
 const TABLES = /\.((csv|tsv|tab|txt|jsonl|ndjson)(\.gz|\.zst)?|parquet)$/i
 
 /** Opens the results as one table, and writes the rows of the query that `select` builds. */
-async function assemble(options: OpenOptions & { readonly memoryMB: number }, select: (session: TableSession) => Promise<string>): Promise<void> {
+async function assemble(
+  options: OpenOptions & { readonly memoryMB: number },
+  select: (session: TableSession) => Promise<string>
+): Promise<void> {
   const params = paramsOf('ASSEMBLER')
   // a workbook beside other tables is a report, not one of them
   const files =

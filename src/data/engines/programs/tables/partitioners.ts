@@ -20,7 +20,8 @@ async function withColumn(work: (session: TableSession, field: Field) => Promise
     await work(session, await session.field(params['column'] as string))
   const files = sourceFiles()
   const isParquet = files.some(({ path }) => tableFormatOf(path) === 'parquet')
-  if (!(await withTable(files, params, { memoryMB: DUCKDB_MEMORY_MB[isParquet ? 'group' : 'scan'] }, run))) throw noRows()
+  if (!(await withTable(files, params, { memoryMB: DUCKDB_MEMORY_MB[isParquet ? 'group' : 'scan'] }, run)))
+    throw noRows()
 }
 
 export async function key(): Promise<void> {

@@ -46,7 +46,7 @@ function storedValue({ sql, stored }: SqlColumn): string {
 function hasSameBytes(stored: Struct, written: Struct): boolean {
   const [before, after] = [typeOf(stored), typeOf(written)]
   if (physicalType(stored) !== physicalType(written) || before.startsWith('decimal')) return false
-  if (before === UTC_NANOS || before === 'time[ns, UTC]') return after === before.replace(', UTC', '')
+  if (after.startsWith('time')) return after.replace(', UTC', '') === before.replace(', UTC', '')
   return after === physicalType(written) || (before === 'enum' && after === 'string')
 }
 
