@@ -6,7 +6,7 @@ import {
   bubblewrapArgs,
   bubblewrapFeatures,
   bubblewrapFor,
-  DEV_ARGS,
+  devArgs,
   GPU_PROC_ARGS,
   PROC_ARGS,
   programFilter,
@@ -125,6 +125,7 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
     .sort((a, b) => (a.at(-1) ?? '').length - (b.at(-1) ?? '').length)
     .flat()
   const shown = [...SYSTEM_SETTINGS, ...versionedSettings(), ...(host.network === 'none' ? [] : NETWORK_SETTINGS)]
+  const features = await bubblewrapFeatures()
   const filter = await programFilter(host.network !== 'none')
   const [file = '', ...first] = bubblewrapFor()
   return {
@@ -137,12 +138,12 @@ async function inNamespaces(run: HostRun): Promise<ProgramCommand> {
       ...shown.flatMap(path => ['--ro-bind-try', path, path]),
       ...Object.keys(SYNTHETIC_ETC).flatMap(name => ['--ro-bind', join(settings, name), `/etc/${name}`]),
       ...(gpus.length > 0 ? GPU_PROC_ARGS : PROC_ARGS),
-      ...DEV_ARGS,
+      ...devArgs(features),
       ...gpuBindArgs(gpus),
       ...['--bind', tmp, '/tmp'],
       // a persistent cache is mounted over this one
       ...['--bind', tmp, USER_CACHE_DIR, '--dir', SHARED_CACHE_DIR],
-      ...tmpfsArgs(await bubblewrapFeatures(), '/dev/shm', memoryMiB * 512 * 1024),
+      ...tmpfsArgs(features, '/dev/shm', memoryMiB * 512 * 1024),
       ...['--remount-ro', '/dev'],
       ...shownAndHidden,
       ...dirs.mounts.flatMap(({ host: from, target, writable }) => [writable ? '--bind' : '--ro-bind', from, target]),

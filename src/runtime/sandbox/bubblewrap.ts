@@ -67,8 +67,18 @@ export const GPU_PROC_ARGS: readonly string[] = [
   ...MASKED_PROC_FILES.flatMap(path => ['--ro-bind', '/dev/null', path])
 ]
 
+/** What `--dev` creates, except for terminals. */
+const DEV_WITHOUT_TERMINALS: readonly string[] = [
+  ...['--tmpfs', '/dev', '--dir', '/dev/shm', '--dir', '/dev/pts', '--symlink', '/proc/self/fd', '/dev/fd'],
+  ...['null', 'zero', 'full', 'random', 'urandom'].flatMap(name => ['--dev-bind', `/dev/${name}`, `/dev/${name}`]),
+  ...['stdin', 'stdout', 'stderr'].flatMap((name, fd) => ['--symlink', `/proc/self/fd/${fd}`, `/dev/${name}`])
+]
+
 /** `/dev` for program sandboxes. Masks the host's `tty`, where inotify would leak the owner's keystroke timing. */
-export const DEV_ARGS: readonly string[] = ['--dev', '/dev', '--ro-bind', '/dev/null', '/dev/tty']
+export function devArgs({ perms: isAtLeast05 }: BubblewrapFeatures): readonly string[] {
+  // bubblewrap 0.4 opens a mount point first, which fails for the `tty` of `--dev`
+  return [...(isAtLeast05 ? ['--dev', '/dev'] : DEV_WITHOUT_TERMINALS), '--ro-bind', '/dev/null', '/dev/tty']
+}
 
 /**
  * Bind-mounts $0 read-only and execs it; fails closed. BusyBox `mount` silently leaves a new bind mount writable,
