@@ -8,7 +8,8 @@ import { dts } from 'rollup-plugin-dts'
 const PARTS = 'node_modules/.cache/nightshift/types'
 const COMPILE = ['node_modules/typescript-native/bin/tsc', '-p', 'config/tsconfig.build.json', '--outDir', PARTS]
 /** The packages that exported types refer to. */
-const INLINED = /^(@sinclair\/typebox|@libp2p\/interface$|@multiformats|multiformats|main-event|progress-events|protons-runtime|uint8arraylist)/
+const INLINED =
+  /^(@sinclair\/typebox|@libp2p\/interface$|@multiformats|multiformats|main-event|progress-events|protons-runtime|uint8arraylist)/
 
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })

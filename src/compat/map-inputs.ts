@@ -25,7 +25,12 @@ export async function readInputsOfRelease(
 
 async function readSource(source: InputSource, options: InputOptions, findFiles: FindFiles): Promise<readonly Row[]> {
   const { trim = 'n', colsep } = options
-  if (source.kind === 'lines') return await readInputs([{ ...source, skipsEmpty: true }], { ...options, trim }, findFiles)
+  if (source.kind === 'lines')
+    return await readInputs([{ ...source, skipsEmpty: true }], { ...options, trim }, findFiles)
   // values on the command line had no columns
-  return await readInputs([source], { ...options, trim, colsep: source.kind === 'values' ? undefined : colsep }, findFiles)
+  return await readInputs(
+    [source],
+    { ...options, trim, colsep: source.kind === 'values' ? undefined : colsep },
+    findFiles
+  )
 }

@@ -157,7 +157,11 @@ export async function runEngineProgram(io: Pick<CoordinatorIo, 'executors'>, run
       bundleKey: bundle.key,
       input: run.input,
       output: engine.kind === 'partitioner' ? 'CHUNKS_DIR' : 'OUTPUT_DIR',
-      env: { ...blockEnvironment(run.env), ENGINE: engine.name, ...(changedDefaults.keepsGreyTiles ? {} : { GREY_AS_RGB: '1' }) },
+      env: {
+        ...blockEnvironment(run.env),
+        ENGINE: engine.name,
+        ...(changedDefaults.keepsGreyTiles ? {} : { GREY_AS_RGB: '1' })
+      },
       ...(run.extraFiles === undefined ? {} : { extraFiles: run.extraFiles }),
       ...(run.extraInputs === undefined ? {} : { extraInputs: run.extraInputs }),
       limits: run.limits,

@@ -164,11 +164,17 @@ function constant(value: string | number): Replacement {
 }
 
 /** @param reference a column name, a position, or empty for all values */
-function select(reference: string, modifier: Modifier, args: Arguments, ignoresCase: () => boolean): Replacement | undefined {
+function select(
+  reference: string,
+  modifier: Modifier,
+  args: Arguments,
+  ignoresCase: () => boolean
+): Replacement | undefined {
   const { values, names = [], width = values.length } = args
   const modified = (value: Value): Value => ({ ...value, text: modifier(value.text) })
   if (reference === '') return { values: values.map(modified), isWholeInput: true }
-  const position = columnPosition(reference, names, ignoresCase) ?? (/^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : 0)
+  const position =
+    columnPosition(reference, names, ignoresCase) ?? (/^-?[1-9]\d{0,5}$/.test(reference) ? Number(reference) : 0)
   if (position === 0 || Math.abs(position) > width) return undefined
   const value = values.at(position > 0 ? position - 1 : position)
   return { values: value === undefined ? [] : [modified(value)] }
@@ -181,7 +187,11 @@ export const COLUMN_NAME = /^[\p{L}\p{M}\p{N}_ .:()%#/-]+$/u
 const AWK_STATEMENT = /^(print|next|exit|getline)$/
 
 /** @param ignoresCase is asked only if no column matches exactly */
-function columnPosition(reference: string, names: readonly (string | undefined)[], ignoresCase: () => boolean): number | undefined {
+function columnPosition(
+  reference: string,
+  names: readonly (string | undefined)[],
+  ignoresCase: () => boolean
+): number | undefined {
   if (names.length === 0 || !COLUMN_NAME.test(reference)) return undefined
   const fold = names.includes(reference) || !ignoresCase() ? String : (name: string) => name.normalize().toLowerCase()
   const positions = names.flatMap((name, i) => (name !== undefined && fold(name) === fold(reference) ? [i + 1] : []))
