@@ -12,11 +12,11 @@ import { Api, type StartedNode, startNode } from '../support/nodes.ts'
 const run = promisify(execFile)
 const REGION = 'eu-west-1'
 
-/** Returns the README code block that follows `text`. */
-async function codeBelow(text: string): Promise<string> {
-  const readme = await readFile('README.md', 'utf8')
-  const code = /\n\n((?: {4}.*\n|\n)+)/.exec(readme.slice(readme.indexOf(text)))?.[1]
-  if (!readme.includes(text) || code === undefined) throw new Error(`README.md has no code below "${text}"`)
+/** Returns the code block that follows `text`. */
+async function codeBelow(text: string, file = 'README.md'): Promise<string> {
+  const page = await readFile(file, 'utf8')
+  const code = /\n\n((?: {4}.*\n|\n)+)/.exec(page.slice(page.indexOf(text)))?.[1]
+  if (!page.includes(text) || code === undefined) throw new Error(`${file} has no code below "${text}"`)
   return code.replace(/^ {4}/gm, '')
 }
 
@@ -86,7 +86,8 @@ describe.skipIf(SERVERS.s3 === undefined)(
     })
 
     it.runIf(SLOW)('runs a job with curl, from a bucket to a bucket', async () => {
-      expect(await shell(await codeBelow('With curl, from a bucket to a bucket'))).toMatch(/JOB_STATE_COMPLETE\n$/)
+      const script = await codeBelow('With curl, from a bucket to a bucket', 'docs/sources.md')
+      expect(await shell(script)).toMatch(/JOB_STATE_COMPLETE\n$/)
       expect(await readdir(join(dir, 's3/my-bucket/out'))).not.toEqual([])
     })
   }

@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers'
 import { expect, it, onTestFinished } from 'vitest'
 import { folder } from '../support/folder.ts'
 
-it.each(['README.md', 'docs/api.md', 'src/cli/access/key.ts'])(
+it.each(['docs/sources.md', 'docs/api.md', 'src/cli/access/key.ts'])(
   'snippets in %s keep keys and signed URLs out of curl arguments',
   async file => {
     const lines = (await readFile(file, 'utf8')).split('\n').filter(line => /\bcurl -/.test(line))
@@ -22,7 +22,7 @@ it.each(['README.md', 'docs/api.md', 'src/cli/access/key.ts'])(
 const hasTools = ['bash', 'curl', 'jq'].every(tool => spawnSync(tool, ['--version']).status === 0)
 
 it.runIf(hasTools).each([
-  ['README.md', 'j-1 -T mine', ''],
+  ['docs/sources.md', 'j-1 -T mine', ''],
   ['docs/api.md', 'j-1 -T mine', ''],
   ['docs/api.md', 'j-1', '/a\nupload-file mine'],
   ['docs/api.md', 'j-1', '/a\nnext\nurl URL/b\noutput mine']
