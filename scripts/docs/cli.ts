@@ -6,7 +6,7 @@ import { escapeMarkdown } from './markdown.ts'
 const help = new Help()
 
 /** The introduction describes these once. */
-const COMMON_OPTIONS = ['--help', '--output']
+const COMMON_OPTIONS = ['--help', '--output', '--data']
 
 /** From this many on, options shared with an earlier command become a reference to it. */
 const MIN_SHARED_OPTIONS = 5
@@ -18,13 +18,13 @@ export async function cliPage(): Promise<string> {
   const names = subcommands(await load()).map(command => command.name())
   const parts = [
     readFileSync(new URL('cli-introduction.md', import.meta.url), 'utf8').trimEnd(),
-    names.map(name => `[${name}](#${name})`).join(' · ')
+    names.map(name => `[${name}](#${name})`).join(', ')
   ]
   const described: Described = new Map()
   for (const name of names)
     for (const command of subcommands(await load(name)))
       if (command.name() === name) parts.push(`## ${name}`, ...describe(command, name, described))
-  return `${parts.join('\n\n')}\n`
+  return `${withoutAppTwins(parts).join('\n\n')}\n`
 }
 
 /** The program defines only the top-level command that its arguments select. */
@@ -38,23 +38,27 @@ function subcommands(command: Command): Command[] {
 
 function describe(command: Command, path: string, described: Described): string[] {
   const options = help.visibleOptions(command).filter(option => !COMMON_OPTIONS.includes(option.long ?? ''))
-  const inUsage = options.filter(option => option.long === '--data').map(option => `[${option.flags}]`)
-  const usage = [path, command.usage().replace('[options]', '').trim(), ...inUsage].filter(Boolean).join(' ')
+  const usage = `${path} ${command.usage().replace('[options]', '').trim()}`.trim()
   const items = [
     ...command.registeredArguments
       .filter(argument => argument.description !== '')
       .map(argument => item(argument.name(), help.argumentDescription(argument))),
-    ...optionItems(
-      options.filter(option => option.long !== '--data'),
-      path,
-      described
-    )
+    ...optionItems(options, path, described)
   ]
   return [
     [`**\`${usage}\`**: ${escapeMarkdown(command.description())}`, ...items].join('\n'),
     ...epilogue(command),
     ...subcommands(command).flatMap(child => describe(child, `${path} ${child.name()}`, described))
   ]
+}
+
+/** Replaces the subcommands of `engine` that read exactly like those of `app` with one reference. */
+function withoutAppTwins(parts: readonly string[]): string[] {
+  const prefix = '**`engine '
+  const twins = parts.filter(part => part.startsWith(prefix) && parts.includes(part.replace(prefix, '**`app ')))
+  const names = twins.map(part => `\`${part.slice(prefix.length).split(' ')[0]}\``)
+  const reference = `As for \`app\`: ${names.join(', ')}.`
+  return parts.flatMap(part => (part === twins.at(-1) ? [reference] : twins.includes(part) ? [] : [part]))
 }
 
 function optionItems(options: readonly Option[], path: string, described: Described): string[] {

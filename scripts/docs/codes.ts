@@ -9,8 +9,7 @@ const INTRODUCTION = `# Error and reason codes
 An _error_ (\`NS_E_…\`) says why a command, request or job failed. A _reason_, such as \`NO_WORKERS\`, explains the state
 of a job, worker or attempt. Codes are stable across releases and messages are not, so scripts should match the codes
 in \`--output json\`. [\`doctor\`](cli.md#doctor) has its own codes, and prints a remedy with each problem.
-
-An _attempt_ is one run of one chunk on one worker, under a _lease_ that expires unless the worker renews it.`
+See also [troubleshooting](troubleshooting.md) and the [glossary](concepts.md#glossary).`
 
 export function codesPage(): string {
   const lines = [INTRODUCTION, section('Errors', 'Set `NIGHTSHIFT_DEBUG=1` to print the underlying cause.')]

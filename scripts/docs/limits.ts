@@ -4,12 +4,11 @@ import { LIMITS } from '../../src/model/limits.ts'
 
 const INTRODUCTION = `# Limits
 
-Generated from \`src/model/limits.ts\` by \`npm run docs\`. [codes.md](codes.md) explains the error codes.
+[codes.md](codes.md) explains the error codes.
 
 - A **peer** is one node key. A **host** is an IPv4 address or an IPv6 /64, and a **subnet** an IPv4 address or an
   IPv6 /48. All peers behind one relay count as one host.
-- A peer is **untrusted** unless the node's owner allowlisted it, and **known** if the node has worked with it.
-- A **member** is any user of a coordinator except its owner.`
+- A peer is **untrusted** unless the node's owner allowlisted it, and **known** if the node has worked with it.`
 
 const TABLE_HEAD = '| Limit | Value | Scope | Beyond it |\n|---|---|---|---|'
 const SECTION_OR_ENTRY = /^ {2}\/\/ (.+)|^(?: {2}\/\*\* (.+) \*\/\n)? {2}(\w+):/gm

@@ -53,8 +53,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   DISMISSED: ["The coordinator's operator dismissed the worker.", 'Undo it with `node dismiss PEER --remove`.'],
   BANNED: [
-    'The worker got two strikes in 30 days. The ban covers the coordinator, or only the app or user whose ' +
-      "jobs caused both. Strikes in different members' jobs do not add up.",
+    'The worker got two strikes in 30 days. The ban may cover only one [app](verification.md#penalties) or member.',
     'Use other workers. `node describe` shows the strikes, which expire after 30 days.'
   ],
   CIRCUIT_OPEN: [
