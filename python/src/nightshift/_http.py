@@ -1,8 +1,10 @@
 """The coordinator's HTTP API. Every failure is a NightshiftError."""
 
 import json
+import socket
 import ssl
 from collections.abc import Iterable, Iterator, Mapping
+from http.client import HTTPConnection, HTTPException
 from typing import IO, Any
 
 import urllib3
@@ -48,7 +50,7 @@ class Http:
     ) -> urllib3.BaseHTTPResponse:
         """Returns an unread response whose status is 2xx or in `accept`. `timeout` limits silence."""
         if self.endpoint.has_stopped():
-            raise self._unreachable("it has stopped")
+            raise _unreachable(self.endpoint, "it has stopped")
         try:
             response = self._pool.urlopen(
                 method,
@@ -64,23 +66,21 @@ class Http:
             remedy = "if its certificate is self-signed, pass it as ca; otherwise check the address"
             raise NightshiftError("NS_E_PROTOCOL", f"TLS with {self.endpoint.url} failed: {error}", remedy) from None
         except urllib3.exceptions.HTTPError as error:
-            raise self._unreachable(error) from None
+            raise _unreachable(self.endpoint, error) from None
         if 200 <= response.status < 300 or response.status in accept:
             return response
         try:
-            fields = self.read_json(response)["error"]
-            failure = NightshiftError(fields["code"], fields["message"], fields.get("remedy", "see docs/codes.md"))
-        except (NightshiftError, KeyError, TypeError):
-            what = f"{response.status} to {method} {path}"
-            failure = self._unreachable("it is stopping") if response.status == 503 else _unexpected(what)
-        raise failure
+            text = b"".join(self.chunks(response))
+        except NightshiftError:
+            text = b""
+        raise _refusal(self.endpoint, f"{method} {path}", response.status, text)
 
     def chunks(self, response: urllib3.BaseHTTPResponse) -> Iterator[bytes]:
         """Yields the body as it arrives."""
         try:
             yield from response.stream(READ_BYTES)
         except urllib3.exceptions.HTTPError as error:
-            raise self._unreachable(error) from None
+            raise _unreachable(self.endpoint, error) from None
         finally:
             response.close()
             response.release_conn()
@@ -102,9 +102,74 @@ class Http:
     def close(self) -> None:
         self._pool.close()
 
-    def _unreachable(self, why: object) -> NightshiftError:
-        message = f"the coordinator at {self.endpoint.url} does not answer: {why}"
-        return NightshiftError("NS_E_NO_COORDINATOR", message, 'start it again, for example with "nightshift up"')
+
+class LineUpload:
+    """A POST to the local coordinator whose body is sent a line at a time, at a fraction of the cost of a request each.
+
+    The coordinator responds when the body ends, or as soon as it refuses a line.
+    """
+
+    def __init__(self, endpoint: Endpoint, path: str) -> None:
+        self._endpoint = endpoint
+        self._path = path
+        if endpoint.has_stopped():
+            raise _unreachable(endpoint, "it has stopped")
+        self._connection = HTTPConnection(endpoint.url.removeprefix("http://"), timeout=CONNECT_TIMEOUT_S)
+        self._connection.putrequest("POST", path)
+        self._connection.putheader("authorization", f"Bearer {endpoint.token}")
+        self._connection.putheader("content-type", "application/x-ndjson")
+        self._connection.putheader("transfer-encoding", "chunked")
+        try:
+            self._connection.endheaders()
+        except OSError as error:
+            self.close()
+            raise _unreachable(endpoint, error) from None
+        self._socket: socket.socket = self._connection.sock
+        self._socket.settimeout(None)
+
+    def send(self, value: object) -> None:
+        line = json.dumps(value).encode() + b"\n"
+        try:
+            self._socket.sendall(b"%x\r\n%b\r\n" % (len(line), line))
+        except OSError as error:
+            raise _unreachable(self._endpoint, error) from None
+
+    def has_failed(self) -> bool:
+        """If so, `finish` raises the reason."""
+        try:
+            self._socket.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
+        return True
+
+    def finish(self) -> None:
+        """Returns once the coordinator has taken all lines."""
+        try:
+            self._socket.sendall(b"0\r\n\r\n")
+            with self._connection.getresponse() as response:
+                text = response.read()
+        except (OSError, HTTPException) as error:
+            raise _unreachable(self._endpoint, error) from None
+        finally:
+            self.close()
+        if response.status != 200:
+            raise _refusal(self._endpoint, f"POST {self._path}", response.status, text)
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+def _refusal(endpoint: Endpoint, request: str, status: int, text: bytes) -> NightshiftError:
+    try:
+        fields = json.loads(text)["error"]
+        return NightshiftError(fields["code"], fields["message"], fields.get("remedy", "see docs/codes.md"))
+    except (ValueError, KeyError, TypeError):
+        return _unreachable(endpoint, "it is stopping") if status == 503 else _unexpected(f"{status} to {request}")
+
+
+def _unreachable(endpoint: Endpoint, why: object) -> NightshiftError:
+    message = f"the coordinator at {endpoint.url} does not answer: {why}"
+    return NightshiftError("NS_E_NO_COORDINATOR", message, 'start it again, for example with "nightshift up"')
 
 
 def _unexpected(what: str) -> NightshiftError:

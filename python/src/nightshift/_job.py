@@ -11,7 +11,7 @@ from typing import Any
 from ._bootstrap import FRAME_HEADER
 from ._endpoint import Endpoint
 from ._errors import NightshiftError
-from ._http import Http
+from ._http import Http, LineUpload
 from ._values import Value
 
 ROUTE = "/v1/computing/commands"
@@ -28,7 +28,7 @@ def count_slots(endpoint: Endpoint) -> tuple[int, int]:
 
 
 class CommandJob:
-    """Collects changes, and sends them in one request.
+    """Collects changes, and sends them together.
 
     The job outlives its connection: workers go on with its requests, and the coordinator adopts their results when the
     job is opened again with the same id, spec and requests.
@@ -44,12 +44,14 @@ class CommandJob:
         self._unfinished: dict[int, tuple[dict[str, Any], set[Value]]] = {}
         self._changes: dict[str, list[Any]] = {}
         self._is_flush_due = False
+        self._upload: LineUpload | None = None
 
     def open(self, endpoint: Endpoint) -> Iterator[dict[str, Any]]:
         """Returns the events, which end with this connection."""
         http = self._http = Http(endpoint)
         created = http.json("POST", ROUTE, {"id": self.id, "spec": self._spec})
         self.id, self._blob_dir = created["id"], created["blobDir"]
+        self._can_stream = created.get("hasRequestStream", False)  # Not in release 0.3.
         self._stream = http.open("GET", f"{ROUTE}/{self.id}/events")
         self._socket = socket.socket(fileno=os.dup(self._stream.fileno()))
         self._stored.clear()
@@ -75,10 +77,20 @@ class CommandJob:
         self._is_flush_due |= len(self._changes["ack"]) >= MAX_UNACKNOWLEDGED
 
     def flush(self, *, close: bool = False) -> None:
-        if self._is_flush_due or close:
-            self._store_values()
+        """Call it regularly while requests are unfinished: a refusal may only be raised by a later flush."""
+        if self._upload is not None and self._upload.has_failed():
+            self._finish_upload()
+        if not (self._is_flush_due or close):
+            return
+        self._store_values()
+        # A release must have taken effect before its value is stored again.
+        if self._can_stream and not close and "release" not in self._changes:
+            self._upload = self._upload or LineUpload(self._http.endpoint, f"{ROUTE}/{self.id}/request-stream")
+            self._upload.send(self._changes)
+        else:
+            self._finish_upload()
             self._http.json("POST", f"{ROUTE}/{self.id}/requests", {**self._changes, "close": close})
-            self._changes, self._is_flush_due = {}, False
+        self._changes, self._is_flush_due = {}, False
 
     def read(self, content: Mapping[str, Any]) -> bytes:
         if "data" in content:
@@ -115,14 +127,26 @@ class CommandJob:
             with self._socket, contextlib.suppress(OSError):
                 self._socket.shutdown(socket.SHUT_RDWR)
             self._http.close()
+            self._drop_upload()
 
     def disown(self) -> None:
         """The job lives as long as its event stream, so a forked child must not keep that open."""
         if not self.is_open:
             return
         self._socket.close()
+        self._drop_upload()
         with open(os.devnull, "rb") as null, contextlib.suppress(OSError, ValueError, AttributeError):
             os.dup2(null.fileno(), self._stream.fileno(), inheritable=False)
+
+    def _finish_upload(self) -> None:
+        upload, self._upload = self._upload, None
+        if upload is not None:
+            upload.finish()
+
+    def _drop_upload(self) -> None:
+        upload, self._upload = self._upload, None
+        if upload is not None:
+            upload.close()
 
     def _change(self, kind: str, item: object) -> None:
         self._changes.setdefault(kind, []).append(item)

@@ -1,5 +1,7 @@
 import { open } from 'node:fs/promises'
-import { Type } from '@sinclair/typebox'
+import { Socket } from 'node:net'
+import { type Static, Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
 import {
   CommandJobSpecSchema,
   CommandSchema,
@@ -10,9 +12,11 @@ import {
 import { NightshiftError } from '../../../model/errors.ts'
 import { Choice, Count } from '../../../model/files.ts'
 import { LIMITS } from '../../../model/limits.ts'
+import type { RunningCommandJob } from '../../service/commands/command-job.ts'
 import type { SharedValues } from '../../service/commands/persistent/shared-values.ts'
 import { OWNER } from '../../service/users.ts'
 import type { Service } from '../../service/service.ts'
+import { readJsonLines } from '../json-lines.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { clientDisconnectSignal, streamRequestBodies } from '../server.ts'
 import { ById, type Routes, streams } from './common-schemas.ts'
@@ -46,6 +50,7 @@ const RequestBatch = Type.Object({
   release: Type.Optional(Type.Array(ValueHash, { description: 'values that no unfinished request names' })),
   close: Batch.properties.close
 })
+type RequestBatch = Static<typeof RequestBatch>
 const ByValue = Type.Object({ ...ById.properties, hash: ValueHash })
 const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^[0-9a-f-]{36}$' }) })
 
@@ -70,7 +75,7 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
       const created = await commands.create(body.spec, body)
       if ((body.id ?? body.progress) !== undefined) commands.history.markResumable(created.id, body.progress)
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
-      return { ...created, commitLog: commands.history.commitLogOf(created.id) }
+      return { ...created, commitLog: commands.history.commitLogOf(created.id), hasRequestStream: true }
     }
   )
   server.post(
@@ -91,20 +96,30 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
   server.post(
     '/commands/:id/requests',
     { bodyLimit, schema: { summary: 'Add or cancel requests of a persistent job', params: ById, body: RequestBatch } },
-    async ({ params, body: { requests = [], ack = [], cancel = [], release = [], close = false } }) => {
-      const [job, values] = [commands.job(params.id), valuesOf(params.id)]
-      job.submit(
-        requests.map(request => ({ seq: request.seq, argv: [], request })),
-        close
-      )
-      job.acknowledge(ack)
-      job.cancelTasks(cancel)
-      values.release(release)
+    async ({ params, body }) => {
+      applyRequests(commands.job(params.id), valuesOf(params.id), body)
       return {}
     }
   )
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
+    scope.post(
+      '/commands/:id/request-stream',
+      {
+        schema: {
+          summary: 'Like /requests, with a body on each line',
+          consumes: ['application/x-ndjson'],
+          params: ById
+        }
+      },
+      async ({ params, raw }) => {
+        const [job, values] = [commands.job(params.id), valuesOf(params.id)]
+        // a client may have no call for days
+        if (raw.socket instanceof Socket) raw.socket.setTimeout(0)
+        await readJsonLines(raw, bodyLimit, line => applyRequests(job, values, checkedRequests(line)))
+        return {}
+      }
+    )
     scope.put(
       '/commands/:id/values/:hash',
       {
@@ -177,4 +192,24 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
       return {}
     }
   )
+}
+
+function applyRequests(job: RunningCommandJob, values: SharedValues, batch: RequestBatch): void {
+  const { requests = [], ack = [], cancel = [], release = [], close = false } = batch
+  job.submit(
+    requests.map(request => ({ seq: request.seq, argv: [], request })),
+    close
+  )
+  job.acknowledge(ack)
+  job.cancelTasks(cancel)
+  values.release(release)
+}
+
+/** @throws NS_E_USAGE */
+function checkedRequests(line: unknown): RequestBatch {
+  if (Value.Check(RequestBatch, line)) return line
+  const { path = '', message = '' } = Value.Errors(RequestBatch, line).First() ?? {}
+  throw new NightshiftError('NS_E_USAGE', `a line of the request body is not valid at "${path}": ${message}`, {
+    remedy: 'fix this field and retry'
+  })
 }
