@@ -1,9 +1,13 @@
 """The script's globals are as at `submit`, and travel only when they change."""
 
+import io
+import pickle
 from pathlib import Path
 
 import pytest
 from support import run_script, start_script
+
+from nightshift._snapshot import Snapshot
 
 pytestmark = pytest.mark.usefixtures("cluster")
 
@@ -45,6 +49,16 @@ def test_every_change_between_submits_is_seen(tmp_path: Path) -> None:
             print([(future.result(), local) for future, local in pairs if future.result() != local], len(pairs))
         """
     assert run_script(tmp_path, script) == "[] 26\n"
+
+
+def test_plain_data_has_the_containers_that_pickle_finds() -> None:
+    cycle: list[object] = [bytearray(1), {"a": {"b": []}}, {(1, frozenset([(2,)])): ({3},)}]
+    cycle += [(cycle, cycle[1]), [[] for _ in range(3)]]
+    pickler = pickle.Pickler(io.BytesIO(), 5)
+    pickler.dump(cycle)
+    memo = pickler.memo.copy()
+    expected = {key for key, (_, obj) in memo.items() if type(obj) in (list, dict, set, bytearray)}
+    assert Snapshot([cycle], copies_modules=True).mutable.keys() == expected
 
 
 def test_map_sees_what_a_generator_changes(tmp_path: Path) -> None:

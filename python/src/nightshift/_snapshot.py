@@ -3,7 +3,7 @@
 import gc
 import math
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from importlib import import_module
 from types import FunctionType, MappingProxyType
 from typing import Any
@@ -17,6 +17,7 @@ from ._values import PartWriter, Value
 from ._witness import Witness, is_constant, is_transparent
 
 _CONTAINERS = {list, dict, set, bytearray}
+_PLAIN_CONTAINERS = {*_CONTAINERS, tuple, frozenset}
 _REFERENCES = (_definitions.definition, attribute_of, import_module)
 
 
@@ -64,7 +65,10 @@ class Snapshot:
         return writer.parts
 
     def _classify(self, pickler: "_RecordingPickler") -> None:
-        containers = [obj for _, obj in pickler.memo.copy().values() if type(obj) in _CONTAINERS]
+        # Copying the memo takes three times as long as pickling, because it lists every string.
+        is_plain = pickler.latest is None
+        reached = _plain_containers(self.values) if is_plain else (obj for _, obj in pickler.memo.copy().values())
+        containers = [obj for obj in reached if type(obj) in _CONTAINERS]
         self.mutable = {id(obj): obj for obj in containers}
         self.is_opaque = bytearray in map(type, containers)
         self.watched = containers
@@ -103,6 +107,16 @@ class _RecordingPickler(VariablePickler):
         if is_copied:
             self.copied.setdefault(type(obj), []).append(obj)
         return reduced
+
+
+def _plain_containers(values: Sequence[object]) -> Iterable[object]:
+    """All containers in values that consist only of the types that pickle handles without asking a reducer."""
+    found: dict[int, object] = {}
+    while values:
+        added = {id(obj): obj for obj in values if type(obj) in _PLAIN_CONTAINERS and id(obj) not in found}
+        found |= added
+        values = gc.get_referents(*added.values())
+    return found.values()
 
 
 def _copied_globals(function: FunctionType) -> dict[str, Any] | None:
