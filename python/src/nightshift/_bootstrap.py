@@ -1,5 +1,6 @@
 """A worker's first code. It needs only the standard library, and imports the rest from the caller's sources."""
 
+import gc
 import os
 import pickle
 import struct
@@ -129,6 +130,7 @@ class _SourceLoader(SourceFileLoader):
 
 
 def main() -> None:
+    gc.disable()  # These imports leave no garbage, and looking for it would take a tenth of their time.
     channel = Channel()
     del os.environ[SOURCE_VARIABLE]
     if "restarted" not in sys.argv:
@@ -138,6 +140,8 @@ def main() -> None:
     sys.meta_path.insert(0, finder)
     from nightshift._runner import Runner
 
+    gc.freeze()
+    gc.enable()
     runner = Runner(channel, finder, task)
     while True:
         runner.run(task)

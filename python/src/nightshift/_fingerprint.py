@@ -6,7 +6,6 @@ import os
 import pickle
 import sys
 from collections.abc import Iterator
-from pathlib import PurePath
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -76,7 +75,7 @@ class Fingerprint:
             return value.__module__, value.__qualname__
         if issubclass(kind, ModuleType):
             return [object.__getattribute__(value, "__name__")]
-        if issubclass(kind, PurePath):
+        if issubclass(kind, getattr(sys.modules.get("pathlib"), "PurePath", ())):  # Its import would slow every start.
             return [str(value)]
         if kind is FunctionType:
             cells = [cell.cell_contents for cell in value.__closure__ or ()] if "<" in value.__qualname__ else []

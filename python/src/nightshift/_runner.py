@@ -8,7 +8,6 @@ import io
 import json
 import os
 import pickle
-import shutil
 import sys
 import threading
 import time
@@ -140,6 +139,8 @@ class Runner:
     def _end_batch(self) -> None:
         _flush_output()
         if self._checkpoints:
+            import shutil  # Few interpreters need it, and it would slow the start of all.
+
             shutil.rmtree(os.path.join(self._checkpoints, "0"), ignore_errors=True)
         if self._files:
             self._report["paths"] = self._files.take()
