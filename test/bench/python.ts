@@ -1,5 +1,5 @@
 import { deepStrictEqual } from 'node:assert'
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { cp, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
@@ -33,6 +33,8 @@ export async function benchPython(wanted: readonly string[]): Promise<void> {
     await cp(new URL('../../python/src/nightshift', import.meta.url), machines.path('work/nightshift'), {
       recursive: true
     })
+    // as pip does; the user may not write there, so each interpreter would compile the package
+    execFileSync(PYTHON, ['-m', 'compileall', '-q', machines.path('work/nightshift')])
     for (const [name, part] of Object.entries(PARTS)) {
       if (wanted.length > 0 && !wanted.includes(name)) continue
       await machines.up(part === secondMachine ? 'taskset -c 0' : '')
