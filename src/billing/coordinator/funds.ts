@@ -110,7 +110,8 @@ export function checkFunds(turn: Turn, job: Job): void {
 }
 
 function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord): string {
-  return `add funds with "nightshift wallet topup AMOUNT${user === config.user ? '' : ` --user ${user}`}"`
+  if (user === config.user) return 'add funds with "nightshift wallet topup AMOUNT"'
+  return `earn more by lending, or ask the operator for "nightshift wallet topup AMOUNT --user ${user}"`
 }
 
 function lowAccountText(state: CoordinatorState, record: JobRecord): string {
