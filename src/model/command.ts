@@ -120,8 +120,8 @@ export const CommandSchema = Type.Object(
  *
  * A job whose client chose its id is resumable: workers keep its running commands and its unacknowledged results while
  * they cannot reach it. When a request fails with NS_E_JOB_STATE or NS_E_JOB_UNKNOWN, the client creates the job again
- * under the same id, and submits what it has not committed. The job adopts each command and checkpoint whose spec, `seq`
- * and content are unchanged, and runs the others. Input files are not compared, so a new run needs a new id.
+ * under the same id, and submits what it has not committed. The job adopts each command and checkpoint whose spec,
+ * `seq` and content are unchanged, and runs the others. Input files are not compared, so a new run needs a new id.
  */
 export const ResumptionSchema = Type.Object({
   /** "j-" and 16 random base32 characters. A running job of this id is replaced, as if the coordinator had restarted */

@@ -8,13 +8,13 @@ import { UserCaches } from '../runtime/user-caches.ts'
 import { readHardware } from '../runtime/hardware/hardware.ts'
 import { BASE_CREDIT } from '../billing/ledger/payment-channel.ts'
 import { coordinatorName } from '../model/invitation.ts'
-import { machineName, type Reachability } from '../model/machine.ts'
+import { machineName } from '../model/machine.ts'
 import type { Executor } from '../model/task.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { BandwidthMeter } from '../network/bandwidth-meter.ts'
 import { openTransport } from '../network/transport.ts'
 import { nodeSigner } from '../protocol/signing.ts'
-import type { PeerIntroduction, Transport, UnreachedPeer } from '../protocol/transport.ts'
+import type { Transport } from '../protocol/transport.ts'
 import { ContentLocks } from '../storage/content-locks.ts'
 import { ContentProvenance } from '../storage/content-provenance.ts'
 import { deadline } from '../util/deadline.ts'
@@ -23,24 +23,11 @@ import { viewAuctions } from '../worker/auction-history.ts'
 import { LeaseInbox, WorkerEffectRunner } from '../worker/effect-runner.ts'
 import { boundsOf } from '../worker/leases.ts'
 import { Admission } from '../worker/owner/admission.ts'
-import { hasNoTrafficLeft, offeredSlots, type OwnerCommand } from '../worker/owner/allowance.ts'
+import { hasNoTrafficLeft, offeredSlots } from '../worker/owner/allowance.ts'
 import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
-import {
-  type CoordinatorAccount,
-  coordinatorAccounts,
-  type DayOfWork,
-  daysOfWork,
-  type WorkerStatus,
-  workerStatus
-} from '../worker/reports.ts'
+import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
 import { loadWorker } from '../worker/restore.ts'
-import {
-  type AuctionView,
-  type LoadWorkerExtension,
-  type Offered,
-  type WorkerEvent,
-  WorkerTurn
-} from '../worker/state.ts'
+import { type LoadWorkerExtension, type Offered, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent, isQuiet } from '../worker/worker.ts'
 import { CommandWorker } from './commands/command-worker.ts'
@@ -56,13 +43,14 @@ import { ownerFile, OwnerWatch, readOwnerSettings } from './owner-watch.ts'
 import { ResourceStack } from './resource-stack.ts'
 import { SelfTests } from './self-tests.ts'
 import { WalletFile } from './wallet-file.ts'
-import { type JobOfWork, WorkHistory } from './work-history.ts'
+import { WorkHistory } from './work-history.ts'
 import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
 import { checkpointGraceMs, handOver } from './worker-handover.ts'
 import { isCheckpointFor } from '../worker/checkpoints.ts'
+import type { WorkerNode } from './worker-handle.ts'
 
 const TICK_MS = 250
 /**
@@ -72,43 +60,6 @@ const TICK_MS = 250
 const IDLE_TICK_DIVISOR = 4
 /** Mirror snapshot threshold, kept low because a worker has little state and a small disk quota. */
 const SNAPSHOT_BYTES = 4 * 1024 * 1024
-
-export interface WorkerNode {
-  readonly peerId: string
-  readonly addresses: () => readonly string[]
-  readonly reachability: () => Reachability
-  readonly platforms: readonly string[]
-  /** error messages by platform */
-  readonly failedSelfTests: () => Readonly<Record<string, string>>
-  readonly isolation: string
-  readonly slots: number
-  /** Resolves with the cause of a fatal error. */
-  readonly failed: Promise<Error>
-  /** number of running tasks */
-  readonly running: () => number
-  /** sets the owner's manual override, or clears it with `null`; resolves once durable */
-  readonly setOwnerCommand: (command: OwnerCommand | null) => Promise<void>
-  readonly drain: () => Promise<void>
-  readonly status: () => WorkerStatus
-  readonly coordinatorAccounts: () => readonly CoordinatorAccount[]
-  /** daily totals, newest first */
-  readonly daysOfWork: () => readonly DayOfWork[]
-  /** the latest jobs that ran here, newest first */
-  readonly history: () => readonly JobOfWork[]
-  /** path of the owner's settings, if any */
-  readonly ownerFile?: string
-  /** control frames sent and received since startup */
-  readonly frames: () => number
-  /** recent auctions, newest first */
-  readonly auctions: () => readonly AuctionView[]
-  readonly introductions: () => readonly PeerIntroduction[]
-  readonly unreached: () => readonly UnreachedPeer[]
-  /**
-   * With `drain`, stops taking work, finishes running tasks and delivers their results. After `DRAIN_SECONDS`, or when
-   * `hurry` aborts, remaining tasks are killed and their chunks go to other workers.
-   */
-  readonly close: (options: { drain: boolean; drainMs?: number; hurry?: AbortSignal }) => Promise<void>
-}
 
 /**
  * Builds and starts a worker.

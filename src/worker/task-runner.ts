@@ -29,7 +29,8 @@ import { type ContentWait, isBrief, type LeasedTask } from './attempts.ts'
 import { TaskLogBuffer } from './task-log-buffer.ts'
 import { type JobBundle, JobBundles } from './job-bundles.ts'
 import { announcementViolation, type TaskBounds } from './leases.ts'
-import { type Admission, type SlotOccupancy, waitForGate, type AdmissionPermit } from './owner/admission.ts'
+import type { Admission, SlotOccupancy, AdmissionPermit } from './owner/admission.ts'
+import { waitForGate } from './owner/wait-for-gate.ts'
 import type { TaskResult } from './state.ts'
 import { checkFiles, failedResult, failureOutsideSandbox, evictionResult } from './task-failures.ts'
 import { gpuCountOf } from '../model/gpu.ts'
@@ -39,6 +40,7 @@ import { runWithCheckpoints } from '../runtime/checkpoints/checkpointed-run.ts'
 import { watchPauses } from '../runtime/pause-watch.ts'
 import { checkpointingOf, type CheckpointServices } from './checkpoint-keeper.ts'
 import { ContentWaitTimer } from './content-wait-timer.ts'
+import { isLongList } from './file-lists.ts'
 
 interface TaskServices {
   readonly blobs: DurableBlobStore
@@ -436,15 +438,6 @@ export class TaskRunner {
 /** Adds duty cycle pauses to the run time that the sandbox measured, since estimates need elapsed time. */
 function withPauses(usage: Usage, runShare: number): Usage {
   return { ...usage, wallMs: usage.wallMs / runShare }
-}
-
-/** Larger file lists are sent as a blob. */
-const MESSAGE_FILE_BYTES = 64 * 1024
-/** Message bytes per file, excluding the path. */
-const FILE_ENTRY_BYTES = 64
-
-function isLongList(files: readonly FileRef[]): boolean {
-  return files.reduce((sum, { path }) => sum + Buffer.byteLength(path) + FILE_ENTRY_BYTES, 0) > MESSAGE_FILE_BYTES
 }
 
 /**

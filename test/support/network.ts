@@ -7,7 +7,8 @@ import {
   type ServedCoordinatorOptions
 } from '../../src/server/api/coordinator.ts'
 import type { ContainerOptions } from '../../src/runtime/containers/owner-settings.ts'
-import { startWorker, type WorkerNode } from '../../src/node/worker-node.ts'
+import { startWorker } from '../../src/node/worker-node.ts'
+import type { WorkerNode } from '../../src/node/worker-handle.ts'
 import type { WorkerOptions } from '../../src/node/worker-options.ts'
 import { createLogger } from '../../src/util/logger.ts'
 import { Api } from './nodes.ts'

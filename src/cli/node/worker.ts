@@ -8,7 +8,7 @@ import { type LegacyWorkerFlags, withLegacyFlags } from '../../compat/worker-opt
 import { parseByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { PROFILES } from '../../model/owner-rules.ts'
-import type { WorkerNode } from '../../node/worker-node.ts'
+import type { WorkerNode } from '../../node/worker-handle.ts'
 import type { OwnCluster } from '../../node/own-cluster.ts'
 import { systemRandom } from '../../node/system-services.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'

@@ -1,5 +1,5 @@
 import type { FastifyInstance } from 'fastify'
-import type { WorkerNode } from '../../node/worker-node.ts'
+import type { WorkerNode } from '../../node/worker-handle.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
 import { accountFields, workerStatusFields } from '../fields.ts'
 

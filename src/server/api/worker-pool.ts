@@ -1,7 +1,7 @@
 import { availableParallelism, hostname } from 'node:os'
 import { closeExecutors, openExecutors } from '../../runtime/executors.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
-import type { WorkerNode } from '../../node/worker-node.ts'
+import type { WorkerNode } from '../../node/worker-handle.ts'
 import { poolWorkerDir } from '../../util/paths.ts'
 import { type ServedWorkerOptions, serveWorker } from './worker.ts'
 import { GpuPool } from '../../runtime/gpus/pool.ts'

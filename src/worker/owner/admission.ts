@@ -213,7 +213,8 @@ export class Admission {
     const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount()
     const rivals = lacksGpus ? holders.filter(entry => gpusOf([entry]) > 0) : holders
     const names = rivals.flatMap(({ needs }) => (needs?.share?.job === share?.job ? [] : nameOf(needs)))
-    return `its ${lacksGpus ? 'GPUs are' : 'slots or memory are'} in use by ${[...new Set(names)].join(', ') || 'this job'}`
+    const users = [...new Set(names)].join(', ') || 'this job'
+    return `its ${lacksGpus ? 'GPUs are' : 'slots or memory are'} in use by ${users}`
   }
 
   /**
@@ -517,21 +518,4 @@ function gpusOf(entries: readonly Entry[]): number {
 
 function memoryOf(entries: readonly Entry[]): number {
   return entries.reduce((sum, { needs }) => sum + (needs?.memoryMiB ?? 0), 0)
-}
-
-/** Resolves when the gate is open. Rejects with the signal's reason if that aborts first. */
-export async function waitForGate(gate: RunGate, signal: AbortSignal): Promise<void> {
-  while (!gate.isOpen) {
-    signal.throwIfAborted()
-    await new Promise<void>(resolve => {
-      const done = (): void => {
-        leave()
-        signal.removeEventListener('abort', done)
-        resolve()
-      }
-      const leave = gate.onChange(done)
-      signal.addEventListener('abort', done, { once: true })
-    })
-  }
-  signal.throwIfAborted()
 }

@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest
 import { connect } from '../../../src/sdk/client/connect.ts'
 import { readEndpoint } from '../../../src/server/api/endpoint.ts'
 import { serveWorker } from '../../../src/server/api/worker.ts'
-import type { WorkerNode } from '../../../src/node/worker-node.ts'
+import type { WorkerNode } from '../../../src/node/worker-handle.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { askNode, barriers, enter, hasBrowser, openBrowser, openPage, signIn, tabTo } from '../../support/browser.ts'
 import { FULL, SLOW } from '../../support/full.ts'

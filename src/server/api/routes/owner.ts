@@ -3,7 +3,7 @@ import { ownMemoryBytes } from '../../../runtime/hardware/own-memory.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { OwnerSettingsSchema } from '../../../model/owner-rules.ts'
 import { readOwnerRules, writeOwnerSettings, readRawSettings } from '../../../node/owner-watch.ts'
-import type { WorkerNode } from '../../../node/worker-node.ts'
+import type { WorkerNode } from '../../../node/worker-handle.ts'
 
 /** A worker's owner settings and daily statistics. */
 export function ownerRoutes(server: FastifyInstance, node: WorkerNode): void {
