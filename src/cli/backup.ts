@@ -5,7 +5,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { counted, shortPeer } from '../model/labels.ts'
 import { requireUnused, saveSnapshot } from '../node/backup/backup-directory.ts'
 import type { Credential, Restored } from '../node/backup/restore.ts'
-import type { Snapshot } from '../node/backup/snapshots.ts'
+import type { BackupSnapshot } from '../node/backup/snapshots.ts'
 import { ApiClient } from '../sdk/client/api-client.ts'
 import { localCoordinatorDirs } from '../sdk/client/connect.ts'
 import { formatBytes, formatDuration, present } from '../util/format.ts'
@@ -30,7 +30,7 @@ async function backup(given: string, command: CommandOptions): Promise<void> {
   const dir = resolve(given)
   await requireUnused(dir, 'name a new directory; a backup never replaces another')
   const api = await localCoordinator(command.data)
-  const snapshot = await api.post<Snapshot>('/v1/computing/snapshots')
+  const snapshot = await api.post<BackupSnapshot>('/v1/computing/snapshots')
   const bytes = await untilInterrupted(async signal => await saveSnapshot(snapshot, dir, signal))
   printResult(
     command.output,

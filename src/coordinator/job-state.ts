@@ -299,7 +299,7 @@ export interface Job {
   /** when the last round was opened */
   askedAt: number
   /** see scheduling/late-bids.ts */
-  readonly invitations: Map<string, Invitation>
+  readonly invitations: Map<string, BidInvitation>
   readonly awards: Awards
   /** single-run awards of workers at their credit limit */
   readonly extraAwards: Map<string, Award>
@@ -367,7 +367,7 @@ export interface Job {
 }
 
 /** An announcement that was unanswered when its round closed. */
-export interface Invitation {
+export interface BidInvitation {
   readonly round: number
   readonly sentAt: number
   readonly announcedMs: number

@@ -1,6 +1,6 @@
 import { type Codec, withBigints } from '../kernel/collection.ts'
 import { stored } from '../kernel/stored.ts'
-import type { Block, ByteRange, OutputFile } from '../model/block.ts'
+import type { Block, ByteRange, JobOutputFile } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobSpec } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
@@ -38,7 +38,7 @@ export const JOB_SPECS = stored('spec').collection<JobSpec>()
 /** by job */
 export const TASK_SPECS = stored('task').collection<BlobRef>()
 /** output lists: the first page by job, later pages by job and offset */
-export const OUTPUTS = stored('outputs').collection<readonly OutputFile[]>()
+export const OUTPUTS = stored('outputs').collection<readonly JobOutputFile[]>()
 
 /** a built-in partitioner's cut points, for the assembler; by job */
 export const CUTS = stored('cuts').collection<unknown>()

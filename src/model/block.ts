@@ -321,7 +321,7 @@ export interface OutputMode {
 }
 
 /** One file of a job's output. */
-export interface OutputFile extends FileRef {
+export interface JobOutputFile extends FileRef {
   readonly isExecutable?: true
 }
 

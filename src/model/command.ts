@@ -129,7 +129,7 @@ export const ResumptionSchema = Type.Object({
   /** the job is cancelled when nobody has read its events for this long, not counting sleep. Default 5 s */
   readerTimeoutMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 7 * 86_400_000 }))
 })
-export type Resumption = Static<typeof ResumptionSchema>
+export type JobResumption = Static<typeof ResumptionSchema>
 
 /** The SHA-256 of a value that several requests share. */
 export const ValueHash = Type.String({ pattern: '^[0-9a-f]{64}$' })

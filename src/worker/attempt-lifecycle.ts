@@ -37,12 +37,12 @@ export function removeAttempt(turn: WorkerTurn, key: string, attempt: WorkerAtte
   attempts.delete(key)
   ended.set(key, true)
   if (isFinished(attempt) && attempt.isUnstored !== true) turn.write(ATTEMPTS.delete(key))
-  if (!isFinished(attempt)) dropCheckpoint(turn, key, attempt)
+  if (!isFinished(attempt)) deleteStoredCheckpoint(turn, key, attempt)
   turn.forget(attemptContent(attempt).map(ref => ref.sha256))
 }
 
 /** Deletes a task's stored checkpoint. The caller must remove or replace the attempt in the same turn. */
-export function dropCheckpoint(turn: WorkerTurn, key: string, { checkpoint }: LeasedTask): void {
+export function deleteStoredCheckpoint(turn: WorkerTurn, key: string, { checkpoint }: LeasedTask): void {
   if (checkpoint === undefined) return
   turn.write(CHECKPOINTED_TASKS.delete(key))
   turn.forget([checkpoint.content.sha256])

@@ -4,7 +4,7 @@ import type { BlobRef } from '../model/services.ts'
 import { refFromWire, refToWire } from '../protocol/codec.ts'
 import type { CheckpointAck, CheckpointTerms } from '../protocol/control.ts'
 import { hex } from '../util/hex.ts'
-import { dropCheckpoint, removeAttempt, returnLease } from './attempt-lifecycle.ts'
+import { deleteStoredCheckpoint, removeAttempt, returnLease } from './attempt-lifecycle.ts'
 import {
   CHECKPOINTED_TASKS,
   type CheckpointedTask,
@@ -44,7 +44,7 @@ export function onCheckpointSaved(turn: WorkerTurn, { key, lock, content, ranMs 
   const attempt = attempts.get(key)
   turn.effect({ kind: 'release', key: lock })
   if (attempt?.state !== 'RUNNING' || attempt.checkpoints === undefined) return turn.forget([content.sha256])
-  dropCheckpoint(turn, key, attempt)
+  deleteStoredCheckpoint(turn, key, attempt)
   const { earlier: _, ...checkpoints } = attempt.checkpoints
   const { isHandedOver: __, ...rest } = attempt
   const saved = { ...rest, checkpoints, checkpoint: { content, ranMs, savedAtMs: turn.now } }
@@ -67,7 +67,7 @@ export function onCheckpointProblem(turn: WorkerTurn, key: string, problem: Reas
   turn.warn(problem.text, { coordinator, ...id, code: problem.code })
   if (problem.code !== 'CHECKPOINT_UNUSABLE')
     return turn.send(coordinator, { checkpoint: { attempt: id, ranMs: 0, problem } })
-  dropCheckpoint(turn, key, attempt)
+  deleteStoredCheckpoint(turn, key, attempt)
   const { checkpoint: _, ...task } = attempt
   attempts.set(key, task)
   turn.send(coordinator, { rollback: { attempt: id, keptMs: 0, reason: problem } })

@@ -16,7 +16,7 @@ import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
 import { commitment, signAttestation } from '../verification/rules/commitment.ts'
 import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/rules/evidence.ts'
-import { cancelTask, dropCheckpoint, removeAttempt, storeResult } from './attempt-lifecycle.ts'
+import { cancelTask, deleteStoredCheckpoint, removeAttempt, storeResult } from './attempt-lifecycle.ts'
 import {
   type FinishedAttempt,
   isBrief,
@@ -116,7 +116,7 @@ function handleResult(
     acknowledged: false
   }
   countUnpaidTime(turn, attempt, usage)
-  dropCheckpoint(turn, key, attempt)
+  deleteStoredCheckpoint(turn, key, attempt)
   attempts.set(key, finished)
   if (attempt.showAtOnce === true && isBrief(usage)) finished.isUnstored = true
   else storeResult(turn, finished)

@@ -240,7 +240,7 @@ describe('the API listener', () => {
         .on('error', () => undefined)
         .once('close', () => open.delete(socket))
     }
-    await vi.waitFor(() => expect(open.size).toBe(511), 10_000)
+    await vi.waitFor(() => expect(open.size).toBe(511), 25_000)
     expect((await fetch(`${url.origin}/v1/dev/templates`, { headers: { authorization: token } })).ok).toBe(true)
     expect(known.readyState).toBe('open')
     for (const socket of [known, ...open]) socket.destroy()

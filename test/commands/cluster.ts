@@ -9,7 +9,7 @@ import type {
   CommandJobSpec,
   CommandResult,
   ContentRef,
-  Resumption
+  JobResumption
 } from '../../src/model/command.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { removeTree } from '../../src/fs/remove-tree.ts'
@@ -82,7 +82,7 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
       close = true,
       snapshot = [],
       resumption = {}
-    }: { close?: boolean; snapshot?: string[]; resumption?: Resumption } = {}
+    }: { close?: boolean; snapshot?: string[]; resumption?: JobResumption } = {}
   ) {
     const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
     const spec = { name: 'test', cwd: given.cwd ?? (await project()), ...given, env }

@@ -13,7 +13,7 @@ import { ResultContent } from '../../src/runtime/commands/result-content.ts'
 import type { ViewKind } from '../../src/runtime/commands/slot-view.ts'
 import { GpuPool } from '../../src/runtime/gpus/pool.ts'
 import { RunningCommandJob } from '../../src/server/service/commands/command-job.ts'
-import { JobDirectory } from '../../src/server/service/commands/job-directory.ts'
+import { JobScratch } from '../../src/server/service/commands/job-directory.ts'
 import { JobRecorder } from '../../src/server/service/commands/job-recorder.ts'
 import { WorkerLinks } from '../../src/server/service/commands/worker-links.ts'
 import { folder } from '../support/folder.ts'
@@ -93,7 +93,7 @@ it('does not open the job on a worker that would ignore "persistent"', async () 
     new JobLogs(dir, () => undefined),
     () => undefined
   )
-  const directory = new JobDirectory(await folder(), SPEC, false)
+  const directory = new JobScratch(await folder(), SPEC, false)
   const origin = { host: '', uid: 0, cwdInode: '', dataDir: dir, blobDir: directory.path }
   const job = new RunningCommandJob(SPEC, { origin, directory, links, recorder })
   job.syncWorkers()

@@ -122,7 +122,7 @@ it('sum adds exactly, and skips empty results and byte order marks', async () =>
   expect(String(output['total.json']).replaceAll(/\s/g, '')).toBe('{"n":9007199254740995,"eur":0.3,"l":[1.10,1e999]}')
 })
 
-it('reads a manifest in UTF-16, and names the cause of a syntax error', async () => {
+it('reads a manifest in UTF-16 or Latin-1, and names the cause of a syntax error', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'nightshift-json-'))
   onTestFinished(() => rmSync(dir, { recursive: true }))
   const read = async (content: string | Buffer) => {
@@ -131,7 +131,9 @@ it('reads a manifest in UTF-16, and names the cause of a syntax error', async ()
   }
   expect(await read(Buffer.from('\uFEFF{"a":"ü"}', 'utf16le'))).toEqual({ a: 'ü' })
   expect(await read('\uFEFF{"a":"\uFFFD"}')).toEqual({ a: '\uFFFD' })
-  for (const invalid of [Buffer.from('{"a":"ü"}', 'latin1'), Buffer.from('\uFEFF{"a":"\uD800"}', 'utf16le')])
+  expect(await read(Buffer.from('{"a":"Größe \u0080"}', 'latin1'))).toEqual({ a: 'Größe €' })
+  const cyrillic = Buffer.from('{"a":"\u00ef\u00f0\u00e8\u00e2\u00e5\u00f2"}', 'latin1')
+  for (const invalid of [cyrillic, Buffer.from('\uFEFF{"a":"\uD800"}', 'utf16le')])
     await expect(read(invalid)).rejects.toMatchObject({ code: 'NS_E_USAGE', remedy: expect.stringContaining('UTF-8') })
   for (const [cause, text] of Object.entries({ empty: '', comments: '{} // x', 'trailing comma': '{"a":"//",}' }))
     await expect(read(text)).rejects.toMatchObject({ remedy: expect.stringContaining(cause) })

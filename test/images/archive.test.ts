@@ -61,7 +61,8 @@ describe('archives of images', () => {
     expect(await read(saved())).toEqual({
       config: image.image.config,
       layers: image.image.layers,
-      architecture: image.image.architecture
+      architecture: image.image.architecture,
+      unpackedBytes: expect.any(Number)
     })
     const linked = [
       ...saved({ layers: ['layer0/layer.tar', 'other/layer.tar'] }),

@@ -5,7 +5,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import { followLogs } from '../../sdk/client/follow.ts'
 import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
 import { RecordingReader } from '../../sdk/commands/jobs/recording.ts'
-import { awaitAcceptance, prepareRetry, printNextCommands } from '../map/detached.ts'
+import { awaitAcceptance, prepareRetry, printDetachedHints } from '../map/detached.ts'
 import { followRecording } from '../map/follow.ts'
 import type { StreamName } from '../map/hangup.ts'
 import { writeOutput } from '../map/printing.ts'
@@ -70,7 +70,7 @@ export async function retryMapJob(
   if (exitCode !== undefined) return exitCode
   const view = (await findMapJob(job, command.data)) ?? { id: job.id, state: 'RUNNING' }
   printResult(command.output, view, `job ${job.id} goes on`)
-  if (command.output !== 'json') printNextCommands(job)
+  if (command.output !== 'json') printDetachedHints(job)
   return EXIT.done
 }
 
@@ -92,7 +92,7 @@ async function followMapJob(job: JobDirectory, command: WaitCommand, printsOutpu
     if (!leaving.signal.aborted) throw error
     display.close()
     say(`${leaving.cause}; the job goes on`)
-    printNextCommands(job)
+    printDetachedHints(job)
     return leaving.exitCode
   } finally {
     display.close()

@@ -110,7 +110,7 @@ export function define(job: Command, run: Run): void {
     .action(run(async (id: string, options: RetryCommand) => await retry(id, options, env)))
   withOutput(job.command('continue <id>', { hidden: true }))
     .description('be the process of a detached map')
-    .action(run(async (id: string) => await (await import('../map/continue.ts')).continueJob(id, env)))
+    .action(run(async (id: string) => await (await import('../map/continue.ts')).continueMapJob(id, env)))
   withOutput(job.command('prepare', { hidden: true }))
     .description('upload the directories of a job for a client in another language')
     .action(run(lazyAction(async () => (await import('./job-prepare.ts')).printPreparedJob)))
@@ -289,7 +289,7 @@ async function abort(id: string, command: CommandOptions): Promise<void> {
 }
 
 async function abortMapJob(local: JobDirectory, data: string | undefined): Promise<Pick<JobView, 'id' | 'state'>> {
-  await (await import('../map/follow.ts')).abortJob(local)
+  await (await import('../map/follow.ts')).stopMapProcess(local)
   const job = await findMapJob(local, data)
   if (job === undefined) return endedMapJob(local)
   return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)

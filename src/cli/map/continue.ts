@@ -16,7 +16,7 @@ import { MapJob } from './map-job.ts'
  * `nightshift job continue`: the process of a detached job. It has no signal handlers, so that a shutdown interrupts
  * the job like a crash, and does not end it.
  */
-export async function continueJob(id: string, env: NodeJS.ProcessEnv): Promise<number> {
+export async function continueMapJob(id: string, env: NodeJS.ProcessEnv): Promise<number> {
   const directory = new JobDirectory(id)
   if (!directory.isUnfinished || !directory.claim() || !directory.isUnfinished) return EXIT.done
   const output = watchOutput()

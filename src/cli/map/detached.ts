@@ -2,14 +2,14 @@
 import { hostname } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
 import { startJobProcess, storeEnvironment } from '../../sdk/commands/jobs/background.ts'
-import type { JobDirectory, JobRecord } from '../../sdk/commands/jobs/job-directory.ts'
+import type { JobDirectory, MapJobRecord } from '../../sdk/commands/jobs/job-directory.ts'
 import { changedVariables, loadRequest, saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import type { CommandRequest } from '../../sdk/commands/types.ts'
 import type { MappedCommand } from '../../sdk/template/expand.ts'
 import { EXIT, printResult, say } from '../output.ts'
 import { WaitController } from '../wait-controller.ts'
 import type { MapSettings } from './execute.ts'
-import { abortJob, followRecording } from './follow.ts'
+import { stopMapProcess, followRecording } from './follow.ts'
 import type { Progress } from './progress.ts'
 
 const MAX_LISTED_VARIABLES = 10
@@ -17,7 +17,7 @@ const MAX_LISTED_VARIABLES = 10
 /** `map --detach`: prints the job's id once a coordinator has it. Until then errors and Ctrl-C end it as usual. */
 export async function detach(
   job: JobDirectory,
-  record: JobRecord,
+  record: MapJobRecord,
   request: CommandRequest<MappedCommand>,
   settings: MapSettings
 ): Promise<number> {
@@ -27,11 +27,11 @@ export async function detach(
     const exitCode = await awaitAcceptance(job, leaving.signal)
     if (exitCode !== undefined) return exitCode
     printResult(record.format, { id: job.id }, job.id)
-    if (record.format !== 'json') printNextCommands(job)
+    if (record.format !== 'json') printDetachedHints(job)
     return EXIT.done
   } catch (error) {
     if (!leaving.signal.aborted) throw error
-    await abortJob(job)
+    await stopMapProcess(job)
     say(leaving.cause)
     return leaving.exitCode
   } finally {
@@ -41,7 +41,7 @@ export async function detach(
 
 async function start(
   job: JobDirectory,
-  record: JobRecord,
+  record: MapJobRecord,
   request: CommandRequest<MappedCommand>,
   settings: MapSettings
 ): Promise<void> {
@@ -73,7 +73,7 @@ export async function awaitAcceptance(job: JobDirectory, signal: AbortSignal): P
   return job.exitCode
 }
 
-export function printNextCommands({ id }: JobDirectory): void {
+export function printDetachedHints({ id }: JobDirectory): void {
   say(`  nightshift job attach ${id}   shows its output and progress\n  nightshift job abort ${id}    stops it`)
 }
 

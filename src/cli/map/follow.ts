@@ -52,7 +52,7 @@ function processGone(job: JobDirectory): NightshiftError {
 }
 
 /** Asks a job's process to stop, and waits until it has committed what was finished. */
-export async function abortJob(job: JobDirectory): Promise<void> {
+export async function stopMapProcess(job: JobDirectory): Promise<void> {
   job.write('abort', '')
   const timeout = deadline(ABORT_TIMEOUT_MS)
   try {

@@ -1,5 +1,5 @@
 import { isatty } from 'node:tty'
-import { JobDirectory, type JobRecord } from '../../sdk/commands/jobs/job-directory.ts'
+import { JobDirectory, type MapJobRecord } from '../../sdk/commands/jobs/job-directory.ts'
 import { RecordingWriter } from '../../sdk/commands/jobs/recording.ts'
 import type { JobRun } from '../../sdk/commands/types.ts'
 import { divertOutput, type StreamName, surviveHangup } from './hangup.ts'
@@ -14,7 +14,7 @@ const TICK_MS = 1000
  * start in a detached job, and from the hangup on in one that has lost its terminal.
  */
 export class MapJob {
-  readonly record: JobRecord
+  readonly record: MapJobRecord
   progress: Progress | undefined
   readonly #directory: JobDirectory
   readonly #aborted = new AbortController()
@@ -25,13 +25,13 @@ export class MapJob {
   #recording: RecordingWriter | undefined
   #recordedProgress = ''
 
-  private constructor(record: JobRecord) {
+  private constructor(record: MapJobRecord) {
     this.record = record
     this.#directory = new JobDirectory(record.id)
   }
 
   /** @param saveRequest stores what `job retry` needs */
-  static inForeground(record: JobRecord, saveRequest: (directory: JobDirectory) => void): MapJob {
+  static inForeground(record: MapJobRecord, saveRequest: (directory: JobDirectory) => void): MapJob {
     const job = new MapJob(record)
     const directory = job.#directory
     job.#store = () => {

@@ -3,7 +3,7 @@ import { rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { newJobId } from '../../model/ids.ts'
-import { JobDirectory, type JobRecord, type JobTarget } from '../../sdk/commands/jobs/job-directory.ts'
+import { JobDirectory, type MapJobRecord, type MapJobTarget } from '../../sdk/commands/jobs/job-directory.ts'
 import { saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import { checkNesting } from '../../sdk/commands/nesting.ts'
 import { commandMode } from '../../sdk/commands/run.ts'
@@ -41,7 +41,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
       await printCommands(request.commands)
       return EXIT.done
     }
-    const record: JobRecord = {
+    const record: MapJobRecord = {
       id: directory.id,
       round: 1,
       startedAt: Date.now(),
@@ -69,7 +69,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
   }
 }
 
-function targetOf(client: Nightshift | undefined): JobTarget {
+function targetOf(client: Nightshift | undefined): MapJobTarget {
   if (client === undefined) return { kind: 'temporary' }
   return client.dataDir === undefined ? { kind: 'login', url: client.url } : { kind: 'local', dataDir: client.dataDir }
 }

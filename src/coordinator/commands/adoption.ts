@@ -1,7 +1,7 @@
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { HeldCommand, Holdings, WorkerOffer } from '../../protocol/commands.ts'
 import { isCopySooner, isLost } from './absence.ts'
-import type { JobState } from './job-state.ts'
+import type { CommandTable } from './job-state.ts'
 import { restoreSlots } from './slots.ts'
 import { type CommandTask, type JobMachine, runFrom } from './task.ts'
 
@@ -29,13 +29,13 @@ export interface SavedMachine {
  */
 export class Adoption {
   readonly #spec: CommandJobSpec
-  readonly #job: JobState
+  readonly #job: CommandTable
   /** machines with claims, and when those expire */
   readonly #claimants = new Map<JobMachine, number>()
   /** in place: commands that a lost machine may have run, and that the client has not submitted again yet */
   readonly #cutShort = new Map<number, JobMachine>()
 
-  constructor(spec: CommandJobSpec, job: JobState) {
+  constructor(spec: CommandJobSpec, job: CommandTable) {
     this.#spec = spec
     this.#job = job
   }

@@ -22,7 +22,7 @@ interface Delivery {
 }
 
 /** The commands and machines of one job, and the steps that move a command between its states. */
-export class JobState {
+export class CommandTable {
   /** the caller's first */
   readonly machines: JobMachine[] = []
   readonly losses = new Losses()

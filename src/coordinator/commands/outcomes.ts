@@ -9,7 +9,7 @@ const MAX_CONTRADICTIONS = 2
 const LOCAL_RANK = 2
 
 /** What an attempt's result means for its command. */
-export type Verdict =
+export type CommandVerdict =
   | { readonly kind: 'accept' }
   /** the failure of the highest rank is reported in the end */
   | { readonly kind: 'retry' | 'fail'; readonly rank: number }
@@ -21,7 +21,7 @@ interface Attempt {
 }
 
 /** Judges a result, and counts it for or against the command and the machines that have tried it. */
-export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], attempt: Attempt): Verdict {
+export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], attempt: Attempt): CommandVerdict {
   if (spec.persistent !== undefined) return judgeReply(spec, attempt)
   const { machine, task, result } = attempt
   const isExcused = isMachineAtFault(spec, machines, attempt)
@@ -43,7 +43,7 @@ export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], att
 }
 
 /** What happens on the caller's machine is final, as in a process pool. Elsewhere only a clean run counts. */
-function judgeReply(spec: CommandJobSpec, { machine, task, result }: Attempt): Verdict {
+function judgeReply(spec: CommandJobSpec, { machine, task, result }: Attempt): CommandVerdict {
   const isSuspect = isSuspectReply(result)
   machine[isSuspect ? 'failed' : 'succeeded']++
   if (!isSuspect && task.failedOn !== undefined) contradict(task.failedOn, machine)

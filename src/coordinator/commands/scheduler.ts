@@ -2,7 +2,7 @@ import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/com
 import type { RunProgress } from '../../protocol/commands.ts'
 import { MAX_SMALL_POOL } from '../scheduling/pool-scans.ts'
 import { Adoption, type SavedMachine } from './adoption.ts'
-import { JobState, type SchedulerEffect } from './job-state.ts'
+import { CommandTable, type SchedulerEffect } from './job-state.ts'
 import type { Losses } from './losses.ts'
 import { judge } from './outcomes.ts'
 import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
@@ -30,13 +30,13 @@ export class CommandScheduler {
   /** the earliest time of the next start */
   nextStartAt = 0
   readonly #spec: CommandJobSpec
-  readonly #job: JobState
+  readonly #job: CommandTable
   readonly #adoption: Adoption
   #callerSeenAt: number | undefined
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
-    this.#job = new JobState(spec)
+    this.#job = new CommandTable(spec)
     this.#adoption = new Adoption(spec, this.#job)
   }
 
@@ -101,7 +101,7 @@ export class CommandScheduler {
     if (tasks.length > 0) this.#job.queue.prune()
   }
 
-  join(...args: Parameters<JobState['join']>): JobMachine {
+  join(...args: Parameters<CommandTable['join']>): JobMachine {
     return this.#job.join(...args)
   }
 

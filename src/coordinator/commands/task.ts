@@ -9,9 +9,9 @@ import type { HeldCommand, RunProgress, WorkerOffer } from '../../protocol/comma
  * - `stranded`: only unreachable or paused machines have it, so it also waits at the coordinator for a second copy.
  * - `done`: it has its result, or was cancelled. A machine may still have a copy, which is being killed.
  */
-export type TaskState = 'queued' | 'assigned' | 'stranded' | 'done'
+export type CommandState = 'queued' | 'assigned' | 'stranded' | 'done'
 
-const TRANSITIONS: Readonly<Record<TaskState, readonly TaskState[]>> = {
+const TRANSITIONS: Readonly<Record<CommandState, readonly CommandState[]>> = {
   queued: ['assigned', 'done'],
   assigned: ['queued', 'stranded', 'done'],
   stranded: ['queued', 'assigned', 'done'],
@@ -39,13 +39,13 @@ export class CommandTask {
   needsCaller = false
   /** see `Assignment` */
   maxCalls: number | undefined
-  #state: TaskState = 'queued'
+  #state: CommandState = 'queued'
 
   constructor(command: CommandSpec) {
     this.command = command
   }
 
-  get state(): TaskState {
+  get state(): CommandState {
     return this.#state
   }
 
@@ -54,7 +54,7 @@ export class CommandTask {
     return this.#state === 'queued' || this.#state === 'stranded'
   }
 
-  moveTo(next: TaskState): void {
+  moveTo(next: CommandState): void {
     if (!TRANSITIONS[this.#state].includes(next))
       throw new Error(`command ${this.command.seq} cannot go from ${this.#state} to ${next}`)
     this.#state = next
@@ -62,13 +62,13 @@ export class CommandTask {
 }
 
 /** A command that is known to have started. The times are on the coordinator's clock. */
-export interface Run {
+export interface StartedRun {
   readonly startedAt: number
   /** its start or its last checkpoint */
   readonly savedAt: number
 }
 
-export function runFrom({ ranMs, unsavedMs }: RunProgress, now: number): Run {
+export function runFrom({ ranMs, unsavedMs }: RunProgress, now: number): StartedRun {
   return { startedAt: now - ranMs, savedAt: now - unsavedMs }
 }
 
@@ -97,7 +97,7 @@ export class JobMachine {
   /** in the order they were sent */
   readonly assigned = new Map<number, CommandTask>()
   /** of assigned commands */
-  readonly runs = new Map<number, Run>()
+  readonly runs = new Map<number, StartedRun>()
   /** commands that it holds from before a reopening, and that the client has not submitted again yet */
   readonly claims = new Map<number, HeldCommand>()
   /** assigned commands that wait there for something that other jobs use */
@@ -153,7 +153,7 @@ export class JobMachine {
   }
 
   /** A command that the worker has not reported counts from its assignment. */
-  runOf({ command, assignedAt }: CommandTask): Run {
+  runOf({ command, assignedAt }: CommandTask): StartedRun {
     return this.runs.get(command.seq) ?? { startedAt: assignedAt, savedAt: assignedAt }
   }
 

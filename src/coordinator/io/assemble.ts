@@ -6,7 +6,7 @@ import type {
   Assembler,
   Block,
   ChunkResult,
-  OutputFile,
+  JobOutputFile,
   OutputMode,
   OutputSink,
   ProgramEngine,
@@ -208,7 +208,7 @@ export class OutputCollector implements OutputSink {
     if (this.#files.has(checked))
       throw new NightshiftError('NS_E_ENGINE_FAILED', `the assembler wrote ${checked} twice`)
     const { size, sha256 } = await this.#content.put(data, { signal: this.#signal })
-    const file: OutputFile = { path: checked, size, sha256, ...(isExecutable === true ? { isExecutable } : {}) }
+    const file: JobOutputFile = { path: checked, size, sha256, ...(isExecutable === true ? { isExecutable } : {}) }
     // the database mirror stores the record double-encoded
     this.#chars += JSON.stringify(JSON.stringify(file)).length
     if (this.#chars > this.#maxChars)

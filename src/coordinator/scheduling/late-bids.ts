@@ -1,6 +1,6 @@
 import { billingPolicy } from '../../billing/coordinator/policy.ts'
 import type { Round } from '../../market/auction.ts'
-import type { Invitation, Job } from '../job-state.ts'
+import type { BidInvitation, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'
 import { isLargePool } from './pool-scans.ts'
 
@@ -25,14 +25,14 @@ export function dropStaleInvitations(turn: Turn, job: Job): void {
 }
 
 /** Removes and returns a worker's invitation to a closed round, if it may still answer. */
-export function takeInvitation(turn: Turn, job: Job, peer: string, round: number): Invitation | undefined {
+export function takeInvitation(turn: Turn, job: Job, peer: string, round: number): BidInvitation | undefined {
   const invitation = job.invitations.get(peer)
   if (invitation?.round !== round) return undefined
   job.invitations.delete(peer)
   return isValid(turn, job, peer, invitation) ? invitation : undefined
 }
 
-function isValid({ state, now }: Turn, job: Job, peer: string, { sentAt }: Invitation): boolean {
+function isValid({ state, now }: Turn, job: Job, peer: string, { sentAt }: BidInvitation): boolean {
   const isSameConnection = (state.workers.get(peer)?.connectedAt ?? Infinity) <= sentAt
   return isSameConnection && Math.abs(now - sentAt) < INVITATION_TTL_MS && !billingPolicy(state, job, peer).usesEscrow
 }

@@ -21,7 +21,7 @@ export function InviteVolunteers({ isPrivate }: { isPrivate: boolean }) {
     return (
       <Stack>
         <Text size="sm">This coordinator is a private network. For volunteers, start a public one beside it:</Text>
-        <Command text='nightshift invite --data ~/public --name "My lab"' />
+        <Command text="nightshift invite --data ~/public --name Lab" />
       </Stack>
     )
   return (

@@ -45,7 +45,7 @@ interface Dialled extends Resumable {
  * After the handshake the dialler sends a ticket on a stream of its own, which then carries acknowledgements in both
  * directions. Whoever dialled the connection also finds its next carrier. The other end only waits for it.
  */
-export class Resumption {
+export class CircuitResumption {
   readonly #dialled = new WeakMap<Link, Dialled>()
   /** by link id */
   readonly #accepted = new Map<string, Accepted>()

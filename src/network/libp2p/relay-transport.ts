@@ -6,7 +6,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { LIMITS } from '../../model/limits.ts'
 import { isRelayed } from '../addresses.ts'
 import { Link } from '../circuits/link.ts'
-import { RESUME_PROTOCOL, Resumption } from '../circuits/resumption.ts'
+import { RESUME_PROTOCOL, CircuitResumption } from '../circuits/resumption.ts'
 import { isConfiguredDial } from './dial-queue.ts'
 import { markRelayCircuit } from './negotiation-limits.ts'
 import { type OnNotRenewed, RelayReservationListener } from './relay-reservation.ts'
@@ -34,7 +34,7 @@ const noop = (): void => undefined
 /** Dials through relays and tracks this node's reservations. */
 export class RelayTransport {
   onNotRenewed: OnNotRenewed = noop
-  readonly resumption = new Resumption()
+  readonly resumption = new CircuitResumption()
   #registrar: Registrar | undefined
   readonly #listeners = new Set<RelayReservationListener>()
   /** open or pending relayed connections to untrusted peers */

@@ -8,7 +8,7 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
 import { tryParseJson } from '../../util/json.ts'
 import { copyTree, measureTree } from './copy-tree.ts'
-import type { Snapshot } from './snapshots.ts'
+import type { BackupSnapshot } from './snapshots.ts'
 
 // A backup is a data directory with a manifest.
 
@@ -49,7 +49,7 @@ export async function createWhole<T>(dir: string, fill: (partial: string) => Pro
 }
 
 /** Copies a snapshot to `dir`, and removes the snapshot. Returns the backup's size in bytes. */
-export async function saveSnapshot(snapshot: Snapshot, dir: string, signal: AbortSignal): Promise<number> {
+export async function saveSnapshot(snapshot: BackupSnapshot, dir: string, signal: AbortSignal): Promise<number> {
   try {
     return await createWhole(dir, async partial => {
       await copyTree(snapshot.dir, partial, signal)
@@ -69,7 +69,7 @@ export async function saveSnapshot(snapshot: Snapshot, dir: string, signal: Abor
 }
 
 /** @throws NS_E_USAGE if `dir` is no backup; NS_E_DATA_CORRUPT if a part of it is missing */
-export async function readManifest(dir: string): Promise<BackupManifest> {
+export async function readBackupManifest(dir: string): Promise<BackupManifest> {
   const manifest = tryParseJson(await readFile(join(dir, MANIFEST_FILE), 'utf8').catch(() => ''))
   if (!Value.Check(Manifest, manifest))
     throw new NightshiftError('NS_E_USAGE', `${dir} is not a backup: it has no readable ${MANIFEST_FILE}`, {

@@ -7,7 +7,7 @@ import { loadIdentity } from '../../network/identity.ts'
 import { API_KEYS, INVITATIONS, JOIN_TOKENS, USERS } from '../../server/service/tables.ts'
 import { createLogger } from '../../util/logger.ts'
 import { checkDataDir, openNodeStore } from '../data-dir.ts'
-import { createWhole, MANIFEST_FILE, readManifest, requireUnused } from './backup-directory.ts'
+import { createWhole, MANIFEST_FILE, readBackupManifest, requireUnused } from './backup-directory.ts'
 import { copyTree } from './copy-tree.ts'
 import { countEntries, type EntryCounts } from './entry-counts.ts'
 
@@ -44,7 +44,7 @@ export async function restoreBackup(
   dataDir: string,
   { revokeKeys, signal }: { readonly revokeKeys: boolean; readonly signal: AbortSignal }
 ): Promise<Restored> {
-  const { takenAt, entries } = await readManifest(backup)
+  const { takenAt, entries } = await readBackupManifest(backup)
   await requireUnused(dataDir, 'stop its coordinator and move that directory aside, or name another with --data')
   return await createWhole(dataDir, async partial => {
     await copyTree(backup, partial, signal)

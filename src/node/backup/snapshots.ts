@@ -21,7 +21,7 @@ const PROCESS_FILE = /^(api\.json|node\.log.*)$/
 const BLOB_CONCURRENCY = 16
 
 /** A complete data directory inside the coordinator's own. Whoever asked for it removes it. */
-export interface Snapshot {
+export interface BackupSnapshot {
   readonly dir: string
   /** milliseconds since the epoch */
   readonly takenAt: number
@@ -62,7 +62,7 @@ export class Snapshots {
   }
 
   /** @throws NS_E_DISK, leaving nothing behind */
-  async take(): Promise<Snapshot> {
+  async take(): Promise<BackupSnapshot> {
     return await this.#turns.run(undefined, async () => {
       const dir = await this.#newDirectory()
       try {

@@ -5,8 +5,8 @@ import { ResultContent } from '../../runtime/commands/result-content.ts'
 import { Slot } from '../../runtime/commands/slot.ts'
 import type { Downloads } from './downloads.ts'
 import { type HeldResults, sendResult } from './held-results.ts'
-import { QueuedTask } from './queued-task.ts'
-import { type JobServices, TaskRunner } from './task-runner.ts'
+import { QueuedCommand } from './queued-task.ts'
+import { type JobServices, CommandRunner } from './task-runner.ts'
 
 const PROGRESS_INTERVAL_MS = 500
 /** The coordinator hears of a command that has run or waited for this long. */
@@ -17,7 +17,7 @@ interface Lane {
   readonly number: number
   readonly slot: Slot | PersistentSlot
   abort: AbortController
-  task?: QueuedTask | undefined
+  task?: QueuedCommand | undefined
   working?: Promise<void> | undefined
   isRevoked: boolean
 }
@@ -36,7 +36,7 @@ export class CommandQueue {
   readonly #lanes = new Map<number, Lane>()
   readonly #stopping = new AbortController()
   readonly #progressTimer = setInterval(() => this.#reportProgress(), PROGRESS_INTERVAL_MS)
-  #waiting: QueuedTask[] = []
+  #waiting: QueuedCommand[] = []
   /** identifies the last `progress` message */
   #reported = ''
 
@@ -71,7 +71,7 @@ export class CommandQueue {
         for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
         break
       case 'run':
-        this.#waiting.push(new QueuedTask(message.assignment, this.#downloads))
+        this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads))
         if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break
       case 'recall':
@@ -140,7 +140,7 @@ export class CommandQueue {
   }
 
   /** Those that have started, and will report. */
-  #runningTasks(): QueuedTask[] {
+  #runningTasks(): QueuedCommand[] {
     return [...this.#lanes.values()].flatMap(({ task, abort }) =>
       task?.startedAt === undefined || task.isFinished || abort.signal.aborted ? [] : task
     )
@@ -159,7 +159,7 @@ export class CommandQueue {
     else link.send({ type: 'returned', seqs: [seq] })
   }
 
-  #returnTasks(isWanted: (task: QueuedTask) => boolean): void {
+  #returnTasks(isWanted: (task: QueuedCommand) => boolean): void {
     const tasks = this.#waiting.filter(isWanted)
     this.#waiting = this.#waiting.filter(task => !isWanted(task))
     for (const task of tasks) task.releaseFiles()
@@ -188,13 +188,13 @@ export class CommandQueue {
     })
   }
 
-  async #process({ number, slot, abort: { signal } }: Lane, task: QueuedTask): Promise<void> {
+  async #process({ number, slot, abort: { signal } }: Lane, task: QueuedCommand): Promise<void> {
     const { link, blobDir, isLocal } = this.#job
     const stopping = this.#stopping.signal
     const begunAt = performance.now()
     const content = new ResultContent(blobDir)
     const place = { number, slot, signal, stopping, slotCount: () => this.#lanes.size }
-    const result = await new TaskRunner(this.#job, place, task, content).run()
+    const result = await new CommandRunner(this.#job, place, task, content).run()
     task.isFinished = true
     task.releaseFiles()
     const isForgotten = task.isUnclaimed && signal.aborted && !stopping.aborted

@@ -12,7 +12,7 @@ interface Tail {
 }
 
 /** A command on a worker, from its assignment until it is reported. */
-export class QueuedTask {
+export class QueuedCommand {
   readonly assignment: Assignment
   readonly files: FileLease | undefined
   /** apart from `files`, because the command can do without it */

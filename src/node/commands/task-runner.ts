@@ -33,7 +33,7 @@ import { waitForGate } from '../../worker/owner/wait-for-gate.ts'
 import { isPreempted } from '../../worker/owner/restrictions.ts'
 import type { CommandHost } from './command-host.ts'
 import type { JobLink } from './job-link.ts'
-import type { QueuedTask } from './queued-task.ts'
+import type { QueuedCommand } from './queued-task.ts'
 
 /** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
@@ -78,15 +78,15 @@ export function withSources(entries: readonly SnapshotEntry[], paths: ReadonlyMa
 }
 
 /** Takes one command through admission and its attempts on this worker: with more memory, or from a checkpoint. */
-export class TaskRunner {
+export class CommandRunner {
   readonly #job: JobServices
   readonly #place: TaskPlace
-  readonly #task: QueuedTask
+  readonly #task: QueuedCommand
   readonly #content: ResultContent
   /** the fetched files, by key */
   #paths: ReadonlyMap<string, string> | undefined
 
-  constructor(job: JobServices, place: TaskPlace, task: QueuedTask, content: ResultContent) {
+  constructor(job: JobServices, place: TaskPlace, task: QueuedCommand, content: ResultContent) {
     this.#job = job
     this.#place = place
     this.#task = task

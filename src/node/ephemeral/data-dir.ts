@@ -1,8 +1,8 @@
-import { lstat, mkdir, mkdtemp, readdir, rm, symlink, utimes, writeFile } from 'node:fs/promises'
+import { lstat, mkdir, mkdtemp, readdir, symlink, utimes, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { ensurePrivateDirectory } from '../../fs/private-directory.ts'
-import { removeTree } from '../../fs/remove-tree.ts'
+import { removeFile, removeTree } from '../../fs/remove-tree.ts'
 import { HOST_TAG } from '../../fs/scratch-directory.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { isAlive, processMark } from '../../runtime/processes.ts'
@@ -56,7 +56,7 @@ export async function shareGpuLocks(cacheDir: string): Promise<() => Promise<voi
   const own = join(shared, `worker.${processMark() ?? process.pid}`)
   await writeFile(own, '')
   return async () => {
-    await rm(own, { force: true })
+    await removeFile(own)
     const workers = (await readdir(shared).catch(() => [])).filter(name => name.startsWith('worker.'))
     if (!workers.some(name => isAlive(name.slice('worker.'.length)))) await removeTree(shared)
   }

@@ -3,7 +3,7 @@ import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
-import type { OutputFile } from '../../model/block.ts'
+import type { JobOutputFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -91,9 +91,9 @@ export class Jobs {
    * @param options `withModes` marks executable files; the plain list can be the `files` of another job
    * @throws NS_E_PATH_UNSAFE on path traversal
    */
-  async outputs(id: string, { withModes = false } = {}): Promise<readonly (ResultFileRef & OutputFile)[]> {
+  async outputs(id: string, { withModes = false } = {}): Promise<readonly (ResultFileRef & JobOutputFile)[]> {
     const { results } = await this.#client.get<{
-      results: readonly (Omit<ResultFileRef & OutputFile, 'path' | 'size'> & Record<'name' | 'size', string>)[]
+      results: readonly (Omit<ResultFileRef & JobOutputFile, 'path' | 'size'> & Record<'name' | 'size', string>)[]
     }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BUDGET_BYTES))
     return results.map(({ name, size, sha256, changed, isExecutable }) => ({
       path: checkRelativePath(name),

@@ -10,7 +10,7 @@ import { newJobId } from '../../model/ids.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { isUnfinishedJob } from './jobs/job-directory.ts'
 import { JsonLinesLog } from './json-lines-log.ts'
-import type { Notice } from './notices.ts'
+import type { CommandNotice } from './notices.ts'
 import type { CommandOutcome, CommandOutput, JobRun } from './types.ts'
 
 export type Stamps = readonly (readonly [path: string, stamp: Stamp])[]
@@ -68,7 +68,7 @@ export interface RecordedJob {
 type RunNote =
   | ({ readonly type: 'opened'; readonly process: string } & Pick<EarlierRun, 'pid' | 'inPlace' | 'job' | 'round'>)
   | { readonly type: 'submitted'; readonly commitLog?: string | undefined }
-  | { readonly type: 'notice'; readonly notice: Notice }
+  | { readonly type: 'notice'; readonly notice: CommandNotice }
   | { readonly type: 'project'; readonly stamps: Stamps }
   | { readonly type: 'started'; readonly key: string; readonly reads: Stamps }
   | { readonly type: 'staging'; readonly directory: string }
@@ -136,7 +136,7 @@ export class Journal {
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
   /** those of the job's current round */
-  readonly notices: Notice[] = []
+  readonly notices: CommandNotice[] = []
   readonly job: JobRun
   readonly #runs = new Map<string, EarlierRun>()
   /** the deferred writes of commits that may yet be postponed */

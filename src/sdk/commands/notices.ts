@@ -36,16 +36,16 @@ export function listed(paths: Iterable<string>): string {
 const MAX_LINES = 20
 
 /** A line, or a file to which a kind of notice applies. */
-export type Notice = readonly [kind: keyof typeof TEXTS | 'line', text: string]
+export type CommandNotice = readonly [kind: keyof typeof TEXTS | 'line', text: string]
 
 /** Collects what the user should know after a run, one line for each kind. */
 export class Notices {
   readonly #paths = new Map<keyof typeof TEXTS, Set<string>>()
   readonly #lines = new Set<string>()
-  readonly #onAdded: ((notice: Notice) => void) | undefined
+  readonly #onAdded: ((notice: CommandNotice) => void) | undefined
 
   /** @param earlier those of earlier runs of the job, which `onAdded` has stored */
-  constructor(earlier: readonly Notice[] = [], onAdded?: (notice: Notice) => void) {
+  constructor(earlier: readonly CommandNotice[] = [], onAdded?: (notice: CommandNotice) => void) {
     for (const notice of earlier) this.#add(notice)
     this.#onAdded = onAdded
   }
@@ -58,7 +58,7 @@ export class Notices {
     this.#add(['line', text])
   }
 
-  #add(notice: Notice): void {
+  #add(notice: CommandNotice): void {
     const [kind, text] = notice
     const known = kind === 'line' ? this.#lines : (this.#paths.get(kind) ?? new Set<string>())
     if (known.has(text)) return

@@ -7,7 +7,7 @@ import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
 import type { ChunkJobs } from './isolated/chunk-jobs.ts'
 import { Journal } from './journal.ts'
-import { type Notice, Notices } from './notices.ts'
+import { type CommandNotice, Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
 import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
 import { checkSentFiles, allowsUntrustedWorkers } from './exposure-checks.ts'
@@ -182,7 +182,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const { cwd, overwrite = false, jobs } = this.#request
     const placed = await PlacedFiles.open(cwd)
     const isSequential = jobs === 1 && this.#mode !== 'isolated'
-    const store = (notice: Notice): void => journal.add([{ type: 'notice', notice }])
+    const store = (notice: CommandNotice): void => journal.add([{ type: 'notice', notice }])
     const notices = new Notices(journal.notices, journal.job.isDetached === true ? store : undefined)
     return new Committer({ list, journal, placed, notices, overwrite, isSequential, writers, creators })
   }

@@ -6,7 +6,7 @@ import type { Nightshift } from '../client/nightshift.ts'
 import { backupName } from '../../fs/operations.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { autoLoadedIn } from '../auto-loaded.ts'
-import type { OutputFile } from '../../model/block.ts'
+import type { JobOutputFile } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { foldPathSpelling, checkRelativePath, defuseGitPath } from '../../model/paths.ts'
@@ -199,7 +199,7 @@ async function checkAutoLoaded(dir: string, files: readonly FileRef[], earlier: 
 export async function downloadFiles(
   frontend: Frontend,
   client: Nightshift,
-  files: readonly OutputFile[],
+  files: readonly JobOutputFile[],
   dir: string,
   what: string,
   signal?: AbortSignal,

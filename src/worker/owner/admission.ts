@@ -4,7 +4,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
 import { CpuThrottle } from './cpu-throttle.ts'
 import { BothGates, DutyCycleGate } from './duty-cycle.ts'
-import { type Contender, FairShare, NO_SHARE, type Share } from './fair-share.ts'
+import { type Contender, FairShare, NO_SHARE, type JobShare } from './fair-share.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
 export interface AdmissionLimits {
@@ -52,7 +52,7 @@ interface Needs {
   readonly cores?: number | undefined
   /** how many it has to itself; default 0 */
   readonly gpus?: number
-  readonly share?: Share
+  readonly share?: JobShare
   /** see `Contender` */
   readonly hasTurn?: boolean
   /** one of the owner's tasks: its slot is kept briefly for its successor, and others may be told of its job */

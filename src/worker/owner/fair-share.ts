@@ -1,25 +1,25 @@
 /** Whom a task's slot time is charged to. */
-export interface Share {
+export interface JobShare {
   readonly job: string
   /** from -100 to 100; only the owner's jobs have one other than 0 */
   readonly priority: number
 }
 
-export const NO_SHARE: Share = { job: '', priority: 0 }
+export const NO_SHARE: JobShare = { job: '', priority: 0 }
 
 /** Only the owner's leases have a priority. Another user's coordinator gets one share, however many jobs it has. */
 export function shareOfLease(lease: {
   readonly id: { readonly jobId: string }
   readonly coordinator: string
   readonly priority?: number
-}): { readonly share: Share; readonly isOwners: boolean } {
+}): { readonly share: JobShare; readonly isOwners: boolean } {
   const { id, coordinator, priority } = lease
   const isOwners = priority !== undefined
   return { isOwners, share: { job: isOwners ? id.jobId : coordinator, priority: priority ?? 0 } }
 }
 
 export interface Contender {
-  readonly share: Share
+  readonly share: JobShare
   readonly slots: number
   /** it continues a process that holds GPUs, and goes first */
   readonly hasTurn: boolean

@@ -10,7 +10,7 @@ it('authorizes only leased content, without scanning the leases', () => {
   for (let chunk = 0; chunk < LEASES; chunk++) inFlight.add(`${JOB}/${chunk}/1`, `input ${chunk >> 1}`, SLOTS, 0)
   const spec = { app: { hash: '', files: [{ path: 'main.py', size: 1, sha256: 'app' }] } }
   const job = { chunks: [], task: { ref: { sha256: 'task' } }, record: { spec } }
-  const state = { workers: new Map([['w', { inFlight }]]), jobs: new Map([[JOB, job]]) }
+  const state = { workers: new Map([['w', { inFlight }]]), jobs: new Map([[JOB, job]]), ownMachines: new Set() }
   const mayFetch = contentOfLeases(state as unknown as CoordinatorState)
   const looks = vi.spyOn(inFlight, Symbol.iterator)
   inFlight.delete(`${JOB}/0/1`, SLOTS, 0)

@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { mkdir, open, rename, rm, writeFile } from 'node:fs/promises'
+import { mkdir, open, rename, writeFile } from 'node:fs/promises'
 import { packCheckpoint, type PackOptions, unpackCheckpoint } from '../../checkpoints/archive.ts'
+import { removeFile } from '../../../fs/remove-tree.ts'
 
 // A command's checkpoint is one file that can be checked by itself: the archive, then a trailer with the archive's hash
 // and the running time that it stands for.
@@ -42,7 +43,7 @@ export async function writeCheckpointFile(
     }
     await rename(partial, path)
   } finally {
-    await rm(partial, { force: true })
+    await removeFile(partial)
   }
 }
 

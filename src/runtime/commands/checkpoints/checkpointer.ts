@@ -10,7 +10,14 @@ import { SettableGate } from '../gate.ts'
 import type { Launcher } from '../launcher.ts'
 import { type FoundFile, removeEntry } from '../tree.ts'
 import { extractCheckpointFile, findCheckpointFile, writeCheckpointFile } from './checkpoint-file.ts'
-import { type CapturedOutput, copyState, fingerprint, readState, replayOutput, type TaskState } from './state.ts'
+import {
+  type CapturedOutput,
+  copyState,
+  fingerprint,
+  readState,
+  replayOutput,
+  type CheckpointedFiles
+} from './state.ts'
 
 /** A task that keeps asking for a restart without getting anywhere fails instead. */
 const MAX_IDLE_RESTARTS = 10
@@ -57,7 +64,7 @@ export interface CheckpointedRun<End extends Ending> {
   readonly stop: AbortSignal
   readonly output: CapturedOutput
   /** undefined in place, where the state is in the real directory already */
-  readonly state: (() => TaskState) | undefined
+  readonly state: (() => CheckpointedFiles) | undefined
   /** a restart finds the state where it is, without a checkpoint */
   readonly keepsFiles: boolean
   readonly start: (gate: RunGate) => Promise<End>
@@ -244,10 +251,10 @@ export class Checkpointer {
 
   async #copy(
     { launcher, output, dir }: CheckpointedRun<Ending>,
-    list: () => TaskState,
+    list: () => CheckpointedFiles,
     root: string,
     freeze: ((isFrozen: boolean) => void) | undefined
-  ): Promise<{ readonly state: TaskState; readonly ranMs: number }> {
+  ): Promise<{ readonly state: CheckpointedFiles; readonly ranMs: number }> {
     try {
       if (freeze !== undefined) {
         freeze(true)

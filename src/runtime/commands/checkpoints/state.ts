@@ -16,14 +16,17 @@ const STREAMS = ['stdout', 'stderr'] as const
 
 export type CapturedOutput = Readonly<Record<LogStream, OutputCapture>>
 
-export interface TaskState {
+export interface CheckpointedFiles {
   readonly files: readonly FoundFile[]
   /** one of the written files that are not in `files` */
   readonly omitted: string | undefined
 }
 
 /** Returns a function that picks a command's state from the files that it has written. */
-export function stateSelector(cwd: string, patterns: readonly string[]): (written: readonly FoundFile[]) => TaskState {
+export function stateSelector(
+  cwd: string,
+  patterns: readonly string[]
+): (written: readonly FoundFile[]) => CheckpointedFiles {
   // a path outside the job's directory is matched from the root
   const nameOf = (path: string): string => (path.startsWith(`${cwd}/`) ? relative(cwd, path) : path.slice(1))
   const normalized = patterns.map(pattern =>
@@ -41,14 +44,18 @@ export function stateSelector(cwd: string, patterns: readonly string[]): (writte
 }
 
 /** Changes when the task writes to its state. Empty while there is none. */
-export function fingerprint({ files }: TaskState): string {
+export function fingerprint({ files }: CheckpointedFiles): string {
   return files
     .flatMap(({ path, stats }) => (stats.isDirectory() ? [] : `${path}\0${stats.ino} ${stats.size} ${stats.mtimeMs}`))
     .join('\0')
 }
 
 /** Copies the state of a frozen or ended task into a new directory. */
-export async function copyState({ files, omitted }: TaskState, output: CapturedOutput, root: string): Promise<void> {
+export async function copyState(
+  { files, omitted }: CheckpointedFiles,
+  output: CapturedOutput,
+  root: string
+): Promise<void> {
   mkdirSync(root)
   if (omitted !== undefined) writeFileSync(join(root, OMITTED), omitted)
   for (const stream of STREAMS) {
@@ -75,7 +82,7 @@ export async function copyFiles(files: readonly FoundFile[], root: string): Prom
 }
 
 /** The state in a directory that `copyState` made. */
-export function readState(root: string): TaskState {
+export function readState(root: string): CheckpointedFiles {
   const omitted = existsSync(join(root, OMITTED)) ? readFileSync(join(root, OMITTED), 'utf8') : undefined
   return { files: listTree(join(root, FILES), ''), omitted }
 }

@@ -6,7 +6,7 @@ import { gpuSelection } from '../../gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../gpus/pool.ts'
 import { isWithin } from '../../host/machine-programs.ts'
 import { ChangeSet } from '../change-set.ts'
-import { copyFiles, type TaskState } from '../checkpoints/state.ts'
+import { copyFiles, type CheckpointedFiles } from '../checkpoints/state.ts'
 import { type AttemptOutcome, captureOutput, type CommandAttempt } from '../slot.ts'
 import { envAssignments, type SlotContext, SlotView } from '../slot-view.ts'
 import { listNames, listTree, portableVersion, removeEntry } from '../tree.ts'
@@ -107,7 +107,7 @@ export class PersistentSlot {
     const [startedAt, begunAt] = [Date.now(), performance.now()]
     const start = async (inner: RunGate): Promise<BatchEnd> =>
       await process.request(batch, { signal, gate: inner, memory, onOutput: print })
-    const state = (): TaskState => ({
+    const state = (): CheckpointedFiles => ({
       files: listTree(stateDir, ''),
       omitted: view.written().find(({ stats }) => !stats.isDirectory())?.path
     })

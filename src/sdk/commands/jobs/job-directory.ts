@@ -8,6 +8,7 @@ import { orUndefined } from '../../../util/fallible.ts'
 import { isSharedRoot } from '../../../util/machine-root.ts'
 import { configDirectory, mapRecords } from '../../../util/paths.ts'
 import type { CommandMode } from '../types.ts'
+import { removeEntry } from '../../../runtime/commands/tree.ts'
 
 /** As long as the journal that a retry depends on. */
 const RETENTION_MS = 30 * 86_400_000
@@ -15,12 +16,12 @@ const RETENTION_MS = 30 * 86_400_000
 const MIN_PREFIX_LENGTH = 'j-abcd'.length
 
 /** The coordinator of a job. `temporary`: none was running, so the job's process starts one unless there is one now. */
-export type JobTarget =
+export type MapJobTarget =
   | { readonly kind: 'local'; readonly dataDir: string }
   | { readonly kind: 'login'; readonly url: string }
   | { readonly kind: 'temporary' }
 
-export interface JobRecord {
+export interface MapJobRecord {
   readonly id: string
   /** see `JobRun` */
   readonly round: number
@@ -29,7 +30,7 @@ export interface JobRecord {
   readonly isDetached: boolean
   readonly cwd: string
   readonly mode: CommandMode
-  readonly target: JobTarget
+  readonly target: MapJobTarget
   readonly host: string
   /** what the job's process prints its summary and errors as */
   readonly format: 'table' | 'json'
@@ -109,11 +110,11 @@ export class JobDirectory {
   }
 
   delete(...names: readonly FileName[]): void {
-    for (const name of names) fs.rmSync(this.file(name), { force: true })
+    for (const name of names) removeEntry(this.file(name))
   }
 
-  get record(): JobRecord {
-    return JSON.parse(fs.readFileSync(this.file('record.json'), 'utf8')) as JobRecord
+  get record(): MapJobRecord {
+    return JSON.parse(fs.readFileSync(this.file('record.json'), 'utf8')) as MapJobRecord
   }
 
   /** The directory of the key that encrypts the environment. It is not among the data, which people copy. */

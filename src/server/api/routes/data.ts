@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
 import type { ContentAccess } from '../../../coordinator/access/content.ts'
 import { type ArchiveEntry, zipArchive } from '../../../data/engines/archives.ts'
-import { DataLocationSchema, type OutputFile } from '../../../model/block.ts'
+import { DataLocationSchema, type JobOutputFile } from '../../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
 import { type ResultFileRef, Sha256 } from '../../../model/files.ts'
 import { defuseGitPath } from '../../../model/paths.ts'
@@ -79,7 +79,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
       // Listed before the response starts, because the job may have no results.
       const committed = history.has(id) ? await history.results.outputs(id) : undefined
-      const shown = (file: ResultFileRef & OutputFile): string => {
+      const shown = (file: ResultFileRef & JobOutputFile): string => {
         const link = request.query.links === false ? undefined : links.download(request, id, file)
         const { path: name, size, sha256, changed, isExecutable } = file
         return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed, isExecutable })
@@ -203,7 +203,7 @@ export function dataRoutes(server: Routes, service: Service): void {
     )
 }
 
-function* entriesOf(files: readonly OutputFile[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
+function* entriesOf(files: readonly JobOutputFile[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
   for (const { path, size, sha256, isExecutable } of files)
     yield { path: defuseGitPath(path), size, isExecutable, open: () => content.read(sha256) }
 }

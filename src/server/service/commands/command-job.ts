@@ -20,7 +20,7 @@ import {
   type WorkerJobMessage
 } from '../../../protocol/commands.ts'
 import { blobsOf, EventQueue } from './event-queue.ts'
-import { type JobDirectory, withDigest } from './job-directory.ts'
+import { type JobScratch, withDigest } from './job-directory.ts'
 import { JobMember } from './job-member.ts'
 import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
@@ -37,7 +37,7 @@ type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
 interface JobParts {
   readonly origin: JobOrigin
-  readonly directory: JobDirectory
+  readonly directory: JobScratch
   readonly links: WorkerLinks
   readonly recorder: JobRecorder
 }
@@ -50,7 +50,7 @@ export class RunningCommandJob {
   readonly persistent: PersistentJob | undefined
   poolOutlook: () => PoolOutlook | undefined = () => undefined
   readonly #scheduler: CommandScheduler
-  readonly #directory: JobDirectory
+  readonly #directory: JobScratch
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
   readonly #files: ProjectFiles

@@ -10,7 +10,7 @@ import type {
   CommandCapacity,
   CommandJobSpec,
   CreatedCommandJob,
-  Resumption,
+  JobResumption,
   RunningOutput
 } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
@@ -22,7 +22,7 @@ import { removeEntry } from '../../../runtime/commands/tree.ts'
 import { commandScratch } from '../../../util/paths.ts'
 import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
-import { JobDirectory } from './job-directory.ts'
+import { JobScratch } from './job-directory.ts'
 import { checkPersistentSpec } from './persistent/persistent-job.ts'
 import { type ProjectFiles, resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
@@ -109,7 +109,7 @@ export class CommandService {
   }
 
   /** @throws NS_E_PLATFORM if the commands have to be submitted as an ordinary job */
-  async create(given: CommandJobSpec, resumption: Resumption = {}): Promise<CreatedCommandJob> {
+  async create(given: CommandJobSpec, resumption: JobResumption = {}): Promise<CreatedCommandJob> {
     checkPersistentSpec(given)
     const [spec, { machines, unsupported }] = await Promise.all([resolveDirectories(given), this.capacity()])
     const workers = this.#workers()
@@ -118,7 +118,7 @@ export class CommandService {
     const blobDir = this.#directoryOf(id)
     if (this.#io.state.jobs.has(id))
       throw new NightshiftError('NS_E_USAGE', `${id} is not a command job`, { remedy: 'choose another id' })
-    if (machines.length === 0 && workers.length > 0 && !mayRespond && !JobDirectory.canReopen(blobDir)) {
+    if (machines.length === 0 && workers.length > 0 && !mayRespond && !JobScratch.canReopen(blobDir)) {
       const reasons = unsupported.map(({ name, reason }) => `${name}: ${reason}`).join('; ')
       throw new NightshiftError(
         'NS_E_PLATFORM',
@@ -129,7 +129,7 @@ export class CommandService {
     this.#jobs.get(id)?.job.suspend()
     this.#jobs.delete(id)
     this.#reopenable.delete(id)
-    const directory = new JobDirectory(blobDir, spec, resumption.id !== undefined)
+    const directory = new JobScratch(blobDir, spec, resumption.id !== undefined)
     const origin = {
       host: hostname(),
       uid: process.getuid?.() ?? 0,
@@ -237,7 +237,7 @@ export class CommandService {
   /** Keeps the directories of jobs that can be reopened, and removes the others. */
   async #sortDirectories(): Promise<void> {
     for (const id of await readdir(commandScratch(this.#dataDir)).catch(() => [])) {
-      if (JobDirectory.canReopen(this.#directoryOf(id))) this.#reopenable.add(id)
+      if (JobScratch.canReopen(this.#directoryOf(id))) this.#reopenable.add(id)
       else await rm(this.#directoryOf(id), { recursive: true, force: true })
     }
     if (this.#reopenable.size > 0) this.#expectsOrphansUntil = Date.now() + OFFLINE_HOLD_MS

@@ -38,7 +38,7 @@ export function withDigest(command: CommandSpec): CommandSpec {
  * A job's directory on the coordinator: the blobs of its results, its checkpoints, and for a resumable job what a
  * restart needs. It never holds commands or the environment, only their hashes.
  */
-export class JobDirectory {
+export class JobScratch {
   readonly path: string
   /** only for a resumable job; the same for as long as the directory is reopened */
   readonly key: string | undefined

@@ -5,7 +5,7 @@ import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { CommandJobSpec, CommandResult } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import type { Assignment, SchedulingMessage, SnapshotEntry, WorkerJobMessage } from '../../../protocol/commands.ts'
-import type { JobDirectory } from './job-directory.ts'
+import type { JobScratch } from './job-directory.ts'
 import type { JobMember } from './job-member.ts'
 import type { JobPython } from './job-python.ts'
 import type { PersistentJob } from './persistent/persistent-job.ts'
@@ -15,7 +15,7 @@ import type { ProjectFiles } from './project-files.ts'
 const MAX_PROBE_MS = 1000
 
 interface Parts {
-  readonly directory: JobDirectory
+  readonly directory: JobScratch
   readonly files: ProjectFiles
   readonly python: JobPython
   readonly persistent: PersistentJob | undefined

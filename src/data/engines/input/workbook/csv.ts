@@ -5,7 +5,7 @@ import { MAX_RECORD_BYTES } from '../records.ts'
 import { type Bytes, peek, badInput } from '../streams.ts'
 import type { TableOptions } from '../table-options.ts'
 import { Archive } from './archive.ts'
-import { type Cell, cellsOf, openWorkbook, referenceOf, type Sheet, type Workbook } from './workbook.ts'
+import { type SheetCell, cellsOfSheet, openWorkbook, referenceOf, type Sheet, type Workbook } from './workbook.ts'
 
 /** The packed file and its shared strings are held in memory, so its size is limited, packed and unpacked. */
 const MAX_WORKBOOK_BYTES = LIMITS.workbookMiB * 1024 ** 2
@@ -31,7 +31,7 @@ export async function* workbookAsCsv(source: Bytes, file: string, options: Table
     const workbook = await openWorkbook(archive)
     const sheet = await selectSheet(workbook, file, options)
     if (sheet === undefined) return
-    yield* linesOf(cellsOf(workbook, sheet), await widthOf(cellsOf(workbook, sheet), file, options))
+    yield* linesOf(cellsOfSheet(workbook, sheet), await widthOf(cellsOfSheet(workbook, sheet), file, options))
   } catch (error) {
     if (error instanceof NightshiftError) throw error
     throw badInput(
@@ -58,7 +58,7 @@ async function selectSheet(
   for (const each of sheets) {
     const isNew = !seen.has(each.part)
     seen.add(each.part)
-    if (!isNew || !(await hasValues(cellsOf(workbook, each)))) continue
+    if (!isNew || !(await hasValues(cellsOfSheet(workbook, each)))) continue
     if (first !== undefined) {
       warn?.(`${file} has the sheets ${names.join(', ')}; only ${first.name} was read ("sheet" selects another)`)
       break
@@ -68,7 +68,7 @@ async function selectSheet(
   return first
 }
 
-type Cells = AsyncIterable<readonly Cell[]>
+type Cells = AsyncIterable<readonly SheetCell[]>
 
 async function hasValues(batches: Cells): Promise<boolean> {
   for await (const cells of batches) if (cells.some(({ text }) => text !== '')) return true
@@ -77,8 +77,8 @@ async function hasValues(batches: Cells): Promise<boolean> {
 
 /** A first pass over a sheet, since writers state its size wrongly or not at all. It also bounds the CSV's size. */
 async function widthOf(batches: Cells, file: string, { warn }: TableOptions): Promise<number> {
-  let rightmost: Cell | undefined
-  let unread: Cell | undefined
+  let rightmost: SheetCell | undefined
+  let unread: SheetCell | undefined
   let [values, chars, height] = [0, 0, 0]
   for await (const cells of batches)
     for (const cell of cells) {

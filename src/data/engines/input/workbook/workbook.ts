@@ -10,7 +10,7 @@ export interface Sheet {
 }
 
 /** Rows and columns count from 0. */
-export interface Cell {
+export interface SheetCell {
   readonly row: number
   readonly column: number
   /** empty for an error or a formula that was never calculated; other empty cells are left out */
@@ -117,9 +117,9 @@ async function numberKinds(archive: Archive, part: string | undefined): Promise<
 }
 
 /** The cells of a sheet in batches, row by row. */
-export async function* cellsOf(workbook: Workbook, { part }: Sheet): AsyncIterable<readonly Cell[]> {
+export async function* cellsOfSheet(workbook: Workbook, { part }: Sheet): AsyncIterable<readonly SheetCell[]> {
   if (part === undefined) return
-  const cells: Cell[] = []
+  const cells: SheetCell[] = []
   const content = new Content()
   let [row, column, lastRow] = [-1, -1, 0]
   let cell = { type: '', style: 0, hasFormula: false }
@@ -171,7 +171,7 @@ function columnOf(letters: string): number {
 }
 
 /** Such as B7. */
-export function referenceOf({ row, column }: Cell): string {
+export function referenceOf({ row, column }: SheetCell): string {
   let letters = ''
   for (let rest = column; rest >= 0; rest = Math.floor(rest / 26) - 1)
     letters = String.fromCharCode(65 + (rest % 26)) + letters

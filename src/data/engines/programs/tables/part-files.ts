@@ -1,4 +1,4 @@
-import { appendFileSync, closeSync, openSync, readSync, rmSync } from 'node:fs'
+import { appendFileSync, closeSync, openSync, readSync, unlinkSync } from 'node:fs'
 import { LF } from '../../input/records.ts'
 import { scratchFile } from './database.ts'
 
@@ -79,7 +79,7 @@ export class PartFiles {
     } finally {
       closeSync(fd)
     }
-    rmSync(path)
+    unlinkSync(path)
   }
 
   finish(): void {

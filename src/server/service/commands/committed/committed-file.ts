@@ -18,7 +18,7 @@ const statOf = async (path: string): Promise<Stats | undefined> => await lstat(o
  * Checks that a file still has its committed content, and hashes it if that has not been done.
  * @returns the file with its hash and current ctime; undefined if it has changed, is gone or cannot be read
  */
-export async function verifyFile(file: CommittedFile): Promise<CommittedFile | undefined> {
+export async function verifyCommittedFile(file: CommittedFile): Promise<CommittedFile | undefined> {
   const { path, size, modifiedMs, changedMs, sha256 } = file
   const info = await statOf(path)
   if (info?.isFile() !== true || info.size !== size) return undefined

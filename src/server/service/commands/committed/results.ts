@@ -8,7 +8,7 @@ import { defuseGitPath } from '../../../../model/paths.ts'
 import { UNKNOWN_HASH } from '../../../../model/pending-hash.ts'
 import { jobEnded } from '../../../../model/states.ts'
 import { CommitLogReader, type LoggedFile } from './commit-log-reader.ts'
-import { changedError, readVerified, verifyFile } from './committed-file.ts'
+import { changedError, readVerified, verifyCommittedFile } from './committed-file.ts'
 
 /** Content is found by hash only among the jobs whose results were listed last. */
 const MAX_CACHED_LOGS = 16
@@ -157,8 +157,8 @@ export class CommittedResults {
     return verified && { size: verified.size, read: start => readVerified(verified, start) }
   }
 
-  async #verify(log: CommitLogReader, file: LoggedFile): ReturnType<typeof verifyFile> {
-    const verified = await verifyFile(file)
+  async #verify(log: CommitLogReader, file: LoggedFile): ReturnType<typeof verifyCommittedFile> {
+    const verified = await verifyCommittedFile(file)
     const isNews = verified !== undefined && (file.sha256 === undefined || verified.changedMs !== file.changedMs)
     if (isNews) await log.noteHash(verified)
     return verified

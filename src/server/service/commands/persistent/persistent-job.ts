@@ -5,7 +5,7 @@ import { errorMessage, NightshiftError } from '../../../../model/errors.ts'
 import { LIMITS } from '../../../../model/limits.ts'
 import type { SchedulingMessage, SnapshotEntry } from '../../../../protocol/commands.ts'
 import { blobsOf } from '../event-queue.ts'
-import type { JobDirectory } from '../job-directory.ts'
+import type { JobScratch } from '../job-directory.ts'
 import type { ProjectFiles } from '../project-files.ts'
 import { type Listing, LiveSnapshot } from './live-snapshot.ts'
 import { createNewFiles } from './new-files.ts'
@@ -32,7 +32,7 @@ export function checkPersistentSpec(spec: CommandJobSpec): void {
 export class PersistentJob {
   readonly values: SharedValues
   readonly #cwd: string
-  readonly #directory: JobDirectory
+  readonly #directory: JobScratch
   readonly #files: ProjectFiles
   readonly #snapshot: LiveSnapshot
   /** by slot: its latest process that saw other files than the caller has, and may have cached them */
@@ -41,7 +41,7 @@ export class PersistentJob {
 
   constructor(
     { cwd, writable = [] }: CommandJobSpec,
-    directory: JobDirectory,
+    directory: JobScratch,
     hidden: readonly string[],
     files: ProjectFiles
   ) {

@@ -1,4 +1,4 @@
-import { chmodSync, constants, copyFileSync, rmSync } from 'node:fs'
+import { chmodSync, constants, copyFileSync, unlinkSync } from 'node:fs'
 import { type ProgramFile, warn } from '../../program.ts'
 import { type Duckdb, scratchFile, sqlFiles } from '../database.ts'
 import { schemaOf } from '../table.ts'
@@ -96,7 +96,7 @@ async function int96WithNanos(db: Duckdb, file: ProgramFile, columns: readonly S
     if (hasNanos === true && fits === true) found.push(i)
     else if (hasNanos === true) warn(`the column "${name}" keeps only microseconds, as it spans too many centuries`)
   }
-  rmSync(path)
+  unlinkSync(path)
   return found
 }
 
