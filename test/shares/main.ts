@@ -7,9 +7,10 @@ import { filesOf, SHARE_COUNT, sharesOf, STAGES } from './shares.ts'
 const [share = '', stageName] = process.argv.slice(2)
 const stage = STAGES.find(name => name === stageName)
 
+/** By the hour of the commit, rather than its hash, so that a prompt fix meets the test that failed. */
 function shareOfCommit(): number {
-  const commit = execFileSync('git', ['rev-parse', 'HEAD'], { encoding: 'utf8' })
-  const number = (Number.parseInt(commit.slice(0, 8), 16) % SHARE_COUNT) + 1
+  const seconds = Number(execFileSync('git', ['log', '-1', '--format=%ct'], { encoding: 'utf8' }))
+  const number = (Math.floor(seconds / 3600) % SHARE_COUNT) + 1
   if (stage === 'nodes') console.error(`this commit runs share ${number} of ${SHARE_COUNT}`)
   return number
 }

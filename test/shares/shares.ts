@@ -1,7 +1,7 @@
 // The slow and full tiers take hours, so they are divided into shares of about equal duration. CI runs one per commit.
 import { readdirSync, readFileSync } from 'node:fs'
 
-export const SHARE_COUNT = 10
+export const SHARE_COUNT = 20
 export const DURATIONS_FILE = 'test/shares/durations.tsv'
 
 /** `nodes` runs several files at once. The container tests run one at a time, once for each engine. */
@@ -18,7 +18,6 @@ const ENGINE_FILES: Readonly<Record<Exclude<Stage, 'nodes'>, RegExp>> = {
   podman: /\/(hardening|interpreters|mounts|crashes|first-thread|gpus|contract)[^/]*$/
 }
 const HAS_LONGER_TESTS = /\b(SLOW|FULL)\b|NIGHTSHIFT_TEST_FULL/
-const UNRECORDED_SECONDS = 60
 
 /** Seconds by `STAGE\tFILE`. */
 export function readDurations(): Map<string, number> {
@@ -39,10 +38,16 @@ export function filesOf(stage: Stage): string[] {
   return [...all.filter(file => !isOfContainers(file) && isLonger(file)), PYTHON]
 }
 
+/** For a file without a recorded duration. */
+function estimatedSeconds(file: string): number {
+  if (file === PYTHON) return 1200
+  return (file.includes('.full.') ? 120 : 40) * (file.startsWith('test/e2e/') ? 3 : 1)
+}
+
 /** The files of each share. The longest file goes first, each to the share that is shortest so far. */
 export function sharesOf(stage: Stage): string[][] {
   const durations = readDurations()
-  const secondsOf = (file: string): number => durations.get(`${stage}\t${file}`) ?? UNRECORDED_SECONDS
+  const secondsOf = (file: string): number => durations.get(`${stage}\t${file}`) ?? estimatedSeconds(file)
   const files = filesOf(stage).sort((a, b) => secondsOf(b) - secondsOf(a))
   const always = files.filter(file => ALWAYS.test(file))
   const shares = Array.from({ length: SHARE_COUNT }, () => ({ files: [...always], seconds: 0 }))
