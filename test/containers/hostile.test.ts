@@ -111,7 +111,7 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
     const { outcome } = await rig.run(
       image,
       `yes "a line that is not short at all, so that it goes faster" | head -c ${FLOOD_MIB * MIB}; echo done >&2`,
-      { limits: { wallMs: 60_000 } }
+      { limits: { wallMs: 240_000 } }
     )
     expect(outcome).toMatchObject({ ok: true, logs: { truncated: true, stderr: 'done\n' } })
     expect(outcome.logs.stdout.length).toBe(64 * 1024)

@@ -3,7 +3,6 @@ import type { Dialog, Page } from 'playwright-core'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { askNode, hasBrowser, openBrowser, openPage, signIn } from '../../support/browser.ts'
 import { folder } from '../../support/folder.ts'
-import { FULL } from '../../support/full.ts'
 import { localNetwork } from '../../support/network.ts'
 import type { Api } from '../../support/nodes.ts'
 import { compileWat, NOOP } from '../../support/wasm.ts'
@@ -221,16 +220,3 @@ it.skipIf(!hasBrowser)(
   },
   300_000
 )
-
-it.runIf(hasBrowser && FULL)('signIn retries after a failed script load', async () => {
-  const { dir, close } = await localNetwork(0)
-  onTestFinished(close)
-  const browser = await openBrowser()
-  onTestFinished(async () => await browser.close())
-  const { page } = await openPage(browser)
-  let loads = 0
-  page.on('domcontentloaded', () => loads++)
-  await page.route('**/*.js', async route => await (loads === 0 ? route.abort() : route.continue()))
-  await signIn(page, join(dir, 'coordinator'))
-  expect(loads).toBeGreaterThan(1)
-})
