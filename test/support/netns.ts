@@ -243,9 +243,13 @@ async function removeLeftovers(): Promise<void> {
   for (const name of names) {
     const owner = new RegExp(`^${PREFIX}-(\\d+)-`).exec(name)?.[1]
     if (owner === undefined || alive(Number(owner))) continue
-    for (const pid of (await ip('netns', 'pids', name)).split('\n').filter(line => line !== ''))
-      process.kill(Number(pid), 'SIGKILL')
-    await ip('netns', 'del', name)
+    try {
+      for (const pid of (await ip('netns', 'pids', name)).split('\n').filter(line => line !== ''))
+        process.kill(Number(pid), 'SIGKILL')
+      await ip('netns', 'del', name)
+    } catch {
+      // another test file is removing the same leftover
+    }
   }
   for (const folder of await readdir(tmpdir())) {
     const owner = new RegExp(`^${PREFIX}-(\\d+)-`).exec(folder)?.[1]

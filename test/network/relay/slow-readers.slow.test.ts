@@ -7,6 +7,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { Uint8ArrayList } from 'uint8arraylist'
 import { describe, expect, it, vi } from 'vitest'
 import { BLOB_PROTOCOL } from '../../../src/network/blob-server.ts'
+import { RESUME_PROTOCOL } from '../../../src/network/circuits/resumption.ts'
 import { framed, write } from '../../../src/network/stream-io.ts'
 import { BlobRequest } from '../../../src/protocol/blob.ts'
 import { isKept } from '../../support/memory.ts'
@@ -157,11 +158,12 @@ describe('a circuit closes when a peer half-closes and stops reading', () => {
   it('if that peer is the relay', async () => {
     const { relay, near, from } = await relayed()
     // Otherwise it would close when one of its streams is abandoned.
-    await until(() => near.node.getConnections()[1]?.streams.length === 0)
+    await until(() => near.node.getConnections()[1]?.streams.every(it => it.protocol === RESUME_PROTOCOL) === true)
     const carrying = Object.assign(manualWindowStream(relay), { onData: () => undefined })
     from.send(new Uint8Array(MIB))
     await carrying.close()
-    await until(() => near.node.getConnections().length === 1, 4000)
+    // The connection itself may resume on another circuit.
+    await until(() => from.status !== 'open', 4000)
   })
 
   it('if that peer is a client of the relay', async () => {
