@@ -16,7 +16,13 @@ export function adaptToRelease(command: Command): void {
     throw new NightshiftError('NS_E_USAGE', `${VARIABLE} names no release with an adapter: ${release}`, {
       remedy: `set ${VARIABLE}=0.2, or unset it`
     })
-  Object.assign(changedDefaults, { usesProxyVariables: false, keepsUserCaches: false, keepsGreyTiles: false })
+  Object.assign(changedDefaults, {
+    usesProxyVariables: false,
+    keepsUserCaches: false,
+    keepsGreyTiles: false,
+    createsNamedDirectories: false,
+    appendsToLogs: false
+  })
   if (command.name() === 'map') command.hook('preAction', adaptMap)
 }
 

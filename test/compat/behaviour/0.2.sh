@@ -29,7 +29,10 @@ nightshift map --rows q.csv -- awk '{print}' {Name}
 ## a symlink that leaves the input is refused for untrusted workers
 mkdir data; echo secret >key; echo public >data/a; ln -s ../key data/b
 nightshift app new hello >/dev/null
-nightshift job run --app hello --input data --trust open --out result --output json | jq -r .error.code
+nightshift coordinator --data ~/public --listen /ip4/127.0.0.1/tcp/0 --no-mdns --no-dht --no-containers >ready 2>&1 &
+until grep -q API ready || ! kill -0 $!; do sleep 0.2; done
+nightshift job run --data ~/public --app hello --input data --detach --output json | jq -r .error.code
+kill $!; wait
 
 ## a map job has results and a receipt
 nightshift map -- 'echo {} > {}.o' ::: 1

@@ -24,6 +24,7 @@ import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readP
 import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
 import { imageOf, mapManifest } from './manifest.ts'
+import { changedDefaults } from '../../../util/changed-defaults.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -231,7 +232,7 @@ export class ChunkJobs<C extends FilledCommand> {
 
   #isolated({ command, named }: PlannedTask<C>): IsolatedCommand {
     const { root } = this.#session.context.list
-    const directories = named
+    const directories = (changedDefaults.createsNamedDirectories ? named : [])
       .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))
       .filter(path => path !== root.path && root.contains(path) && tryStat(path)?.isDirectory() === true)
     return { ...command, directories: [...new Set(directories)].map(path => root.display(path)) }
