@@ -81,22 +81,6 @@ it('keeps --jobs within its allocation, and fails a preempted in-place command t
   )
 })
 
-it('survives a restart of the coordinator, and exits when its token is revoked', async () => {
-  const { stdout } = await machines.run(`${PRELUDE}\napi join-tokens | jq -j .tokens[0].id`)
-  const [pid] = await machines.pids('coordinator')
-  await expectOutput(
-    `worker >~/revoked & worker=$!
-    await '[ "$(machines .connected)" = [true] ]'
-    kill -9 ${pid}; coordinator
-    await '[ "$(machines .connected)" = [true] ]'; api join-tokens | jq .tokens[0].workers
-    nightshift join-token revoke ${stdout} --data ~/data >&2
-    wait $worker || grep -o NS_E_JOIN ~/revoked
-    await '[ "$(machines .name)" = [] ]'`,
-    1,
-    'NS_E_JOIN'
-  )
-})
-
 it('fails an in-place command that exits with 0 when its step gets SIGTERM without a warning', async () => {
   await expectOutput(
     `SLURM_STEP_ID=0 slurm_worker >/dev/null & first=$!
@@ -142,6 +126,22 @@ it('names the login node of the coordinator on another one', async () => {
     done
     nightshift down >/dev/null`,
     ...Array.from({ length: 3 }, () => 'NS_E_NO_COORDINATOR true')
+  )
+})
+
+it('survives a restart of the coordinator, and exits when its token is revoked', async () => {
+  const { stdout } = await machines.run(`${PRELUDE}\napi join-tokens | jq -j .tokens[0].id`)
+  const [pid] = await machines.pids('coordinator')
+  await expectOutput(
+    `worker >~/revoked & worker=$!
+    await '[ "$(machines .connected)" = [true] ]'
+    kill -9 ${pid}; coordinator
+    await '[ "$(machines .connected)" = [true] ]'; api join-tokens | jq .tokens[0].workers
+    nightshift join-token revoke ${stdout} --data ~/data >&2
+    wait $worker || grep -o NS_E_JOIN ~/revoked
+    await '[ "$(machines .name)" = [] ]'`,
+    1,
+    'NS_E_JOIN'
   )
 })
 

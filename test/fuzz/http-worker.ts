@@ -88,7 +88,7 @@ export async function workerHttp(): Promise<Target> {
   const rigs = await renewed(async () => await openRig(join(dir, 'worker'), coordinator.addresses), REQUESTS_PER_START)
   return {
     name: 'requests to a worker over HTTP',
-    every: 20,
+    every: 7,
     feed: async dice => {
       const rig = await rigs.next()
       const request = requestOf(dice, rig)

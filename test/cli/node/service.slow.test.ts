@@ -172,7 +172,7 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     [['install', 'manager'], 'Allowed choices are coordinator, worker'],
     [['install', 'worker', '--slots', 'many'], 'would not start'],
     [['install', 'worker', '--colour', 'red'], 'would not start'],
-    [['install', 'worker', '--peer', '127.0.0.1:4001'], 'would not start'],
+    [['install', 'worker', '--peer', 'no address'], 'would not start'],
     [['install', '--memory-max', 'lots', 'worker'], 'a share like 90%']
   ])('refuses %j before anything is installed', async (args, why) => {
     const dir = await folder()

@@ -98,6 +98,8 @@ describe('a relay', () => {
     await vi.waitFor(() => {
       expect(coordinator.transport.reachability().relay).toBeUndefined()
     }, RELAYED)
+    // After a shorter absence of the relay, the connection would resume.
+    await vi.waitFor(() => expect(worker.downs.map(({ peer }) => peer)).toContain(coordinator.transport.self), RELAYED)
     const before = worker.ups.filter(({ peer }) => peer === coordinator.transport.self).length
     const again = await startNode({
       serveRelay: true,
