@@ -10,16 +10,16 @@ export interface Media {
   /** without tracks of unknown codecs, such as a phone's spatial audio */
   readonly audio: readonly Stream[]
   readonly video: Stream | undefined
-  readonly tags: Tags
+  readonly tags: MediaTags
   /** in order of time */
   readonly chapters: readonly Chapter[]
 }
 
-export type Tags = Readonly<Record<string, string>>
+export type MediaTags = Readonly<Record<string, string>>
 
 interface Chapter {
   readonly start_time: string
-  readonly tags?: Tags
+  readonly tags?: MediaTags
 }
 
 /** In ffprobe's spelling. */
@@ -41,7 +41,7 @@ export interface Stream {
   readonly channels?: number
   readonly bits_per_raw_sample?: string
   readonly disposition?: Readonly<Record<string, number>>
-  readonly tags?: Tags
+  readonly tags?: MediaTags
 }
 
 /** Keeps ffmpeg from parsing a path as an option, URL or pattern. */
@@ -86,7 +86,7 @@ export async function probe(file: ProgramFile): Promise<Media> {
     } = JSON.parse(await call('ffprobe', args)) as {
       streams?: Stream[]
       chapters?: Chapter[]
-      format?: { duration?: string; start_time?: string; format_name?: string; tags?: Tags }
+      format?: { duration?: string; start_time?: string; format_name?: string; tags?: MediaTags }
     }
     return {
       seconds: Number(format?.duration ?? 0),

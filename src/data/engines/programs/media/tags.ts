@@ -1,6 +1,6 @@
 import { type ProgramFile, warn } from '../program.ts'
 import { formatExtension } from './codecs.ts'
-import type { Media, Stream, Tags } from './ffmpeg.ts'
+import type { Media, Stream, MediaTags } from './ffmpeg.ts'
 
 // Carries the flags, tags and chapters of an input to the output where ffmpeg would not, and names those that get lost.
 
@@ -11,7 +11,7 @@ const TECHNICAL = [
   /^(duration|bps|number_of_\w+|_statistics\w+)(-\w+)?$/i
 ]
 
-const descriptive = (tags: Tags = {}): readonly (readonly [string, string])[] =>
+const descriptive = (tags: MediaTags = {}): readonly (readonly [string, string])[] =>
   Object.entries(tags).filter(
     ([name, value]) => !TECHNICAL.some(kind => kind.test(name)) && !['', 'und'].includes(value.trim())
   )
@@ -76,7 +76,7 @@ function clockOf(seconds: number): string {
 
 /** @param track the track of the input that was cut */
 export function warnOfLostTags(name: string, source: Media, track: Stream | undefined, output: Media): void {
-  const namesOf = (...all: readonly (Tags | undefined)[]): readonly string[] =>
+  const namesOf = (...all: readonly (MediaTags | undefined)[]): readonly string[] =>
     all.flatMap(tags => descriptive(tags).map(([tag]) => tag.toLowerCase()))
   const kept = new Set(namesOf(output.tags, ...output.streams.map(({ tags }) => tags)))
   const lost = [...new Set(namesOf(source.tags, track?.tags))].filter(tag => !kept.has(tag))
