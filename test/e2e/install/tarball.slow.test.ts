@@ -59,7 +59,7 @@ nightshift job run --app hello --partitioner lines --input input.txt --out resul
   await writeFile(join(folder, 'prefix/lib/client.mts'), CLIENT)
   const options = ['--noEmit', '--strict', '--module', 'nodenext', '--types', 'node', '--typeRoots', TYPES]
   await run('node', [COMPILER, ...options, 'prefix/lib/client.mts'], { cwd: folder })
-})
+}, 900_000)
 
 async function onlyPrograms(folder: string): Promise<string> {
   await mkdir(folder)

@@ -113,7 +113,7 @@ describe('failure handling', () => {
     let silent = true
     network.addWorker('deaf', {
       get taskMs() {
-        return silent ? 30_000 : 100
+        return silent ? 700_000 : 100
       },
       isSilent: () => silent
     })
