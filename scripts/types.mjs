@@ -11,13 +11,19 @@ const COMPILE = ['node_modules/typescript-native/bin/tsc', '-p', 'config/tsconfi
 const INLINED =
   /^(@sinclair\/typebox|@libp2p\/interface$|@multiformats|multiformats|main-event|progress-events|protons-runtime|uint8arraylist)/
 
+/** Flattened, multiformats' `Version extends API.Version` would refer to itself. */
+const cidVersions = {
+  name: 'cid-versions',
+  transform: (code, id) => (id.includes('/multiformats/') ? code.replaceAll('API.Version', '(0 | 1)') : undefined)
+}
+
 try {
   execFileSync(process.execPath, COMPILE, { stdio: 'inherit' })
   const bundle = await rollup({
     input: `${PARTS}/index.d.ts`,
     external: id => !/^(\.|\/|node_modules)/.test(id) && !INLINED.test(id),
     treeshake: { moduleSideEffects: false },
-    plugins: [dts({ respectExternal: true })]
+    plugins: [cidVersions, dts({ respectExternal: true })]
   })
   const { output } = await bundle.write({ file: 'dist/index.d.ts' })
   const missing = output[0].imports.filter(id => !isBuiltin(id))
