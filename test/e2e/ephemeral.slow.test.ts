@@ -31,7 +31,7 @@ process.once('SIGCONT', () => {
   terminate('task.pids')
   setTimeout(terminate, 2000, 'all.pids')
 })
-process.once('SIGUSR2', () => setTimeout(() => process.kill(process.pid), 20))`
+process.once('SIGWINCH', () => setTimeout(() => process.kill(process.pid), 20))`
 
 let machines: UserMachines
 async function expectOutput(script: string, ...lines: readonly (string | number)[]): Promise<void> {
@@ -85,7 +85,7 @@ it('fails an in-place command that exits with 0 when its step gets SIGTERM witho
   await expectOutput(
     `SLURM_STEP_ID=0 slurm_worker >/dev/null & first=$!
     await '[ "$(machines .slots)" = [1] ]'
-    map --in-place "trap 'kill -USR2 $first; exit 0' TERM; echo partial; kill \\$\\$; : {}" ::: a >/dev/null; echo $?
+    map --in-place "trap 'kill -WINCH $first; exit 0' TERM; echo partial; kill \\$\\$; : {}" ::: a >/dev/null; echo $?
     wait $first; await '[ "$(machines .name)" = [] ]'`,
     3
   )
