@@ -1,5 +1,4 @@
 import { setTimeout as delay } from 'node:timers/promises'
-import { CHECKPOINT_GRACE_MS, EPHEMERAL_CHECKPOINT_GRACE_MS } from '../model/checkpoint.ts'
 import { deadline } from '../util/deadline.ts'
 import { owesResults } from '../worker/availability.ts'
 import { owesCheckpoints } from '../worker/checkpoints.ts'
@@ -11,10 +10,6 @@ const POLL_MS = 20
 const CHECKPOINT_HANDOVER_MS = 20_000
 /** How far that may reach into the end of an ephemeral worker's lifetime, which is reserved for its shutdown. */
 const EPHEMERAL_OVERTIME_MS = 7000
-
-export function checkpointGraceMs({ ephemeral }: WorkerOptions): number {
-  return ephemeral === undefined ? CHECKPOINT_GRACE_MS : EPHEMERAL_CHECKPOINT_GRACE_MS
-}
 
 /** The last step of a drain: waits a while for coordinators to collect the worker's results and checkpoints. */
 export async function handOver(

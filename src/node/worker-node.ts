@@ -48,9 +48,10 @@ import { NOTHING_OFFERED, offeredBy } from './worker-offer.ts'
 import { DRAIN_MS, isolationFor, type WorkerOptions } from './worker-options.ts'
 import { GpuPool } from '../runtime/gpus/pool.ts'
 import { coordinatorPolicy } from '../worker/coordinator-policy.ts'
-import { checkpointGraceMs, handOver } from './worker-handover.ts'
+import { handOver } from './worker-handover.ts'
 import { isCheckpointFor } from '../worker/checkpoints.ts'
 import type { WorkerNode } from './worker-handle.ts'
+import { checkpointGraceMs } from '../model/checkpoint.ts'
 
 const TICK_MS = 250
 /**

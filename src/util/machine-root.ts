@@ -1,10 +1,11 @@
 // Machines that share a home directory must not share a node. The first one keeps the data directory itself, as in
 // earlier releases; each other one gets hosts/HOSTNAME below it. A different hostname alone does not mean a different
 // machine, because laptops and containers change theirs: the directory must also be shared.
-import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, statfsSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readlinkSync, statfsSync, writeFileSync } from 'node:fs'
 import os from 'node:os'
 import { join } from 'node:path'
 import { orUndefined } from './fallible.ts'
+import { readBootId, tryReadJson, tryReadText } from './try-read.ts'
 
 /** Holds the hostname of the first machine. */
 const CLAIM = 'hostname'
@@ -40,7 +41,7 @@ export function machineRootIn(root: string): string {
 export function otherMachineRootsIn(root: string): { readonly host: string; readonly root: string }[] {
   const later = orUndefined(() => readdirSync(join(root, HOSTS))) ?? []
   const all = [
-    { host: readText(join(root, CLAIM)) ?? 'another host', root },
+    { host: tryReadText(join(root, CLAIM)) ?? 'another host', root },
     ...later.map(host => ({ host, root: join(root, HOSTS, host) }))
   ]
   const own = machineRootIn(root)
@@ -54,7 +55,7 @@ export function claimMachineRootIn(root: string): void {
   // This also marks the directory as shared for the file server, where it looks local.
   if (isShared) mkdirSync(join(root, HOSTS), { recursive: true, mode: 0o700 })
   try {
-    if (machineRootIn(root) === root && readText(join(root, CLAIM)) !== safeHostname())
+    if (machineRootIn(root) === root && tryReadText(join(root, CLAIM)) !== safeHostname())
       writeFileSync(join(root, CLAIM), `${safeHostname()}\n`, { flag: isShared ? 'wx' : 'w', mode: 0o600 })
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
@@ -70,10 +71,10 @@ export function isSharedRoot(root: string): boolean {
 }
 
 function isOfOtherHost(root: string): boolean {
-  const claimed = readText(join(root, CLAIM))
+  const claimed = tryReadText(join(root, CLAIM))
   if (claimed !== undefined) return claimed !== safeHostname()
   // Earlier releases wrote no claim. `up` noted the hostname, and a worker ends its scratch directory's name with it.
-  const cluster = readJson<{ beside?: object; coordinator?: { name: string } }>(
+  const cluster = tryReadJson<{ beside?: object; coordinator?: { name: string } }>(
     join(root, 'worker', 'own-cluster.json')
   )
   const names = orUndefined(() => readdirSync(join(root, 'worker', 'host')))?.map(name => name.split('.')[2]) ?? []
@@ -86,18 +87,8 @@ function isOfOtherHost(root: string): boolean {
 function runsInOtherContainer(root: string): boolean {
   const namespaceOf = (pid: number): string | undefined => orUndefined(() => readlinkSync(`/proc/${pid}/ns/uts`))
   return ['coordinator', 'worker'].some(role => {
-    const { pid = 0, boot } = readJson<{ pid?: number; boot?: string }>(join(root, role, 'api.json')) ?? {}
-    const isNode = readText(`/proc/${pid}/cmdline`)?.split('\0').includes(role) === true
-    return (
-      isNode && boot === readText('/proc/sys/kernel/random/boot_id') && namespaceOf(pid) !== namespaceOf(process.pid)
-    )
+    const { pid = 0, boot } = tryReadJson<{ pid?: number; boot?: string }>(join(root, role, 'api.json')) ?? {}
+    const isNode = tryReadText(`/proc/${pid}/cmdline`)?.split('\0').includes(role) === true
+    return isNode && boot === readBootId() && namespaceOf(pid) !== namespaceOf(process.pid)
   })
-}
-
-function readJson<T>(file: string): T | undefined {
-  return orUndefined(() => JSON.parse(readFileSync(file, 'utf8')) as T)
-}
-
-function readText(file: string): string | undefined {
-  return orUndefined(() => readFileSync(file, 'utf8').trim())
 }

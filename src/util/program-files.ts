@@ -2,6 +2,7 @@ import { type ChildProcess, type SerializationType, spawn } from 'node:child_pro
 import { existsSync, readFileSync, realpathSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { tryReadText } from './try-read.ts'
 
 /** The package root. The build bundles sources, so paths must not depend on a module's location. */
 export const PACKAGE_ROOT = findPackageRoot(fileURLToPath(import.meta.url))
@@ -11,8 +12,7 @@ export const VERSION = (JSON.parse(readFileSync(join(PACKAGE_ROOT, 'package.json
 
 /** The commit of this build. Undefined if it was made outside a git checkout. */
 export function builtCommit(): string | undefined {
-  const file = builtProgram('static/commit')
-  return (existsSync(file) ? readFileSync(file, 'utf8').trim() : '') || undefined
+  return tryReadText(builtProgram('static/commit')) || undefined
 }
 
 /** The version, with the commit as its build metadata: `0.4.0+1d3daaf0`. */

@@ -1,10 +1,11 @@
 import { randomUUID } from 'node:crypto'
-import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, statSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { CommandResult } from '../../model/command.ts'
 import type { HeldCommand } from '../../protocol/commands.ts'
 import { listNamesIfReadable, removeEntry } from '../../runtime/commands/tree.ts'
+import { tryReadJson } from '../../util/try-read.ts'
 import type { JobLink } from './job-link.ts'
 
 const OWNER_FILE = 'job.json'
@@ -55,7 +56,7 @@ export class HeldResults {
   static load(root: string, maxAgeMs: number): HeldResults[] {
     return listNamesIfReadable(root).flatMap(name => {
       const dir = join(root, name)
-      const job = readJson<HeldJob>(join(dir, OWNER_FILE))
+      const job = tryReadJson<HeldJob>(join(dir, OWNER_FILE))
       if (job === undefined || Date.now() - statSync(dir).mtimeMs > maxAgeMs) {
         removeEntry(dir)
         return []
@@ -63,7 +64,7 @@ export class HeldResults {
       const held = new HeldResults(job, root, name)
       held.#hasDirectory = true
       for (const file of listNamesIfReadable(dir).filter(entry => RESULT_FILE.test(entry))) {
-        const command = readJson<FinishedCommand>(join(dir, file))
+        const command = tryReadJson<FinishedCommand>(join(dir, file))
         if (command === undefined) continue
         held.#commands.set(command.result.seq, command)
         held.#onDisk.add(command.result.seq)
@@ -142,13 +143,5 @@ export class HeldResults {
 
   #fileOf(seq: number): string {
     return join(this.dir, `result-${seq}.json`)
-  }
-}
-
-function readJson<T>(path: string): T | undefined {
-  try {
-    return JSON.parse(readFileSync(path, 'utf8')) as T
-  } catch {
-    return undefined
   }
 }

@@ -3,11 +3,7 @@ import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { LOST_IN_PLACE, resultOfFailure, transferFailure } from '../../coordinator/commands/results.ts'
-import {
-  CHECKPOINT_GRACE_MS,
-  DEFAULT_CHECKPOINT_INTERVAL_MS,
-  EPHEMERAL_CHECKPOINT_GRACE_MS
-} from '../../model/checkpoint.ts'
+import { checkpointGraceMs, DEFAULT_CHECKPOINT_INTERVAL_MS } from '../../model/checkpoint.ts'
 import type { CommandResult } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { LossCause } from '../../model/lost-time.ts'
@@ -286,7 +282,7 @@ export class CommandRunner {
       path: this.#checkpointPath,
       fetchedPath,
       intervalMs: context.spec.checkpoint?.intervalMs ?? DEFAULT_CHECKPOINT_INTERVAL_MS,
-      graceMs: host.state.config.ephemeral === undefined ? CHECKPOINT_GRACE_MS : EPHEMERAL_CHECKPOINT_GRACE_MS,
+      graceMs: checkpointGraceMs(host.state.config),
       maxBytes: () => Math.min(LIMITS.checkpointBytes, (host.state.owner.rules?.diskGib ?? Infinity) * GIB),
       wasPreempted: async exitCode => await this.#wasPreempted(exitCode),
       onSaved: isLocal ? async () => undefined : upload,

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Task, WritableArea } from '../../model/task.ts'
@@ -91,7 +91,7 @@ class MemoryState implements TaskState {
   /** undefined until it is restored */
   #bytes: Uint8Array | undefined
   #isRefused = false
-  initial = hashOf(new Uint8Array())
+  initial = hash('sha256', new Uint8Array())
 
   constructor(options: StateOptions) {
     this.#options = options
@@ -112,7 +112,7 @@ class MemoryState implements TaskState {
     if (earlier === undefined) return new Uint8Array()
     try {
       const bytes = await unpackOpaque(earlier.open(), { ...earlier, identity, maxBytes: this.#maxBytes })
-      this.initial = hashOf(bytes)
+      this.initial = hash('sha256', bytes)
       return bytes
     } catch (error) {
       onUnusable(errorMessage(error))
@@ -121,7 +121,7 @@ class MemoryState implements TaskState {
   }
 
   fingerprint(): Promise<string> {
-    if (!this.#isRefused) return Promise.resolve(this.#bytes === undefined ? this.initial : hashOf(this.#bytes))
+    if (!this.#isRefused) return Promise.resolve(this.#bytes === undefined ? this.initial : hash('sha256', this.#bytes))
     const why = `it is larger than ${this.#maxBytes} bytes, or has a symlink or an invalid name`
     return Promise.reject(new NightshiftError('NS_E_TOO_LARGE', why))
   }
@@ -131,8 +131,4 @@ class MemoryState implements TaskState {
   }
 
   async close(): Promise<void> {}
-}
-
-function hashOf(bytes: Uint8Array): string {
-  return createHash('sha256').update(bytes).digest('hex')
 }

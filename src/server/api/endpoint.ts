@@ -9,6 +9,7 @@ import { removeFile } from '../../fs/remove-tree.ts'
 import { isObject, tryParseJson } from '../../util/json.ts'
 import { configDirectory } from '../../util/paths.ts'
 import { readStateFile } from '../../fs/read-file.ts'
+import { readBootId } from '../../util/try-read.ts'
 
 /** The URL and token of a node's HTTP API. */
 export interface Endpoint {
@@ -150,15 +151,6 @@ function tokenIn(file: string, token: string): boolean {
     return readFileSync(file, 'utf8').includes(JSON.stringify(token))
   } catch {
     return false
-  }
-}
-
-/** Undefined if the OS provides no boot id. */
-function readBootId(): string | undefined {
-  try {
-    return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
-  } catch {
-    return undefined
   }
 }
 

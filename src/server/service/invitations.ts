@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { CoordinatorAccess } from '../../coordinator/access/coordinator-access.ts'
 import { createSemaphore } from '../../limits/semaphore.ts'
@@ -184,15 +184,15 @@ export class Invitations {
       this.#published = {}
     })
     const endsAt = clock.now() + LIMITS.loginCodeMs
-    this.#loginCodes.set(hashOf(secret), { ...pending, endsAt })
+    this.#loginCodes.set(hash('sha256', secret), { ...pending, endsAt })
     return { code, endsAt }
   }
 
   /** @param keyName names the new API key in lists */
   async redeemLoginCode(secret: string, keyName: string): Promise<Login> {
     const { clock, people } = this.#context
-    const pending = this.#loginCodes.get(hashOf(secret))
-    this.#loginCodes.delete(hashOf(secret))
+    const pending = this.#loginCodes.get(hash('sha256', secret))
+    this.#loginCodes.delete(hash('sha256', secret))
     if (pending === undefined || pending.endsAt < clock.now())
       throw new NightshiftError('NS_E_INVITATION', 'this login code was used already, or has expired', {
         remedy: '"nightshift login --new" on the coordinator\'s machine prints another'
@@ -217,7 +217,7 @@ export class Invitations {
 
   async #memberFor(worker: string): Promise<User> {
     const { coordinator, people } = this.#context
-    const id = `lender-${hashOf(worker).slice(0, 12)}`
+    const id = `lender-${hash('sha256', worker).slice(0, 12)}`
     const users = people.users()
     const known = users.find(user => user.id === id)
     const linked = coordinator.ledger.linkedUser(worker) ?? id
@@ -265,8 +265,4 @@ export class Invitations {
       networkKey: networkKey === undefined ? undefined : hex(networkKey)
     }
   }
-}
-
-function hashOf(text: string): string {
-  return createHash('sha256').update(text).digest('hex')
 }

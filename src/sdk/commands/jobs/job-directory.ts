@@ -7,6 +7,7 @@ import { isAlive, processMark } from '../../../runtime/processes.ts'
 import { orUndefined } from '../../../util/fallible.ts'
 import { isSharedRoot } from '../../../util/machine-root.ts'
 import { configDirectory, mapRecords } from '../../../util/paths.ts'
+import { readBootId } from '../../../util/try-read.ts'
 import type { CommandMode } from '../types.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 
@@ -189,5 +190,5 @@ function jobIds(): readonly string[] {
 
 /** A process mark can repeat after a reboot. */
 function bootId(): string {
-  return orUndefined(() => fs.readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()) ?? 'unknown'
+  return readBootId() ?? 'unknown'
 }
