@@ -128,3 +128,24 @@ def test_what_cannot_be_sent_is_named(tmp_path: Path) -> None:
     assert "the argument file" in argument
     assert size.startswith("NameError") and size.endswith(" 20000000")
     assert "nightshift: huge " in stderr
+
+
+@pytest.mark.parametrize(("release", "expected"), [("", "[1, 2, 3]"), ("0.3", "[1, 1, 1]")])
+def test_a_script_for_release_0_3_gets_a_copy_for_each_call(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, expected: str
+) -> None:
+    monkeypatch.setenv("NIGHTSHIFT_COMPAT", release)
+    script = """
+        import nightshift
+        scratch, total, kept = [], 0, []
+        def start(): kept.append(0)
+        def work(n):
+            global total
+            total += 1
+            scratch.append(n)
+            kept.append(n)
+            return len(scratch), total, len(kept)
+        with nightshift.Executor(1, initializer=start) as pool:
+            print(*map(list, zip(*pool.map(work, range(3)))))
+        """
+    assert run_script(tmp_path, script) == f"{expected} {expected} [2, 3, 4]\n"

@@ -5,7 +5,7 @@ import type { Halt } from '../sdk/commands/types.ts'
 import { changedDefaults } from '../util/changed-defaults.ts'
 
 const VARIABLE = 'NIGHTSHIFT_COMPAT'
-/** Their meanings are today's. */
+/** The CLI has their meanings. The Python package adapts to 0.3 by itself. */
 const WITHOUT_ADAPTER = /^(0\.[34](\.\d+)?)?$/
 
 /** Makes a top-level command, and the nodes that it starts, behave as in the release that the variable names. */

@@ -59,6 +59,13 @@ class Namespace:
         self._pending = {digest: group for digest, group in self._groups.items() if digest in outdated}
         self._selected = image
 
+    def forget_globals(self) -> None:
+        """Has the next image set each global afresh, apart from the initializer's."""
+        for attribute in [name for name in self._versions[MAIN] if (MAIN, name) not in self._pinned]:
+            del self._versions[MAIN][attribute]
+            self._shelf.pop(attribute, None)
+        self._selected = None
+
     def install(self) -> None:
         """Unpickling may run code that uses another variable, so a failed group is tried again after the others."""
         errors: dict[bytes, Exception] = {}

@@ -183,6 +183,8 @@ class Runner:
 
     def _prepare(self, image: tuple[str | None, bytes]) -> None:
         """In the order of a script: imports, then definitions and globals, then settings."""
+        if os.environ.get("NIGHTSHIFT_COMPAT") in ("0.3", "0.3.0"):  # That release gave each call its own copy.
+            self._namespace.forget_globals()
         self._namespace.select(image)
         if self._imports is not None:
             imports, self._imports = self._imports, None
