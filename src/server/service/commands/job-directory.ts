@@ -10,6 +10,7 @@ import { errorMessage } from '../../../model/errors.ts'
 import type { LostTime } from '../../../model/lost-time.ts'
 import { type BlobPart, checkpointName, type HeldCommand } from '../../../protocol/commands.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
+import { tryReadJson } from '../../../util/try-read.ts'
 import { blobsOf } from './event-queue.ts'
 
 const IDENTITY = 'identity.json'
@@ -77,11 +78,7 @@ export class JobScratch {
 
   /** Undefined for a file that is missing or torn. */
   read<T>(name: string): T | undefined {
-    try {
-      return JSON.parse(readFileSync(join(this.path, name), 'utf8')) as T
-    } catch {
-      return undefined
-    }
+    return tryReadJson<T>(join(this.path, name))
   }
 
   /** Stores a value for a reopening; does nothing unless the job is resumable. Without it the job starts afresh. */
