@@ -73,6 +73,8 @@ describe('a resumable job', () => {
         (await Promise.all((await lines('starts')).map(processState))).filter(it => it === 'gone').length === 2
     )
     await cluster.startCoordinator()
+    // the short commands of a machine that stays away from a reopened job are copied to another
+    await bothWorkers()
     const second = await cluster.start(spec, commands, options)
     await until(() => second.events.filter(({ type }) => type === 'result').length === 2)
     await signal('late')
@@ -105,6 +107,7 @@ describe('a resumable job', () => {
     await cluster.desktop.stop('SIGKILL')
     await cluster.startCoordinator()
     await cluster.startWorker('desktop')
+    await bothWorkers()
     const { results } = await cluster.run(spec, shell(line('a'), line('c')), options)
     expect(results.map(({ stdout }) => text(stdout))).toEqual(['a\n', 'c\n'])
     expect((await lines('kept')).sort()).toEqual(['a', 'b', 'c'])
