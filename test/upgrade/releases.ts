@@ -9,7 +9,8 @@ import { lock } from 'proper-lockfile'
 export const exec = promisify(execFile)
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
-const RELEASE_CACHE = join(ROOT, 'node_modules/.cache/nightshift/releases')
+/** Not below node_modules, where a release's build would take its own source for a package. */
+const RELEASE_CACHE = join(ROOT, '.cache/releases')
 const BUILT = '.built'
 
 /** Every release, oldest first. */
