@@ -30,6 +30,8 @@ export const printed = (events: readonly CommandEvent[]): string[] =>
 export const processState = async (pid: string | undefined): Promise<string> =>
   /State:\t([^Z])/.exec(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''))?.[1] ?? 'gone'
 
+const hasExited = ({ process }: StartedNode): boolean => process.exitCode !== null || process.signalCode !== null
+
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects or `hiddenFiles`. */
@@ -73,6 +75,7 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
   const [laptop, desktop] = await Promise.all([worker('laptop', []), worker('desktop', blind)])
   const workers = { laptop, desktop }
   let api = await Api.of(coordinator.dataDir)
+  const unfinished = new Set<string>()
   const project = async (): Promise<string> => await mkdtemp(join(projects, 'p-'))
 
   async function start(
@@ -101,15 +104,42 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
         events.push(event)
         if (event.type === 'result') results.push(event.result)
         if (event.type === 'snapshot-wanted') await api.call('PUT', `${ROUTES}/${id}/snapshot`, { paths: snapshot })
-        if (event.type === 'end')
-          return { ...event, id, blobDir, events, results: results.sort((a, b) => a.seq - b.seq) }
+        if (event.type !== 'end') continue
+        unfinished.delete(id)
+        return { ...event, id, blobDir, events, results: results.sort((a, b) => a.seq - b.seq) }
       }
       throw new Error('the events broke off')
     }
     const add = async (more: readonly CommandSpec[]): Promise<void> => {
       await api.call('POST', `${ROUTES}/${id}/tasks`, { commands: more, close: true })
     }
-    return { id, blobDir, events, add, done: read() }
+    const done = read()
+    // a test that stops the coordinator, or fails, never awaits it
+    done.catch(() => undefined)
+    unfinished.add(id)
+    return { id, blobDir, events, add, done }
+  }
+
+  /** Starts a stopped coordinator again, at the same address. */
+  async function startCoordinator(): Promise<void> {
+    const address = coordinator.addresses[0]?.replace(/\/p2p\/.*/, '') ?? ''
+    coordinator = await launchCoordinator(['--listen', address, '--profile', 'local'])
+    api = await Api.of(coordinator.dataDir)
+  }
+
+  async function startWorker(name: 'laptop' | 'desktop'): Promise<void> {
+    workers[name] = await worker(name, name === 'desktop' ? blind : [])
+  }
+
+  /** Undoes what earlier tests have left: stopped or frozen nodes, and jobs that occupy slots. */
+  async function restore(): Promise<void> {
+    if (hasExited(coordinator)) await startCoordinator()
+    for (const name of ['laptop', 'desktop'] as const) {
+      if (hasExited(workers[name])) await startWorker(name)
+      else workers[name].process.kill('SIGCONT')
+    }
+    for (const id of unfinished) await api.request('POST', `${ROUTES}/${id}/cancel`, { running: 'kill' })
+    unfinished.clear()
   }
 
   return {
@@ -126,15 +156,9 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
     get desktop() {
       return workers.desktop
     },
-    /** Starts a stopped coordinator again, at the same address. */
-    startCoordinator: async () => {
-      const address = coordinator.addresses[0]?.replace(/\/p2p\/.*/, '') ?? ''
-      coordinator = await launchCoordinator(['--listen', address, '--profile', 'local'])
-      api = await Api.of(coordinator.dataDir)
-    },
-    startWorker: async (name: 'laptop' | 'desktop') => {
-      workers[name] = await worker(name, name === 'desktop' ? blind : [])
-    },
+    startCoordinator,
+    startWorker,
+    restore,
     project,
     start,
     run: async (...job: Parameters<typeof start>) => await (await start(...job)).done,

@@ -2,13 +2,13 @@ import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { CommandResult, RunningOutput } from '../../src/model/command.ts'
 import { newJobId } from '../../src/model/task.ts'
 import { type Cluster, printed, processState, ROUTES, shell, startCluster, text } from './cluster.ts'
 
-const PATIENCE = { timeout: 60_000, interval: 100 }
-vi.setConfig({ testTimeout: 180_000, hookTimeout: 120_000 })
+/** The coordinator notices a frozen worker only after about 45 seconds. */
+const PATIENCE = { timeout: 150_000, interval: 100 }
 
 let cluster: Cluster
 /** Commands see this directory as it is, whereas /tmp is private to each of them. */
@@ -18,6 +18,9 @@ beforeAll(async () => {
   cluster = await startCluster()
   signals = join('/dev/shm', `nightshift-${randomBytes(6).toString('hex')}`)
   await mkdir(signals)
+})
+beforeEach(async () => {
+  await cluster.restore()
   await bothWorkers()
 })
 afterAll(async () => {
@@ -32,6 +35,13 @@ const bothWorkers = async (): Promise<void> =>
     const { machines } = (await cluster.api.call('GET', `${ROUTES}/capacity`)) as { machines: { slots: number }[] }
     return machines.filter(({ slots }) => slots > 0).length === 2
   })
+/** Submits once both machines have their slots. The first command then goes to the laptop, whichever was ready first. */
+const startOnBoth: Cluster['start'] = async (spec, commands, options) => {
+  const job = await cluster.start(spec, [], { ...options, close: false })
+  await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
+  await job.add(commands)
+  return job
+}
 const resumable = () => ({ resumption: { id: newJobId({ bytes: randomBytes }) } })
 const awaitSignal = (name: string): string => `until [ -e ${signals}/${name} ]; do sleep 0.1; done`
 const signal = async (name: string): Promise<void> => await writeFile(join(signals, name), '')
@@ -55,10 +65,7 @@ describe('a resumable job', () => {
           `echo $$ >> ${signals}/starts; echo begun; ${awaitSignal(when)}; seq 30000; echo $HOSTNAME > out$PARALLEL_SEQ`
       )
     )
-    const first = await cluster.start(spec, [], { ...options, close: false })
-    first.done.catch(() => undefined)
-    await until(() => first.events.some(event => event.type === 'status' && event.slots === 4))
-    await first.add(commands)
+    const first = await startOnBoth(spec, commands, options)
     await until(async () => {
       const output = (await cluster.api.call('GET', `${ROUTES}/${first.id}/output`)) as { commands: RunningOutput[] }
       return output.commands.filter(({ stdout }) => atob(stdout.data) === 'begun\n').length === 4
@@ -96,7 +103,6 @@ describe('a resumable job', () => {
     const options = resumable()
     const line = (word: string): string => `echo ${word} >> ${signals}/kept; ${awaitSignal('go')}; echo ${word}`
     const first = await cluster.start(spec, shell(line('a'), line('b')), options)
-    first.done.catch(() => undefined)
     await until(async () => (await lines('kept')).length === 2)
     await cluster.coordinator.stop('SIGKILL')
     await signal('go')
@@ -126,12 +132,10 @@ describe('a resumable job', () => {
   })
 
   it('runs an in-place command once when its client opens the job again', async () => {
-    await bothWorkers()
     const spec = { cwd: await cluster.project(), inPlace: true }
     const options = resumable()
     const commands = shell(`echo once >> log; ${awaitSignal('reopened')}`)
     const first = await cluster.start(spec, commands, options)
-    first.done.catch(() => undefined)
     await until(() => existsSync(join(spec.cwd, 'log')))
     const second = await cluster.start(spec, commands, options)
     await signal('reopened')
@@ -171,17 +175,16 @@ describe('checkpoints', () => {
     expect(text(done.results[0]?.stdout)).toBe('first\nsecond\n')
     expect(noticesOf(done)).toContain('scratch')
     expect(await checkpointsIn(done.blobDir)).toEqual([])
-    await cluster.startWorker('desktop')
   })
 
   it.each([
     ['continues on another machine after its worker is killed', false, 'laptop\n'],
     ['starts afresh from a torn checkpoint, and says so', true, 'desktop\n']
   ])('%s', async (_, isTorn, out) => {
-    await bothWorkers()
     const name = `kill-${isTorn}`
-    const job = await cluster.start({ checkpoint, liveOutput: true }, shell(twoSteps(name)))
+    const job = await startOnBoth({ checkpoint, liveOutput: true }, shell(twoSteps(name)))
     await until(async () => printed(job.events).length > 0 && (await lines(`${name}-starts`)).length === 1)
+    expect(await lines(`${name}-starts`)).toEqual(['laptop'])
     await until(async () => {
       const [file] = await checkpointsIn(job.blobDir)
       return file !== undefined && (await readFile(file, 'latin1')).includes('latest')
@@ -194,13 +197,11 @@ describe('checkpoints', () => {
     expect(filesOf(done.results[0]!)['out']).toBe(out)
     expect(noticesOf(done).includes('unusable')).toBe(isTorn)
     expect(done.lost).toMatchObject([{ machine: 'laptop', cause: 'WORKER_LOST' }])
-    await cluster.startWorker('laptop')
   })
 
   it.each(['local', 'remote'] as const)(
     'gives a persistent process its directory back after exit code 85 (%s)',
     async placement => {
-      await bothWorkers()
       const argv = ['perl', '-e', await readFile(new URL('checkpointing-runner.pl', import.meta.url), 'utf8')]
       const job = await cluster.start({ persistent: { argv }, checkpoint: {}, placement }, [], { close: false })
       await cluster.api.call('POST', `${ROUTES}/${job.id}/requests`, { requests: [{ seq: 1, data: '' }], close: true })
