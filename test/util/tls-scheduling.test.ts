@@ -144,8 +144,11 @@ it('temporarily blocks only the server whose handshake stalled the process', asy
     )
   const serveAt = async (host: string): Promise<number> => await listen(createTlsServer({ key: pem, cert: pem }), host)
   const [costly, honest] = [await serveAt('127.0.0.3'), await serveAt('127.0.0.4')]
+  // A real stall of this CPU time lasts so long on a busy machine that the next handshake times out.
+  const advance = freezeClock()
   const stall = (): undefined => {
-    for (const start = process.cpuUsage(); process.cpuUsage(start).user < 1_500_000;) burnCpu()
+    advance(1500)
+    vi.spyOn(process, 'cpuUsage').mockReturnValueOnce({ user: 1_500_000, system: 0 })
   }
   const slow = connectThrottledTls({ host: '127.0.0.3', port: costly }, socket =>
     connect({ socket, ca: pem, checkServerIdentity: stall })
