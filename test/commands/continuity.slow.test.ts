@@ -35,7 +35,7 @@ const bothWorkers = async (): Promise<void> =>
     const { machines } = (await cluster.api.call('GET', `${ROUTES}/capacity`)) as { machines: { slots: number }[] }
     return machines.filter(({ slots }) => slots > 0).length === 2
   })
-/** Submits once both machines have their slots. The first command then goes to the laptop, whichever was ready first. */
+/** Submits once both machines have slots, so that the first command goes to the laptop. */
 const startOnBoth: Cluster['start'] = async (spec, commands, options) => {
   const job = await cluster.start(spec, [], { ...options, close: false })
   await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
@@ -102,7 +102,7 @@ describe('a resumable job', () => {
     const spec = { cwd: await cluster.project(), placement: 'remote' as const }
     const options = resumable()
     const line = (word: string): string => `echo ${word} >> ${signals}/kept; ${awaitSignal('go')}; echo ${word}`
-    const first = await cluster.start(spec, shell(line('a'), line('b')), options)
+    await cluster.start(spec, shell(line('a'), line('b')), options)
     await until(async () => (await lines('kept')).length === 2)
     await cluster.coordinator.stop('SIGKILL')
     await signal('go')
@@ -135,7 +135,7 @@ describe('a resumable job', () => {
     const spec = { cwd: await cluster.project(), inPlace: true }
     const options = resumable()
     const commands = shell(`echo once >> log; ${awaitSignal('reopened')}`)
-    const first = await cluster.start(spec, commands, options)
+    await cluster.start(spec, commands, options)
     await until(() => existsSync(join(spec.cwd, 'log')))
     const second = await cluster.start(spec, commands, options)
     await signal('reopened')
