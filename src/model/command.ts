@@ -36,6 +36,8 @@ export const CommandJobSpecSchema = Type.Object(
     inPlace: Type.Optional(Type.Boolean()),
     /** `local`: only the caller's machine. `remote`: only the others. Default: all own machines */
     placement: Type.Optional(Choice(['local', 'remote'])),
+    /** leaves out machines that would get a snapshot instead of seeing the caller's file system */
+    needsView: Type.Optional(Type.Boolean()),
     /** commands at a time on all machines together; may exceed their slots. Default: one per slot */
     parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: LIMITS.parallelCommands })),
     /** a slot starts its next command only after the client has acknowledged the last result */
@@ -44,6 +46,8 @@ export const CommandJobSpecSchema = Type.Object(
     tries: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
     /** running time of one attempt, without pauses */
     timeoutMs: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
+    /** instead of `timeoutMs`: a multiple of the median time of successful commands. It applies to running ones too */
+    timeoutFactor: Type.Optional(Type.Number({ exclusiveMinimum: 0 })),
     /** minimum time between two starts */
     delayMs: Type.Optional(Type.Number({ minimum: 0 })),
     /** reservation and limit of one command. Default: a slot's share, raised on demand up to the machine */

@@ -124,6 +124,8 @@ export interface WorkerOffer {
   readonly runsPersistent?: boolean
   /** it keeps the work of resumable jobs, and saves checkpoints */
   readonly resumes?: boolean
+  /** absent from releases that would ignore the message `timeout` */
+  readonly adjustsTimeouts?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** its slots are an allocation, which `spec.parallel` must not oversubscribe */
@@ -147,6 +149,8 @@ export interface BlobPart {
 export type SchedulingMessage =
   | { readonly type: 'grant' | 'revoke'; readonly slot: number }
   | { readonly type: 'run'; readonly assignment: Assignment }
+  /** replaces the job's timeout, also for running commands */
+  | { readonly type: 'timeout'; readonly ms: number }
   /** return those that have not started */
   | { readonly type: 'recall'; readonly seqs: readonly number[] }
   /** kill the command and return it */

@@ -14,19 +14,29 @@ export function offerForJob(offer: WorkerOffer, { gpus = 0 }: CommandJobSpec): W
   return { ...offer, slots: 0, reason: 'it lends no GPU at the moment; run "nightshift config set gpu always" there' }
 }
 
+/** Why a worker's release cannot run this job; undefined if it can. */
+export function whatReleaseLacks(offer: WorkerOffer, spec: CommandJobSpec): string | undefined {
+  if (spec.persistent !== undefined && offer.runsPersistent !== true) return 'its release cannot run function calls'
+  if (spec.timeoutFactor !== undefined && offer.adjustsTimeouts !== true) return 'its release has no relative timeouts'
+  return undefined
+}
+
 /** How many of the job's commands each machine should run at a time. `machines` has the caller's first. */
 export function slotQuotas(
   machines: readonly JobMachine[],
   spec: CommandJobSpec,
   now: number
 ): Map<JobMachine, number> {
-  const usable = machines.filter(
+  const available = machines.filter(
     ({ state, dropped, expiring, offer, joinedAt }) =>
       (dropped ?? expiring) === undefined &&
       offer.slots > 0 &&
       (state === 'ready' || (state === 'preparing' && now - joinedAt < PREPARATION_MS))
   )
   const { gpus = 0, cores = 1, memoryMiB = 1 } = spec
+  // a smaller machine would kill a command that uses what it has reserved
+  const largeEnough = available.filter(({ offer }) => offer.memoryMiB >= memoryMiB)
+  const usable = largeEnough.length > 0 ? largeEnough : available
   // unlike slots, GPUs are never oversubscribed
   const gpuLimit = (machine: JobMachine): number => (gpus === 0 ? Infinity : Math.floor(machine.gpus / gpus))
   const capacity = (machine: JobMachine): number => {

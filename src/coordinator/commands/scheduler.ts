@@ -6,6 +6,7 @@ import { CommandTable, type SchedulerEffect } from './job-state.ts'
 import type { Losses } from './losses.ts'
 import { judge } from './outcomes.ts'
 import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
+import { RelativeTimeout } from './relative-timeout.ts'
 import { resizeSlots, unusedSlots } from './slots.ts'
 import { CommandTask, type JobMachine, runFrom } from './task.ts'
 
@@ -32,12 +33,14 @@ export class CommandScheduler {
   readonly #spec: CommandJobSpec
   readonly #job: CommandTable
   readonly #adoption: Adoption
+  readonly #timeout: RelativeTimeout | undefined
   #callerSeenAt: number | undefined
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
     this.#job = new CommandTable(spec)
     this.#adoption = new Adoption(spec, this.#job)
+    this.#timeout = spec.timeoutFactor === undefined ? undefined : new RelativeTimeout(spec.timeoutFactor)
   }
 
   /** the caller's first */
@@ -102,7 +105,9 @@ export class CommandScheduler {
   }
 
   join(...args: Parameters<CommandTable['join']>): JobMachine {
-    return this.#job.join(...args)
+    const machine = this.#job.join(...args)
+    machine.timeoutMs = undefined
+    return machine
   }
 
   ready(...args: Parameters<Adoption['ready']>): void {
@@ -167,6 +172,7 @@ export class CommandScheduler {
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
     const verdict = judge(this.#spec, this.machines, { machine, task, result })
+    if (verdict.kind === 'accept') this.#timeout?.recordSuccess(result.wallMs)
     const reported = verdict.kind === 'accept' ? result : this.#job.keepBestFailure(task, result, verdict.rank)
     if (verdict.kind === 'retry') {
       task.failedAttempt = result.attempts
@@ -200,6 +206,7 @@ export class CommandScheduler {
   /** Visits every machine: adjusts slots, fills them, and moves waiting commands. */
   #scan(now: number, isStarting: boolean): void {
     this.#adoption.watchAbsences(now)
+    this.#sendTimeout()
     this.#assignSlots(now)
     const { active } = this.#job
     this.#job.index.rebuild(active, now)
@@ -224,6 +231,16 @@ export class CommandScheduler {
     )
     for (const task of unconfirmed) this.#job.finish(task, task.bestFailure?.result)
     if (unconfirmed.length > 0) this.#job.queue.prune()
+  }
+
+  #sendTimeout(): void {
+    const ms = this.#timeout?.ms
+    if (ms === undefined) return
+    for (const machine of this.machines) {
+      if (machine.state !== 'ready' || machine.timeoutMs === ms) continue
+      machine.timeoutMs = ms
+      this.#job.send(machine, { type: 'timeout', ms })
+    }
   }
 
   #assignSlots(now: number): void {

@@ -108,6 +108,8 @@ export class JobMachine {
   /** in lockstep: results that still occupy a slot */
   readonly unacknowledged = new Set<number>()
   meanMs: number | undefined
+  /** the relative timeout that it was last sent */
+  timeoutMs: number | undefined
   succeeded = 0
   failed = 0
   /** commands that failed here and succeeded elsewhere */

@@ -74,6 +74,9 @@ export class CommandQueue {
         this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads))
         if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break
+      case 'timeout':
+        context.timeoutMs = message.ms
+        break
       case 'recall':
         this.#returnTasks(task => task.startedAt === undefined && message.seqs.includes(task.seq))
         break

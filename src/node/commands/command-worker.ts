@@ -128,6 +128,7 @@ export class CommandWorker implements CommandServer {
         withholdsGpus: !gpus,
         runsPersistent: true,
         resumes: true,
+        adjustsTimeouts: true,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
         ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
       }

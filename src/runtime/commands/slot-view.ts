@@ -20,6 +20,8 @@ export interface SlotContext {
   readonly dir: string
   /** the best view that has not failed */
   viewKind: ViewKind
+  /** replaces that of the spec, and may change while commands run */
+  timeoutMs?: number
   readonly notify: (message: string) => void
   /** replaces paths into the caller's Python environment */
   readonly redirect?: (argv: readonly string[]) => readonly string[]

@@ -96,7 +96,7 @@ export class Slot {
         gate,
         memory,
         pool,
-        timeoutMs: spec.timeoutMs ?? Infinity,
+        timeoutMs: () => this.#context.timeoutMs ?? spec.timeoutMs ?? Infinity,
         spentMs,
         backgroundMs: kind === 'in-place' ? Infinity : BACKGROUND_GRACE_MS,
         onOutput: print

@@ -21,7 +21,7 @@ const SCRATCH_FULL: CommandFailure = {
 export interface Supervision {
   readonly signal: AbortSignal
   readonly gate: RunGate
-  readonly timeoutMs: number
+  readonly timeoutMs: () => number
   /** the time of earlier runs, which counts towards the timeout and the result */
   readonly spentMs?: number
   /** how long background processes may go on after the command has exited */
@@ -96,8 +96,8 @@ export async function supervise(
         notes.push(`background processes were killed ${backgroundMs / 1000} s after their command; add "wait" to it`)
       killAtMs = Infinity
       kill()
-    } else if (failure === undefined && elapsedMs() >= timeoutMs) {
-      failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs / 1000} s`, remedy: 'raise --timeout' }
+    } else if (failure === undefined && elapsedMs() >= timeoutMs()) {
+      failure = { code: 'TIMEOUT', message: `timed out after ${timeoutMs() / 1000} s`, remedy: 'raise --timeout' }
       killAtMs = elapsedMs() + TERMINATION_GRACE_MS
       launcher.send(['signal', 'TERM'])
     } else if (failure === undefined && isScratchFullSince(startedAt)) {
@@ -133,7 +133,7 @@ export async function supervise(
       cpuMs,
       peakMemoryBytes: Math.round(peakMiB * 1024 ** 2),
       ...(memory.isLimit ? { memoryLimitMiB: memory.reservedMiB } : {}),
-      ...(timeoutMs === Infinity ? {} : { timeoutMs })
+      ...(timeoutMs() === Infinity ? {} : { timeoutMs: timeoutMs() })
     }
     return { startedAt, ...exit, ...failed, wallMs: elapsedMs(), resources, notes }
   } finally {

@@ -63,7 +63,7 @@ export class PersistentProcess {
       gate: this.#gate,
       memory: this.#claim,
       pool,
-      timeoutMs: Infinity,
+      timeoutMs: () => Infinity,
       backgroundMs: 0,
       isIdle: () => this.#current === undefined,
       onOutput: (stream, bytes) => this.#current?.limits.onOutput(stream, bytes),

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import type { SchedulerEffect } from '../../../coordinator/commands/job-state.ts'
-import { offerForJob } from '../../../coordinator/commands/placement.ts'
+import { offerForJob, whatReleaseLacks } from '../../../coordinator/commands/placement.ts'
 import { resultOfFailure } from '../../../coordinator/commands/results.ts'
 import { CommandScheduler } from '../../../coordinator/commands/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../../../coordinator/commands/status.ts'
@@ -237,8 +237,8 @@ export class RunningCommandJob {
     this.#members.set(channel, member)
     this.#memberOf.set(member.machine, member)
     this.#remote.expect(member)
-    if (this.persistent !== undefined && offer.runsPersistent !== true)
-      return this.#refuse(member, 'its release cannot run function calls; upgrade Nightshift there')
+    const lack = whatReleaseLacks(offer, this.spec)
+    if (lack !== undefined) return this.#refuse(member, `${lack}; upgrade Nightshift there`)
     if (this.spec.checkpoint !== undefined && offer.resumes !== true)
       this.#notify(member, 'its release saves no checkpoints; upgrade Nightshift there')
     const { key } = this.#directory
@@ -321,7 +321,8 @@ export class RunningCommandJob {
   #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
     member.endProbe()
     if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
-    const obstacle = this.#remote.whyTooOld(ready)
+    const lacksView = !ready.isLocal && this.spec.needsView === true
+    const obstacle = lacksView ? "it cannot see this machine's file system" : this.#remote.whyTooOld(ready)
     if (obstacle !== undefined) return this.#refuse(member, obstacle)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
     this.#scheduler.ready(member.machine, Date.now(), ready)
