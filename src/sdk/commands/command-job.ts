@@ -1,4 +1,3 @@
-import { statSync } from 'node:fs'
 import { delimiter, isAbsolute, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
@@ -12,13 +11,13 @@ import type * as Wire from '../../model/command.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { directExec } from '../template/direct-exec.ts'
-import { NESTING_VARIABLE } from './nesting.ts'
+import { jobSpec } from './job-spec.ts'
 import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
 import type { Change, Content } from './transaction.ts'
 import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
-import { commandFiles, listSnapshot, writableDirectories } from './view.ts'
+import { canWriteWithin, commandFiles, listSnapshot } from './view.ts'
 
 const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
@@ -39,12 +38,15 @@ type EventOf<T> = Extract<Wire.CommandEvent, { type: T }>
 /**
  * Runs commands on the user's own machines. The coordinator stores nothing of them. After its restart, or one of this
  * process, the job is created again under the same id with what is not committed, and adopts what workers still hold.
+ *
+ * Commands may be added while the job runs. A job's writable directories are fixed, so if a new command needs another
+ * one, the job ends with those that it has, and is created again for the rest.
  */
 export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
-  readonly #tasks: ReadonlyMap<number, PlannedTask<C>>
-  readonly #total: number
+  readonly #tasks: Map<number, PlannedTask<C>>
+  #total: number
   readonly #following: ReconnectOptions<JobClient>
   readonly #shell: string
   readonly #directExec: ReturnType<typeof directExec>
@@ -58,6 +60,14 @@ export class CommandJob<C extends FilledCommand> {
   #outstandingBytes = 0
   #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
+  #isInputOpen: boolean
+  /** those of the current spec */
+  #writable: readonly string[] = []
+  /** added commands wait for a spec with more writable directories */
+  #isOutgrown = false
+  /** the coordinator's job exists, and has not been closed */
+  #takesCommands = false
+  #submitting = Promise.resolve()
   /** since the job last sent an event */
   #failedReopenings = 0
 
@@ -70,6 +80,7 @@ export class CommandJob<C extends FilledCommand> {
     total: number
   ) {
     this.#total = total
+    this.#isInputOpen = request.more !== undefined
     this.#client = client
     this.#request = request
     this.#session = session
@@ -86,18 +97,39 @@ export class CommandJob<C extends FilledCommand> {
     return this.#job.id !== ''
   }
 
+  /** Takes commands of `CommandRequest.more`. */
+  add(tasks: readonly PlannedTask<C>[]): void {
+    for (const task of tasks) this.#tasks.set(task.command.seq, task)
+    this.#total += tasks.length
+    const { list } = this.#session.context
+    this.#isOutgrown ||= this.#request.inPlace !== true && !canWriteWithin(list, tasks, this.#writable)
+    if (!this.#isOutgrown) this.#unsent = tasks.toReversed().concat(this.#unsent)
+    // The event loop throws the error, when it submits next.
+    this.#submitMore().catch(() => undefined)
+  }
+
+  endInput(): void {
+    this.#isInputOpen = false
+    this.add([])
+  }
+
   async run(): Promise<void> {
     const session = this.#session
     const { journal, notices } = session.context
-    const spec = this.#spec()
+    let spec = jobSpec(this.#request, session)
     const wasSubmitted = journal.runsOfJob.some(run => journal.isOfRound(run) && run.submitted !== undefined)
     for (;;) {
-      const left = [...this.#tasks.values()].filter(task => !session.hasResult(task))
+      this.#takesCommands = false
+      await this.#submitting.catch(() => undefined)
+      this.#submitting = Promise.resolve()
       if (session.events.drain?.aborted === true) return await this.#cancel()
       try {
         if ((wasSubmitted || this.wasAccepted) && (await this.#wasAborted()))
           return notices.line(`job ${journal.job.id} was aborted`)
-        return await this.#runOnce(spec, left)
+        if (this.#isOutgrown) spec = jobSpec(this.#request, session)
+        const left = [...this.#tasks.values()].filter(task => !session.hasResult(task))
+        const { state } = await this.#runOnce(spec, left)
+        if (state === 'CANCELLED' || !this.#isOutgrown) return
       } catch (error) {
         const isForgotten = ['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)
         const isLast = ++this.#failedReopenings > MAX_FAILED_REOPENINGS
@@ -123,24 +155,30 @@ export class CommandJob<C extends FilledCommand> {
     return job?.state === 'CANCELLED' && job.error === undefined
   }
 
-  async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly PlannedTask<C>[]): Promise<void> {
+  async #runOnce(spec: Wire.CommandJobSpec, tasks: readonly PlannedTask<C>[]): Promise<EventOf<'end'>> {
+    this.#writable = spec.writable ?? []
+    this.#isOutgrown = false
     this.#unsent = tasks.toReversed()
     this.#outstanding.clear()
     this.#outstandingBytes = 0
     const { events, context, committer, counts } = this.#session
     const { id, isDetached } = context.journal.job
+    const page = this.#nextPage()
     const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
       spec,
       id,
       readerTimeoutMs: isDetached === true ? DETACHED_READER_TIMEOUT_MS : undefined,
       progress: { ...counts, total: this.#total },
-      ...this.#nextPage()
+      ...page
     })
     const { commitLog } = created
     this.#job = created
+    this.#takesCommands = !page.close
     context.journal.add([{ type: 'submitted', commitLog }])
     if (commitLog !== undefined) committer.log.open(commitLog)
     events.onStatus?.({ jobId: this.#job.id })
+    // Commands may have been added during the request.
+    if (this.#request.more !== undefined) this.add([])
     const onDrain = (): void => void this.#drain().catch(() => undefined)
     events.drain?.addEventListener('abort', onDrain)
     const end = await this.#follow(spec).finally(() => events.drain?.removeEventListener('abort', onDrain))
@@ -150,10 +188,11 @@ export class CommandJob<C extends FilledCommand> {
     if (end.error !== undefined)
       throw new NightshiftError(end.error.code as ErrorCode, end.error.message, { remedy: end.error.remedy })
     if (end.state === 'CANCELLED' && !this.#isDraining) context.notices.line(`job ${this.#job.id} was aborted`)
+    return end
   }
 
   async #follow({ lockstep }: Wire.CommandJobSpec): Promise<EventOf<'end'>> {
-    const { events, context, signal } = this.#session
+    const { events, signal } = this.#session
     for (;;) {
       const stream = followItems<Wire.CommandEvent>(`${ROUTE}/${this.#job.id}/events`, this.#following)
       for await (const group of eventGroups(stream, lockstep === true ? 0 : GROUP_WINDOW_MS)) {
@@ -170,15 +209,14 @@ export class CommandJob<C extends FilledCommand> {
             events.onStatus?.({ jobId: this.#job.id, ...event })
           }
         }
-        if (context.isSequential) await this.#session.committer.settle()
-        else await this.#session.committer.flush()
+        await this.#session.commit()
         signal.throwIfAborted()
         const end = group.find(event => event.type === 'end')
         if (end === undefined && events.drain?.aborted === true) await this.#drain()
         if (seqs.length > 0) await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs })
         if (end !== undefined) return end
         if (group.some(({ type }) => type === 'snapshot-wanted')) await this.#sendSnapshot().catch(ignoreIfEnded)
-        await this.#submitMore().catch(ignoreIfEnded)
+        await this.#submitMore()
       }
     }
   }
@@ -275,43 +313,6 @@ export class CommandJob<C extends FilledCommand> {
     this.#session.events.onLiveOutput?.({ command, epoch: attempt, stream, text, bytes, isUntrusted: false })
   }
 
-  #spec(): Wire.CommandJobSpec {
-    const { name, env = process.env, envNames = [], write = [], network, jobs, ...request } = this.#request
-    const { context, events } = this.#session
-    const cwd = context.list.root.path
-    const { id, round } = context.journal.job
-    const hasCheckpoints = request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
-    // With the round in the spec, a retry adopts no result from before the user's fix.
-    const variables = { ...env, [NESTING_VARIABLE]: `${id}/${round}` }
-    const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
-    return {
-      name: name.slice(0, 150) || 'map',
-      cwd,
-      cwdInode: String(statSync(cwd, { bigint: true }).ino),
-      env: Object.fromEntries(
-        Object.entries(variables).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]))
-      ),
-      forwardEnv: [...envNames, NESTING_VARIABLE],
-      umask: process.umask(),
-      writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
-      network: network === true || network === 'implied',
-      inPlace: request.inPlace,
-      placement: request.placement,
-      parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
-      lockstep: (context.isSequential && request.inPlace !== true) || request.halt !== undefined,
-      tries: request.tries,
-      timeoutMs: scaled(request.timeoutS, 1000),
-      delayMs: scaled(request.delayS, 1000),
-      memoryMiB: scaled(request.memoryGiB, 1024),
-      cores: request.cores,
-      gpus: request.gpus,
-      priority: request.priority,
-      slotToken: request.slotToken,
-      checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
-      liveOutput: events.onLiveOutput !== undefined
-    }
-  }
-
   #nextPage(): { readonly commands: readonly Wire.CommandSpec[]; readonly close: boolean } {
     const { list, isSequential } = this.#session.context
     const commands: Wire.CommandSpec[] = []
@@ -319,10 +320,11 @@ export class CommandJob<C extends FilledCommand> {
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
       const task = this.#unsent.pop()
       if (task === undefined) break
-      const { seq, words, stdin, checkpointPatterns } = task.command
+      const { seq, words, env, stdin, checkpointPatterns } = task.command
       const command = {
         seq,
         argv: this.#directExec(words).map(word => (word === SHELL ? this.#shell : word)),
+        env,
         files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
         checkpointPatterns: checkpointPatterns?.slice(),
         stdin: stdin?.map(part =>
@@ -336,17 +338,31 @@ export class CommandJob<C extends FilledCommand> {
       this.#outstandingBytes += bytes
       commands.push(command)
     }
-    return { commands, close: this.#unsent.length === 0 }
+    return { commands, close: this.#hasSentAll }
   }
 
+  get #hasSentAll(): boolean {
+    return this.#unsent.length === 0 && (!this.#isInputOpen || this.#isOutgrown)
+  }
+
+  /** One request at a time, so that the one that closes the job comes last. */
   async #submitMore(): Promise<void> {
+    this.#submitting = this.#submitting.then(async () => await this.#sendPages().catch(ignoreIfEnded))
+    await this.#submitting
+  }
+
+  async #sendPages(): Promise<void> {
     while (
-      this.#unsent.length > 0 &&
+      this.#takesCommands &&
+      (this.#unsent.length > 0 || this.#hasSentAll) &&
       !this.#isDraining &&
       this.#outstanding.size < MAX_OUTSTANDING.commands &&
       this.#outstandingBytes < MAX_OUTSTANDING.bytes
-    )
-      await this.#post(`${ROUTE}/${this.#job.id}/tasks`, this.#nextPage())
+    ) {
+      const page = this.#nextPage()
+      this.#takesCommands = !page.close
+      await this.#post(`${ROUTE}/${this.#job.id}/tasks`, page)
+    }
   }
 
   async #sendSnapshot(): Promise<void> {

@@ -2,11 +2,12 @@ import type { JobClient } from '../client/jobs-api.ts'
 import { backupRemovals } from '../../fs/operations.ts'
 import type { CommandCapacity } from '../../model/command.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
+import { abortable } from '../../util/deadline.ts'
 import { FileFinder } from '../template/file-finder.ts'
 import { CommandJob } from './command-job.ts'
 import { Committer } from './committer.ts'
 import type { ChunkJobs } from './isolated/chunk-jobs.ts'
-import { Journal } from './journal.ts'
+import { Journal, type Stamps } from './journal.ts'
 import { type CommandNotice, Notices } from './notices.ts'
 import { PlacedFiles } from './placed-files.ts'
 import { projectStamps, Resumption, type ResumeVerdict } from './resume.ts'
@@ -61,6 +62,12 @@ export async function planCommands<C extends FilledCommand>(
   const { cwd, template, image = '' } = request
   if (mode !== 'transaction' && request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined))
     throw checkpointRefusal(mode)
+  if (mode === 'isolated' && request.timeoutFactor !== undefined)
+    throw new NightshiftError(
+      'NS_E_USAGE',
+      '--timeout in percent needs your own machines, and a coordinator on this one',
+      { remedy: 'give it a time, like 90 or 5m' }
+    )
   await checkSentFiles(request, allowsUntrustedWorkers(request))
   const journal = await Journal.open(cwd, [{ words: template.words, mark: template.mark }, image], request.job)
   const { job } = journal
@@ -95,7 +102,9 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   /** the commands that `run` will report, in input order */
   readonly pending: readonly C[]
   /** the commands of the job: the pending ones, and those that its earlier runs have ended */
-  readonly total: number
+  total: number
+  /** `CommandRequest.more` has not been read to its end */
+  isInputOpen: boolean
   /** commands that an earlier job has done */
   readonly skipped: number
   /** why commands run again */
@@ -107,9 +116,12 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   readonly #resumption: Resumption<C> | undefined
   readonly #legacyKeys: readonly string[]
   readonly #verdicts: readonly ResumeVerdict[]
+  #hasEnded = false
+  #inputError: unknown
 
   constructor(request: CommandRequest<C>, mode: CommandMode, journal: Journal) {
     this.#request = request
+    this.isInputOpen = request.more !== undefined
     this.#mode = mode
     this.#journal = journal
     this.#list = new TaskList(request)
@@ -130,16 +142,19 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const session = new CommandSession(
       this.#tasks('run', 'continue', 'replay', 'uncertain'),
       committer,
-      withHalt(events, this.#request.halt, this.total)
+      withHalt(events, this.#request.halt, this.total),
+      this.#request.isChained
     )
     let summary: CommandSummary<C> | undefined
     try {
       try {
         await this.#start(session)
         await this.#execute(client, session)
+        if (this.#inputError !== undefined) session.stop(this.#inputError)
       } catch (error) {
         if (!session.signal.aborted) session.stop(error)
       }
+      this.#hasEnded = true
       summary = await session.finish()
       return summary
     } finally {
@@ -219,13 +234,9 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     }
     if (!inPlace) this.#undo(session)
     this.#reopenCommitLog(session.committer)
-    journal.add([{ type: 'project', stamps: projectStamps(list, this.#mode !== 'isolated') }])
-    const tasks = this.#tasks('run', 'continue')
-    for (let first = 0; first < tasks.length; first += NOTES_PER_WRITE) {
-      const page = tasks.slice(first, first + NOTES_PER_WRITE)
-      journal.add(page.map(task => ({ type: 'started', key: task.key, reads: list.reads(task) })))
-    }
-    for (const { key } of tasks) journal.entries.delete(key)
+    const tracksProject = this.#mode !== 'isolated' && this.#request.isChained !== true
+    journal.add([{ type: 'project', stamps: projectStamps(list, tracksProject) }])
+    this.#recordStarts(this.#tasks('run', 'continue'))
     journal.written.clear()
     for (const task of this.#tasks('counted')) {
       const ending = journal.entries.get(task.key)?.ending
@@ -236,6 +247,34 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       if (ending !== undefined) session.end(task, replayed(ending))
       else session.lose(task, 'it was interrupted in place, and its input has changed: check that before a rerun')
     }
+  }
+
+  #recordStarts(tasks: readonly PlannedTask<C>[]): void {
+    const readsOf = (task: PlannedTask<C>): Stamps => (this.#request.isChained === true ? [] : this.#list.reads(task))
+    for (let first = 0; first < tasks.length; first += NOTES_PER_WRITE) {
+      const page = tasks.slice(first, first + NOTES_PER_WRITE)
+      this.#journal.add(page.map(task => ({ type: 'started', key: task.key, reads: readsOf(task) })))
+    }
+    for (const { key } of tasks) this.#journal.entries.delete(key)
+  }
+
+  /** Passes on the commands that arrive during the run. After an error in the input, the earlier ones still finish. */
+  async #takeMore(session: CommandSession<C>, job: CommandJob<C>): Promise<void> {
+    if (this.#request.more === undefined) return
+    try {
+      for await (const commands of this.#request.more) {
+        if (this.#hasEnded) return
+        const tasks = this.#list.add(commands)
+        this.#recordStarts(tasks)
+        this.total += tasks.length
+        session.add(tasks)
+        job.add(tasks)
+      }
+      if (!this.#hasEnded) this.isInputOpen = false
+    } catch (error) {
+      this.#inputError = error
+    }
+    if (!this.#hasEnded) job.endInput()
   }
 
   #undo(session: CommandSession<C>): void {
@@ -279,24 +318,33 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     }
     if (isIsolated) return
     const job = new CommandJob(client, this.#request, session, tasks, this.total)
+    const reading = this.#takeMore(session, job)
     await job.run().catch(async (error: unknown) => {
       const { code, message } = asNightshiftError(error)
-      const request = code === 'NS_E_PLATFORM' && !job.wasAccepted ? this.#asIsolated() : undefined
+      if (code !== 'NS_E_PLATFORM' || job.wasAccepted || this.#request.isChained === true) throw error
+      await abortable(reading, session.signal)
+      const request = this.#asIsolated()
       if (request === undefined) throw error
       session.events.onNotice?.(`${message}, so ${ISOLATED_NOTICE}`)
-      await (await openChunkJobs(client, request, session)).run(tasks, [], new Map())
+      await (await openChunkJobs(client, request, session)).run(this.#tasks('run', 'continue'), [], new Map())
     })
   }
 
   /** The request for a coordinator that refuses a command job; undefined if it would not mean the same there. */
   #asIsolated(): CommandRequest<C> | undefined {
     const { root, paths, constants } = this.#list
-    const { inPlace, commands, base = [] } = this.#request
+    const { inPlace, timeoutFactor, base = [] } = this.#request
+    if (timeoutFactor !== undefined) return undefined
+    const commands = this.#list.tasks.map(({ command }) => command)
     const inputs = commands.flatMap(({ files }) => files)
     if (commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)) return undefined
     if (inPlace === true || [...inputs, ...base].some(({ hostPath }) => !root.contains(hostPath))) return undefined
     const finder = new FileFinder(root.path, true)
     const named = [...constants].flatMap(path => finder.below(root.display(paths.get(path)?.typed ?? path)) ?? [])
-    return { ...this.#request, base: [...new Map([...base, ...named].map(file => [file.path, file])).values()] }
+    return {
+      ...this.#request,
+      commands,
+      base: [...new Map([...base, ...named].map(file => [file.path, file])).values()]
+    }
   }
 }

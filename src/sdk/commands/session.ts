@@ -32,12 +32,15 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
   readonly #undelivered = new Map<PlannedTask<C>, CommandOutcome<C>>()
   readonly #failed = new Map<PlannedTask<C>, CommandOutcome<C>>()
   readonly #order: PlannedTask<C>[]
+  /** only for chained commands: how many had ended when each arrived, and when each had ended itself; by seq */
+  readonly #chain: { readonly addedAt: Map<number, number>; readonly endedAt: Map<number, number> } | undefined
   #error: unknown
   #next = 0
   #ended = 0
   #delivering = Promise.resolve()
 
-  constructor(tasks: readonly PlannedTask<C>[], committer: Committer, events: CommandEvents<C>) {
+  constructor(tasks: readonly PlannedTask<C>[], committer: Committer, events: CommandEvents<C>, isChained = false) {
+    this.#chain = isChained ? { addedAt: new Map(), endedAt: new Map() } : undefined
     this.events = events
     this.committer = committer
     this.#order = events.order === 'completion' ? [] : [...tasks]
@@ -66,12 +69,29 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.#stop.abort(error)
   }
 
+  /** Expects the results of further commands. */
+  add(tasks: readonly PlannedTask<C>[]): void {
+    for (const task of tasks) {
+      if (this.events.order !== 'completion') this.#order.push(task)
+      this.#chain?.addedAt.set(task.command.seq, this.#ended)
+    }
+    this.events.onAdded?.(tasks.map(({ command }) => command))
+  }
+
+  /** Commits the results that were taken. Deferred writes are applied too if the next commands must see them. */
+  async commit(): Promise<void> {
+    if (this.context.isSequential || this.#chain !== undefined) await this.committer.settle()
+    else await this.committer.flush()
+    if (this.#chain !== undefined) this.#deliverLater(false)
+  }
+
   hasResult(task: PlannedTask<C>): boolean {
     return this.#taken.has(task)
   }
 
   /** Stages a result; the command ends with the committer's next flush. One call at a time. */
   async take(task: PlannedTask<C>, { ending, origin, wasSent, changes, effects }: BackendResult): Promise<void> {
+    this.#forgetPredecessors(task, changes)
     const hasFailed = ending.exitCode !== 0
     const author = { key: task.key, seq: task.command.seq, origin, hasFailed, wasSent }
     const operations = hasFailed ? undefined : this.cleanups.get(task.key)
@@ -95,7 +115,8 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.#undelivered.set(task, outcome)
     if (this.events.order === 'completion') this.#order.push(task)
     this.events.onEnded?.(outcome)
-    this.#deliverLater(false)
+    if (this.#chain === undefined) this.#deliverLater(false)
+    else this.#chain.endedAt.set(task.command.seq, this.#ended)
   }
 
   /** Counts a command that an earlier run of the job has ended and delivered. */
@@ -140,6 +161,18 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
       filesWritten: this.committer.filesWritten,
       notices: this.context.notices.all(),
       ...(this.lost.length === 0 ? {} : { lost: this.lost })
+    }
+  }
+
+  /** A chained command has seen the files of those that ended before it arrived, so changing one is no conflict. */
+  #forgetPredecessors({ command }: PlannedTask<C>, changes: readonly Change[]): void {
+    if (this.#chain === undefined) return
+    const { list, writers } = this.context
+    const addedAt = this.#chain.addedAt.get(command.seq) ?? 0
+    for (const change of changes) {
+      const path = list.root.locate(change.path)
+      const writer = writers.get(path)
+      if (writer !== undefined && (this.#chain.endedAt.get(writer) ?? Infinity) <= addedAt) writers.delete(path)
     }
   }
 

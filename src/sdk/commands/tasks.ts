@@ -5,7 +5,7 @@ import { ABSENT, containsPath, type Stamp, stampAt, stampOf, tryStat } from '../
 import { realLocation, RootedDir } from '../../fs/rooted-dir.ts'
 import type { Stamps } from './journal.ts'
 import { shortHash } from './json-lines-log.ts'
-import { pathWords } from './path-words.ts'
+import { type PathWord, pathWords } from './path-words.ts'
 import type { FilledCommand, CommandRequest, CommandStdin } from './types.ts'
 
 /** A path that commands name, as it was before the run. Commands that name the same path share the object. */
@@ -41,17 +41,18 @@ const MAX_PATTERN_MATCHES = 500_000
 /** The commands of a request, and what they name. */
 export class TaskList<C extends FilledCommand = FilledCommand> {
   readonly root: RootedDir
-  readonly tasks: readonly PlannedTask<C>[]
+  readonly tasks: PlannedTask<C>[] = []
   /** by located path */
   readonly paths = new Map<string, NamedPath>()
   /** paths that the template names, whatever the input is */
   readonly constants: ReadonlySet<string>
-  readonly #request: Pick<CommandRequest, 'commands' | 'base'>
+  readonly #request: Pick<CommandRequest, 'commands' | 'base' | 'more'>
   readonly #env: NonNullable<CommandRequest['env']>
   readonly #byTyped = new Map<string, NamedPath>()
   readonly #realDirectories = new Map<string, string>()
   readonly #matches = new Map<string, readonly string[]>()
   readonly #programs: readonly string[]
+  readonly #keyCounts = new Map<string, number>()
 
   constructor(request: CommandRequest<C>) {
     this.#request = request
@@ -61,8 +62,15 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     const constant = pathWords(words.length === 1 ? ['-c', ...words] : words, this.#env).map(({ text }) => text)
     this.constants = new Set(constant.map(text => this.root.locate(text)))
     this.#programs = constant.flatMap(text => this.#ownProgram(text) ?? [])
-    const keys = numbered(request.commands.map(({ words, stdin = [] }) => shortHash([words, ...stdin.map(stdinKey)])))
-    this.tasks = request.commands.map((command, i) => ({ key: keys[i] ?? '', command, named: this.#namedBy(command) }))
+    this.add(request.commands)
+  }
+
+  add(commands: readonly C[]): readonly PlannedTask<C>[] {
+    const hashes = commands.map(({ words, stdin = [] }) => shortHash([words, ...stdin.map(stdinKey)]))
+    const keys = numbered(hashes, this.#keyCounts)
+    const added = commands.map((command, i) => ({ key: keys[i] ?? '', command, named: this.#namedBy(command) }))
+    for (const task of added) this.tasks.push(task)
+    return added
   }
 
   /** The keys that releases up to data format 2 gave the commands, in input order. */
@@ -101,9 +109,10 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     for (const entry of named) Object.assign(entry, inspect(entry.path))
   }
 
-  #namedBy({ words, files }: FilledCommand): readonly NamedPath[] {
+  #namedBy({ words, files, outputDirectories }: FilledCommand): readonly NamedPath[] {
     const named = new Set(files.map(({ hostPath }) => this.#entry(hostPath)))
-    for (const { text, redirect, isPattern } of pathWords(words, this.#env)) {
+    const texts: readonly PathWord[] = outputDirectories?.map(text => ({ text })) ?? pathWords(words, this.#env)
+    for (const { text, redirect, isPattern } of texts) {
       const typed = resolve(this.root.path, text)
       if (KERNEL_PATH.test(typed) || TOO_LONG.test(typed)) continue
       const entry = this.#entry(typed)
@@ -124,7 +133,9 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     this.#realDirectories.set(parent, real)
     const path = real === parent ? typed : join(real, basename(typed))
     const { type, stamp } = inspect(path)
-    const entry = { typed, path, type, stamp, users: 0, isAppendedTo: false, isTruncated: false }
+    // Commands that have yet to arrive will name it too.
+    const users = this.#request.more !== undefined && this.constants.has(path) ? 1 : 0
+    const entry = { typed, path, type, stamp, users, isAppendedTo: false, isTruncated: false }
     this.#byTyped.set(typed, entry)
     this.paths.set(path, entry)
     return entry
@@ -138,7 +149,7 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
     const rest = pattern.slice(prefix.length)
     const base = resolve(this.root.path, prefix)
     const depth = rest.split('/').length
-    const commands = this.#request.commands.length
+    const commands = Math.max(this.#request.commands.length, this.tasks.length)
     const listing = `\0${depth}${base}`
     const tree = new RootedDir(base).walk(({ path }) => path.split('/').length <= depth)
     const paths = this.#matches.get(listing) ?? take(tree, MAX_TRACKED_ENTRIES).map(({ path }) => path)
@@ -172,8 +183,7 @@ function stdinKey(part: CommandStdin): unknown {
 }
 
 /** Makes equal keys distinct. */
-function numbered(keys: readonly string[]): readonly string[] {
-  const counts = new Map<string, number>()
+function numbered(keys: readonly string[], counts = new Map<string, number>()): readonly string[] {
   return keys.map(key => {
     const count = (counts.get(key) ?? 0) + 1
     counts.set(key, count)

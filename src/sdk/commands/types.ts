@@ -46,6 +46,10 @@ export interface FilledCommand {
   readonly files: readonly LocalFile[]
   /** the parts are concatenated; default: empty */
   readonly stdin?: readonly CommandStdin[] | undefined
+  /** in addition to the request's; not in isolated mode */
+  readonly env?: Readonly<Record<string, string>> | undefined
+  /** the directories that it writes to. If they are given, `words` are not searched for paths */
+  readonly outputDirectories?: readonly string[] | undefined
   /** the files that hold its state, as in .gitignore */
   readonly checkpointPatterns?: readonly string[] | undefined
 }
@@ -73,6 +77,8 @@ export interface CommandRunOptions {
   /** runs of a failing command, including the first; default 2 */
   readonly tries?: number | undefined
   readonly timeoutS?: number | undefined
+  /** instead of `timeoutS`: a multiple of the median time of successful commands; not in isolated mode */
+  readonly timeoutFactor?: number | undefined
   /** minimum time between two starts */
   readonly delayS?: number | undefined
   /** stops the run early; a slot then starts nothing before its last outcome was seen */
@@ -116,6 +122,13 @@ export interface CommandRequest<C extends FilledCommand = FilledCommand> extends
   readonly cwd: string
   /** in input order */
   readonly commands: readonly C[]
+  /** further commands, which arrive while the first ones run. Not with `resume`, or in isolated mode */
+  readonly more?: AsyncIterable<readonly C[]> | undefined
+  /**
+   * The commands are steps of a workflow. Each builds on those that had ended when it arrived, and may replace their
+   * files. An outcome is delivered only when all its writes are applied. The workflow's engine does the resuming.
+   */
+  readonly isChained?: boolean | undefined
   /** the command before replacement; with `cwd` and `image` it identifies the resume record */
   readonly template: { readonly words: readonly string[]; readonly mark?: string | undefined }
   /** of the job */
@@ -175,6 +188,8 @@ export interface CommandEvents<C extends FilledCommand = FilledCommand> {
   readonly drain?: AbortSignal | undefined
   /** in completion order, as soon as the result is recorded: for progress, job logs and halting */
   readonly onEnded?: ((outcome: CommandOutcome<C>) => void) | undefined
+  /** commands of `CommandRequest.more` have joined the run */
+  readonly onAdded?: ((commands: readonly C[]) => void) | undefined
   /** before all else, for each command that an earlier run of the same job has ended and delivered */
   readonly onEarlier?: ((outcome: CommandOutcome<C>) => Promise<void> | void) | undefined
   /**

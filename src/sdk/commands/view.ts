@@ -19,7 +19,10 @@ const MAX_IMPLIED_WRITABLE = 8
  * The directories outside the working directory that commands name, and those in `write`.
  * @throws NS_E_OUTPUT_UNWRITABLE
  */
-export function writableDirectories({ root, paths }: TaskList, write: readonly string[]): readonly string[] {
+export function writableDirectories(
+  { root, paths }: Pick<TaskList, 'root' | 'paths'>,
+  write: readonly string[]
+): readonly string[] {
   const named = new Set<string>()
   for (const { path, type, isAppendedTo, isTruncated } of paths.values()) {
     if (type === 'directory') named.add(realLocation(path))
@@ -32,6 +35,16 @@ export function writableDirectories({ root, paths }: TaskList, write: readonly s
   for (let depth = deepest; implied.length > MAX_IMPLIED_WRITABLE && depth > 2; depth--)
     implied = outermost(implied.map(path => (depthOf(path) === depth ? dirname(path) : path)))
   return [...new Set([...write.map(path => ensureDirectory(resolve(root.path, path))), ...implied])]
+}
+
+/** Whether these commands need no writable directory beyond the given ones. */
+export function canWriteWithin(
+  { root }: TaskList,
+  tasks: readonly PlannedTask[],
+  writable: readonly string[]
+): boolean {
+  const paths = new Map(tasks.flatMap(({ named }) => named.map(entry => [entry.path, entry] as const)))
+  return writableDirectories({ root, paths }, []).every(path => writable.some(given => containsPath(given, path)))
 }
 
 function outermost(paths: readonly string[]): readonly string[] {

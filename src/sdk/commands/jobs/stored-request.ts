@@ -20,7 +20,7 @@ const SESSION_VARIABLE = new RegExp(
  * @template Settings what the frontend needs besides, as plain data
  */
 export interface StoredRequest<C extends FilledCommand, Settings> {
-  readonly request: Omit<CommandRequest<C>, 'env' | 'job' | 'declaredOutputs'>
+  readonly request: Omit<CommandRequest<C>, 'env' | 'job' | 'more' | 'declaredOutputs'>
   readonly settings: Settings
   /** by position in `request.commands`; only isolated commands need them */
   readonly outputs: readonly (readonly string[])[]
@@ -33,7 +33,7 @@ export interface StoredRequest<C extends FilledCommand, Settings> {
 
 export function saveRequest<C extends FilledCommand>(
   job: JobDirectory,
-  { env = process.env, job: _, declaredOutputs, ...request }: CommandRequest<C>,
+  { env = process.env, job: _, more: __, declaredOutputs, ...request }: CommandRequest<C>,
   settings: unknown
 ): void {
   const { mode, isDetached } = job.record

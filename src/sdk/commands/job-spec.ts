@@ -1,0 +1,51 @@
+import { statSync } from 'node:fs'
+import type { CommandJobSpec } from '../../model/command.ts'
+import { LIMITS } from '../../model/limits.ts'
+import { NESTING_VARIABLE } from './nesting.ts'
+import type { CommandSession } from './session.ts'
+import type { CommandRequest, FilledCommand } from './types.ts'
+import { writableDirectories } from './view.ts'
+
+/** The spec of the coordinator's job, for the commands that the session has so far. */
+export function jobSpec<C extends FilledCommand>(
+  given: CommandRequest<C>,
+  { context, events }: CommandSession<C>
+): CommandJobSpec {
+  const { name, env = process.env, envNames = [], write = [], network, jobs, ...request } = given
+  const cwd = context.list.root.path
+  const { id, round } = context.journal.job
+  const hasCheckpoints = request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
+  // With the round in the spec, a retry adopts no result from before the user's fix.
+  const variables = { ...env, [NESTING_VARIABLE]: `${id}/${round}` }
+  // Only in lockstep does a slot's view show what was written since its last command.
+  const needsFreshView = context.isSequential || request.more !== undefined
+  const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
+  return {
+    name: name.slice(0, 150) || 'map',
+    cwd,
+    cwdInode: String(statSync(cwd, { bigint: true }).ino),
+    env: Object.fromEntries(
+      Object.entries(variables).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]))
+    ),
+    forwardEnv: [...envNames, NESTING_VARIABLE],
+    umask: process.umask(),
+    writable: request.inPlace === true ? [] : [...writableDirectories(context.list, write)],
+    network: network === true || network === 'implied',
+    inPlace: request.inPlace,
+    placement: request.placement,
+    parallel: jobs === undefined ? undefined : Math.min(jobs, LIMITS.parallelCommands),
+    needsView: request.isChained,
+    lockstep: (needsFreshView && request.inPlace !== true) || request.halt !== undefined,
+    tries: request.tries,
+    timeoutMs: scaled(request.timeoutS, 1000),
+    timeoutFactor: request.timeoutFactor,
+    delayMs: scaled(request.delayS, 1000),
+    memoryMiB: scaled(request.memoryGiB, 1024),
+    cores: request.cores,
+    gpus: request.gpus,
+    priority: request.priority,
+    slotToken: request.slotToken,
+    checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
+    liveOutput: events.onLiveOutput !== undefined
+  }
+}
