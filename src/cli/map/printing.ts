@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { CommandOutcome, LiveOutput } from '../../sdk/commands/types.ts'
 import type { MappedCommand } from '../../sdk/template/expand.ts'
 import { type Arguments, commandText, fillWord } from '../../sdk/template/replacement.ts'
+import { errorLine } from '../../util/error-line.ts'
 import { escapeControls } from '../output.ts'
 import type { StreamName } from './hangup.ts'
 import type { MapOptions } from './options.ts'
@@ -19,7 +20,6 @@ interface Shown extends Readonly<Record<StreamName, ShownLines>> {
 
 /** How much of a failed command's stderr is searched for the cause. */
 const TAIL_BYTES = 8192
-const MAX_CAUSE_LENGTH = 300
 const MAX_NAME_BYTES = 255
 const NEWLINE = 0x0a
 
@@ -127,16 +127,10 @@ function tagged(part: Uint8Array, tag: string, isLineStart: boolean): Buffer {
   return Buffer.from((isLineStart ? label : '') + text.replace(/\n(?!$)/g, () => `\n${label}`), 'latin1')
 }
 
-/** The last line of stderr that is not a stack frame or a runtime's closing line. */
 async function causeOf({ stderr }: Outcome): Promise<string> {
   let tail: Buffer = Buffer.alloc(0)
   for await (const part of stderr.read()) tail = Buffer.concat([tail, part.subarray(-TAIL_BYTES)]).subarray(-TAIL_BYTES)
-  const lines = tail
-    .toString()
-    .trim()
-    .split(/[\r\n]+/)
-  const cause = lines.findLast(line => !/^(\s|\}|Node\.js v|Execution halted|Try '.*--help')/.test(line))
-  return (cause ?? '').slice(0, MAX_CAUSE_LENGTH)
+  return errorLine(tail.toString())
 }
 
 /** Writes GNU parallel's layout, `DIR/1/a/2/b`: each value below the number or name of its source. */

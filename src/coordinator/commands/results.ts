@@ -1,8 +1,8 @@
 import type { CommandFailure, CommandResult, ContentRef } from '../../model/command.ts'
+import { errorLine } from '../../util/error-line.ts'
 
 const MISSING =
   /No such file or directory|Too many levels of symbolic links|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
-const MAX_ERROR_CHARS = 300
 
 export const LOST_IN_PLACE: CommandFailure = {
   code: 'WORKER_LOST',
@@ -30,8 +30,8 @@ export function withRemoteHint(result: CommandResult): CommandResult {
 }
 
 export function describeFailure({ failure, error, exitCode, stderr }: CommandResult): string {
-  const lastLine = inlineText(stderr).trim().split('\n').at(-1)?.slice(0, MAX_ERROR_CHARS) ?? ''
-  return failure?.message ?? error ?? `exit code ${exitCode}${lastLine === '' ? '' : `: ${lastLine}`}`
+  const line = errorLine(inlineText(stderr))
+  return failure?.message ?? error ?? `exit code ${exitCode}${line === '' ? '' : `: ${line}`}`
 }
 
 export function contentsOf({ stdout, stderr, replies, changes }: CommandResult): ContentRef[] {
