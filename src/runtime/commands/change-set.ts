@@ -22,6 +22,7 @@ export class ChangeSet {
   readonly changes: PathChange[] = []
   readonly notes: string[] = []
   readonly discarded: string[] = []
+  readonly uncarried: { readonly path: string; readonly what: 'links' | 'xattrs' }[] = []
   readonly #prefix: string
   readonly #argv: readonly string[]
   readonly #content: ResultContent
@@ -30,6 +31,10 @@ export class ChangeSet {
     this.#argv = argv
     this.#prefix = `${cwd}/`
     this.#content = content
+  }
+
+  get hasRemovals(): boolean {
+    return this.changes.some(({ kind }) => kind === 'remove')
   }
 
   /** Python writes these as a side effect of importing. They are left out, unless the command is about them. */
@@ -63,6 +68,7 @@ export class ChangeSet {
       return
     }
     makeAccessible(file, stats)
+    if (stats.isFile() && stats.nlink > 1) this.uncarried.push({ path: absolute, what: 'links' })
     if (stats.isDirectory()) {
       if (before?.stats.mode !== stats.mode) this.#add({ kind: 'directory', ...attributes })
     } else if (before?.stats.isFile() !== true || !(await startsWith(after, before))) {

@@ -51,8 +51,9 @@ export class CopyView implements View {
     this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout)
   }
 
-  async reset({ paths, entries }: CommandInputs): Promise<void> {
-    const { snapshot, seesCommits, cwd, hidden, recorded } = this.#layout
+  async reset({ paths, entries, ...inputs }: CommandInputs): Promise<void> {
+    const { snapshot, cwd, hidden, recorded } = this.#layout
+    const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
     if (snapshot !== undefined) {
       const shared = [...snapshot.staged.values()].map(({ entry }) => entry)
       await this.#copy.update([...directoryEntries(this.#mountPoints), ...shared, ...entries])

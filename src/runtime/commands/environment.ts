@@ -59,10 +59,10 @@ export function hiddenDirectories(dataDirs: readonly string[], used: readonly st
 }
 
 export function jobDirectories(
-  { cwd, writable = [] }: CommandJobSpec,
+  { cwd, writable = [], network }: CommandJobSpec,
   env: Variables,
   dataDirs: readonly string[]
-): Pick<ViewLayout, 'cwd' | 'recorded' | 'temporary' | 'caches' | 'hidden'> {
+): Pick<ViewLayout, 'cwd' | 'recorded' | 'temporary' | 'caches' | 'hidden' | 'sockets'> {
   const recorded = outermost([cwd, ...writable].filter(path => path !== '/' && path !== '/dev'))
   const hidden = hiddenDirectories(dataDirs, [cwd, ...writable])
   const scratch = (paths: readonly (string | undefined)[], taken: readonly string[]): readonly string[] =>
@@ -74,7 +74,9 @@ export function jobDirectories(
   const caches = scratch([cache], [...temporary, ...hidden]).filter(
     path => ![cwd, ...writable].some(used => isWithin(used, [path]))
   )
-  return { cwd, recorded, hidden, temporary, caches }
+  // A command that may use the network may use the SSH agent to log in.
+  const sockets = network === true ? existing([env['SSH_AUTH_SOCK']]) : []
+  return { cwd, recorded, hidden, temporary, caches, sockets }
 }
 
 function existing(paths: readonly (string | undefined)[]): string[] {

@@ -4,7 +4,7 @@
 # A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
 # launcher.ts. When its input closes it kills the running command, so none outlives the worker.
 use strict;
-my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LGETXATTR) = map { $_ + 0 } @ARGV;
+my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR) = map { $_ + 0 } @ARGV;
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
 my ($child, $killed, $reaps);
@@ -96,6 +96,19 @@ sub place {
   utime $mtime, $mtime, $path;
 }
 
+# The extended attributes below a directory, as a path and a name each. Python's caches are large and never have any.
+sub xattrs {
+  my ($root, $relative) = @_;
+  map {
+    my $path = "$relative$_";
+    my $list = "\0" x 4096;
+    my $size = syscall $LLISTXATTR, "$root/$path", $list, length $list;
+    my @own = map { ($path, $_) } split /\0/, substr $list, 0, $size < 0 ? 0 : $size;
+    lstat "$root/$path";
+    (@own, -d _ && $_ ne '__pycache__' ? xattrs($root, "$path/") : ());
+  } names("$root/$relative");
+}
+
 sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
 
 sub read_if_ready {
@@ -184,11 +197,8 @@ my %requests = (
     syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount $type on $target: $!\n";
   },
   umount => sub { syscall($UMOUNT, $_[0], $MNT_DETACH) == 0 or die "cannot unmount $_[0]: $!\n" },
-  getxattr => sub {
-    my $value = "\0" x 16;
-    my $size = syscall $LGETXATTR, $_[0], $_[1], $value, 16;
-    reply('r', $size < 0 ? '' : substr $value, 0, $size);
-  },
+  xattrs => sub { reply('r', join "\0", xattrs($_[0], '')) },
+  read => sub { reply('r', slurp($_[0])) },
 );
 
 sub serve { my ($name, @fields) = split /\0/, take(unpack 'N', take(4)), -1; $requests{$name}->(@fields) }

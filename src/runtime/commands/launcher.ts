@@ -3,14 +3,14 @@ import { existsSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import type { LogStream } from '../../model/task.ts'
-import { encodeOsString } from '../../util/os-string.ts'
+import { decodeOsString, encodeOsString } from '../../util/os-string.ts'
 import { cachedProgramSource } from '../../util/program-files.ts'
 import { signalProcess, reniceProcess } from '../processes.ts'
 
-/** Linux's numbers for mount, umount2, unshare, prctl and lgetxattr. */
-const GENERIC_SYSCALLS = [40, 39, 97, 167, 9]
+/** Linux's numbers for mount, umount2, unshare, prctl and llistxattr. */
+const GENERIC_SYSCALLS = [40, 39, 97, 167, 12]
 const SYSCALLS_BY_ARCH: Partial<Record<string, readonly number[]>> = {
-  x64: [165, 166, 272, 157, 192],
+  x64: [165, 166, 272, 157, 195],
   arm64: GENERIC_SYSCALLS,
   riscv64: GENERIC_SYSCALLS,
   loong64: GENERIC_SYSCALLS
@@ -43,7 +43,9 @@ type Request =
 
 type Query =
   | readonly ['ping']
-  | readonly ['getxattr', path: string, name: string]
+  /** answered with a relative path and a name for each extended attribute, all separated by NUL */
+  | readonly ['xattrs', directory: string]
+  | readonly ['read', path: string]
   /** answered with the wait status and the CPU milliseconds */
   | readonly ['run', cwd: string, stdin: string, assignments: number, ...assignmentsThenArgv: string[]]
 
@@ -151,7 +153,7 @@ export class Launcher {
   #handle(type: string, payload: Buffer): void {
     if (type === 'o' || type === 'e') this.#listener?.onOutput(type === 'o' ? 'stdout' : 'stderr', payload)
     else if (type === 'f') this.#listener?.onFrames?.(payload)
-    else if (type === 'r') this.#pending.other?.resolve(payload.toString())
+    else if (type === 'r') this.#pending.other?.resolve(decodeOsString(payload))
     else if (type === 'b') this.#listener?.onBackground()
     else if (type === 'p') {
       this.#pids = (payload.toString().match(/\d+/g) ?? []).map(Number)

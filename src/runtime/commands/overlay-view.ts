@@ -1,16 +1,17 @@
 import { chmodSync, existsSync, mkdirSync, statSync, symlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { isWithin } from '../host/machine-programs.ts'
 import type { ChangeSet } from './change-set.ts'
+import { reportDiscarded } from './discarded.ts'
 import { CAN_MOUNT, Launcher } from './launcher.ts'
 import { mountPoints, sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, StagingArea } from './staging-area.ts'
-import { type FoundFile, listNames, listNamesIfReadable, listTree, lstatIfExists, permissions } from './tree.ts'
+import { type FoundFile, listNames, listTree, permissions } from './tree.ts'
 import { readUpperLayer } from './upper-layer.ts'
 import type { CommandInputs, ViewLayout, View } from './view.ts'
 
 const MS_RDONLY = 1
-const MAX_DISCARDED = 16
+const MS_BIND = 4096
 
 interface Mount {
   /** names its directory in the slot's, which is the launcher's working directory */
@@ -33,6 +34,8 @@ export class OverlayView implements View {
   /** outermost first */
   readonly #mounts: readonly Mount[]
   readonly #inputs: StagingArea | undefined
+  #resetAt = 0
+  #hasReportedCaches = false
 
   /** Throws, or its launcher fails, where no overlay can be mounted. */
   constructor(layout: ViewLayout, dir: string) {
@@ -67,8 +70,10 @@ export class OverlayView implements View {
     }
   }
 
-  async reset({ entries }: CommandInputs): Promise<void> {
-    const { snapshot, seesCommits } = this.#layout
+  async reset({ entries, ...inputs }: CommandInputs): Promise<void> {
+    const { snapshot } = this.#layout
+    const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
+    this.#resetAt = Date.now()
     const changed = await this.#inputs?.update([
       ...directoryEntries(this.#mounts.map(({ target }) => target)),
       ...entries.filter(
@@ -109,15 +114,24 @@ export class OverlayView implements View {
           if (isWithin(this.cwd, [path]))
             changes.notes.push(`writes to ${path} outside the current directory were discarded; add --write DIR`)
       } else if (role === 'recorded') {
-        const isOpaque = async (relative: string): Promise<boolean> =>
-          (await this.launcher.ask(['getxattr', `${id}/upper/${relative}`, 'user.overlay.opaque'])) === 'y'
+        const listXattrs = async (): Promise<string> => await this.launcher.ask(['xattrs', `${id}/upper`])
         const lower = showsReal ? { lowerPrefixes: [''], mountedAt } : { lowerPrefixes: staged, mountedAt: Infinity }
-        mount.dirty = await readUpperLayer({ target, upper, isOpaque, ...lower }, changes)
+        mount.dirty = await readUpperLayer({ target, upper, listXattrs, ...lower }, changes)
       }
     }
-    for (const { id, target, role, dirty } of this.#mounts)
-      if (role === 'temporary')
-        for (const name of dirty) listDiscarded(`${this.#dir}/${id}/upper/${name}`, join(target, name), changes)
+    this.#collectDiscarded(changes)
+  }
+
+  /** Caches grow during a job. After their first report, they are searched only for what a command may have moved. */
+  #collectDiscarded(changes: ChangeSet): void {
+    const checksCaches = this.#layout.isPersistent !== true && (!this.#hasReportedCaches || changes.hasRemovals)
+    for (const { id, target, role, dirty } of this.#mounts) {
+      const upper = `${this.#dir}/${id}/upper`
+      if (role === 'temporary' && dirty.length > 0) reportDiscarded(upper, target, changes)
+      if (role !== 'caches' || !checksCaches || listNames(upper).length === 0) continue
+      reportDiscarded(upper, target, changes, this.#resetAt)
+      this.#hasReportedCaches = true
+    }
   }
 
   /** Layers get short relative names: they need no escaping, and still resolve once the slot's directory is hidden. */
@@ -145,6 +159,10 @@ export class OverlayView implements View {
     // Without "volatile" each unmount would sync the disk. It leaves a marker that prevents the next mount.
     this.launcher.send(['remove', `${id}/work/work`])
     this.launcher.send(['mount', 'overlay', target, 0, `${options},upperdir=${id}/upper,workdir=${id}/work,volatile`])
+    // A socket cannot be reached through an overlay. The type of a bind mount is its source.
+    for (const socket of this.#layout.sockets ?? [])
+      if (role === 'temporary' && showsReal && isWithin(socket, [target]) && existsSync(socket))
+        this.launcher.send(['mount', `${id}/real/${relative(target, socket)}`, socket, MS_BIND, ''])
   }
 }
 
@@ -173,11 +191,4 @@ function planMounts(layout: ViewLayout): { readonly mounts: Mount[]; readonly sh
     }
   }
   return { mounts: mounts.sort((a, b) => a.target.length - b.target.length), shared }
-}
-
-function listDiscarded(file: string, path: string, changes: ChangeSet): void {
-  if (changes.discarded.length >= MAX_DISCARDED) return
-  const stats = lstatIfExists(file)
-  if (stats?.isDirectory() !== true) changes.discard(path, stats)
-  else for (const name of listNamesIfReadable(file)) listDiscarded(join(file, name), join(path, name), changes)
 }

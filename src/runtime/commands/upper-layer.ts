@@ -11,9 +11,14 @@ export interface Layers {
   readonly lowerPrefixes: readonly string[]
   /** a lower entry that changed after this time was committed for another command, and this one may not have seen it */
   readonly mountedAt: number
-  /** whether a directory, given relative to the upper layer, hides the lower ones */
-  readonly isOpaque: (relative: string) => Promise<boolean>
+  /** the launcher's answer to `xattrs` for the upper layer */
+  readonly listXattrs: () => Promise<string>
 }
+
+/** Marks a directory that hides the lower ones. */
+const OPAQUE = 'user.overlay.opaque'
+const USER_XATTR = /^user\.(?!overlay\.)/
+const ACL = 'system.posix_acl_access'
 
 /**
  * Translates an overlay's upper layer into changes.
@@ -21,6 +26,9 @@ export interface Layers {
  */
 export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promise<string[]> {
   const { target, upper, lowerPrefixes, mountedAt } = layers
+  const topNames = listNames(upper)
+  if (topNames.length === 0) return []
+  const xattrs = parseXattrs(await layers.listXattrs())
   const versions = (path: string): Version[] =>
     lowerPrefixes.flatMap(prefix => {
       const stats = lstatIfExists(prefix + path)
@@ -54,11 +62,17 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
       remove(path)
       before = undefined
     }
+    const xattrNames = xattrs.get(relative) ?? []
     await changes.record(path, { file, stats }, before)
-    if (!stats.isDirectory()) return true
+    if (!stats.isDirectory()) {
+      // A new file inherits its ACL from the real directory too.
+      if (xattrNames.some(name => USER_XATTR.test(name) || (name === ACL && before !== undefined)))
+        changes.uncarried.push({ path, what: 'xattrs' })
+      return true
+    }
     const names = new Set(listNames(file))
-    const kind =
-      before === undefined ? 'new' : parent === 'opaque' || (await layers.isOpaque(relative)) ? 'opaque' : 'merged'
+    const isOpaque = parent === 'opaque' || xattrNames.includes(OPAQUE)
+    const kind = before === undefined ? 'new' : isOpaque ? 'opaque' : 'merged'
     if (kind === 'opaque') for (const name of lowerNames(path)) if (!names.has(name)) removeIfSeen(`${path}/${name}`)
     let differs = kind !== 'merged' || stats.mode !== before?.stats.mode || names.size === 0
     for (const name of names) if (await visit(`${relative}/${name}`, kind)) differs = true
@@ -66,6 +80,17 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
   }
 
   const dirty: string[] = []
-  for (const name of listNames(upper)) if (await visit(name, 'merged')) dirty.push(name)
+  for (const name of topNames) if (await visit(name, 'merged')) dirty.push(name)
   return dirty
+}
+
+/** The names of the extended attributes, by relative path. */
+function parseXattrs(answer: string): ReadonlyMap<string, readonly string[]> {
+  const fields = answer.split('\0')
+  const xattrs = new Map<string, string[]>()
+  for (let i = 0; i + 1 < fields.length; i += 2) {
+    const [path = '', name = ''] = fields.slice(i, i + 2)
+    xattrs.set(path, [...(xattrs.get(path) ?? []), name])
+  }
+  return xattrs
 }

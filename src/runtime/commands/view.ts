@@ -23,6 +23,8 @@ export interface ViewLayout extends LauncherOptions {
   /** the same, but writable */
   readonly writableMounts?: ReadonlyMap<string, string> | undefined
   readonly network: boolean
+  /** sockets that stay reachable below a temporary directory */
+  readonly sockets?: readonly string[]
   /** each command must see what the client has committed before it starts */
   readonly seesCommits: boolean
 }
@@ -32,6 +34,8 @@ export interface CommandInputs {
   readonly paths: readonly string[]
   /** on another machine: what was fetched for them */
   readonly entries: readonly SourcedEntry[]
+  /** as in the layout, for this command alone */
+  readonly seesCommits?: boolean
 }
 
 /** The file system that the commands of one slot see, with the launcher that runs in it. */
