@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { type Command, Help, type Option } from 'commander'
+import { type Argument, type Command, Help, type Option } from 'commander'
 import { programFor } from '../../src/cli/program.ts'
 import { escapeMarkdown } from './markdown.ts'
 
@@ -9,7 +9,7 @@ const help = new Help()
 const COMMON_OPTIONS = ['--help', '--output', '--data']
 
 /** From this many on, options shared with an earlier command become a reference to it. */
-const MIN_SHARED_OPTIONS = 5
+const MIN_SHARED_OPTIONS = 2
 
 /** The options printed so far, each with the command under which it appears. */
 type Described = Map<string, string>
@@ -38,10 +38,10 @@ function subcommands(command: Command): Command[] {
 
 function describe(command: Command, path: string, described: Described): string[] {
   const options = help.visibleOptions(command).filter(option => !COMMON_OPTIONS.includes(option.long ?? ''))
-  const usage = `${path} ${command.usage().replace('[options]', '').trim()}`.trim()
+  const usage = usageOf(command, path)
   const items = [
     ...command.registeredArguments
-      .filter(argument => argument.description !== '')
+      .filter(argument => argument.description !== '' && !isRole(argument))
       .map(argument => item(argument.name(), help.argumentDescription(argument))),
     ...optionItems(options, path, described)
   ]
@@ -50,6 +50,32 @@ function describe(command: Command, path: string, described: Described): string[
     ...epilogue(command),
     ...subcommands(command).flatMap(child => describe(child, `${path} ${child.name()}`, described))
   ]
+}
+
+/** Its choices say all that its description does. */
+function isRole(argument: Argument): boolean {
+  return argument.name() === 'role'
+}
+
+/** Subcommands have entries of their own. */
+function usageOf(command: Command, path: string): string {
+  const roles = command.registeredArguments.find(isRole)?.argChoices?.join('|') ?? 'role'
+  const words = command
+    .usage()
+    .replace('[options]', '')
+    .replace('[command]', '')
+    .replace(/\brole\b/, roles)
+  return `${path} ${words.trim()}`.trim()
+}
+
+/** An option's choices take the place of its value's name. */
+function optionItem(option: Option): string {
+  const flags = option.argChoices ? option.flags.replace(/<.*>/, `<${option.argChoices.join('|')}>`) : option.flags
+  const description = help
+    .optionDescription(option)
+    .replace(/choices: "[^"]*"(, "[^"]*")*(, )?/, '')
+    .replace(' ()', '')
+  return item(flags, description + (option.mandatory ? ' (required)' : ''))
 }
 
 /** Replaces the subcommands of `engine` that read exactly like those of `app` with one reference. */
@@ -63,7 +89,7 @@ function withoutAppTwins(parts: readonly string[]): string[] {
 
 function optionItems(options: readonly Option[], path: string, described: Described): string[] {
   const items = options.map(option => {
-    const text = item(option.flags, help.optionDescription(option) + (option.mandatory ? ' (required)' : ''))
+    const text = optionItem(option)
     const first = described.get(text) ?? path
     described.set(text, first)
     return { text, first, flag: `\`${option.long ?? option.flags}\`` }

@@ -9,12 +9,12 @@ const page = readFileSync('docs/engines.md', 'utf8')
 /** Sections of the README that the rows link to. */
 const sections = readFileSync('examples/partitioning/README.md', 'utf8').split(/^## /m)
 
-/** Rows of both tables: engines, parameters, example options and runnable examples. */
-const rows = [...page.matchAll(/^\|[^|]*\|[^|]*\|([^|]*)\|([^|]*)\| (`--.*?`|_the default_) *\|(.*)\|$/gm)].map(
-  ([, engines = '', params = '', example = '', runs = '']) => ({
+/** Rows of both tables: engines, parameters with or without example values, and runnable examples. */
+const rows = [...page.matchAll(/^\|[^|]*\|[^|]*\|([^|]*)\|([^|]*)\| (\[`partitioning.*)\|$/gm)].map(
+  ({ 1: engines = '', 2: params = '', 3: runs = '', index }) => ({
+    kind: index < page.indexOf('## Assemblers') ? ('partitioner' as const) : ('assembler' as const),
     engines: namesIn(engines),
-    params: namesIn(params),
-    example,
+    params: [...params.matchAll(/`(\w+)(?:=([^`]*))?`/g)].map(([, name = '', value]) => ({ name, value })),
     runs: [...runs.matchAll(/\[`(partitioning\/[\w-]+)`\]\[(\w+)\]/g)]
   })
 )
@@ -44,16 +44,14 @@ describe('docs/engines.md', () => {
     expect([...used]).toEqual(expect.arrayContaining(row.engines))
   })
 
-  it.each(rows.filter(({ example }) => example.startsWith('`')))('has an example that works: $example', async row => {
-    const [, kind, name = ''] = /--(partitioner|assembler) ([\w-]+)/.exec(row.example) ?? []
-    const engine = builtinEngines[kind as 'partitioner' | 'assembler'](name)
-    expect(row.engines).toContain(name)
-    if (engine === undefined) throw new Error(`there is no ${name}`)
-    const given = [...row.example.matchAll(/--param (?:'([^']*)'|([^\s`]+))/g)].map(([, quoted, plain]) => {
-      const [, key = '', value = ''] = /^\w+\.(\w+)=(.*)$/.exec(quoted ?? plain ?? '') ?? []
-      return [key, jsonOrText(value)] as const
-    })
-    await validateParams(engine, Object.fromEntries(given))
-    expect(Object.keys(engine.paramsSchema['properties'] ?? {})).toEqual(expect.arrayContaining(row.params))
+  it.each(rows)('names parameters of $engines that exist, with values that work', async ({ kind, engines, params }) => {
+    const given = params.flatMap(({ name, value }) => (value === undefined ? [] : [[name, jsonOrText(value)] as const]))
+    for (const name of engines) {
+      const engine = builtinEngines[kind](name)
+      if (engine === undefined) throw new Error(`there is no ${name}`)
+      await validateParams(engine, Object.fromEntries(given))
+      const known = Object.keys(engine.paramsSchema['properties'] ?? {})
+      expect(known).toEqual(expect.arrayContaining(params.map(param => param.name)))
+    }
   })
 })
