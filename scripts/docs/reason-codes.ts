@@ -142,6 +142,8 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'No worker offers the platform, or the coordinator lacks it for `--trust local` or a result checker.',
     "See `PLATFORM_MISSING`, or install the platform's prerequisites on the coordinator."
   ],
+  PREDECESSOR_PENDING: ['A job that this one follows has not finished.', '`job explain` shows the chain.'],
+  PREDECESSOR_FAILED: ['An earlier job of its chain has failed.', 'Run `job retry` on that job.'],
 
   INPUT_UNAVAILABLE: [
     'The worker could not fetch or read the chunk or app. The chunk is retried.',

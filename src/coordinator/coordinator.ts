@@ -4,7 +4,16 @@ import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
 import { abortJob, completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
-import { addChunks, advanceJob, findJob, retryJob, startRunning, submitJob, onInputFetched } from './jobs.ts'
+import {
+  addChunks,
+  advanceJob,
+  findJob,
+  retryJob,
+  startRunning,
+  submitJob,
+  onInputFetched,
+  onPredecessors
+} from './jobs.ts'
 import { reclaimFunds } from '../billing/coordinator/agreements.ts'
 import { growHolds } from '../billing/coordinator/holds.ts'
 import { linkWorker, topUp } from '../billing/coordinator/funds.ts'
@@ -98,6 +107,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
     // job lifecycle
     case 'submit':
       submitJob(turn, event.record)
+      break
+    case 'predecessors':
+      onPredecessors(turn, findJob(state, event.jobId), event.readiness)
       break
     case 'input-fetched':
       onInputFetched(turn, findJob(state, event.jobId), event.files)
@@ -291,11 +303,12 @@ function handleFailure(turn: Turn, peer: string, failed: Failed): void {
  */
 const MAX_JOBS_PER_USER_TURN = 64
 
-/** The open jobs to process in this turn, randomly sampled for users above the limit. */
+/** The open jobs to process in this turn, randomly sampled for users above the limit. Waiting jobs need nothing. */
 function jobsOfTurn({ openJobs, chance }: CoordinatorState): readonly Job[] {
-  if (openJobs.size <= MAX_JOBS_PER_USER_TURN) return [...openJobs]
+  const started = [...openJobs].filter(({ record }) => record.isWaiting !== true)
+  if (started.length <= MAX_JOBS_PER_USER_TURN) return started
   const users = new Map<string, Job[]>()
-  for (const job of openJobs) {
+  for (const job of started) {
     const jobs = users.get(job.record.user)
     if (jobs === undefined) users.set(job.record.user, [job])
     else jobs.push(job)

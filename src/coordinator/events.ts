@@ -4,6 +4,7 @@ import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly, JobError } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
+import type { Readiness } from '../model/pipeline.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass, Usage } from '../model/task.ts'
@@ -24,6 +25,8 @@ export type CoordinatorEvent =
   /** the transfer failed, which cannot be attributed to the worker */
   | { readonly kind: 'reveal-lost'; readonly peer: string; readonly attempt: AttemptId }
   | { readonly kind: 'submit'; readonly record: JobRecord }
+  /** news of the predecessors of a waiting job */
+  | { readonly kind: 'predecessors'; readonly jobId: string; readonly readiness: Readiness }
   /** the input was downloaded from the job's data source */
   | { readonly kind: 'input-fetched'; readonly jobId: string; readonly files: readonly FileRef[] }
   | {

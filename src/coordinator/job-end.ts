@@ -41,11 +41,15 @@ export function failJob(turn: Turn, job: Job, error: JobError): void {
   endJob(turn, job, 'FAILED')
 }
 
-export function abortJob(turn: Turn, job: Job): void {
+export function abortJob(
+  turn: Turn,
+  job: Job,
+  error: JobError = { code: 'NS_E_ABORTED', message: 'aborted by its owner' }
+): void {
   if (jobEnded(job.record.state)) {
     throw new NightshiftError('NS_E_JOB_STATE', `job ${job.record.id} has ended already: ${job.record.state}`)
   }
-  job.record.error = { code: 'NS_E_ABORTED', message: 'aborted by its owner' }
+  job.record.error = error
   endJob(turn, job, 'CANCELLED')
 }
 

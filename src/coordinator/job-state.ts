@@ -173,17 +173,19 @@ export interface JobRecord {
   /** changes on a retry with a new app, and when the input is fetched */
   spec: JobSpec
   readonly createdAt: number
-  /** submission or last retry; the job timeout starts here */
+  /** submission, end of its wait, or last retry; the job timeout starts here */
   startedAt: number
   endedAt?: number
   /** submitted to a release that kept all jobs, so an upgrade must not remove it */
   readonly neverExpires?: true
+  /** its predecessors have not all completed yet; see predecessors.ts */
+  isWaiting?: true
   readonly seed: string
   state: JobState
   stateSince: number
   /** time spent in previous states */
   times: Partial<Record<JobState, number>>
-  /** why it is stalled */
+  /** why it is stalled or waiting */
   reason?: Reason
   error?: JobError
   partitionerWarnings?: readonly string[]

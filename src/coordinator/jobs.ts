@@ -4,6 +4,7 @@ import type { FileRef } from '../model/files.ts'
 import type { Assembly } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
+import { predecessorPending, type Readiness } from '../model/pipeline.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/rules/worker-reputation.ts'
@@ -12,7 +13,7 @@ import { Awards } from './awards.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { continueIngest } from './ingest.ts'
 import { adoptApp, appTerms, type ReplacementApp, specWithReplacementApp } from './job-app.ts'
-import { failJob, setState } from './job-end.ts'
+import { abortJob, failJob, setState } from './job-end.ts'
 import { checkFunds } from '../billing/coordinator/funds.ts'
 import { settleJob } from '../billing/coordinator/settlement.ts'
 import { firstQuorum, resetChunk } from './scheduling/attempts.ts'
@@ -53,16 +54,39 @@ function enforceJobRateLimit({ state, now }: Turn, user: string): void {
   })
 }
 
-/** Fetches the input if it is remote; otherwise starts partitioning. */
+/** Takes the first step that is left: waiting for predecessors, fetching the input, or partitioning. */
 function startJob(turn: Turn, job: Job): void {
-  const { dataSource, source } = job.record.spec
-  if (dataSource !== undefined && source.length === 0) {
+  const { after = [], inputFrom, dataSource, source } = job.record.spec
+  if (job.record.isWaiting === true) {
+    job.record.reason = predecessorPending(after[0] ?? '')
+    turn.saveJob(job)
+    return
+  }
+  if ((inputFrom ?? dataSource) !== undefined && source.length === 0) {
     turn.saveJob(job)
     turn.effect({ kind: 'fetch-input', jobId: job.record.id })
     return
   }
   setState(turn, job, 'PARTITIONING')
   restartPartition(turn, job)
+}
+
+/** Starts a waiting job, notes why it still waits, or aborts it if it can never start. */
+export function onPredecessors(turn: Turn, job: Job, { waiting, error }: Readiness): void {
+  const { record } = job
+  if (record.state !== 'SUBMITTED' || record.isWaiting !== true) return
+  if (error !== undefined) abortJob(turn, job, error)
+  else if (waiting !== undefined) {
+    record.reason = waiting
+    turn.saveJob(job)
+  } else {
+    delete record.isWaiting
+    delete record.reason
+    // The wait counts neither towards the job's timeout nor as one of its stages.
+    record.startedAt = turn.now
+    record.stateSince = turn.now
+    startJob(turn, job)
+  }
 }
 
 export function onInputFetched(turn: Turn, job: Job, files: readonly FileRef[]): void {

@@ -1,11 +1,12 @@
 import { NightshiftError } from '../model/errors.ts'
 import { jobEnded } from '../model/states.ts'
 import type { Job, JobRecord } from './job-state.ts'
+import { awaitedJobs, requireUnawaited } from './predecessors.ts'
 import type { Turn } from './turn.ts'
 
 /**
  * Removes a finished job and its output. Payments stay in the ledger, and downloaded receipts stay valid.
- * @throws NS_E_JOB_STATE if the job has not ended
+ * @throws NS_E_JOB_STATE if the job has not ended, or a successor still needs it
  */
 export function removeJob(turn: Turn, job: Job): void {
   const { id, state } = job.record
@@ -13,6 +14,7 @@ export function removeJob(turn: Turn, job: Job): void {
     throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is ${state.toLowerCase()}: it must end before removal`, {
       remedy: `abort it first: nightshift job abort ${id}`
     })
+  requireUnawaited(turn.state, id)
   turn.deleteJob(id)
   // free a failed job's chunks now: they count against no quota, and a queued request may still reference the job
   job.chunks = []
@@ -33,7 +35,9 @@ export function collectGarbageIfDue(turn: Turn): void {
 function removeOldJobs(turn: Turn): void {
   const { config, jobs } = turn.state
   if ((config.keepJobsMs ?? 0) === 0) return
+  const awaited = awaitedJobs(turn.state)
   for (const job of jobs.values()) {
+    if (awaited.has(job.record.id)) continue
     const until = jobExpiresAt(job.record, config.keepJobsMs)
     if (until !== undefined && until <= turn.now && job.record.receiptDue !== true) removeJob(turn, job)
   }

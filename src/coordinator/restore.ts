@@ -274,7 +274,7 @@ export function continueJob(turn: Turn, job: Job): void {
   for (const worker of job.record.doubted ?? []) doubtPaidResults(turn, job, worker)
   switch (job.record.state) {
     case 'SUBMITTED':
-      turn.effect({ kind: 'fetch-input', jobId: job.record.id })
+      if (job.record.isWaiting !== true) turn.effect({ kind: 'fetch-input', jobId: job.record.id })
       break
     case 'PARTITIONING':
       restartPartition(turn, job)

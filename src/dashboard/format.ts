@@ -109,8 +109,17 @@ const JOB_LABELS: Readonly<Record<string, readonly [word: string, tone: Tone]>> 
 }
 
 export const stateOf = ({ run }: Pick<ListedJob, 'run'>): string => run?.state ?? 'DRAFT'
-export const jobStateLabel = (job: Pick<ListedJob, 'run'>): string => JOB_LABELS[stateOf(job)]?.[0] ?? stateOf(job)
-export const jobTone = (job: Pick<ListedJob, 'run'>): Tone => JOB_LABELS[stateOf(job)]?.[1] ?? 'quiet'
+
+/** What a job's badge depends on. */
+export interface JobStatus {
+  readonly run: Pick<JobView, 'state' | 'reason'> | null
+}
+
+/** Whether the job waits for its predecessors. */
+export const isQueued = ({ run }: JobStatus): boolean => run?.state === 'SUBMITTED' && run.reason !== undefined
+const shownState = (job: JobStatus): string => (isQueued(job) ? 'STALLED' : (job.run?.state ?? 'DRAFT'))
+export const jobStateLabel = (job: JobStatus): string => JOB_LABELS[shownState(job)]?.[0] ?? shownState(job)
+export const jobTone = (job: JobStatus): Tone => JOB_LABELS[shownState(job)]?.[1] ?? 'quiet'
 export const hasEnded = (job: Pick<ListedJob, 'run'>): boolean =>
   ['COMPLETED', 'FAILED', 'CANCELLED'].includes(stateOf(job))
 export const isRunning = (job: Pick<ListedJob, 'run'>): boolean => job.run !== null && !hasEnded(job)

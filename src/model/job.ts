@@ -2,6 +2,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import { type Block, type DataLocation, DataLocationSchema, JobParams, TRUST_LEVELS } from './block.ts'
 import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed, type FileRef, FileRefSchema } from './files.ts'
+import { LIMITS } from './limits.ts'
 import type { Image } from './machine.ts'
 import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
@@ -47,6 +48,13 @@ type JobConfig = Static<typeof JobConfigSchema>
 /** Name of a built-in engine, tag of a block, or `sha256:<hash>` of a pushed block. */
 const BlockName = Type.String({ minLength: 1, maxLength: 160 })
 
+/** The id of a job, or a unique prefix of it. */
+export const JobName = Type.String({ minLength: 1, maxLength: 64 })
+export const Predecessors = Type.Array(JobName, {
+  maxItems: LIMITS.predecessors,
+  description: 'jobs of yours that must complete before this one starts'
+})
+
 /** A job as its submitter sends it. */
 export const SubmissionSchema = Type.Object(
   {
@@ -62,6 +70,9 @@ export const SubmissionSchema = Type.Object(
     dataSource: Type.Optional(DataLocationSchema),
     /** remote output location */
     dataDestination: Type.Optional(DataLocationSchema),
+    after: Type.Optional(Type.Unsafe<readonly string[]>(Predecessors)),
+    /** the one of `after` whose output is the input, instead of `source` */
+    inputFrom: Type.Optional(JobName),
     config: JobConfigSchema
   },
   closed
@@ -105,10 +116,14 @@ export interface JobSpec {
     readonly app: Readonly<Record<string, unknown>>
     readonly assembler: Readonly<Record<string, unknown>>
   }
-  /** the input. Files at `dataSource` are added here when they have been fetched */
+  /** the input. Files of `dataSource` or `inputFrom` are added here when they have been fetched */
   readonly source: readonly FileRef[]
   readonly dataSource?: DataLocation
   readonly dataDestination?: DataLocation
+  /** ids of the jobs that must complete first */
+  readonly after?: readonly string[]
+  /** the one of them whose output is the input */
+  readonly inputFrom?: string
   readonly config: JobConfig
   /** images of the blocks that run in containers, by block hash; pinned when the job was accepted */
   readonly images?: Readonly<Record<string, Image>>
@@ -168,8 +183,12 @@ export interface JobView {
   readonly user: string
   readonly name: string
   readonly state: JobState
-  /** why the job is stalled */
+  /** why the job is stalled, or is still SUBMITTED */
   readonly reason?: Reason
+  /** ids of the jobs that it follows */
+  readonly after?: readonly string[]
+  /** the one of them whose output is its input */
+  readonly inputFrom?: string
   readonly error?: JobError
   readonly createdAt: number
   readonly endedAt?: number

@@ -33,6 +33,11 @@ export function jobStateText(state: string): string {
   return JOB[state as JobState] ?? state.toLowerCase()
 }
 
+/** Like `jobStateText`, but a job that waits for its predecessors is "waiting" too. */
+export function jobStatusText({ state, reason }: { readonly state: string; readonly reason?: unknown }): string {
+  return jobStateText(state === 'SUBMITTED' && reason !== undefined ? 'STALLED' : state)
+}
+
 export function attemptStateText(state: string): string {
   return ATTEMPT[state as AttemptState] ?? state.toLowerCase()
 }

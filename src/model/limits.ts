@@ -42,6 +42,8 @@ export const LIMITS = {
   inputBytes: 1024 ** 4,
   /** Files in a directory or bucket | input | Rejected */
   inputFiles: 100_000,
+  /** Predecessors (`--after`) | job | Rejected */
+  predecessors: 100,
   /** Chunks | job | Rejected */
   chunksPerJob: 1_000_000,
   /** Directories | task input or job output | `NS_E_TOO_LARGE` */

@@ -59,6 +59,8 @@ export const REASON_CODES = [
   'PURSE_EMPTY',
   'MONTHLY_LIMIT',
   'PLATFORM_NOT_OFFERED',
+  'PREDECESSOR_PENDING',
+  'PREDECESSOR_FAILED',
   // a lease was declined or an attempt ended without a result
   'INPUT_UNAVAILABLE',
   'SPEC_INVALID',

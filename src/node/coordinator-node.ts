@@ -295,6 +295,8 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
     const credentials = new ImageCredentials(join(dataDir, 'image-credentials.json'))
     const changes = new JobListeners()
     const reserve = new DiskReserve(dataDir)
+    // Jobs resume before the command service is open.
+    const commandsOpened = Promise.withResolvers<CommandService>()
     const io: CoordinatorIo = {
       state,
       store,
@@ -313,6 +315,7 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       changes,
       steps: new StepProgress(systemClock, changes),
       openPlace: async (job, location) => await parts.places.open(job, location),
+      committedFiles: async id => await (await commandsOpened.promise).history.results.asInput(id),
       secrets,
       hasAllContent: user => user === config.user || ready.service?.people.isAdmin(user) === true,
       referencedBlocks: () => ready.service?.orders.referencedBlocks(),
@@ -371,10 +374,14 @@ export async function startCoordinator(options: CoordinatorOptions, extend?: Loa
       routers.look().catch((err: unknown) => log.warn({ err }, "the router's public address could not be tested"))
     }, ROUTER_POLL_MS)
     opened.onClose('tickers', () => [ticker, diskWatch, routerWatch].forEach(clearInterval))
-    const commands = opened.add('commands', await CommandService.open(io, dataDir, transport.dialCommands))
+    const openingCommands = CommandService.open(io, dataDir, transport.dialCommands)
+    commandsOpened.resolve(openingCommands)
+    commandsOpened.promise.catch(() => undefined)
+    const commands = opened.add('commands', await openingCommands)
     const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
     const service = await openService(serviceOptions, parts, access, commands)
     opened.add('webhooks', service.webhooks)
+    opened.add('pipelines', service.pipelines)
     // before joins are served, since a worker exits if its token is unknown
     if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
     const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))

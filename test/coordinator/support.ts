@@ -93,6 +93,7 @@ export class Bench {
       changes: new JobListeners(),
       steps: new StepProgress(clock, new JobListeners()),
       openPlace: () => Promise.reject(new Error('these jobs name no places')),
+      committedFiles: () => Promise.reject(new Error('there are no command jobs')),
       logs: this.#logs,
       locks,
       clock,

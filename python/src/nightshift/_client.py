@@ -55,7 +55,8 @@ class Client:
         self,
         app: StrPath | None = None,
         *,
-        input: StrPath | bytes | None = None,
+        input: "StrPath | bytes | Job | None" = None,
+        after: "Job | str | Iterable[Job | str]" = (),
         partitioner: StrPath | None = None,
         assembler: StrPath | None = None,
         params: Mapping[str, Any] | None = None,
@@ -67,7 +68,10 @@ class Client:
         hidden: bool = False,
         allow_process_isolation: bool = False,
     ) -> "Job":
-        """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data."""
+        """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data.
+
+        The job starts once those of `after` have completed. A job as `input`, or "job:ID", also supplies its output.
+        """
         blocks = {
             kind: block if isinstance(block, str) else os.path.abspath(block)
             for kind, block in (("app", app), ("partitioner", partitioner), ("assembler", assembler))
@@ -80,6 +84,7 @@ class Client:
         except (TypeError, ValueError) as error:
             remedy = "use only strings, finite numbers, lists and dicts in params and config"
             raise NightshiftError("NS_E_USAGE", f"the job is not JSON: {error}", remedy) from None
+        request |= self._predecessor_fields(after, input)
         if output is not None:
             request["dataDestination"] = data_location(output, secret)
             if request["dataDestination"] is None:
@@ -91,7 +96,7 @@ class Client:
             request.setdefault("name", app)
         if source := data_location(input, secret):
             request["dataSource"] = source
-        elif input is not None:
+        elif input is not None and not isinstance(input, Job) and "inputFrom" not in request:
             request["files"] = upload_input(self._connection(), input, (config or {}).get("trust"), hidden)
         return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
 
@@ -113,6 +118,18 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _predecessor_fields(self, after: "Job | str | Iterable[Job | str]", input: object) -> dict[str, Any]:
+        jobs = [after] if isinstance(after, Job | str) else list(after)
+        fields: dict[str, Any] = {"after": [job.id if isinstance(job, Job) else job for job in jobs]} if jobs else {}
+        if isinstance(input, Job):
+            fields["inputFrom"] = input.id
+        elif isinstance(input, str) and input.startswith("job:") and not os.path.exists(input):
+            fields["inputFrom"] = input.removeprefix("job:")
+        if fields:
+            # A coordinator of 0.3 would ignore both fields and start the job at once, but it refuses this request.
+            self.request("POST", f"{JOBS}/predecessors", {"after": fields.get("after", [])})
+        return fields
 
     def _connection(self) -> Http:
         """A local coordinator has a new port and token after each start."""

@@ -2,6 +2,7 @@ import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect
 import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { AwardedView, Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
+import type { ChainLink } from '../../model/pipeline.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
 import {
@@ -12,7 +13,7 @@ import {
   reasonText,
   roundedAmount
 } from '../../util/format.ts'
-import { jobStateText, counted, shortPeer } from '../../model/labels.ts'
+import { jobStateText, jobStatusText, counted, shortPeer } from '../../model/labels.ts'
 import type { JobOptions } from '../../sdk/jobs/options.ts'
 import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { untilInterrupted } from '../wait-controller.ts'
@@ -120,12 +121,13 @@ export async function printExplanation(id: string, command: CommandOptions): Pro
   printResult(command.output, explanation, ...explanationLines(explanation))
 }
 
-function explanationLines({ state, waiting, awarded, refused, times, costs }: Explanation): string[] {
+function explanationLines({ state, waiting, chain, awarded, refused, times, costs }: Explanation): string[] {
   const lines = [
     `the job is ${jobStateText(state)}${waiting === undefined ? '' : `; it waits: ${reasonText(waiting)}`}`,
     ...awarded.flatMap(awardedLines),
     ...refused.map(refusedLine)
   ]
+  if (chain !== undefined) lines.push('its chain:', ...chain.map(chainLine))
   const phases = Object.entries(times).filter(([, ms]) => ms > 0)
   if (phases.length > 0)
     lines.push(
@@ -134,6 +136,12 @@ function explanationLines({ state, waiting, awarded, refused, times, costs }: Ex
     )
   if (costs !== undefined && costs.executions > 0) lines.push(...costLines(costs))
   return lines
+}
+
+function chainLine(link: ChainLink): string {
+  const { id, name, after = [], inputFrom } = link
+  const follows = after.map(other => (other === inputFrom ? `${other} (its input)` : other)).join(', ')
+  return `  ${id}  ${jobStatusText(link).padEnd(12)}  ${name}${follows === '' ? '' : `, after ${follows}`}`
 }
 
 function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: AwardedView): string[] {

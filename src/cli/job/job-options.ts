@@ -12,7 +12,8 @@ export function withJobOptions(command: Command): Command {
     .option(
       '--input <file|dir|address|->',
       'input data; the coordinator itself reads s3://, gs://, az:// and https://, ' +
-        'also with a pattern as in s3://bucket/logs/*.gz; - is standard input'
+        'also with a pattern as in s3://bucket/logs/*.gz; - is standard input; ' +
+        'job:ID is the output of that job, once it has completed'
     )
     .option('--hidden', 'also send hidden files of the input and app to untrusted workers')
     .option('--secret <id>', 'stored secret for input and output URLs; see "nightshift secret set"')

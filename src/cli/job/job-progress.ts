@@ -2,7 +2,7 @@ import type { JobView } from '../../model/job.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
 import { colours, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
-import { jobStateText } from '../../model/labels.ts'
+import { jobStatusText } from '../../model/labels.ts'
 
 /** Shows a job's progress on stderr: as one live block on a terminal, else as few lines. */
 export class JobProgress {
@@ -48,7 +48,7 @@ function progressBlock(job: JobView): string {
 function progressLine(job: JobView): string {
   const { total, done, failed: lost } = job.chunks
   const parts = [
-    jobStateText(job.state),
+    jobStatusText(job),
     total > 0 ? `${done}/${total} chunks` : '',
     lost > 0 ? `${lost} failed` : '',
     job.rate > 0 ? `${job.rate}/s` : '',

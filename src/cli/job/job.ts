@@ -31,7 +31,7 @@ import {
   say
 } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
-import { attemptStateOf, attemptStateText, jobStateText, counted, shortPeer } from '../../model/labels.ts'
+import { attemptStateOf, attemptStateText, jobStatusText, counted, shortPeer } from '../../model/labels.ts'
 import { withJobOptions } from './job-options.ts'
 import type { WaitCommand } from './job-wait.ts'
 import { endedMapJob, findMapJob, hasRecording } from './map-jobs.ts'
@@ -50,6 +50,7 @@ export function define(job: Command, run: Run): void {
   const env = { ...process.env }
   withJobOptions(command('run', 'run a job and wait for its result'))
     .option('--out <dir|address>', 'output directory, or an s3://, gs:// or az:// URL; default job-<id>/outputs')
+    .option('--after <job>', 'start once this job has completed, repeatable', repeatable)
     .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', integerInRange(1, 64))
     .option('--detach', 'do not wait')
     .option('--id-only', 'print the id and do not wait')
@@ -124,7 +125,7 @@ async function list(command: CommandOptions & { readonly limit: number; readonly
     id: job => job.id,
     ...(jobs.some(({ user }) => user !== jobs[0]?.user) ? { user: (job: JobView) => job.user } : {}),
     name: job => job.name,
-    state: job => jobStateText(job.state),
+    state: job => jobStatusText(job),
     chunks: job => `${job.chunks.done}/${job.chunks.total}`,
     priority: job => String(job.priority),
     cost: job => `${roundedAmount(job.cost)} BYC`,
@@ -157,7 +158,9 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
   const { chunks, error, receipt } = job
   const rows: readonly (readonly [name: string, value: string | undefined])[] = [
     ['job', `${job.id}  ${job.name}`],
-    ['state', jobStateText(job.state) + (job.reason === undefined ? '' : `: ${job.reason.text}`)],
+    ['state', jobStatusText(job) + (job.reason === undefined ? '' : `: ${job.reason.text}`)],
+    ['after', job.after?.join(', ')],
+    ['input', job.inputFrom === undefined ? undefined : `the output of ${job.inputFrom}`],
     ['blocks', `${job.partitioner} → ${job.app} → ${job.assembler}`],
     ['chunks', `${chunks.done} done, ${chunks.active} active, ${chunks.failed} failed, ${chunks.total} in all`],
     ['confidence', confidenceOf(job)],

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { NightshiftError } from '../../model/errors.ts'
+import { errorView, NightshiftError } from '../../model/errors.ts'
 import { findCoordinator, ifCoordinatorRunning } from '../../sdk/client/connect.ts'
 import { requestWithReconnect } from '../../sdk/client/follow.ts'
 import { Nightshift } from '../../sdk/client/nightshift.ts'
@@ -21,13 +21,40 @@ export async function continueMapJob(id: string, env: NodeJS.ProcessEnv): Promis
   if (!directory.isUnfinished || !directory.claim() || !directory.isUnfinished) return EXIT.done
   const output = watchOutput()
   const job = MapJob.detached(directory)
-  try {
+  const run = async (): Promise<number> => {
     const stored = loadRequest<MappedCommand, MapSettings>(directory)
     process.umask(stored.umask)
     const call = { ...stored.settings, request: restoreRequest(stored, env), job, output }
     return await execute(call, async () => await connect(job))
+  }
+  try {
+    return directory.has('deferred') ? await runAfterPredecessors(directory, job, env, run) : await run()
   } catch (error) {
     return closedPipeStatus(error, output)
+  }
+}
+
+/** `map --after`. The coordinator lists such a job early, so it must hear of an end that comes before any command. */
+async function runAfterPredecessors(
+  directory: JobDirectory,
+  job: MapJob,
+  env: NodeJS.ProcessEnv,
+  run: () => Promise<number>
+): Promise<number> {
+  const { expandWhenReady, reportEnd } = await import('./after.ts')
+  const connectJob = async (): Promise<Nightshift | undefined> => await connect(job)
+  try {
+    if (directory.isDeferred) await expandWhenReady(directory, job, await connectJob(), env)
+    const exitCode = await run()
+    if (exitCode === EXIT.done) await reportEnd(job, connectJob)
+    return exitCode
+  } catch (error) {
+    if (job.signal.aborted) {
+      say(`job ${job.record.id} was aborted`)
+      return EXIT.jobFailed
+    }
+    await reportEnd(job, connectJob, errorView(error))
+    throw error
   }
 }
 

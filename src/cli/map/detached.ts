@@ -3,27 +3,27 @@ import { hostname } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
 import { startJobProcess, storeEnvironment } from '../../sdk/commands/jobs/background.ts'
 import type { JobDirectory, MapJobRecord } from '../../sdk/commands/jobs/job-directory.ts'
-import { changedVariables, loadRequest, saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
-import type { CommandRequest } from '../../sdk/commands/types.ts'
-import type { MappedCommand } from '../../sdk/template/expand.ts'
+import { changedVariables, loadRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import { EXIT, printResult, say } from '../output.ts'
 import { WaitController } from '../wait-controller.ts'
-import type { MapSettings } from './execute.ts'
 import { stopMapProcess, followRecording } from './follow.ts'
 import type { Progress } from './progress.ts'
 
 const MAX_LISTED_VARIABLES = 10
 
-/** `map --detach`: prints the job's id once a coordinator has it. Until then errors and Ctrl-C end it as usual. */
+/**
+ * `map --detach`: prints the job's id once a coordinator has it. Until then errors and Ctrl-C end it as usual.
+ * @param save writes what the job is to run into its directory
+ */
 export async function detach(
   job: JobDirectory,
   record: MapJobRecord,
-  request: CommandRequest<MappedCommand>,
-  settings: MapSettings
+  env: NodeJS.ProcessEnv,
+  save: (signal: AbortSignal) => Promise<void>
 ): Promise<number> {
   const leaving = new WaitController(undefined, true)
   try {
-    await start(job, record, request, settings)
+    await start(job, record, env, async () => await save(leaving.signal))
     const exitCode = await awaitAcceptance(job, leaving.signal)
     if (exitCode !== undefined) return exitCode
     printResult(record.format, { id: job.id }, job.id)
@@ -31,7 +31,7 @@ export async function detach(
     return EXIT.done
   } catch (error) {
     if (!leaving.signal.aborted) throw error
-    await stopMapProcess(job)
+    if (job.has('record.json')) await stopMapProcess(job)
     say(leaving.cause)
     return leaving.exitCode
   } finally {
@@ -42,14 +42,14 @@ export async function detach(
 async function start(
   job: JobDirectory,
   record: MapJobRecord,
-  request: CommandRequest<MappedCommand>,
-  settings: MapSettings
+  env: NodeJS.ProcessEnv,
+  save: () => Promise<void>
 ): Promise<void> {
   try {
     job.create()
     job.write('record.json', JSON.stringify(record))
-    saveRequest(job, request, settings)
-    await storeEnvironment(job, request.env ?? process.env)
+    await save()
+    await storeEnvironment(job, env)
   } catch (error) {
     job.remove()
     throw error
@@ -93,13 +93,15 @@ export async function prepareRetry(job: JobDirectory, given: NodeJS.ProcessEnv):
       remedy: `follow it with "nightshift job attach ${job.id}", or end it with "nightshift job abort ${job.id}"`
     })
   const env = { ...given, PWD: record.cwd }
-  const changed = changedVariables(loadRequest(job), env)
+  // A job that has ended while it waited for others has not had its first round.
+  const hasBegun = !job.isDeferred
+  const changed = hasBegun ? changedVariables(loadRequest(job), env) : []
   if (changed.length > 0) {
     const names =
       changed.slice(0, MAX_LISTED_VARIABLES).join(', ') + (changed.length > MAX_LISTED_VARIABLES ? ', …' : '')
     say(`warning: the commands get this shell's environment, which differs from their first in ${names}`)
   }
-  const next = { round: record.round + 1, startedAt: Date.now(), isDetached: true, host: hostname() }
+  const next = { round: record.round + (hasBegun ? 1 : 0), startedAt: Date.now(), isDetached: true, host: hostname() }
   job.write('record.json', JSON.stringify({ ...record, ...next }))
   job.delete('output', 'abort', 'crash.log')
   await storeEnvironment(job, env)

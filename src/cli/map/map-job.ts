@@ -63,6 +63,12 @@ export class MapJob {
     return this.#aborted.signal
   }
 
+  /** Has the effect of `job abort`. */
+  abort(): void {
+    this.#directory.write('abort', '')
+    this.#aborted.abort()
+  }
+
   /** Writes part of a command's final output. Unlike a notice between two parts, a recording attributes it. */
   readonly writeOutput = async (stream: StreamName, data: Uint8Array | string, seq: number): Promise<void> => {
     if (this.record.isDetached) this.#record().write(stream, Buffer.from(data), seq)

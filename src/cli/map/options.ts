@@ -77,6 +77,7 @@ export interface MapOptions extends CommandOptions {
   readonly resume?: boolean
   readonly resumeFailed?: boolean
   readonly detach?: boolean
+  readonly after?: readonly string[]
   readonly checkpoint?: readonly string[]
   readonly checkpointEvery?: number
   // output
@@ -212,6 +213,7 @@ export function withMapOptions(command: Command): Command {
     .option('--resume', 'skip commands that have ended, unless their files changed')
     .option('--resume-failed', 'the same, but run failed commands again')
     .option('--detach', 'print the job id and return; the job goes on, also after a reboot')
+    .option('--after <job>', 'read the input and start once this job has completed', repeatable)
     .option('--checkpoint <pattern>', 'files from which a restarted command resumes, such as {.}.ckpt', repeatable)
     .option('--checkpoint-every <time>', 'running time between two checkpoints', secondsFrom(0.1))
     .optionsGroup('Output:')

@@ -91,6 +91,14 @@ export async function commandRequestOf(
   }
 }
 
+/** Checks a command line without reading its input, and returns where that comes from. */
+export function checkedSources(words: MapWords, options: MapOptions): readonly InputSource[] {
+  const isPiped = options.pipe === true || options.pipepart === true
+  checkEncoding(words.all)
+  checkOptions(options, isPiped)
+  return commandAndSources(words, options, isPiped).sources
+}
+
 /** Gives each command the patterns of `--checkpoint`, in which its values match only themselves. */
 function withCheckpoints(
   commands: readonly MappedCommand[],

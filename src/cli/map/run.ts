@@ -33,31 +33,40 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
   try {
     if (!isDryRun) ignoreHangupUnderNohup()
     const needsOwnCluster = isDryRun || (checkNesting() && options.data === undefined)
-    const client = needsOwnCluster ? undefined : await commandCoordinator(TERMINAL, options.data)
+    let client = needsOwnCluster ? undefined : await commandCoordinator(TERMINAL, options.data)
     const mode = await commandMode(client, options)
+    const newRecord = (): MapJobRecord => ({
+      id: directory.id,
+      round: 1,
+      startedAt: Date.now(),
+      isDetached: options.detach === true,
+      cwd: process.cwd(),
+      mode,
+      target: targetOf(client),
+      host: hostname(),
+      format: options.output
+    })
+    const settings: MapSettings = { typed: words.all, options: { ...options, jobs: undefined } }
+    if (options.after !== undefined && !isDryRun) {
+      const { detachAfter, waitInForeground } = await import('./after.ts')
+      const invocation = { client, words, options, env }
+      if (options.detach === true) return await detachAfter(directory, newRecord(), settings, invocation)
+      await waitInForeground(invocation)
+      // The coordinator may have restarted meanwhile.
+      client = await client?.reconnect()
+    }
     const slots = async (): Promise<number> => await commandSlots(client)
     const request = await commandRequestOf(words, options, { env, mode, slots, spoolDirectory })
     if (isDryRun) {
       await printCommands(request.commands)
       return EXIT.done
     }
-    const record: MapJobRecord = {
-      id: directory.id,
-      round: 1,
-      startedAt: Date.now(),
-      isDetached: options.detach === true,
-      cwd: request.cwd,
-      mode,
-      target: targetOf(client),
-      host: hostname(),
-      format: options.output
-    }
-    const settings: MapSettings = { typed: words.all, options: { ...options, jobs: undefined } }
+    const record = newRecord()
     if (record.isDetached) {
       const { detach } = await import('./detached.ts')
       // From here on the job owns its directory.
       spool = undefined
-      return await detach(directory, record, request, settings)
+      return await detach(directory, record, env, async () => saveRequest(directory, request, settings))
     }
     // A stream that was too large for memory is deleted with this call, so its commands cannot be retried.
     const job = MapJob.inForeground(record, () => spool === undefined && saveRequest(directory, request, settings))

@@ -4,6 +4,7 @@ import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
 import type { AssemblyChange, Submission, JobSpec, JobView } from '../../model/job.ts'
+import type { Readiness } from '../../model/pipeline.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -24,6 +25,7 @@ import {
 import { readOutputs } from '../io/content/output-list.ts'
 import { grantContentAccess, markUploadsUsed } from '../io/content/user-content.ts'
 import { newJob } from '../jobs.ts'
+import { awaitedJobs } from '../predecessors.ts'
 import { jobExpiresAt } from '../removal.ts'
 import { JobCostCounter, type JobCosts } from '../reports/costs.ts'
 import { explainJob, type Explanation } from '../reports/explain.ts'
@@ -93,6 +95,14 @@ export class JobAccess {
     signal: AbortSignal
   ): Promise<JobPlan> {
     const record = await resolveJobRequest(this.#io, request, submitter)
+    const { inputFrom } = record.spec
+    if (inputFrom !== undefined) {
+      if (this.record(inputFrom)?.state !== 'COMPLETED')
+        throw new NightshiftError('NS_E_JOB_STATE', `a plan needs the stored output of job ${inputFrom}`, {
+          remedy: 'wait until it has completed, or plan with a sample as --input'
+        })
+      record.spec = { ...record.spec, source: await this.outputs(inputFrom) }
+    }
     const { clock, state } = this.#io
     const startedAt = clock.now()
     const counted = await countChunks(this.#io, record, chunks, signal)
@@ -134,6 +144,15 @@ export class JobAccess {
       entered[stage[0]] = at
     }
     return entered
+  }
+
+  /** The jobs that wait for their predecessors. */
+  waiting(): readonly Readonly<JobRecord>[] {
+    return [...this.#io.state.openJobs].flatMap(({ record }) => (record.isWaiting === true ? record : []))
+  }
+
+  async reportPredecessors(jobId: string, readiness: Readiness): Promise<void> {
+    await this.#io.request({ kind: 'predecessors', jobId, readiness })
   }
 
   async abort(id: string): Promise<JobView> {
@@ -332,11 +351,12 @@ export class JobAccess {
   #view(job: Job): JobView {
     const step = this.#io.steps.view(job.record.id)
     const removedAt = jobExpiresAt(job.record, this.#io.state.config.keepJobsMs)
+    const expires = removedAt !== undefined && !awaitedJobs(this.#io.state).has(job.record.id)
     return {
       ...(this.#io.isFull === true && job.record.state === 'RUNNING' ? { reason: COORDINATOR_DISK_FULL } : {}),
       ...viewJob(this.#io.state, job, this.#io.clock.now()),
       ...(step === undefined ? {} : { step }),
-      ...(removedAt === undefined ? {} : { removedAt })
+      ...(expires ? { removedAt } : {})
     }
   }
 

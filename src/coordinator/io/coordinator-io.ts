@@ -4,7 +4,7 @@ import type { DataLocation } from '../../model/block.ts'
 import type { BorrowingStore, Clock, JournalArchive, Random, Store } from '../../model/services.ts'
 import type { Executor, Variables } from '../../model/task.ts'
 import type { Transport } from '../../protocol/transport.ts'
-import type { RemoteStore } from '../../data/sources/store-types.ts'
+import type { RemoteFile, RemoteStore } from '../../data/sources/store-types.ts'
 import type { DiskReserve } from '../../fs/disk-reserve.ts'
 import type { Logger } from '../../util/logger.ts'
 import type { CoordinatorEvent } from '../events.ts'
@@ -48,6 +48,8 @@ export interface CoordinatorIo {
     job: { readonly id: string; readonly user: string },
     location: DataLocation
   ) => Promise<OpenedLocation>
+  /** the files that a command job has committed */
+  readonly committedFiles: (jobId: string) => Promise<readonly RemoteFile[]>
   /** resolves a user's secrets to environment variables */
   readonly secrets: (user: string, ids: readonly string[]) => Promise<Variables>
   /** hashes of blocks that future jobs reference; undefined until the service has started */

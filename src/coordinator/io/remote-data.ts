@@ -5,6 +5,7 @@ import type { FileRef } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { checkRelativePath, defuseGitPath } from '../../model/paths.ts'
 import { readRemoteFile, withRemoteRetries } from '../../data/sources/remote-stores.ts'
+import type { RemoteStore } from '../../data/sources/store-types.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireJobQuota } from './memory-quota.ts'
@@ -16,11 +17,55 @@ const TRANSFER_CONCURRENCY = 8
 /** Concurrent jobs per user with a long file list, each of which takes up to 100 MiB. */
 const LONG_LISTS_PER_USER = 2
 
-/** Downloads a job's input from its data source. Starts over after a restart. */
+/** Gets a job's input from its predecessor or its data source. Starts over after a restart. */
 export async function fetchInput(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<readonly FileRef[]> {
-  const { id, spec } = job.record
-  if (spec.dataSource === undefined) return []
-  const { store, name } = await io.openPlace(job.record, spec.dataSource)
+  const { inputFrom, dataSource } = job.record.spec
+  if (inputFrom !== undefined) return await fetchOutputOf(io, job, inputFrom, signal)
+  if (dataSource === undefined) return []
+  return await download(io, job, await io.openPlace(job.record, dataSource), signal)
+}
+
+/** The output of a partitioned job is stored already. That of a `map` is copied from its directory. */
+async function fetchOutputOf(
+  io: CoordinatorIo,
+  job: Job,
+  from: string,
+  signal: AbortSignal
+): Promise<readonly FileRef[]> {
+  const record = io.state.jobs.get(from)?.record
+  // Only the owner has command jobs. After a failure of this job, its predecessor may have been removed.
+  if ((record?.user ?? io.state.config.user) !== job.record.user)
+    throw new NightshiftError('NS_E_JOB_UNKNOWN', `there is no job ${from}`)
+  if (record === undefined) {
+    const committed = usableAsInput(await io.committedFiles(from), from)
+    return await download(io, job, { store: { list: async () => committed }, name: `job ${from}` }, signal)
+  }
+  await io.flushed()
+  const outputs = usableAsInput(await readOutputs(io.store, record), from)
+  const files = outputs.map(({ path, size, sha256 }) => ({ path, size, sha256 }))
+  requireJobQuota(io.state, job, partsIn(files))
+  return files
+}
+
+function usableAsInput<T>(outputs: readonly T[], from: string): readonly T[] {
+  if (outputs.length === 0)
+    throw new NightshiftError('NS_E_INPUT_UNREADABLE', `job ${from} has no output files`, {
+      remedy: 'make it write files; to only wait for it, use --after'
+    })
+  if (outputs.length > LIMITS.inputFiles)
+    throw new NightshiftError('NS_E_TOO_LARGE', `job ${from} has more than ${LIMITS.inputFiles} output files`, {
+      remedy: 'give it an assembler that joins them'
+    })
+  return outputs
+}
+
+async function download(
+  io: CoordinatorIo,
+  job: Job,
+  { store, name }: { readonly store: Pick<RemoteStore, 'list'>; readonly name: string },
+  signal: AbortSignal
+): Promise<readonly FileRef[]> {
+  const { id } = job.record
   const content = io.locks.openStep(id, io.blobs)
   let release: (() => void) | undefined
   const onLongList = async (): Promise<void> => {

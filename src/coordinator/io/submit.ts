@@ -54,6 +54,8 @@ export async function resolveJobRequest(
     source: request.source.map(file => ({ ...file, path: checkRelativePath(file.path) })),
     ...(request.dataSource === undefined ? {} : { dataSource: request.dataSource }),
     ...(request.dataDestination === undefined ? {} : { dataDestination: request.dataDestination }),
+    ...(request.after === undefined ? {} : { after: request.after }),
+    ...(request.inputFrom === undefined ? {} : { inputFrom: request.inputFrom }),
     config: request.config
   }
   checkPlatforms(io, spec, user)
@@ -80,6 +82,7 @@ export async function resolveJobRequest(
     // a higher price cannot be encoded, so the job could never be announced
     maxPrice: maxPrice < MAX_UNITS ? maxPrice : MAX_UNITS,
     seed: hex(io.random.bytes(32)),
+    ...(spec.after?.[0] === undefined ? {} : { isWaiting: true }),
     state: 'SUBMITTED',
     stateSince: now,
     times: {},

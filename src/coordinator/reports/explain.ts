@@ -2,6 +2,7 @@ import { askedPrice } from '../../billing/coordinator/prices.ts'
 import { type BidOutcome, type ScoreTerms, total } from '../../market/auction.ts'
 import { mismatches } from '../../market/pricing.ts'
 import { formatByc } from '../../model/bytechip.ts'
+import type { ChainLink } from '../../model/pipeline.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
@@ -60,6 +61,8 @@ export interface AwardedView {
 export interface Explanation {
   readonly state: string
   readonly waiting?: Reason
+  /** the job with its predecessors and successors, oldest first; absent if it has none */
+  readonly chain?: readonly ChainLink[]
   readonly awarded: readonly AwardedView[]
   /**
    * workers not running the job, with their price per chunk; one without reasons is eligible and will be asked soon
@@ -81,11 +84,12 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
   const ended = jobEnded(record.state)
   const waiting = ended ? undefined : (record.reason ?? whyStalled(turn, job))
   const classes = decisiveClasses(turn, job)
-  const refused = ended
-    ? unsuitedWorkers(state, job)
-    : [...state.workers.values()]
-        .filter(worker => !job.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
-        .flatMap(worker => refusedView(state, job, worker, now))
+  const refused =
+    ended || record.isWaiting === true
+      ? unsuitedWorkers(state, job)
+      : [...state.workers.values()]
+          .filter(worker => !job.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
+          .flatMap(worker => refusedView(state, job, worker, now))
   return {
     state: record.state,
     ...(waiting === undefined ? {} : { waiting }),
@@ -95,7 +99,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
   }
 }
 
-/** A finished job keeps no reasons, so these are the workers whose present offers do not meet its requirements. */
+/** A finished or waiting job has no reasons, so these are the workers whose offers do not meet its requirements. */
 function unsuitedWorkers({ workers }: CoordinatorState, job: Job): Explanation['refused'] {
   return [...workers.values()].flatMap(({ peer, offer }) => {
     // A paused worker offers nothing for the moment.

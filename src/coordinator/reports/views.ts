@@ -34,6 +34,8 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     name: record.spec.name,
     state: record.state,
     ...(record.reason === undefined ? {} : { reason: record.reason }),
+    ...(record.spec.after === undefined ? {} : { after: record.spec.after }),
+    ...(record.spec.inputFrom === undefined ? {} : { inputFrom: record.spec.inputFrom }),
     ...(record.error === undefined ? {} : { error: record.error }),
     createdAt: record.createdAt,
     ...(record.endedAt === undefined ? {} : { endedAt: record.endedAt }),

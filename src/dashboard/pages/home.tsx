@@ -12,7 +12,7 @@ import { JobProgressBar, JobStateBadge, State } from '../parts/job-state.tsx'
 import { DataTable } from '../parts/data-table.tsx'
 import { PageHead, Panel } from '../parts/shell.tsx'
 import { FailureNotice, MutedText, sentence, LoadingIndicator } from '../parts/states.tsx'
-import { byc, count, countOf, duration, isRunning, short, since, stateOf, type Tone } from '../format.ts'
+import { byc, count, countOf, duration, isQueued, isRunning, short, since, stateOf, type Tone } from '../format.ts'
 import { type JobListResponse, useFilteredJobs, useJobColumns } from './jobs/jobs.tsx'
 
 const RateChart = lazy(async () => ({ default: (await import('../parts/rate-chart.tsx')).RateChart }))
@@ -37,7 +37,7 @@ export function HomePage() {
   const older = (open.data?.data ?? []).filter(({ id }) => !listed.has(id)).map(job => live.get(job.id) ?? job)
   const all = [...jobs, ...older]
   const machines = [...(seen?.values() ?? [])]
-  const running = all.filter(job => isRunning(job) && stateOf(job) !== 'STALLED')
+  const running = all.filter(job => isRunning(job) && stateOf(job) !== 'STALLED' && !isQueued(job))
   const problems = problemsOf(all, machines)
   return (
     <>
@@ -163,7 +163,7 @@ const problemsOf = (jobs: readonly ListedJob[], machines: readonly MachineView[]
 function problemOfJob(job: ListedJob): Problem | undefined {
   const { id, name: title, run } = job
   const href = `/jobs/${id}`
-  if (run?.state === 'STALLED' && run.reason !== undefined)
+  if (run?.reason !== undefined && (run.state === 'STALLED' || run.reason.code === 'PREDECESSOR_FAILED'))
     return { href, tone: 'waiting', state: 'Waiting', title, text: sentence(run.reason.text) }
   if (run?.state === 'FAILED' && Date.now() - (run.endedAt ?? 0) < DAY_MS)
     return { href, tone: 'bad', state: 'Failed', title, text: sentence(run.error?.message ?? job.errorMessage) }

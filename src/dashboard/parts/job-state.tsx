@@ -1,5 +1,5 @@
 import type { ListedJob } from '../data.ts'
-import { count, jobTone, jobStateLabel, progressOf, type Tone } from '../format.ts'
+import { count, jobTone, jobStateLabel, type JobStatus, progressOf, type Tone } from '../format.ts'
 
 export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   <span className="state" data-tone={tone}>
@@ -7,9 +7,7 @@ export const State = ({ tone, children }: { tone: Tone; children: string }) => (
   </span>
 )
 
-export const JobStateBadge = ({ job }: { job: Pick<ListedJob, 'run'> }) => (
-  <State tone={jobTone(job)}>{jobStateLabel(job)}</State>
-)
+export const JobStateBadge = ({ job }: { job: JobStatus }) => <State tone={jobTone(job)}>{jobStateLabel(job)}</State>
 
 export function JobProgressBar({ job }: { job: ListedJob }) {
   const { run } = job

@@ -47,6 +47,7 @@ const job = object({
   startedAt: number,
   endedAt: optional(number),
   neverExpires: flag,
+  isWaiting: flag,
   seed: text,
   state: oneOf(
     'SUBMITTED',
@@ -118,6 +119,8 @@ const spec = object({
   source: files,
   dataSource: optional(opaque),
   dataDestination: optional(opaque),
+  after: optional(list(text)),
+  inputFrom: optional(text),
   config: object({
     taskTimeout: number,
     jobTimeout: number,

@@ -12,6 +12,7 @@ import {
   optional,
   params,
   marker,
+  reasonRecord,
   text
 } from './fields.ts'
 
@@ -91,6 +92,8 @@ export const SERVICE_SCHEMAS = {
     templateId: text,
     ...pipeline,
     files: optional(files),
+    after: optional(list(text)),
+    inputFrom: optional(text),
     isStarted: flag,
     jobBytes: optional(number)
   }),
@@ -139,6 +142,9 @@ export const SERVICE_SCHEMAS = {
     attempts: number,
     succeededOn: optional(dictionary(number)),
     isResumable: optional(boolean),
+    commitsFiles: flag,
+    after: optional(list(text)),
+    reason: optional(reasonRecord),
     warnings: list(text),
     error: optional(object({ code: text, message: text, remedy: optional(text) }))
   })

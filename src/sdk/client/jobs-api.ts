@@ -4,10 +4,11 @@ import type { JobCosts } from '../../coordinator/reports/costs.ts'
 import type { Explanation } from '../../coordinator/reports/explain.ts'
 import type { JobPlan } from '../../coordinator/reports/plan.ts'
 import type { JobOutputFile } from '../../model/block.ts'
-import { NightshiftError } from '../../model/errors.ts'
+import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import type { AssemblyChange, JobView } from '../../model/job.ts'
+import type { PredecessorReport } from '../../model/pipeline.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
@@ -56,7 +57,21 @@ export class Jobs {
 
   /** Creates and starts a job. Set `jobId` to make the request idempotent. */
   async submit(request: JobRequest): Promise<JobView> {
+    // A coordinator of 0.3 would ignore both fields, and start the job at once.
+    if ((request.after?.[0] ?? request.inputFrom) !== undefined) await this.predecessors([])
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
+  }
+
+  /** Checks that a job could follow these, and reports what it would wait for. */
+  async predecessors(after: readonly string[]): Promise<PredecessorReport> {
+    const path = '/v1/computing/jobs/predecessors'
+    return await this.#client.post<PredecessorReport>(path, { after }).catch((cause: unknown) => {
+      if (!asNightshiftError(cause).message.includes(`has no POST ${path}`)) throw cause
+      throw new NightshiftError('NS_E_USAGE', 'this coordinator cannot make a job wait for another', {
+        remedy: 'upgrade it to 0.4',
+        cause
+      })
+    })
   }
 
   /** Estimates a job's cost and duration without starting it. */

@@ -17,15 +17,16 @@ export interface UploadCounter {
 
 /**
  * Uploads a file unless the coordinator has its hash; hashing is cheap compared to the upload. A local coordinator
- * reads a large file in place and hashes it while the job runs.
+ * reads a large file in place and hashes it while the job runs, unless `needsCopy` is set.
  */
 export async function uploadFile(
   client: ApiClient,
   file: SourceFile,
   signal: AbortSignal | undefined,
-  counter: UploadCounter = { count: data => data, skip: () => undefined }
+  counter: UploadCounter = { count: data => data, skip: () => undefined },
+  { needsCopy = false } = {}
 ): Promise<FileRef> {
-  const linked = await linkIntoDataDir(client.dataDir, file)
+  const linked = needsCopy ? undefined : await linkIntoDataDir(client.dataDir, file)
   let isTaken = false
   try {
     const unhashed = await linked?.register(client)

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import type { ApiClient } from '../client/api-client.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
@@ -12,7 +13,7 @@ export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
 /** A job whose blocks and input may still be on this machine. */
 export type LocalJob = Omit<JobRequest, BlockKind> & { readonly [Kind in BlockKind]?: string | BlockDirectory } & {
-  /** a file, a directory, `-` for standard input, or the data itself */
+  /** a file, a directory, `-` for standard input, `job:ID` for a job's output, or the data itself */
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array> | undefined
 }
 
@@ -27,8 +28,10 @@ interface BuildOptions extends SendOptions {
 
 /** Uploads the blocks, images and input that the coordinator lacks, and returns the request to submit. */
 export async function buildJob(client: ApiClient, job: LocalJob, options: BuildOptions): Promise<JobRequest> {
-  const { input, app: _app, partitioner: _partitioner, assembler: _assembler, ...rest } = job
-  const request: JobRequest = rest
+  const { input: given, app: _app, partitioner: _partitioner, assembler: _assembler, ...rest } = job
+  const inputFrom = jobNamedBy(given)
+  const input = inputFrom === undefined ? given : undefined
+  const request: JobRequest = inputFrom === undefined ? rest : { ...rest, inputFrom, dataSource: undefined }
   const dirs = new Map<BlockKind, BlockDirectory>()
   for (const kind of BLOCK_KINDS) {
     const block = job[kind]
@@ -41,7 +44,8 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   if (job.config?.allowWasm !== true)
     for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options).catch(options.onImageError)
-  if (typeof input === 'string') request.files = await uploadInput(client, input, options)
+  const needsCopy = request.after?.[0] !== undefined
+  if (typeof input === 'string') request.files = await uploadInput(client, input, { ...options, needsCopy })
   else if (input !== undefined) {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
     request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
@@ -49,6 +53,11 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   for (const [kind, blockDir] of dirs)
     request[kind] = `sha256:${(await uploadBlock(client, blockDir, false, options.signal)).hash}`
   return typeof input === 'string' ? await describeCodeInput(client, request, input, options.frontend) : request
+}
+
+/** The id in `job:ID`. A file of that name takes precedence. */
+function jobNamedBy(input: LocalJob['input']): string | undefined {
+  return typeof input === 'string' && input.startsWith('job:') && !existsSync(input) ? input.slice(4) : undefined
 }
 
 /** The coordinator would pull a public image by itself, but could show no progress. */

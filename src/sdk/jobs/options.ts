@@ -5,6 +5,8 @@ export interface JobOptions {
   readonly assembler?: string
   readonly template?: string
   readonly input?: string
+  /** jobs that must complete first */
+  readonly after?: readonly string[]
   readonly hidden?: boolean
   /** the stored secret for an input or output URL */
   readonly secret?: string

@@ -174,6 +174,7 @@ export async function uploadJob(
     params: job.params,
     files: [],
     input: dataSource === undefined ? input : undefined,
+    after: options.after && [...options.after],
     dataSource,
     dataDestination,
     config: {

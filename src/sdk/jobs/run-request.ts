@@ -16,7 +16,7 @@ import { approveBuild } from '../approval/approve.ts'
 
 /** The argument of `run`: a job whose app and data may be local. */
 export interface RunRequest extends Omit<JobRequest, 'jobId' | 'run' | 'files'> {
-  /** a file, a directory, a URL such as `s3://bucket/logs/*.gz`, or the data itself */
+  /** a file, a directory, a URL such as `s3://bucket/logs/*.gz`, `job:ID` for a job's output, or the data itself */
   readonly input?: string | Uint8Array | AsyncIterable<Uint8Array>
   /** a URL such as `s3://bucket/results/`; by default the coordinator stores the output */
   readonly output?: string
@@ -55,7 +55,7 @@ export async function requestOf(
   if (template !== undefined) for (const kind of BLOCK_KINDS) params[kind] = { ...defaults[kind], ...params[kind] }
   const job = {
     description: template?.description,
-    dataSource: template?.dataSource,
+    dataSource: request.inputFrom === undefined ? template?.dataSource : undefined,
     dataDestination: template?.dataDestination,
     ...request,
     name: request.name ?? template?.id ?? (request.app === undefined ? undefined : basename(request.app)),

@@ -15,6 +15,8 @@ export interface SendOptions {
   /** send dotfiles to untrusted workers too */
   readonly hidden?: boolean | undefined
   readonly trust?: string | undefined
+  /** the job starts later, when the user may have changed the input */
+  readonly needsCopy?: boolean
   readonly signal?: AbortSignal | undefined
 }
 
@@ -36,7 +38,7 @@ export async function sendableBlock(
 export async function uploadInput(
   client: ApiClient,
   input: string,
-  { frontend, hidden: withHidden = false, trust, signal }: SendOptions
+  { frontend, hidden: withHidden = false, trust, signal, needsCopy }: SendOptions
 ): Promise<FileRef[]> {
   const source = await openSource(input, { signal })
   try {
@@ -46,7 +48,7 @@ export async function uploadInput(
     const total = sent.reduce((sum, { size }) => sum + size, 0)
     return await frontend.transfer('uploading the input', total, async counter => {
       const refs: FileRef[] = []
-      for (const file of sent) refs.push(await uploadFile(client, file, signal, counter))
+      for (const file of sent) refs.push(await uploadFile(client, file, signal, counter, { needsCopy }))
       return refs
     })
   } finally {

@@ -1,6 +1,7 @@
 import type { JobAccess, RunningTask } from '../../coordinator/access/jobs.ts'
 import { requireMemoryShare, SHARED_BYTES } from '../../coordinator/io/memory-quota.ts'
 import type { JobRecord } from '../../coordinator/job-state.ts'
+import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -77,6 +78,11 @@ export class JobList {
           'if a "nightshift map" has left commands undone, use "nightshift job retry" where it ran; ' +
           'otherwise run the program again, with the option resume of map() or the name of its Python Executor'
       })
+  }
+
+  /** The app of a partitioned job. */
+  appOf(id: string): Block {
+    return this.#jobs.submitted(id).spec.app
   }
 
   runningTasks(id: string): readonly RunningTask[] {

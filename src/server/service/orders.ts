@@ -28,6 +28,7 @@ import {
 } from './stored-order.ts'
 import type { ServiceKey } from './service-key.ts'
 import type { LocationResolver } from './location-resolver.ts'
+import { resolvePredecessor } from './predecessors.ts'
 import { ORDERS } from './tables.ts'
 import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
@@ -147,6 +148,7 @@ export class Orders {
       assembler: 'passthrough',
       app: '',
       ...(template === undefined ? {} : templateOrderFields(template)),
+      ...(wanted.inputFrom === undefined ? {} : { dataSource: undefined }),
       ...wanted,
       templateId,
       id,
@@ -262,10 +264,23 @@ export class Orders {
     if (lacking !== undefined) throw inputNotUploaded(lacking.path)
     return {
       ...request,
+      ...this.#predecessorsOf(user, order, request),
       app: await catalog.resolve(user, request.app, 'app'),
       partitioner: await catalog.resolve(user, request.partitioner, 'partitioner'),
       assembler: await catalog.resolve(user, request.assembler, 'assembler')
     }
+  }
+
+  /** A job also follows the one that it takes its input from. */
+  #predecessorsOf(user: User, order: Order, request: Submission): Pick<Submission, 'after' | 'inputFrom'> {
+    const after = new Set(order.after?.map(name => resolvePredecessor(this.#list, user, name)))
+    if (order.inputFrom === undefined) return after.size === 0 ? {} : { after: [...after] }
+    if (request.source.length > 0 || request.dataSource !== undefined)
+      throw new NightshiftError('NS_E_CONFIG', 'the job has inputFrom and another input', {
+        remedy: 'leave out files and dataSource, or use "after" to only wait for that job'
+      })
+    const inputFrom = resolvePredecessor(this.#list, user, order.inputFrom)
+    return { after: [...after.add(inputFrom)], inputFrom }
   }
 
   /** Runs what failed or is missing of a job, optionally with another app or another assembly. */

@@ -1,5 +1,6 @@
 import type { Template } from '../../model/block.ts'
 import type { JobError } from '../../model/job.ts'
+import type { Reason } from '../../model/reasons.ts'
 
 // Types of the records stored in tables.ts.
 
@@ -184,6 +185,12 @@ export interface CommandJobRecord {
   succeededOn?: Record<string, number>
   /** its client opens it again after a restart of the coordinator */
   isResumable?: boolean
+  /** its client keeps a commit log, without which the job is not complete */
+  commitsFiles?: true
+  /** ids of the jobs that it follows */
+  after?: readonly string[]
+  /** set while its client waits for those, and has submitted nothing */
+  reason?: Reason
   warnings: readonly string[]
   error?: JobError
 }

@@ -13,6 +13,7 @@ import { JobList } from './job-list.ts'
 import { JoinCodes } from './join-codes.ts'
 import { JoinTokens } from './join-tokens.ts'
 import { Orders } from './orders.ts'
+import { Pipelines } from './pipelines.ts'
 import type { Pools } from './pools/pools.ts'
 import { UserRegistry } from './users.ts'
 import { LocationResolver } from './location-resolver.ts'
@@ -93,6 +94,7 @@ export interface Service extends ServiceParts {
   readonly templates: Templates
   readonly orders: Orders
   readonly jobList: JobList
+  readonly pipelines: Pipelines
   /** apps and engines */
   readonly catalog: Catalog
   readonly rights: ContentRights
@@ -169,6 +171,7 @@ export async function openService(
     templates,
     orders,
     jobList,
+    pipelines: new Pipelines({ jobs, history: commands.history, list: jobList, log }),
     catalog,
     rights,
     coupons,

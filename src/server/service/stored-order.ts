@@ -26,6 +26,10 @@ export interface Order {
   readonly dataDestination?: DataLocation
   /** previously uploaded input */
   readonly files?: readonly FileRef[]
+  /** jobs that must complete first, as the user named them */
+  readonly after?: readonly string[]
+  /** the job whose output is the input */
+  readonly inputFrom?: string
   /** job settings; unknown ones are ignored */
   readonly config: Params
   /** if set and no job exists, the job was removed */

@@ -162,7 +162,10 @@ export class Webhooks {
     if (!exists) this.#lastEvents.delete(id)
     if (this.#hooks.size === 0 || !exists) return
     const { user, createdAt } = commandJob ?? jobs.submitted(id)
-    const event = eventOf((commandJob ?? jobs.record(id))?.state)
+    const { state, reason } = commandJob ?? jobs.record(id) ?? {}
+    // A job that waits for its turn has no news, unless an earlier one has failed.
+    if (reason?.code === 'PREDECESSOR_PENDING') return
+    const event = eventOf(reason?.code === 'PREDECESSOR_FAILED' ? 'STALLED' : state)
     const lastEvent = this.#lastEvents.get(id)
     const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
     if (event === lastEvent || hooks.length === 0) return

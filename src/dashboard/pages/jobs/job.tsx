@@ -10,8 +10,9 @@ import { JobStateBadge } from '../../parts/job-state.tsx'
 import { Mosaic } from '../../parts/mosaic.tsx'
 import { StatTile, NotFoundPage, PageHead, Panel } from '../../parts/shell.tsx'
 import { FailureNotice, Notice, sentence, LoadingIndicator } from '../../parts/states.tsx'
-import { byc, count, duration, hasEnded, isRunning, short, shortId, since, stateOf } from '../../format.ts'
+import { byc, count, duration, hasEnded, isQueued, isRunning, short, shortId, since, stateOf } from '../../format.ts'
 import { commandOfJob } from '../new-job/command-app.ts'
+import { ChainPanel } from './chain.tsx'
 import { ChunkDrawer } from './chunks.tsx'
 import { JobDetails } from './details.tsx'
 import { JobLog } from './log.tsx'
@@ -107,7 +108,8 @@ function JobView({ job }: { job: ListedJob }) {
       </PageHead>
       <Stack gap="lg">
         <JobNotices job={job} />
-        {run !== null && (
+        {run !== null && <ChainPanel job={job} />}
+        {run !== null && !isQueued(job) && (
           <Panel>
             {hasChunks && <Stages job={job} />}
             <div className="figures" style={{ marginTop: hasChunks ? 22 : 0 }}>
@@ -146,7 +148,8 @@ function JobNotices({ job }: { job: ListedJob }) {
     <>
       {reason !== undefined && (
         <Notice tone="waiting" title="Waiting">
-          {sentence(reason.text)} The job resumes automatically once this is resolved.
+          {sentence(reason.text)}{' '}
+          {isQueued(job) ? 'This job then starts by itself.' : 'The job resumes automatically once this is resolved.'}
         </Notice>
       )}
       {error !== undefined && state !== 'CANCELLED' && (

@@ -29,10 +29,12 @@ async function loadEnvironment(job: JobDirectory): Promise<NodeJS.ProcessEnv> {
 export async function startJobProcess(job: JobDirectory): Promise<() => boolean> {
   const { cwd, format } = job.record
   const log = openSync(job.file('crash.log'), 'a', 0o600)
+  let input: number | undefined
   try {
+    if (job.has('input')) input = openSync(job.file('input'), 'r')
     const args = [builtProgram('cli/main.js'), 'job', 'continue', job.id, '--output', format]
     const env = await loadEnvironment(job)
-    const child = spawn(process.execPath, args, { cwd, env, detached: true, stdio: ['ignore', log, log] })
+    const child = spawn(process.execPath, args, { cwd, env, detached: true, stdio: [input ?? 'ignore', log, log] })
     await once(child, 'spawn')
     child.unref()
     return () => child.exitCode === null && child.signalCode === null
@@ -43,6 +45,7 @@ export async function startJobProcess(job: JobDirectory): Promise<() => boolean>
     })
   } finally {
     closeSync(log)
+    if (input !== undefined) closeSync(input)
   }
 }
 

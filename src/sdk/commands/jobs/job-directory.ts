@@ -37,7 +37,17 @@ export interface MapJobRecord {
   readonly format: 'table' | 'json'
 }
 
-type FileName = 'record.json' | 'request' | 'environment' | 'stdin' | 'output' | 'crash.log' | 'abort' | 'exit-code'
+type FileName =
+  | 'record.json'
+  | 'request'
+  | 'deferred'
+  | 'input'
+  | 'environment'
+  | 'stdin'
+  | 'output'
+  | 'crash.log'
+  | 'abort'
+  | 'exit-code'
 
 const jobsDirectory = (): string => join(mapRecords(), 'jobs')
 
@@ -51,6 +61,7 @@ export function isUnfinishedJob(id: string): boolean {
  * process at a time runs the job. Everyone else communicates with it through these files:
  *
  * - `record.json`, `request`: what the job is. Which commands are done is in the journal.
+ * - `deferred`, `input`: instead of `request`, the command line and standard input of a job that waits for others.
  * - `environment`: encrypted, for a detached job until it ends.
  * - `output`: what it prints once it has no terminal, and its progress.
  * - `abort` asks it to stop, and `exit-code` says that it has ended.
@@ -128,6 +139,11 @@ export class JobDirectory {
     return orUndefined(() => Number(fs.readFileSync(this.file('exit-code'), 'utf8')))
   }
 
+  /** Whether its input is yet to be expanded, once its predecessors have completed. */
+  get isDeferred(): boolean {
+    return this.has('deferred') && !this.has('request')
+  }
+
   get isUnfinished(): boolean {
     return this.has('environment') && !this.has('exit-code')
   }
@@ -159,7 +175,7 @@ export class JobDirectory {
   end(exitCode: number): void {
     this.write('exit-code', String(exitCode), { flush: this.has('environment') })
     this.#forgetEnvironment()
-    if (exitCode === 0) this.delete('request', 'stdin')
+    if (exitCode === 0) this.delete('request', 'stdin', 'deferred', 'input')
   }
 
   remove(): void {

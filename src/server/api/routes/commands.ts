@@ -11,6 +11,8 @@ import {
 } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import { Choice, Count } from '../../../model/files.ts'
+import { JOB_ID_PATTERN } from '../../../model/ids.ts'
+import { Predecessors } from '../../../model/job.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import type { RunningCommandJob } from '../../service/commands/command-job.ts'
 import type { SharedValues } from '../../service/commands/persistent/shared-values.ts'
@@ -40,6 +42,19 @@ const Snapshot = Type.Object({
     Type.Array(Type.String({ maxLength: 4096, pattern: '^[^\\u0000]*$' }), { maxItems: LIMITS.snapshotPaths })
   ),
   refused: Type.Optional(Type.String({ maxLength: 4096, description: 'why the project is not sent' }))
+})
+const ByNewId = Type.Object({ id: Type.String({ pattern: JOB_ID_PATTERN.source }) })
+const Wait = Type.Object({
+  name: Type.String({ maxLength: 200 }),
+  after: Predecessors,
+  reason: Type.Object({
+    code: Choice(['PREDECESSOR_PENDING', 'PREDECESSOR_FAILED']),
+    text: Type.String({ maxLength: LIMITS.reasonChars })
+  }),
+  since: Type.Number({ description: 'when the job was started or retried; an earlier abort no longer counts' })
+})
+const WaitEnd = Type.Object({
+  error: Type.Optional(Type.Object({ code: Type.String(), message: Type.String(), remedy: Type.String() }))
 })
 const Acknowledgement = Type.Object({ seqs: Type.Array(Count) })
 const Cancellation = Type.Object({ running: Type.Optional(Choice(['kill', 'finish'])) })
@@ -83,6 +98,22 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
     { bodyLimit, schema: { summary: 'Add commands to an open job', params: ById, body: Batch } },
     async ({ params, body }) => {
       commands.job(params.id).submit(body.commands ?? [], body.close === true)
+      return {}
+    }
+  )
+  server.post(
+    '/commands/:id/wait',
+    { schema: { summary: 'List a job whose client waits for other jobs', params: ByNewId, body: Wait } },
+    async ({ params, body }) => {
+      commands.history.wait(params.id, body)
+      return commands.history.get(params.id)
+    }
+  )
+  server.post(
+    '/commands/:id/end-wait',
+    { schema: { summary: 'End a job that has waited, and submits no commands', params: ById, body: WaitEnd } },
+    async ({ params, body }) => {
+      commands.history.endWait(params.id, body.error)
       return {}
     }
   )

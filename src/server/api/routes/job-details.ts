@@ -24,7 +24,7 @@ const REMOVAL_POLL_MS = 2000
 /** Subresources of a started job: chunks, tasks, events, logs and receipt. */
 export function jobDetailRoutes(
   server: Routes,
-  { jobList, commands: { history }, coordinator: { jobs, content } }: Service
+  { jobList, pipelines, commands: { history }, coordinator: { jobs, content } }: Service
 ): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
   /** Resolves the full id of a started job that the user may see. */
@@ -50,7 +50,8 @@ export function jobDetailRoutes(
     { schema: { summary: 'Explain the state of a job', params: ById } },
     async request => {
       const id = startedJob(request)
-      return await sourceOf(id).explain(id)
+      const chain = pipelines.chain(request.user, id)
+      return { ...(await sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
     }
   )
   server.get(

@@ -2,7 +2,7 @@ import { type Static, type TOptional, type TSchema, Type } from '@sinclair/typeb
 import { kindOf } from '../../../model/address.ts'
 import { DataLocationSchema, ParamsSchema } from '../../../model/block.ts'
 import { FileRefSchema } from '../../../model/files.ts'
-import { SubmissionSchema, type JobView } from '../../../model/job.ts'
+import { JobName, Predecessors, SubmissionSchema, type JobView } from '../../../model/job.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { JOB_ID_PATTERN } from '../../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
@@ -204,6 +204,11 @@ const jobFields = {
   files: Type.Optional(
     Type.Array(FileRefSchema, { maxItems: 100_000, description: 'input that was sent to /content before' })
   ),
+  after: Type.Optional(Predecessors),
+  inputFrom: Type.Optional<typeof JobName>({
+    ...JobName,
+    description: 'a job of yours whose output is the input; this one waits for it'
+  }),
   params: Type.Optional(
     Type.Object({
       partitioner: Type.Optional(ParamsSchema),

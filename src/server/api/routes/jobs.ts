@@ -7,6 +7,7 @@ import { clientDisconnectSignal, SHORT_BODY_BYTES, allowLargeBodies } from '../s
 import { streamJsonList } from '../json-list.ts'
 import { ReadQueues } from '../user-queues.ts'
 import { ParamsSchema } from '../../../model/block.ts'
+import { Predecessors } from '../../../model/job.ts'
 import type { OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import type { User } from '../../service/records.ts'
 import type { Service } from '../../service/service.ts'
@@ -130,6 +131,17 @@ export function jobRoutes(server: Routes, service: Service): void {
     { schema: { summary: 'Estimate cost and duration; nothing is started or stored', body: PlanInput } },
     async ({ user, body: { chunks, ...job } }, out) =>
       await orders.plan(user, changeOf(job), chunks, clientDisconnectSignal(out))
+  )
+  server.post(
+    '/jobs/predecessors',
+    {
+      bodyLimit: SHORT_BODY_BYTES,
+      schema: {
+        summary: 'Check that a job could follow these, and what it would wait for',
+        body: Type.Object({ after: Predecessors })
+      }
+    },
+    async ({ user, body }) => await service.pipelines.report(user, body.after)
   )
   server.get(
     '/jobs',

@@ -118,7 +118,8 @@ export class CommandService {
     const blobDir = this.#directoryOf(id)
     if (this.#io.state.jobs.has(id))
       throw new NightshiftError('NS_E_USAGE', `${id} is not a command job`, { remedy: 'choose another id' })
-    if (machines.length === 0 && workers.length > 0 && !mayRespond && !JobScratch.canReopen(blobDir)) {
+    const wasAccepted = JobScratch.canReopen(blobDir) || this.history.isWaiting(id)
+    if (machines.length === 0 && workers.length > 0 && !mayRespond && !wasAccepted) {
       const reasons = unsupported.map(({ name, reason }) => `${name}: ${reason}`).join('; ')
       throw new NightshiftError(
         'NS_E_PLATFORM',

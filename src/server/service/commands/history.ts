@@ -6,11 +6,13 @@ import { linesOfJob, viewsOfJob } from '../../../coordinator/access/job-feeds.ts
 import type { JobAccess, RunningTask } from '../../../coordinator/access/jobs.ts'
 import type { CoordinatorIo } from '../../../coordinator/io/coordinator-io.ts'
 import type { LogLine } from '../../../coordinator/io/job-logs.ts'
+import { awaitedJobs, requireUnawaited } from '../../../coordinator/predecessors.ts'
 import type { MachineTask } from '../../../coordinator/reports/machine-load.ts'
 import type { RunningOutput } from '../../../model/command.ts'
 import { NightshiftError } from '../../../model/errors.ts'
-import type { JobView } from '../../../model/job.ts'
+import type { JobError, JobView } from '../../../model/job.ts'
 import { UNKNOWN_HASH } from '../../../model/pending-hash.ts'
+import type { Reason } from '../../../model/reasons.ts'
 import { chunkTaskId } from '../../../model/task.ts'
 import { removeFile } from '../../../fs/remove-tree.ts'
 import { COMMAND_JOBS } from '../tables.ts'
@@ -28,6 +30,15 @@ const INTERRUPTED = {
   code: 'NS_E_ABORTED',
   message: 'the coordinator stopped while the job ran',
   remedy: 'the job continues if its program still runs; otherwise use "nightshift job retry" for a "map"'
+}
+
+/** What the client of a `map --after` reports while it waits. */
+export interface CommandJobWait {
+  readonly name: string
+  readonly after: readonly string[]
+  readonly reason: Reason
+  /** when the user started or retried the job */
+  readonly since: number
 }
 
 /** Command jobs, running and ended, behind the same queries as other jobs. */
@@ -52,7 +63,7 @@ export class CommandHistory {
     await mkdir(this.#dir, { recursive: true })
     for await (const record of COMMAND_JOBS.values(this.#io.store)) {
       const recorder = this.#track(record)
-      if (record.state !== 'RUNNING') continue
+      if (record.state !== 'RUNNING' || record.reason !== undefined) continue
       if (record.isResumable === true) {
         this.#interrupted.add(recorder)
         recorder.progress([], 'the coordinator has restarted, and waits for the program that submitted the job')
@@ -63,6 +74,7 @@ export class CommandHistory {
   /** Starts the record of a job, or continues the one that has this id. */
   begin(id: string, name: string, priority: number): JobRecorder {
     const known = this.#jobs.get(id)
+    if (known?.record.reason !== undefined) Object.assign(known.record, { name, priority })
     known?.reopen()
     const counts = { total: 0, succeeded: 0, failed: 0, attempts: 0 }
     const recorder =
@@ -73,18 +85,44 @@ export class CommandHistory {
     return recorder
   }
 
+  /** Lists a job that waits for predecessors, until `begin` or `endWait`. An abort stands until the user retries it. */
+  wait(id: string, { name, after, reason, since }: CommandJobWait): void {
+    if (this.#io.state.jobs.has(id))
+      throw new NightshiftError('NS_E_USAGE', `${id} is not a command job`, { remedy: 'choose another id' })
+    const known = this.#jobs.get(id)
+    const isNewWait = known === undefined || (known.record.endedAt ?? Infinity) < since
+    if (!isNewWait && (!this.isWaiting(id) || known.record.reason?.text === reason.text)) return
+    const recorder = isNewWait ? this.begin(id, name, 0) : known
+    Object.assign(recorder.record, { after, reason })
+    this.#save(recorder)
+    recorder.progress([], undefined)
+  }
+
+  isWaiting(id: string): boolean {
+    return this.#jobs.get(id)?.record.reason !== undefined
+  }
+
+  /** Ends a job that has waited, and then had nothing to run or could not start. */
+  endWait(id: string, error: Required<JobError> | undefined): void {
+    if (this.isWaiting(id))
+      this.#find(id).end({ state: error === undefined ? 'COMPLETED' : 'FAILED', machines: [], error })
+  }
+
   /** Notes that a job's client will open it again after a restart, and what it has counted so far. */
   markResumable(id: string, progress: ClientProgress | undefined): void {
     const recorder = this.#find(id)
     recorder.record.isResumable = true
-    if (progress !== undefined) recorder.setEarlier(progress)
+    if (progress !== undefined) {
+      recorder.setEarlier(progress)
+      recorder.record.commitsFiles = true
+    }
     this.#save(recorder)
   }
 
-  /** Cancels a job if it waits for its client after a restart. The client then does not continue it. */
+  /** Cancels a job that waits for predecessors, or for its client after a restart. Its client then stops. */
   abortInterrupted(id: string): void {
     const recorder = this.#find(id)
-    if (this.#interrupted.delete(recorder)) recorder.end({ state: 'CANCELLED', machines: [] })
+    if (this.#interrupted.delete(recorder) || this.isWaiting(id)) recorder.end({ state: 'CANCELLED', machines: [] })
   }
 
   /** The file in which a job's client lists what it has committed. */
@@ -143,6 +181,11 @@ export class CommandHistory {
 
   get(id: string): JobView {
     return this.#find(id).view()
+  }
+
+  /** The record as it is stored, which is cheaper than a view. */
+  record(id: string): Readonly<CommandJobRecord> {
+    return this.#find(id).totals
   }
 
   running(id: string): readonly RunningTask[] {
@@ -233,6 +276,7 @@ export class CommandHistory {
       throw new NightshiftError('NS_E_JOB_STATE', `job ${id} is still running`, {
         remedy: `end it with "nightshift job abort ${id}"`
       })
+    requireUnawaited(this.#io.state, id)
     this.#jobs.delete(id)
     await this.#writing
     this.results.forget(id)
@@ -249,7 +293,8 @@ export class CommandHistory {
     const { keepJobsMs = 0 } = this.#io.state.config
     if (keepJobsMs === 0) return
     for (const [id, { record }] of this.#jobs)
-      if ((record.endedAt ?? Infinity) + keepJobsMs < Date.now()) await this.remove(id)
+      if ((record.endedAt ?? Infinity) + keepJobsMs < Date.now() && !awaitedJobs(this.#io.state).has(id))
+        await this.remove(id)
   }
 
   async close(): Promise<void> {

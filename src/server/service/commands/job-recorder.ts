@@ -88,6 +88,7 @@ export class JobRecorder {
     Object.assign(record, { state: 'RUNNING', total: 0, succeeded: 0, failed: 0 })
     delete record.endedAt
     delete record.error
+    delete record.reason
     this.#firstFailure = ''
     this.progress([], undefined)
   }
@@ -174,6 +175,7 @@ export class JobRecorder {
     const { failed, total } = this.totals
     record.state = state === 'COMPLETED' && this.#countsFailures && failed > 0 ? 'FAILED' : state
     record.endedAt = Date.now()
+    delete record.reason
     record.warnings = machines.flatMap(({ name, dropped }) =>
       dropped === undefined ? [] : `${name} was left out: ${dropped}`
     )
@@ -191,12 +193,22 @@ export class JobRecorder {
 
   /** A command appears as a chunk. */
   view(): JobView {
-    const { total, succeeded, failed, attempts, succeededOn: _, isResumable: __, ...shared } = this.totals
+    const {
+      total,
+      succeeded,
+      failed,
+      attempts,
+      succeededOn: _,
+      isResumable: __,
+      commitsFiles: ___,
+      ...shared
+    } = this.totals
     const rate =
       shared.state === 'RUNNING' ? ((succeeded + failed) * 1000) / Math.max(1, Date.now() - shared.createdAt) : 0
     const checks = { batches: 0, audits: 0, revoked: 0, backtracked: 0, comparisons: 0, disagreements: 0 }
     return {
       ...shared,
+      ...(shared.reason === undefined ? {} : { state: 'SUBMITTED' }),
       ...(this.#waiting === undefined ? {} : { state: 'STALLED', reason: reason('NO_WORKERS', this.#waiting) }),
       ...(rate > 0 ? { etaMs: Math.ceil(((total - succeeded - failed) * 1000) / rate) } : {}),
       isCommandJob: true,

@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ArchiveEntry } from '../../../../data/engines/archives.ts'
+import type { RemoteFile } from '../../../../data/sources/store-types.ts'
 import type { ChunkResult } from '../../../../model/block.ts'
 import { NightshiftError } from '../../../../model/errors.ts'
 import type { ResultFileRef } from '../../../../model/files.ts'
@@ -76,6 +77,32 @@ export class CommittedResults {
     for (const seq of [...log.commands.keys()].sort((a, b) => a - b))
       for (const file of await this.filesOf(log, seq)) files.push(file)
     return files
+  }
+
+  /**
+   * The same files, as the input of another job.
+   * @throws NS_E_BLOB_MISSING if one has changed
+   */
+  async asInput(id: string): Promise<readonly RemoteFile[]> {
+    const log = await this.finalLog(id)
+    const files: RemoteFile[] = []
+    for (const seq of [...log.commands.keys()].sort((a, b) => a - b))
+      for (const file of log.filesOf(seq)) {
+        const readable = await this.#readable(log, file)
+        if (readable === undefined) throw changedError(file)
+        files.push({ path: log.nameOf(file), size: readable.size, open: start => readable.read(start) })
+      }
+    return files
+  }
+
+  /** How many commands have succeeded and have all their files written. Undefined until the client is done. */
+  async committedCount(id: string): Promise<number | undefined> {
+    const log = await this.#log(id)
+    if (log.cwd === undefined || log.isOpen) return undefined
+    // The client may have written its last lines and exited since the log was read.
+    await log.update()
+    if (!log.isComplete) return 0
+    return [...log.commands.values()].filter(({ outcome }) => outcome?.hasFailed === false).length
   }
 
   async filesOf(log: CommitLogReader, seq: number): Promise<readonly ResultFileRef[]> {

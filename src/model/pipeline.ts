@@ -1,0 +1,34 @@
+import type { JobError, JobView } from './job.ts'
+import { type Reason, reason } from './reasons.ts'
+
+/** What keeps a job from starting: `waiting` for now, `error` for good. With neither, it can start. */
+export interface Readiness {
+  readonly waiting?: Reason
+  readonly error?: JobError
+}
+
+/** The response of `POST /v1/computing/jobs/predecessors`. */
+export interface PredecessorReport {
+  /** the full ids of all that were asked for */
+  readonly after: readonly string[]
+  /** those that have not completed */
+  readonly pending: readonly string[]
+  readonly waiting?: Reason
+}
+
+/** A job in a chain, as `job explain` and the dashboard show it. */
+export type ChainLink = Pick<JobView, 'id' | 'name' | 'state' | 'reason' | 'after' | 'inputFrom'>
+
+export function predecessorPending(id: string): Reason {
+  return reason('PREDECESSOR_PENDING', `job ${id} has not finished`)
+}
+
+/** @param what says what happened to it, such as "has failed" */
+export function predecessorFailed(id: string, what: string): Reason {
+  return reason('PREDECESSOR_FAILED', `job ${id} ${what}; "nightshift job retry ${id}" continues the chain`)
+}
+
+/** The reason to show for several predecessors. A failure comes first, because the user must act on it. */
+export function mainReason(reasons: readonly (Reason | undefined)[]): Reason | undefined {
+  return reasons.find(it => it?.code === 'PREDECESSOR_FAILED') ?? reasons.find(it => it !== undefined)
+}
