@@ -113,7 +113,22 @@ export const CommandSchema = Type.Object(
     /** concatenated; default: empty */
     stdin: Type.Optional(Type.Array(StdinPartSchema)),
     /** in addition to the job's `checkpoint.patterns` */
-    checkpointPatterns: Type.Optional(CheckpointPatterns)
+    checkpointPatterns: Type.Optional(CheckpointPatterns),
+    /**
+     * Runs a finished command again, where the job `hasReruns`, and releases its last result. It goes before other
+     * commands, to the caller's machine if possible, and sees everything that the client has committed.
+     */
+    rerun: Type.Optional(
+      Type.Object(
+        {
+          /** so far */
+          attempts: Count,
+          /** the result that stops counting. Without one this is a trial, which does not count itself */
+          replaces: Type.Optional(Choice(['succeeded', 'failed']))
+        },
+        closed
+      )
+    )
   },
   closed
 )
@@ -156,6 +171,10 @@ export type CommandSpec = Static<typeof CommandSchema> & {
   readonly request?: ProcessRequest
   /** set by the coordinator: identifies its content, for adoption and checkpoints */
   readonly digest?: string
+}
+
+export function isTrial({ rerun }: CommandSpec): boolean {
+  return rerun !== undefined && rerun.replaces === undefined
 }
 
 /** What a persistent process on another machine found at a path that it used. */
@@ -237,6 +256,8 @@ export interface CommandResult {
   readonly notes?: readonly string[]
   /** the first paths that it left in its private temporary directory; with a `failure`, the first files it wrote */
   readonly discarded?: readonly string[]
+  /** files with hard links or extended attributes, which `changes` cannot express */
+  readonly uncarried?: readonly { readonly path: string; readonly what: 'links' | 'xattrs' }[] | undefined
   /** of a persistent process: a frame for each call that it completed */
   readonly replies?: ContentRef | undefined
   /** of a persistent process: one of the replies is this error */
@@ -321,6 +342,8 @@ export interface CreatedCommandJob {
   readonly blobDir: string
   /** it continues an earlier job of this id */
   readonly isReopened?: boolean
+  /** it takes commands with `rerun`; absent from release 0.3 */
+  readonly hasReruns?: boolean
 }
 
 /** The own machines that are connected. */

@@ -1,11 +1,12 @@
 import { writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import type { CommandJobSpec, CommandResult } from '../../model/command.ts'
+import type { CommandResult } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
 import { OutputCapture, type ResultContent } from './result-content.ts'
+import { sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
 import { type FoundFile, permissions, readTarget } from './tree.ts'
@@ -14,8 +15,6 @@ import type { CommandInputs } from './view.ts'
 const MAX_LISTED_FILES = 16
 /** Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. */
 const OVERLAY_LIMIT = /Invalid cross-device link|EXDEV|Value too large for defined data type|EOVERFLOW/i
-const NETWORK_ERROR =
-  /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
 
 export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
   readonly argv: readonly string[]
@@ -102,10 +101,12 @@ export class Slot {
         onOutput: print
       })
     await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files), print)
-    const exit = await (checkpoints === undefined
+    const ended = await (checkpoints === undefined
       ? start(attempt.gate)
       : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, start }))
-    const errors = output.stderr.tail + (exit.exitCode === 0 ? '' : output.stdout.tail)
+    const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
+    const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
+    const exit = failure === undefined ? ended : { ...ended, failure, exitCode: ended.exitCode || 1 }
     if (kind === 'overlay' && OVERLAY_LIMIT.test(errors)) {
       this.#view.fallBack('a command renames a directory, or changes files of another user or group')
       return 'rerun'
@@ -116,12 +117,11 @@ export class Slot {
     if (exit.failure === undefined) await view.collect(changeSet)
     const { changes } = changeSet
     const discarded = exit.failure === undefined ? changeSet.discarded : firstFiles(view.written(), spec.cwd)
-    const notes = [
-      ...exit.notes,
-      ...changeSet.notes,
-      ...(kind === 'overlay' || kind === 'copy' ? hints(errors, spec) : [])
-    ]
-    return { changes, ...exit, stdout: output.stdout.content, stderr: output.stderr.content, notes, discarded }
+    const hints = await sandboxHints(open, this.#context.layout, exit, errors)
+    const notes = [...exit.notes, ...changeSet.notes, ...hints]
+    const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
+    const { stdout, stderr } = output
+    return { changes, ...exit, stdout: stdout.content, stderr: stderr.content, notes, discarded, uncarried }
   }
 
   /** A command that asks for a restart gets it in the same view, and its output continues. */
@@ -167,15 +167,4 @@ export class Slot {
 function firstFiles(written: readonly FoundFile[], cwd: string): string[] {
   const files = written.filter(({ stats }) => !stats.isDirectory()).slice(0, MAX_LISTED_FILES)
   return files.map(({ path }) => (path.startsWith(`${cwd}/`) ? path.slice(cwd.length + 1) : path))
-}
-
-/** Remedies for errors that the sandbox may have caused. */
-function hints(errors: string, { network }: CommandJobSpec): string[] {
-  const found: string[] = []
-  if (/Read-only file system/i.test(errors))
-    found.push(
-      'commands can write only in the current directory and those they name: add --write DIR, or use --in-place'
-    )
-  if (network !== true && NETWORK_ERROR.test(errors)) found.push('commands have no network access without --network')
-  return found
 }

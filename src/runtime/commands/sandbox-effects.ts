@@ -1,0 +1,92 @@
+// Recognizes commands that went differently because they ran in a view, and says what to do.
+import { statfsSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { tryStat } from '../../fs/entries.ts'
+import type { CommandFailure, CommandJobSpec } from '../../model/command.ts'
+import type { OpenView } from './slot-view.ts'
+import type { Exit } from './supervise.ts'
+import type { ViewLayout } from './view.ts'
+
+/** A write can fail with this much left, which the file system keeps for its metadata. */
+const MIN_FREE_BYTES = 256 * 1024
+const NO_SPACE = /No space left on device|ENOSPC/
+const NO_QUOTA = /Disk quota exceeded|EDQUOT/
+const NETWORK_ERROR =
+  /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
+const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
+/** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
+const FAILED_CONNECTIONS = new Set(['OutNoRoutes', 'AttemptFails', 'NoPorts'])
+/** Reading them would slow down the quickest commands. They keep their values, so a later command reports for all. */
+const MIN_CHECKED_WALL_MS = 10
+
+/** When a slot of this worker last found the disk full. Its files are then removed, so others may not find it so. */
+let lastFullAt = 0
+
+/**
+ * Fails a command whose files may be incomplete because the disk that stages them filled up. Its exit code does not
+ * tell: a script goes on after a failed write.
+ */
+export function stagingFailure(
+  { view, kind, dir }: OpenView,
+  { cwd }: CommandJobSpec,
+  { startedAt }: Exit,
+  errors: string
+): CommandFailure | undefined {
+  if (kind === 'in-place') return undefined
+  const isFull = freeBytes(dir) < MIN_FREE_BYTES
+  if (isFull) lastFullAt = Date.now()
+  const wasFull = lastFullAt >= startedAt
+  const hasComplained = NO_SPACE.test(errors) || NO_QUOTA.test(errors)
+  const isAtFault = hasComplained
+    ? wasFull || isTighter(dir, cwd, errors)
+    : wasFull && view.written().some(({ stats }) => stats.isFile())
+  if (!isAtFault) return undefined
+  return {
+    code: 'DISK_FULL',
+    message: `the disk of ${dirname(dirname(dir))} is full, where a command's files wait until it ends`,
+    remedy: 'free space there, or use --in-place'
+  }
+}
+
+/** For a command that has cleaned up after a failed write: whether the real directory might have had room. */
+function isTighter(staging: string, cwd: string, errors: string): boolean {
+  const real = tryStat(cwd)
+  if (real === undefined || real.dev === statSync(staging).dev) return false
+  return NO_QUOTA.test(errors) || freeBytes(staging) < freeBytes(cwd)
+}
+
+function freeBytes(path: string): number {
+  const { blocks, bavail, bfree, bsize } = statfsSync(path)
+  // Some file systems report no size at all.
+  return blocks === 0 ? Infinity : (process.getuid?.() === 0 ? bfree : bavail) * bsize
+}
+
+/** Remedies for errors that the sandbox may have caused. */
+export async function sandboxHints(
+  { view, kind }: OpenView,
+  { network }: ViewLayout,
+  { exitCode, wallMs }: Exit,
+  errors: string
+): Promise<string[]> {
+  if (kind !== 'overlay' && kind !== 'copy') return []
+  const hints: string[] = []
+  if (/Read-only file system/i.test(errors))
+    hints.push(
+      'commands can write only in the current directory and those they name: add --write DIR, or use --in-place'
+    )
+  if (OWNERSHIP_ERROR.test(errors)) hints.push('commands can change owners, groups and ACLs only with --in-place')
+  if (network) return hints
+  const isChecked = exitCode !== 0 || wallMs >= MIN_CHECKED_WALL_MS
+  const counters = isChecked ? await view.launcher.ask(['read', '/proc/self/net/snmp']) : ''
+  if (NETWORK_ERROR.test(errors) || hasFailedConnections(counters))
+    hints.push('commands have no network access without --network')
+  return hints
+}
+
+/** @param snmp for each protocol, a line of names and a line of values */
+function hasFailedConnections(snmp: string): boolean {
+  const lines = snmp.split('\n').map(line => line.split(' '))
+  return lines.some((names, row) =>
+    names.some((name, column) => FAILED_CONNECTIONS.has(name) && Number(lines[row + 1]?.[column]) > 0)
+  )
+}
