@@ -69,7 +69,7 @@ export function queueDepth({ slots, meanMs }: JobMachine, spec: CommandJobSpec):
 }
 
 /**
- * A command that has failed goes to a machine that has not tried it, preferably the caller's.
+ * A command that has failed goes to a machine that has not tried it, preferably the caller's. So does a rerun.
  * @param active includes `machine`, and has the caller's first
  */
 export function isEligibleFor(
@@ -79,7 +79,7 @@ export function isEligibleFor(
 ): boolean {
   if (machine.assigned.has(command.seq)) return false
   if (needsCaller) return machine.isLocal
-  if (failedOn === undefined) return true
+  if (failedOn === undefined) return command.rerun === undefined || machine.isLocal || active[0]?.isLocal !== true
   const untried = active.find(other => !failedOn.has(other))
   if (untried !== undefined && failedOn.has(machine)) return false
   return machine.isLocal || (untried ?? active[0])?.isLocal !== true

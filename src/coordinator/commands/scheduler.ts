@@ -1,4 +1,4 @@
-import type { CommandSpec, CommandJobSpec, CommandResult } from '../../model/command.ts'
+import { type CommandSpec, type CommandJobSpec, type CommandResult, isTrial } from '../../model/command.ts'
 import type { RunProgress } from '../../protocol/commands.ts'
 import { MAX_SMALL_POOL } from '../scheduling/pool-scans.ts'
 import { Adoption, type SavedMachine } from './adoption.ts'
@@ -74,6 +74,17 @@ export class CommandScheduler {
       this.#adoption.recognize(task, now)
       if (task.state === 'queued') this.#job.queue.push(task)
     }
+  }
+
+  /** Queues a finished command again, ahead of the others. Returns false if it is not finished. */
+  rerun(command: CommandSpec): boolean {
+    const { seq } = command
+    if (!this.has(seq) || this.#job.tasks.has(seq) || this.#job.isDraining) return false
+    const task = new CommandTask(command)
+    task.attempts = command.rerun?.attempts ?? 0
+    this.#job.tasks.set(seq, task)
+    this.#job.queue.requeued.push(task)
+    return true
   }
 
   /** No more commands will be submitted. */
@@ -172,7 +183,7 @@ export class CommandScheduler {
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
     const verdict = judge(this.#spec, this.machines, { machine, task, result })
-    if (verdict.kind === 'accept') this.#timeout?.recordSuccess(result.wallMs)
+    if (verdict.kind === 'accept' && !isTrial(task.command)) this.#timeout?.recordSuccess(result.wallMs)
     const reported = verdict.kind === 'accept' ? result : this.#job.keepBestFailure(task, result, verdict.rank)
     if (verdict.kind === 'retry') {
       task.failedAttempt = result.attempts

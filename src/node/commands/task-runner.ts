@@ -322,7 +322,11 @@ export class CommandRunner {
     return {
       argv: slotToken === undefined ? argv : argv.map(word => word.replaceAll(slotToken, slot)),
       env: { PARALLEL_SEQ: String(seq), PARALLEL_JOBSLOT: slot, ...command.env },
-      inputs: { paths: command.files ?? [], entries: paths === undefined ? [] : withSources(entries, paths) },
+      inputs: {
+        paths: command.files ?? [],
+        entries: paths === undefined ? [] : withSources(entries, paths),
+        seesCommits: command.rerun !== undefined
+      },
       stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),
       onOutput: (stream, offset, bytes) => {
         task.recordOutput(stream, bytes)

@@ -9,7 +9,14 @@ import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
 import { commandDemand, type JobDemand, type PoolOutlook } from '../../../coordinator/pools/demand.ts'
 import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
-import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningOutput } from '../../../model/command.ts'
+import {
+  type CommandSpec,
+  type CommandEvent,
+  type CommandJobSpec,
+  type CommandResult,
+  isTrial,
+  type RunningOutput
+} from '../../../model/command.ts'
 import { errorView, NightshiftError } from '../../../model/errors.ts'
 import {
   type ChannelToWorker,
@@ -59,6 +66,8 @@ export class RunningCommandJob {
   readonly #members = new Map<ChannelToWorker, JobMember>()
   readonly #memberOf = new Map<JobMachine, JobMember>()
   readonly #createdAt = Date.now()
+  /** the commands whose current run is a trial, which the job's record leaves out */
+  readonly #trials = new Set<number>()
   /** after a reopening: the worker on the caller's machine, until it is back */
   #awaitedCaller: string | undefined
   #savedAt = -Infinity
@@ -116,11 +125,22 @@ export class RunningCommandJob {
     this.#python.observe(commands)
     if (this.persistent === undefined) this.#recorder.lines.add(commands)
     this.#recorder.record.total = this.#scheduler.total
+    for (const command of given) if (command.rerun !== undefined) this.#rerun(command)
     if (close && this.#phase === 'open') {
       this.#phase = 'closed'
       this.#scheduler.close()
     }
     this.#planSoon()
+  }
+
+  #rerun(command: CommandSpec): void {
+    if (this.#phase !== 'open' || !this.#scheduler.rerun(withDigest(command))) return
+    this.acknowledge([command.seq])
+    if (isTrial(command)) this.#trials.add(command.seq)
+    const replaces = command.rerun?.replaces
+    if (replaces === undefined) return
+    this.#recorder.record[replaces]--
+    this.#recorder.lines.add([command])
   }
 
   async *read(signal: AbortSignal): AsyncGenerator<string> {
@@ -360,7 +380,7 @@ export class RunningCommandJob {
     const whole =
       error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
     const result = machine.isLocal ? whole : this.#remote.settle(machine, whole)
-    this.#recorder.attempt(machine.peer, result)
+    if (!this.#trials.has(result.seq)) this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(machine, result, busyMs, Date.now())
   }
 
@@ -408,7 +428,7 @@ export class RunningCommandJob {
         return removeEntry(this.#directory.checkpointPath(effect.command))
       case 'deliver':
         this.#files.finished(effect.result.seq)
-        this.#recorder.finished(effect.result)
+        if (!this.#trials.delete(effect.result.seq)) this.#recorder.finished(effect.result)
         return this.events.push({ type: 'result', result: effect.result })
     }
   }
