@@ -90,7 +90,12 @@ export function commandRoutes(server: Routes, { commands, pools }: Service): voi
       const created = await commands.create(body.spec, body)
       if ((body.id ?? body.progress) !== undefined) commands.history.markResumable(created.id, body.progress)
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
-      return { ...created, commitLog: commands.history.commitLogOf(created.id), hasRequestStream: true }
+      return {
+        ...created,
+        commitLog: commands.history.commitLogOf(created.id),
+        hasRequestStream: true,
+        hasReruns: true
+      }
     }
   )
   server.post(
