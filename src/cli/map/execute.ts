@@ -66,7 +66,8 @@ export async function execute(call: Call, connect: () => Promise<Nightshift | un
   const { request, job, options, typed } = call
   const { mode } = job.record
   const plan = request.commands.length === 0 ? undefined : await planCommands({ ...request, job: job.run }, mode)
-  if (plan === undefined) say('the input is empty: nothing to run')
+  if (plan === undefined)
+    say(options.retryFailed === true ? 'no command has failed' : 'the input is empty: nothing to run')
   else if (plan.skipped > 0) say(`${plan.skipped} of ${request.commands.length} are done already`)
   if (plan !== undefined && plan.pending.length < plan.total)
     say(`job ${job.record.id} continues with ${plan.pending.length} of ${plan.total} commands`)
@@ -102,9 +103,8 @@ async function runPlan(
   if (options.results !== undefined) await makeResultsDirectory(options.results)
   const joblog = options.joblog === undefined ? undefined : new Joblog(options.joblog)
   const { id, isDetached } = job.record
-  const { total } = plan
   const name = programOf(request.template)
-  const progress: Progress = { name, total, succeeded: 0, failed: 0, startedAt: Date.now(), earlier: 0 }
+  const progress: Progress = { name, total: plan.total, succeeded: 0, failed: 0, startedAt: Date.now(), earlier: 0 }
   job.progress = progress
   const display = isDetached ? undefined : new ProgressDisplay(() => progress)
   const printer = new Printer(options, isMidLine => display?.clear(isMidLine), job.writeOutput)
@@ -120,6 +120,9 @@ async function runPlan(
         count(outcome)
         progress.earlier++
         await printer.noteCause(outcome)
+      },
+      onAdded: () => {
+        progress.total = plan.total
       },
       onOutcome: async outcome => {
         await printer.print(outcome)
@@ -159,11 +162,13 @@ async function runPlan(
       joblog?.close()
     })
   output.throwIfAborted()
+  const { total } = plan
   const notices = job.signal.aborted ? [...new Set([...summary.notices, `job ${id} was aborted`])] : summary.notices
   const elapsedMs = Date.now() - (isDetached ? job.record.startedAt : progress.startedAt)
   const report = { ...summary, notices, total, elapsedMs, causes: printer.causes }
   await printSummary(report, options.output, typed, isDetached ? id : undefined)
-  return summary.succeeded === total || haltedSuccessfully(options.halt, progress) ? EXIT.done : EXIT.jobFailed
+  const isComplete = summary.succeeded === total && !plan.isInputOpen
+  return isComplete || haltedSuccessfully(options.halt, progress) ? EXIT.done : EXIT.jobFailed
 }
 
 async function makeResultsDirectory(path: string): Promise<void> {

@@ -56,6 +56,17 @@ export function secondsFrom(min: number): (text: string) => number {
   }
 }
 
+/** Seconds, or a multiple of the median running time. */
+export type Timeout = number | { readonly factor: number }
+
+/** Parses a time, or `200%`. */
+export function parseTimeout(text: string): Timeout {
+  if (!text.endsWith('%')) return secondsFrom(0.1)(text)
+  const percent = /^\d{1,9}(\.\d+)?%$/.test(text) ? parseFloat(text) : 0
+  if (percent > 0) return { factor: percent / 100 }
+  throw new InvalidArgumentError('Write a share of the median running time, like 200%.')
+}
+
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t' }
 
 /** Replaces `\n`, `\r`, `\t` and octal escapes like `\0`. */

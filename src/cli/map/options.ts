@@ -13,7 +13,9 @@ import {
   parseJobs,
   parseMemory,
   parseResults,
+  parseTimeout,
   secondsFrom,
+  type Timeout,
   unescaped
 } from './option-values.ts'
 
@@ -33,6 +35,7 @@ export interface MapOptions extends CommandOptions {
   readonly null?: boolean
   readonly delimiter?: string
   readonly link?: boolean
+  readonly shuf?: boolean
   // replacement
   readonly maxArgs?: number
   readonly maxReplaceArgs?: number
@@ -71,9 +74,10 @@ export interface MapOptions extends CommandOptions {
   readonly budget?: string
   readonly chunk?: number
   readonly retries?: number
-  readonly timeout?: number
+  readonly timeout?: Timeout
   readonly delay?: number
   readonly halt?: Halt
+  readonly retryFailed?: boolean
   readonly resume?: boolean
   readonly resumeFailed?: boolean
   readonly detach?: boolean
@@ -118,7 +122,6 @@ const UNSUPPORTED = {
   '--nice <n>': 'put "nice" before the command',
   '--load <load>': 'limit the commands with -j, or the machine with "nightshift config"',
   '--memfree <size>': 'say what one command needs with --memory',
-  '--shuf': 'shuffle the input with "shuf"',
   '--files': 'use --results DIR',
   '--tmpdir <dir>': 'leave it out: output is buffered in the data directory',
   '--round-robin': 'use --block -1 for one block per slot',
@@ -158,6 +161,7 @@ export function withMapOptions(command: Command): Command {
     .option('-0, --null', 'lines end with a null byte, as from "find -print0"')
     .option('-d, --delimiter <text>', 'what ends a line', text => unescaped(nonEmpty(text)))
     .option('--link', 'pair the input sources instead of combining them')
+    .option('--shuf', 'take the inputs in random order')
     .optionsGroup('Building commands:')
     .option('-n, --max-args <n>', 'inputs per command', integerInRange(0, 100_000))
     .option(
@@ -194,7 +198,7 @@ export function withMapOptions(command: Command): Command {
     .option('-j, --jobs <n>', 'commands at once on all machines together: 4, +2, -1, 200%, or 0 for many', parseJobs)
     .option('--chunk <n>', 'commands sent to a machine at once; default: by measured time', integerInRange(1, 100_000))
     .option('--retries <n>', 'attempts of a failing command; default 2', integerInRange(1, 100))
-    .option('--timeout <time>', 'kill a command that runs longer, like 90 or 5m', secondsFrom(0.1))
+    .option('--timeout <time>', 'kill a command that runs longer: 90, 5m, or 200% of the median time', parseTimeout)
     .option('--delay <time>', 'minimum time between two starts', secondsFrom(0))
     .option('--halt <when>', 'stop early, like now,fail=1 or soon,fail=10%', parseHalt)
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
@@ -210,6 +214,7 @@ export function withMapOptions(command: Command): Command {
         'local'
       ])
     )
+    .option('--retry-failed', 'run the commands that --joblog lists as failed')
     .option('--resume', 'skip commands that have ended, unless their files changed')
     .option('--resume-failed', 'the same, but run failed commands again')
     .option('--detach', 'print the job id and return; the job goes on, also after a reboot')

@@ -11,7 +11,8 @@ const REFRESH_MS = 250
 export interface Progress {
   /** of the program */
   readonly name: string
-  readonly total: number
+  /** grows while standard input is open */
+  total: number
   succeeded: number
   failed: number
   /** when this run began, and how many commands had ended before; the time left is estimated from the rest */

@@ -4,14 +4,16 @@ import { resolve } from 'node:path'
 import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
 import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
-import { expandCommands, type ExpandRequest, type MappedCommand } from '../../sdk/template/expand.ts'
+import { expandCommands, type ExpandRequest, type Expansion, type MappedCommand } from '../../sdk/template/expand.ts'
 import { notUtf8 } from '../../sdk/template/file-finder.ts'
 import { gridAxis, type InputSource, separated } from '../../sdk/template/inputs.ts'
+import type { Expansions, ReadAhead } from '../../sdk/template/open-input.ts'
 import { fillWord, type Syntax } from '../../sdk/template/replacement.ts'
 import { quoted } from '../../sdk/template/shell-line.ts'
 import { refuseUnsupported } from '../../sdk/template/syntax-check.ts'
 import { say } from '../output.ts'
 import type { MapOptions } from './options.ts'
+import { mayStream } from './streaming.ts'
 
 /** The operands of `map`. */
 export interface MapWords {
@@ -30,41 +32,32 @@ interface Context {
   readonly spoolDirectory: () => Promise<string>
 }
 
+interface Expanded {
+  readonly expansion: Expansion
+  /** of standard input that is still open */
+  readonly later?: Expansions | undefined
+}
+
 /** Turns a command line into the commands to run, and prints warnings about it. */
 export async function commandRequestOf(
   words: MapWords,
   options: MapOptions,
-  { env, mode, slots, spoolDirectory }: Context
+  context: Context
 ): Promise<CommandRequest<MappedCommand>> {
+  const { env, slots } = context
   const cwd = process.cwd()
-  const isPiped = options.pipe === true || options.pipepart === true
-  checkEncoding(words.all)
-  checkOptions(options, isPiped)
-  const { command, sources } = commandAndSources(words, options, isPiped)
   const jobs = options.jobs?.(await slots())
-  const { warnings, isOnline, ...expansion } = await expandCommands({
-    ...options,
-    ...(isPiped
-      ? { blocks: await readBlocks(sources, options, jobs ?? (await slots()), spoolDirectory), maxArgs: undefined }
-      : await grouping(options, async () => jobs ?? (await slots()))),
-    cwd,
-    env,
-    command,
-    sources,
-    isIsolated: mode === 'isolated',
-    mark: options.replace,
-    delimiter: options.null === true ? '\0' : options.delimiter,
-    return: [...(options.return ?? []), ...(options.trc ?? [])],
-    warn
+  const { expansion: first, later } = await expand(words, options, {
+    ...context,
+    slots: async () => jobs ?? (await slots())
   })
+  const { warnings, isOnline, ...expansion } = first
   for (const warning of warnings) warn(warning)
-  const values = sources.flatMap(source => (source.kind === 'values' ? source.values : []))
-  if (options.null !== true && values.some(value => value.includes('\n') && !existsSync(value)))
-    warn('a value of several lines is one input: pipe it to map for one command per line; -0 silences this warning')
-  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, budget, overwrite } = options
+  const { image, trust, inPlace, isolated, write, chunk, cores, gpus, priority, budget, overwrite, timeout } = options
   return {
     ...expansion,
     commands: withCheckpoints(expansion.commands, expansion.template, options.checkpoint),
+    more: later && commandsOf(later, options.checkpoint),
     checkpointIntervalS: options.checkpointEvery,
     cwd,
     env,
@@ -84,11 +77,46 @@ export async function commandRequestOf(
     network: options.network ?? (isOnline && 'implied'),
     halt: options.halt,
     tries: options.retries,
-    timeoutS: options.timeout,
+    timeoutS: typeof timeout === 'number' ? timeout : undefined,
+    timeoutFactor: typeof timeout === 'object' ? timeout.factor : undefined,
     delayS: options.delay,
     memoryGiB: options.memory,
     resume: options.resumeFailed === true ? 'succeeded' : options.resume === true ? 'ended' : undefined
   }
+}
+
+async function expand(words: MapWords, options: MapOptions, context: Context): Promise<Expanded> {
+  const { env, mode, slots } = context
+  const isPiped = options.pipe === true || options.pipepart === true
+  checkEncoding(words.all)
+  checkOptions(options, isPiped)
+  const common = { ...options, cwd: process.cwd(), env, isIsolated: mode === 'isolated' }
+  if (options.retryFailed === true) {
+    const { expandFailed } = await import('./retry-failed.ts')
+    return { expansion: await expandFailed(common, options) }
+  }
+  const { command, sources } = commandAndSources(words, options, isPiped)
+  const values = sources.flatMap(source => (source.kind === 'values' ? source.values : []))
+  if (options.null !== true && values.some(value => value.includes('\n') && !existsSync(value)))
+    warn('a value of several lines is one input: pipe it to map for one command per line; -0 silences this warning')
+  const request: ExpandRequest = {
+    ...common,
+    ...(isPiped ? { maxArgs: undefined } : await grouping(options, slots)),
+    command,
+    sources,
+    mark: options.replace,
+    delimiter: options.null === true ? '\0' : options.delimiter,
+    return: [...(options.return ?? []), ...(options.trc ?? [])],
+    warn
+  }
+  if (!mayStream(command, sources, options, mode))
+    return isPiped ? await expandBlocks(request, options, context) : { expansion: await expandCommands(request) }
+  const { expandOpenLines, isPlainList, readAhead } = await import('../../sdk/template/open-input.ts')
+  const stdin = await readAhead(process.stdin)
+  if (isPiped) return await expandBlocks(request, options, context, stdin)
+  const lines = { ...request, stdin: stdin.data }
+  if (!stdin.isOpen || !isPlainList(stdin.head, request.delimiter)) return { expansion: await expandCommands(lines) }
+  return await firstOf(expandOpenLines(lines, options.network === true))
 }
 
 /** Checks a command line without reading its input, and returns where that comes from. */
@@ -96,7 +124,7 @@ export function checkedSources(words: MapWords, options: MapOptions): readonly I
   const isPiped = options.pipe === true || options.pipepart === true
   checkEncoding(words.all)
   checkOptions(options, isPiped)
-  return commandAndSources(words, options, isPiped).sources
+  return options.retryFailed === true ? [] : commandAndSources(words, options, isPiped).sources
 }
 
 /** Gives each command the patterns of `--checkpoint`, in which its values match only themselves. */
@@ -145,6 +173,7 @@ function checkOptions(options: MapOptions, isPiped: boolean): void {
     throw usage(`--checkpoint "${outside}" is not in this directory`, 'write a relative pattern, such as {.}.ckpt')
   if (!isPiped && (options.block ?? options.recstart ?? options.recend) !== undefined)
     throw usage('--block, --recstart and --recend split data into blocks', 'add --pipe or --pipepart')
+  if (isPiped && options.shuf === true) throw usage('--shuf does not apply to blocks', 'shuffle the data with "shuf"')
   if (isPiped && (options.csv ?? options.null ?? options.delimiter) !== undefined)
     throw usage('--csv, -0 and -d do not apply to blocks', 'say what ends a record with --recend')
 }
@@ -188,18 +217,42 @@ async function grouping(
   }
 }
 
-async function readBlocks(
-  sources: readonly InputSource[],
+async function expandBlocks(
+  request: ExpandRequest,
   options: MapOptions,
-  slots: number,
-  spoolDirectory: Context['spoolDirectory']
-): Promise<ExpandRequest['blocks']> {
+  context: Context,
+  open?: ReadAhead
+): Promise<Expanded> {
   const { splitFile, splitStream } = await import('../../sdk/template/blocks.ts')
+  const { sources } = request
   const files = sources.flatMap(source => (source.kind === 'lines' ? [source.file] : []))
   const records = options.maxReplaceArgs ?? options.maxArgs
-  const split = { ...options, slots, records, linesPerRecord: options.maxLines }
+  const split = { ...options, slots: await context.slots(), records, linesPerRecord: options.maxLines }
   if (files.length < sources.length || records === 0)
     throw usage('--pipe and --pipepart split data, and take no values', 'name the file to split with -a FILE')
-  if (files.join() === '-') return await splitStream(process.stdin, split, spoolDirectory)
-  return files.flatMap(file => splitFile(resolve(file), split))
+  if (open?.isOpen === true) {
+    const { expandOpenBlocks } = await import('../../sdk/template/open-input.ts')
+    return await firstOf(expandOpenBlocks(request, open.data, split, context.spoolDirectory))
+  }
+  const blocks =
+    files.join() === '-'
+      ? await splitStream(open?.data ?? process.stdin, split, context.spoolDirectory)
+      : files.flatMap(file => splitFile(resolve(file), split))
+  return { expansion: await expandCommands({ ...request, blocks }) }
+}
+
+async function firstOf(expansions: Expansions): Promise<Expanded> {
+  const { value, done } = await expansions.next()
+  return { expansion: value, later: done === true ? undefined : expansions }
+}
+
+async function* commandsOf(
+  expansions: Expansions,
+  patterns?: readonly string[]
+): AsyncGenerator<readonly MappedCommand[]> {
+  for (;;) {
+    const { value, done } = await expansions.next()
+    yield withCheckpoints(value.commands, value.template, patterns)
+    if (done === true) return
+  }
 }

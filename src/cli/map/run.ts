@@ -8,6 +8,8 @@ import { saveRequest } from '../../sdk/commands/jobs/stored-request.ts'
 import { checkNesting } from '../../sdk/commands/nesting.ts'
 import { commandMode } from '../../sdk/commands/run.ts'
 import { commandCoordinator, commandSlots } from '../../sdk/commands/target.ts'
+import type { MappedCommand } from '../../sdk/template/expand.ts'
+import { orUndefined } from '../../util/fallible.ts'
 import { EXIT, say } from '../output.ts'
 import { TERMINAL } from '../terminal.ts'
 import { WaitController } from '../wait-controller.ts'
@@ -24,6 +26,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
   const output = watchOutput()
   const directory = new JobDirectory(newJobId({ bytes: randomBytes }))
   let spool: string | undefined
+  let isInputOpen = false
   const spoolDirectory = async (): Promise<string> => {
     if (options.detach !== true)
       return (spool = await (await import('../../cluster/throw-away.ts')).throwAwayDirectory())
@@ -57,6 +60,7 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
     }
     const slots = async (): Promise<number> => await commandSlots(client)
     const request = await commandRequestOf(words, options, { env, mode, slots, spoolDirectory })
+    isInputOpen = request.more !== undefined
     if (isDryRun) {
       await printCommands(request.commands)
       return EXIT.done
@@ -68,14 +72,43 @@ export async function runMap(words: MapWords, options: MapOptions, env = process
       spool = undefined
       return await detach(directory, record, env, async () => saveRequest(directory, request, settings))
     }
-    // A stream that was too large for memory is deleted with this call, so its commands cannot be retried.
-    const job = MapJob.inForeground(record, () => spool === undefined && saveRequest(directory, request, settings))
-    return await runInForeground(client, { ...settings, request, job, output })
+    const save = (commands: readonly MappedCommand[]): void => {
+      // A stream that was too large for memory is deleted with this call, so its commands cannot be retried.
+      const needsSpool = spool !== undefined && commands.some(readsFile)
+      if (!needsSpool) saveRequest(directory, { ...request, commands }, settings)
+    }
+    // A retry must have all commands, so nothing is stored while the input is open.
+    let all = request.more === undefined ? request.commands : undefined
+    const more = request.more && collecting(request.commands, request.more, commands => (all = commands))
+    const job = MapJob.inForeground(record, () => all !== undefined && save(all))
+    const exitCode = await runInForeground(client, { ...settings, request: { ...request, more }, job, output })
+    if (more !== undefined && exitCode !== EXIT.done) orUndefined(() => all !== undefined && save(all))
+    return exitCode
   } catch (error) {
     return closedPipeStatus(error, output)
   } finally {
-    if (spool !== undefined) await rm(spool, { recursive: true, force: true })
+    // An open input would keep this process alive.
+    if (isInputOpen) process.stdin.destroy()
+    if (spool !== undefined) await rm(spool, { recursive: true, force: true, maxRetries: 3 })
   }
+}
+
+function readsFile({ stdin = [] }: MappedCommand): boolean {
+  return stdin.some(part => !(part instanceof Uint8Array))
+}
+
+/** Passes the batches on, and calls `onEnd` with all commands after the last. */
+async function* collecting<C>(
+  first: readonly C[],
+  batches: AsyncIterable<readonly C[]>,
+  onEnd: (all: readonly C[]) => void
+): AsyncGenerator<readonly C[]> {
+  const seen = [first]
+  for await (const batch of batches) {
+    seen.push(batch)
+    yield batch
+  }
+  onEnd(seen.flat())
 }
 
 function targetOf(client: Nightshift | undefined): MapJobTarget {

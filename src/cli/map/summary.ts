@@ -70,6 +70,7 @@ function explain({ exitCode, problem }: CommandOutcome, cause = ''): string {
 
 function withOption(typed: readonly string[], option: string): string {
   // a later --resume may belong to the command
+  if (typed.includes('--retry-failed')) return 'repeat the command'
   const rest = /^--resume(-failed)?$/.test(typed[0] ?? '') ? typed.slice(1) : typed
   const line = ['nightshift', 'map', option, ...rest.map(quoted)].join(' ')
   return line.length > MAX_QUOTED_LENGTH ? `repeat the command with ${option}` : line

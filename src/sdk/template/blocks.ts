@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
 import { closeSync, createWriteStream, fstatSync, openSync, readSync, statSync } from 'node:fs'
-import { statfs } from 'node:fs/promises'
+import { appendFile, rm, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { readRange } from '../../fs/operations.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { CommandStdin } from '../commands/types.ts'
 import { MAX_INPUTS, tooManyInputs } from './limits.ts'
@@ -35,7 +36,9 @@ interface Data {
 type Rounding = 'down' | 'up'
 
 const SCAN_BYTES = 64 * 1024
-const MAX_BUFFERED_BYTES = 16 * 1024 ** 2
+const DEFAULT_BLOCK_BYTES = 1024 ** 2
+/** A larger stream is kept on disk. */
+export const MAX_BUFFERED_BYTES = 16 * 1024 ** 2
 
 /**
  * Splits a file without copying it.
@@ -95,20 +98,82 @@ export async function splitStream(
     size += next.value.length
   }
   const directory = await spoolDirectory()
-  const { bavail, bsize } = await statfs(directory)
+  const checkSize = await spoolLimit(directory)
   const path = join(directory, 'stdin')
   await pipeline(async function* () {
     yield* buffered
     for await (const part of { [Symbol.asyncIterator]: () => iterator }) {
       size += part.length
-      if (size > (bavail * bsize) / 2)
-        throw new NightshiftError('NS_E_TOO_LARGE', `standard input exceeds half of the free space in ${directory}`, {
-          remedy: 'save it to a file on a larger disk, and use --pipepart -a FILE'
-        })
+      checkSize(size)
       yield part
     }
   }, createWriteStream(path))
   return splitFile(path, options, true)
+}
+
+/**
+ * Like `splitStream`, but yields blocks as soon as they are complete, and returns the last ones. A file of the spool
+ * must not change once commands read it, so the incomplete block moves on to a new file.
+ * @param given the block size is not negative
+ */
+export async function* splitOpenStream(
+  stream: AsyncIterable<Uint8Array>,
+  given: BlockOptions,
+  spoolDirectory: () => Promise<string>
+): AsyncGenerator<readonly Block[], readonly Block[]> {
+  const directory = await spoolDirectory()
+  const checkSize = await spoolLimit(directory)
+  const minBytes = given.records === undefined ? (given.block ?? DEFAULT_BLOCK_BYTES) : 0
+  let options = given
+  let blockCount = 0
+  let totalBytes = 0
+  let path = join(directory, 'stdin')
+  let splitAtBytes = minBytes
+  const stored = (blocks: readonly Block[]): readonly Block[] =>
+    totalBytes > MAX_BUFFERED_BYTES
+      ? blocks
+      : blocks.map(block => block.map(part => Buffer.concat([...bytesOf([part])])))
+  for await (const piece of stream) {
+    totalBytes += piece.length
+    checkSize(totalBytes)
+    await appendFile(path, piece)
+    const { size } = statSync(path)
+    if (size <= splitAtBytes) continue
+    const blocks = splitFile(path, options, true)
+    if (blocks.length < 2) {
+      // Looking again only after it has doubled keeps a very long block linear.
+      if (size > DEFAULT_BLOCK_BYTES) splitAtBytes = 2 * size
+      continue
+    }
+    blockCount += blocks.length - 1
+    if (blockCount >= MAX_INPUTS) throw tooManyInputs('the input has too many blocks')
+    const complete = stored(blocks.slice(0, -1))
+    const next = join(directory, `stdin-${blockCount}`)
+    await writeFile(next, bytesOf(blocks.at(-1) ?? []))
+    if (totalBytes <= MAX_BUFFERED_BYTES) await rm(path)
+    path = next
+    options = { ...given, skipFirstLine: false }
+    splitAtBytes = minBytes
+    yield complete
+  }
+  return stored(splitFile(path, options, true))
+}
+
+function* bytesOf(block: Block): Generator<Uint8Array> {
+  for (const part of block)
+    if (part instanceof Uint8Array) yield part
+    else yield* readRange({ file: part.hostPath, start: part.start, size: part.end - part.start })
+}
+
+/** Returns a check that throws NS_E_TOO_LARGE for more bytes than a directory should take. */
+async function spoolLimit(directory: string): Promise<(bytes: number) => void> {
+  const { bavail, bsize } = await statfs(directory)
+  return bytes => {
+    if (bytes > (bavail * bsize) / 2)
+      throw new NightshiftError('NS_E_TOO_LARGE', `standard input exceeds half of the free space in ${directory}`, {
+        remedy: 'save it to a file on a larger disk, and use --pipepart -a FILE'
+      })
+  }
 }
 
 function split(data: Data, options: BlockOptions, rounding: Rounding): readonly Block[] {
@@ -116,7 +181,7 @@ function split(data: Data, options: BlockOptions, rounding: Rounding): readonly 
   const first = options.skipFirstLine === true ? lineEnd(0) : 0
   let start = options.header === true ? lineEnd(first) : first
   const header = start > first ? [data.part(first, start)] : []
-  const { block = 1024 ** 2, slots } = options
+  const { block = DEFAULT_BLOCK_BYTES, slots } = options
   const bytes = block > 0 ? block : Math.ceil((data.size - start) / (-block * slots))
   const blocks: Block[] = []
   while (start < data.size) {

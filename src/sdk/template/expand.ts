@@ -1,3 +1,4 @@
+import { randomInt } from 'node:crypto'
 import { normalize } from 'node:path'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
@@ -27,6 +28,10 @@ export interface ExpandRequest extends InputOptions, Syntax {
   readonly sources: readonly InputSource[]
   /** instead of sources: the standard input of each command */
   readonly blocks?: readonly (readonly CommandStdin[])[] | undefined
+  /** a part of an input that is still open: its rows, the number of its first command, and the most columns so far */
+  readonly part?: { readonly rows: readonly Row[]; readonly firstSeq: number; readonly columns: number } | undefined
+  /** takes the inputs in random order */
+  readonly shuf?: boolean | undefined
   /** replaces the reading of sources, for scripts of an earlier release */
   readonly readInputs?: typeof readInputs | undefined
   /** the commands run in `isolated` mode */
@@ -64,21 +69,29 @@ export interface Expansion extends Pick<CommandRequest<MappedCommand>, 'commands
  * @throws NS_E_USAGE, NS_E_INPUT_UNREADABLE, NS_E_TOO_LARGE
  */
 export async function expandCommands(request: ExpandRequest): Promise<Expansion> {
-  const { cwd, sources, blocks, isIsolated, env = process.env } = request
+  const { cwd, sources, blocks, part, isIsolated, env = process.env } = request
   const finder = new FileFinder(cwd, isIsolated)
   const given = templateOf(request, finder)
   const rows =
     blocks?.map((): Row => ({ values: [], names: [] })) ??
+    part?.rows ??
     (await (request.readInputs ?? readInputs)(sources, request, async paths => await finder.named(paths)))
-  const columns = rows.reduce((max, { values }) => Math.max(max, values.length), 0)
+  const columns = rows.reduce((max, { values }) => Math.max(max, values.length), part?.columns ?? 0)
   const width = columns * Math.max(1, request.maxArgs ?? 1)
   const sample: Arguments = { seq: 1, values: [], ...rows[0], width }
   const template = blocks === undefined ? completed(given, sample) : given
-  const groups = grouped(rows, template, request)
-  const base = await baseFiles(finder, given, request)
+  const groups = grouped(request.shuf === true ? shuffled(rows) : rows, template, request)
+  const firstSeq = part?.firstSeq ?? 1
+  const base = firstSeq === 1 ? await baseFiles(finder, given, request) : []
   const commands: MappedCommand[] = []
   for (const [i, { values, names }] of groups.entries()) {
-    const args = { seq: i + 1, values: values.map(value => finder.input(value)), names, width, total: groups.length }
+    const args = {
+      seq: firstSeq + i,
+      values: values.map(value => finder.input(value)),
+      names,
+      width,
+      total: groups.length
+    }
     const files = args.values.flatMap(({ file }) => file ?? [])
     for (const name of request.transferfile ?? []) {
       // a name outside the working directory has no from-outside/ in it
@@ -138,6 +151,11 @@ function templateOf(request: ExpandRequest, finder: FileFinder): CommandTemplate
   if (request.quote !== true && /^[^={]*[\s;|&]/.test(first) && !finder.exists(first))
     return { words: [command.join(' ')], ...syntax }
   return { words: command, ...syntax, needsShell: SHELL_ONLY.test(first) || `BASH_FUNC_${first}%%` in env || undefined }
+}
+
+function shuffled(rows: readonly Row[]): readonly Row[] {
+  const keyed = rows.map(row => ({ row, key: randomInt(2 ** 47) }))
+  return keyed.sort((a, b) => a.key - b.key).map(({ row }) => row)
 }
 
 /** Joins the rows that share a command. */

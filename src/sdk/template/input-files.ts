@@ -1,6 +1,6 @@
 import { createReadStream } from 'node:fs'
 import { resolve } from 'node:path'
-import { MAX_RECORD_BYTES, readLines } from '../../data/engines/input/records.ts'
+import { chomp, MAX_RECORD_BYTES, readLines } from '../../data/engines/input/records.ts'
 import { asBuffer, type Bytes, badInput } from '../../data/engines/input/streams.ts'
 import { columnNames, openTextTable, tableRows } from '../../data/engines/input/table.ts'
 import { decodeUtf8 } from '../../data/engines/input/text.ts'
@@ -11,10 +11,20 @@ import { MAX_INPUTS, MAX_LIST_BYTES, tooLong, tooManyInputs } from './limits.ts'
 type Records = readonly (readonly string[])[]
 
 export async function readList(file: string, options: InputOptions): Promise<readonly string[]> {
-  const { delimiter = '\n' } = options
+  const { delimiter = '\n', stdinLines } = options
+  if (file === '-' && stdinLines !== undefined) return stdinLines
   return await collect(file, options, (data, name) =>
     delimiter === '\n' ? readLines(data, name) : delimited(data, name, delimiter)
   )
+}
+
+/** Like `readList` for plain UTF-8, but yields lines as soon as they are complete. */
+export function streamList(file: string, options: InputOptions): AsyncIterable<readonly string[]> {
+  const { delimiter = '\n' } = options
+  return batches(file, options, async function* (data, name) {
+    for await (const lines of delimited(data, name, delimiter))
+      yield delimiter === '\n' ? lines.map(line => chomp(line.replace(/^\uFEFF/, ''))) : lines
+  })
 }
 
 /** The header, then the rows. Delimiter and title lines are detected. */
@@ -48,26 +58,35 @@ function hasContent(row: readonly string[]): boolean {
   return row.some(field => field.trim() !== '')
 }
 
+type Entry = string | readonly string[]
+type Parser<T> = (data: Bytes, name: string) => AsyncIterable<readonly T[]>
+
+async function collect<T extends Entry>(file: string, options: InputOptions, parse: Parser<T>): Promise<readonly T[]> {
+  const records: T[] = []
+  for await (const batch of batches(file, options, parse)) for (const record of batch) records.push(record)
+  return records
+}
+
 /** Checks the limits while reading, so that endless input is refused quickly. */
-async function collect<T extends string | readonly string[]>(
+async function* batches<T extends Entry>(
   file: string,
   { cwd, stdin }: InputOptions,
-  parse: (data: Bytes, name: string) => AsyncIterable<readonly T[]>
-): Promise<readonly T[]> {
+  parse: Parser<T>
+): AsyncIterable<readonly T[]> {
   const name = file === '-' ? 'standard input' : file
-  const records: T[] = []
+  let count = 0
   let size = 0
   try {
     for await (const batch of parse(
       file === '-' ? (stdin ?? process.stdin) : createReadStream(resolve(cwd, file)),
       name
     )) {
-      for (const record of batch) {
-        records.push(record)
+      count += batch.length
+      for (const record of batch)
         size += typeof record === 'string' ? record.length : record.join('').length + FIELD_OVERHEAD * record.length
-      }
-      if (records.length > MAX_INPUTS + 1) throw tooManyInputs(`${name} has too many lines`)
+      if (count > MAX_INPUTS + 1) throw tooManyInputs(`${name} has too many lines`)
       if (size > MAX_LIST_BYTES) throw tooLong(name, MAX_LIST_BYTES)
+      yield batch
     }
   } catch (error) {
     if (!(error instanceof NightshiftError))
@@ -78,7 +97,6 @@ async function collect<T extends string | readonly string[]>(
       .replace(/cut a file without line breaks.*/, 'pass large data on standard input with --pipe')
     throw new NightshiftError(error.code, error.message, { remedy })
   }
-  return records
 }
 
 /** Bytes that a field counts beyond its text, so that a table of many tiny fields is bounded too. */
@@ -98,6 +116,8 @@ async function* delimited(data: Bytes, name: string, delimiter: string): AsyncIt
       for (let end = rest.indexOf(separator); end !== -1; end = rest.indexOf(separator)) {
         lines.push(decodeUtf8(rest.subarray(0, end), name))
         rest = rest.subarray(end + separator.length)
+        // A large piece may hold far more lines than are allowed.
+        if (lines.length === MAX_INPUTS + 2) yield lines.splice(0)
       }
       yield lines
       pending = [rest]

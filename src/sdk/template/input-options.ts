@@ -16,6 +16,8 @@ export interface InputOptions {
   /** pairs all sources, repeating the shorter ones */
   readonly link?: boolean | undefined
   readonly stdin?: AsyncIterable<Uint8Array> | undefined
+  /** instead of `stdin`: lines that were read from it */
+  readonly stdinLines?: readonly string[] | undefined
   /** told of lines that were skipped */
   readonly warn?: ((text: string) => void) | undefined
   /** what the files of sources are relative to */
