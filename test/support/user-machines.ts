@@ -20,6 +20,11 @@ interface Placement {
   readonly behindNat?: boolean
 }
 
+interface Setup extends Placement {
+  /** the directory of an installed package; default: the checkout */
+  readonly installation?: string
+}
+
 interface ShellOptions {
   /** relative to the home directory; created if missing */
   readonly cwd?: string
@@ -32,26 +37,28 @@ interface ShellOptions {
  */
 export class UserMachines {
   readonly #dir: string
+  readonly #installation: string
   readonly #internet: Internet | undefined
   readonly #contributors = new Map<Machine, DelegatedCgroups>()
   readonly #connected: Machine[] = []
 
-  private constructor(dir: string, internet: Internet | undefined) {
+  private constructor(dir: string, installation: string, internet: Internet | undefined) {
     this.#dir = dir
+    this.#installation = installation
     this.#internet = internet
   }
 
   /** Starts no node. `placement` applies to `laptop` and `desktop`, and needs root. */
-  static async make(placement: Placement = {}): Promise<UserMachines> {
+  static async make({ installation = REPOSITORY, ...placement }: Setup = {}): Promise<UserMachines> {
     // not in /tmp, which commands get a private copy of
     const dir = await mkdtemp(join(IS_ROOT ? '/home' : homedir(), 'nightshift-test-'))
     await chmod(dir, 0o755)
     for (const name of ['bin', 'program', ...MACHINES]) await mkdir(join(dir, name))
-    const main = join(IS_ROOT ? join(dir, 'program') : REPOSITORY, 'dist/cli/main.js')
+    const main = join(IS_ROOT ? join(dir, 'program') : installation, 'dist/cli/main.js')
     await symlink(main, join(dir, 'bin/nightshift'))
     await symlink(process.execPath, join(dir, 'bin/node'))
-    if (!IS_ROOT) return new UserMachines(dir, undefined)
-    const machines = new UserMachines(dir, await Internet.make())
+    if (!IS_ROOT) return new UserMachines(dir, installation, undefined)
+    const machines = new UserMachines(dir, installation, await Internet.make())
     for (const name of MACHINES) await machines.addMachine(name, placement)
     return machines
   }
@@ -103,7 +110,9 @@ export class UserMachines {
     const dropRoot = `mount --rbind "$0" ${this.#dir}/program && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
     const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
     const [program = '', ...args] = [
-      ...(this.#internet === undefined ? [] : [...this.#enter(this.#internet, on), 'sh', '-c', dropRoot, REPOSITORY]),
+      ...(this.#internet === undefined
+        ? []
+        : [...this.#enter(this.#internet, on), 'sh', '-c', dropRoot, this.#installation]),
       ...(on === 'desktop' ? hideLaptop.split(' ') : []),
       'bash',
       '-c',

@@ -6,6 +6,8 @@ import { delimiter, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { cacheDirectory } from '../../../src/util/paths.ts'
+import { whyNoNetworks } from '../../support/netns.ts'
+import { followTutorial } from './tutorial.ts'
 
 const run = promisify(execFile)
 /** The only programs on PATH: no compiler, make or Python. */
@@ -17,32 +19,35 @@ const nightshift = await connect()
 await nightshift.jobs.submit({ app: 'hello' })
 // @ts-expect-error
 await nightshift.jobs.submit({ app: 1 })`
+const hasNetworks = (await whyNoNetworks()) === undefined
 let folder: string
+let installed: string
+let env: NodeJS.ProcessEnv
+let installWarnings: string
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'nightshift-install-'))
-})
-afterAll(async () => {
-  await rm(folder, { recursive: true, force: true })
-})
-
-it('a release tarball installs offline without a compiler, runs a job and ships client types', async () => {
   // Skip the prepack build, because other tests are using dist/.
   await run('node', ['scripts/types.mjs'])
   await run('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder])
   const [release = ''] = await readdir(folder)
   const programs = await onlyPrograms(join(folder, 'programs'))
-  const env = {
+  env = {
     HOME: folder,
     PATH: [join(folder, 'prefix/bin'), programs].join(delimiter),
     NIGHTSHIFT_CACHE: cacheDirectory(),
     DOCKER_HOST: 'none'
   }
   const install = `npm install --global --ignore-scripts --offline --no-fund --prefix prefix ./${release}`
-  const { stderr } = await run('sh', ['-c', install], { cwd: folder, env })
-  expect(stderr).toBe('')
+  installWarnings = (await run('sh', ['-c', install], { cwd: folder, env })).stderr
+  installed = join(folder, 'prefix/lib/node_modules/nightshift')
+}, 900_000)
+afterAll(async () => {
+  await rm(folder, { recursive: true, force: true })
+})
 
-  const installed = join(folder, 'prefix/lib/node_modules/nightshift')
+it('a release tarball installs offline without a compiler, runs a job and ships client types', async () => {
+  expect(installWarnings).toBe('')
   const files = await readdir(installed)
   expect(files.sort()).toEqual(['LICENSE', 'README.md', 'dist', 'docs', 'examples', 'node_modules', 'package.json'])
 
@@ -60,6 +65,10 @@ nightshift job run --app hello --partitioner lines --input input.txt --out resul
   const options = ['--noEmit', '--strict', '--module', 'nodenext', '--types', 'node', '--typeRoots', TYPES]
   await run('node', [COMPILER, ...options, 'prefix/lib/client.mts'], { cwd: folder })
 }, 900_000)
+
+it.runIf(hasNetworks)('the tutorial prints what it shows, without root', { timeout: 1_200_000 }, async () => {
+  await followTutorial(installed)
+})
 
 async function onlyPrograms(folder: string): Promise<string> {
   await mkdir(folder)

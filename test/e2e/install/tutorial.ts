@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
-import { expect, it, onTestFinished } from 'vitest'
-import { whyNoNetworks } from '../../support/netns.ts'
+import { join } from 'node:path'
+import { expect, onTestFinished } from 'vitest'
 import { UserMachines } from '../../support/user-machines.ts'
 
 /** The machine behind each prompt. */
@@ -38,17 +38,16 @@ function patternOf(line: string): RegExp {
   return new RegExp(`^${source}$`, 'm')
 }
 
-const hasNetworks = (await whyNoNetworks()) === undefined
-
-it.runIf(hasNetworks)('the tutorial prints what it shows, without root', { timeout: 1_200_000 }, async () => {
-  const machines = await UserMachines.make()
+/** Types the tutorial's commands on three machines, and compares what they print. Needs network namespaces. */
+export async function followTutorial(installation: string): Promise<void> {
+  const machines = await UserMachines.make({ installation })
   onTestFinished(async () => await machines.close())
   await machines.addMachine(MACHINES.volunteer, { behindNat: true })
   const printed: Record<string, string> = {}
   const outputs: string[] = []
   const directories = new Map<Prompt, string>()
 
-  for (const { prompt, command, shown } of stepsOf(await readFile('docs/tutorial.md', 'utf8'))) {
+  for (const { prompt, command, shown } of stepsOf(await readFile(join(installation, 'docs/tutorial.md'), 'utf8'))) {
     const typed = command.replaceAll(PLACEHOLDER, name => printed[name] ?? name)
     const { code, stdout } = await machines.run(`exec 2>&1\n${typed}`, {
       on: MACHINES[prompt],
@@ -68,4 +67,4 @@ it.runIf(hasNetworks)('the tutorial prints what it shows, without root', { timeo
   expect(Object.keys(printed).sort()).toEqual(Object.keys(PLACEHOLDERS))
   const earned = /^you have ([\d.]+) BYC/m.exec(outputs.join(''))?.[1]
   expect(Number(earned)).toBeGreaterThan(0)
-})
+}
