@@ -15,7 +15,7 @@ const MAIN = fileURLToPath(new URL('../../../dist/cli/main.js', import.meta.url)
 /** The hasher with so many rounds that a chunk takes seconds. */
 const LONG = HASHER.replace('(i32.const 200))))', '(i32.const 3000000))))')
 /** Changes take effect within 2 s. The rest is slack for a loaded machine. */
-const WAIT = { timeout: 20_000, interval: 50 }
+const WAIT = { timeout: 60_000, interval: 50 }
 
 describe('owner controls', () => {
   const nodes = nodesOfEachTest()
@@ -26,7 +26,7 @@ describe('owner controls', () => {
 
   beforeEach(async () => {
     coordinator = await start('coordinator', 'c', [])
-    await writeSettings('{}')
+    await writeSettings({})
     await simulateMachine({})
     worker = await start('worker', 'w', [
       ...coordinator.addresses.flatMap(address => ['--peer', address]),
@@ -49,8 +49,9 @@ describe('owner controls', () => {
   const simulateMachine = async (seen: object): Promise<void> => {
     await replace('seen.json', JSON.stringify({ inputIdleMs: 10_000_000, otherLoad: 0, onBattery: false, ...seen }))
   }
-  const writeSettings = async (settings: string): Promise<void> => {
-    await replace('owner.json', settings)
+  /** Tasks get normal priority. With the default, other tests would starve them beyond their timeout. */
+  const writeSettings = async (settings: object): Promise<void> => {
+    await replace('owner.json', JSON.stringify({ nice: 0, ...settings }))
   }
   async function replace(file: string, text: string): Promise<void> {
     await writeFile(join(nodes.dir, `${file}.new`), text)
@@ -67,7 +68,7 @@ describe('owner controls', () => {
       assembler: 'concat',
       files: [{ path: 'input.bin', ...input }],
       params: { partitioner: { size: 1000 }, app: {}, assembler: { output: 'hashes.bin' } },
-      config: { replicas: 1, estimate: 5, taskTimeout: 60 }
+      config: { replicas: 1, estimate: 5, taskTimeout: 600 }
     })) as { id: string }
     return id
   }
@@ -103,7 +104,7 @@ describe('owner controls', () => {
       expect(await explained(id)).toContain('paused by its owner')
     }, WAIT)
     await owner.call('POST', '/v1/owner/resume')
-    const job = (await jobs.waitFor(id, ended, 60_000)) as { state: string; executions: number }
+    const job = (await jobs.waitFor(id, ended, 240_000)) as { state: string; executions: number }
     expect(job).toMatchObject({ state: 'COMPLETED', executions: 1 })
   })
 
@@ -119,7 +120,7 @@ describe('owner controls', () => {
     await waitForTask()
     const { stdout } = await run(process.execPath, [MAIN, 'node', 'pause', '1h', '--release', '--data', worker.dataDir])
     expect(stdout).toMatch(/suspended, until .* \(in (59 min|1 h)/)
-    const job = (await jobs.waitFor(id, ended, 90_000)) as { state: string }
+    const job = (await jobs.waitFor(id, ended, 240_000)) as { state: string }
     expect(job.state).toBe('COMPLETED')
     const { machines: views } = (await jobs.call('GET', '/v1/computing/machines')) as {
       machines: { peer: string; strikes: number; accepted: number }[]
@@ -155,15 +156,15 @@ describe('owner controls', () => {
     await becomes(['suspended', 'OTHER_LOAD'])
     await simulateMachine({})
     await becomes(['ready', undefined])
-    await writeSettings('{ "whenInUse": "pause" }')
+    await writeSettings({ whenInUse: 'pause' })
     await simulateMachine({ inputIdleMs: 1000 })
     await becomes(['suspended', 'MACHINE_IN_USE'])
-    await writeSettings('{ "onBattery": "run", "traffic": { "gib": 1, "days": 7 } }')
+    await writeSettings({ onBattery: 'run', traffic: { gib: 1, days: 7 } })
     await simulateMachine({ onBattery: true, trafficBytes: 2 ** 31 })
     await becomes(['suspended', 'TRAFFIC_QUOTA'])
     await simulateMachine({ onBattery: true, trafficBytes: 2 ** 30 })
     await becomes(['finishing', 'TRAFFIC_QUOTA'])
-    await writeSettings('{ "inUse": { "cpu": 99 }, "idle": { "cpu": 90 } }')
+    await writeSettings({ inUse: { cpu: 99 }, idle: { cpu: 90 } })
     await vi.waitFor(() => {
       expect(worker.log()).toMatch(/inUse\.cpu.*idle\.cpu.*contradict/)
     }, WAIT)
@@ -172,9 +173,9 @@ describe('owner controls', () => {
       ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday'].at(
         (new Date().getUTCDay() + 5) % 7
       ) ?? ''
-    await writeSettings(JSON.stringify({ schedule: { timeZone: 'UTC', hours: { [yesterday]: ['08:00-09:00'] } } }))
+    await writeSettings({ schedule: { timeZone: 'UTC', hours: { [yesterday]: ['08:00-09:00'] } } })
     await becomes(['suspended', 'OUTSIDE_HOURS'])
-    await writeSettings(JSON.stringify({ coordinators: { deny: [coordinator.peerId] } }))
+    await writeSettings({ coordinators: { deny: [coordinator.peerId] } })
     await simulateMachine({})
     await becomes(['ready', undefined])
     await vi.waitFor(async () => {
