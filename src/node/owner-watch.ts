@@ -46,7 +46,7 @@ export interface OwnerOptions {
 }
 
 /** The owner's settings and the file version they were read from. */
-interface LoadedSettings {
+export interface LoadedSettings {
   readonly options: OwnerOptions
   readonly file: string
   readonly stamp: string

@@ -22,6 +22,12 @@ export class ResourceStack {
     this.#parts.push({ what, close: async () => await close() })
   }
 
+  /** Calls `tick` at an interval until the stack closes. */
+  every(what: string, intervalMs: number, tick: () => void): void {
+    const timer = setInterval(tick, intervalMs)
+    this.onClose(what, () => clearInterval(timer))
+  }
+
   async close(): Promise<void> {
     const parts = this.#parts.reverse()
     this.#parts = []
@@ -32,5 +38,31 @@ export class ResourceStack {
         this.#log.error({ err, what }, 'could not be closed')
       }
     }
+  }
+}
+
+/** What every component of a starting node gets. */
+export interface NodeStart<Options> {
+  readonly options: Options
+  readonly opened: ResourceStack
+  /** aborted when the node begins to close */
+  readonly closing: AbortController
+  /** resolves with the first error passed to `fail` */
+  readonly failed: Promise<Error>
+  readonly fail: (error: Error) => void
+}
+
+/** Builds a node. If that fails, the components that were already open are closed. */
+export async function buildNode<Options extends { readonly log: Logger }, Node>(
+  options: Options,
+  build: (start: NodeStart<Options>) => Promise<Node>
+): Promise<Node> {
+  const opened = new ResourceStack(options.log)
+  const { promise: failed, resolve: fail } = Promise.withResolvers<Error>()
+  try {
+    return await build({ options, opened, closing: new AbortController(), failed, fail })
+  } catch (error) {
+    await opened.close()
+    throw error
   }
 }

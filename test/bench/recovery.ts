@@ -14,7 +14,7 @@ import { CHECKPOINT_ENTRIES, checkpointIsDue } from '../../src/billing/ledger/ch
 import { carriedOver, owe } from '../../src/billing/ledger/payment-channel.ts'
 import type { Store } from '../../src/model/services.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
-import { STARTUP_STAGES } from '../../src/node/coordinator-node.ts'
+import { STARTUP_STAGES } from '../../src/node/coordinator-data.ts'
 import { yieldOrSleep } from '../../src/node/ledger-maintenance.ts'
 import { nodeSigner } from '../../src/protocol/signing.ts'
 import { openDurableStore } from '../../src/storage/durable-store.ts'

@@ -1,6 +1,7 @@
 import { loadBank } from '../../compat/bank/coordinator.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import { type CoordinatorOptions, startCoordinator } from '../../node/coordinator-node.ts'
+import { startCoordinator } from '../../node/coordinator-node.ts'
+import type { CoordinatorOptions } from '../../node/coordinator-options.ts'
 import { listenOnStablePort } from '../../node/listen-port.ts'
 import type { Service } from '../service/service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'

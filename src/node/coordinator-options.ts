@@ -1,0 +1,33 @@
+import type { ApiHandler } from '../network/api-stream.ts'
+import type { TurnHook } from './event-loop.ts'
+import type { CommonNodeOptions } from './node-options.ts'
+import type { OwnCluster } from './own-cluster.ts'
+
+export interface CoordinatorOptions extends CommonNodeOptions {
+  /** the user's initial ByteChips, issued once per data directory; default 1000 */
+  readonly openingBalance?: string
+  /** peers whose results are accepted without verification */
+  readonly trusted: readonly string[]
+  /** additional own workers; not persisted */
+  readonly own?: readonly string[]
+  /** membership in the owner's cluster; default: accept any worker */
+  readonly ownCluster?: OwnCluster
+  /** secret of a join token to accept */
+  readonly joinSecret?: Uint8Array
+  /** retention of finished jobs and their output; default 0 (forever) */
+  readonly keepJobsDays?: number
+  /**
+   * takeover: books workers' receipts missing from this ledger and supersedes all earlier incarnations; default false
+   */
+  readonly adoptReceipts?: boolean
+  /** run apps locally for verification even without a sandbox; default false */
+  readonly allowProcessIsolation?: boolean
+  /** the same for the owner's jobs only; default false */
+  readonly unsandboxedForOwner?: boolean
+  /** allow data sources at private addresses (disables the SSRF guard); default false */
+  readonly allowInnerSources?: boolean
+  /** serves the HTTP API over libp2p; default: not offered */
+  readonly peerApi?: ApiHandler
+  /** for test clusters */
+  readonly onTurn?: TurnHook
+}
