@@ -1,23 +1,21 @@
-import { delimiter, isAbsolute, join } from 'node:path'
+import { delimiter, join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
-import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises'
-import { LIMITS } from '../../model/limits.ts'
 import { requestWithReconnect, type ReconnectOptions, followItems } from '../client/follow.ts'
 import type { JobClient } from '../client/jobs-api.ts'
-import { containsPath, stampAt, tryStat } from '../../fs/entries.ts'
-import { readRange } from '../../fs/operations.ts'
+import { containsPath, tryStat } from '../../fs/entries.ts'
 import { realLocation } from '../../fs/rooted-dir.ts'
 import type * as Wire from '../../model/command.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
 import { directExec } from '../template/direct-exec.ts'
+import { ConflictResolver } from './conflicts/resolver.ts'
+import { eventGroups } from './event-groups.ts'
 import { jobSpec } from './job-spec.ts'
-import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
-import type { Change, Content } from './transaction.ts'
 import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
 import { canWriteWithin, commandFiles, listSnapshot } from './view.ts'
+import { addNotices, endingOf, observedEffects, receiveResult } from './wire-results.ts'
 
 const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
@@ -25,11 +23,8 @@ const PAGE = { commands: 1000, bytes: 2 * 1024 ** 2 } as const
 const MAX_OUTSTANDING = { commands: 4000, bytes: 48 * 1024 ** 2 } as const
 /** Results share a journal write and an acknowledgement, which cost several times as much as a small commit. */
 const GROUP_WINDOW_MS = 100
-const MAX_GROUP = 256
-const URGENT = new Set<unknown>(['end', 'snapshot-wanted'])
 const MAX_FAILED_REOPENINGS = 5
 const CANCEL_TIMEOUT_MS = 5000
-const TIMED_OUT = 124
 /** How long the commands of a detached job are kept for a process that continues it. */
 const DETACHED_READER_TIMEOUT_MS = 7 * 86_400_000
 
@@ -45,6 +40,7 @@ type EventOf<T> = Extract<Wire.CommandEvent, { type: T }>
 export class CommandJob<C extends FilledCommand> {
   readonly #request: CommandRequest<C>
   readonly #session: CommandSession<C>
+  readonly #resolver: ConflictResolver<C>
   readonly #tasks: Map<number, PlannedTask<C>>
   #total: number
   readonly #following: ReconnectOptions<JobClient>
@@ -58,6 +54,10 @@ export class CommandJob<C extends FilledCommand> {
   /** bytes of each submitted command that has no result yet, by seq */
   readonly #outstanding = new Map<number, number>()
   #outstandingBytes = 0
+  /** when each of them was first submitted */
+  readonly #submittedAt = new Map<number, number>()
+  /** results have left `#outstanding`, and their reruns have not yet entered it */
+  #isTaking = false
   #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
   #isInputOpen: boolean
@@ -84,6 +84,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#client = client
     this.#request = request
     this.#session = session
+    this.#resolver = new ConflictResolver(session, request.template)
     this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
     const connect = async (): Promise<JobClient> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
@@ -159,6 +160,8 @@ export class CommandJob<C extends FilledCommand> {
     this.#writable = spec.writable ?? []
     this.#isOutgrown = false
     this.#unsent = tasks.toReversed()
+    this.#resolver.reset()
+    this.#isTaking = false
     this.#outstanding.clear()
     this.#outstandingBytes = 0
     const { events, context, committer, counts } = this.#session
@@ -195,12 +198,14 @@ export class CommandJob<C extends FilledCommand> {
     const { events, signal } = this.#session
     for (;;) {
       const stream = followItems<Wire.CommandEvent>(`${ROUTE}/${this.#job.id}/events`, this.#following)
-      for await (const group of eventGroups(stream, lockstep === true ? 0 : GROUP_WINDOW_MS)) {
-        const seqs: number[] = []
+      const windowMs = lockstep === true ? 0 : GROUP_WINDOW_MS
+      for await (const group of eventGroups(stream, windowMs, gathered => this.#isUrgent(gathered))) {
+        const taken: number[] = []
+        this.#isTaking = true
         for (const event of group) {
           if (event.type === 'result') {
             await this.#take(event.result)
-            seqs.push(event.result.seq)
+            taken.push(event.result.seq)
           } else if (event.type === 'output') this.#showOutput(event)
           else if (event.type === 'notice') events.onNotice?.(event.message)
           else if (event.type === 'status') {
@@ -213,6 +218,9 @@ export class CommandJob<C extends FilledCommand> {
         signal.throwIfAborted()
         const end = group.find(event => event.type === 'end')
         if (end === undefined && events.drain?.aborted === true) await this.#drain()
+        if (end === undefined && !this.#isDraining) await this.#submitReruns()
+        this.#isTaking = false
+        const seqs = taken.filter(seq => !this.#outstanding.has(seq))
         if (seqs.length > 0) await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs })
         if (end !== undefined) return end
         if (group.some(({ type }) => type === 'snapshot-wanted')) await this.#sendSnapshot().catch(ignoreIfEnded)
@@ -221,47 +229,65 @@ export class CommandJob<C extends FilledCommand> {
     }
   }
 
+  /** A rerun or the end of the job may be waiting for the last event of this group. */
+  #isUrgent(group: readonly Wire.CommandEvent[]): boolean {
+    const last = group.at(-1)
+    if (last?.type !== 'result') return last?.type === 'end' || last?.type === 'snapshot-wanted'
+    if (this.#resolver.attemptsBefore(last.result.seq) !== undefined) return true
+    const { size } = this.#outstanding
+    return group.length >= size && group.filter(({ type }) => type === 'result').length >= size
+  }
+
   async #take(result: Wire.CommandResult): Promise<void> {
-    const { seq, failure } = result
+    const { seq } = result
+    const session = this.#session
     const task = this.#tasks.get(seq)
-    if (task === undefined || this.#session.hasResult(task)) return
+    // A new reader gets unacknowledged results again.
+    const isRepeated = !this.#outstanding.has(seq) || result.attempts <= (this.#resolver.attemptsBefore(seq) ?? -1)
+    if (task === undefined || isRepeated) return
+    const submittedAt = this.#submittedAt.get(seq) ?? 0
     this.#outstandingBytes -= this.#outstanding.get(seq) ?? 0
     this.#outstanding.delete(seq)
+    this.#submittedAt.delete(seq)
     this.#decoders.delete(seq)
-    const { journal, notices } = this.#session.context
-    for (const note of result.notes ?? []) notices.line(note)
-    const discarded = result.discarded ?? []
-    for (const path of discarded) notices.file(isAbsolute(path) ? 'discarded' : 'cutShort', path)
-    // Workers of earlier releases do not name the files.
-    if (failure?.code === 'TIMEOUT' && this.#request.inPlace !== true && discarded.every(isAbsolute))
-      notices.file('cutShort', 'any files that a timed-out command wrote')
-    const ending: StoredCommandOutcome = {
-      exitCode: failure?.code === 'TIMEOUT' ? TIMED_OUT : result.exitCode,
-      problem: failure === undefined ? undefined : `${failure.message}; ${failure.remedy}`,
-      tries: result.attempts,
-      startedAt: result.startedAt,
-      runMs: result.wallMs,
-      machine: result.machine,
-      slot: result.slot,
-      isUntrusted: false
-    }
+    const isInPlace = this.#request.inPlace === true
+    if (!this.#resolver.isOnTrial(seq)) addNotices(session.context, result, isInPlace)
     try {
-      const stdout = result.stdout.size === 0 ? undefined : await journal.spool(this.#content(result.stdout))
-      const stderr = result.stderr.size === 0 ? undefined : await journal.spool(this.#content(result.stderr))
-      const changes = result.changes.map(change => this.#change(change))
-      const effects = this.#request.inPlace === true ? this.#observedEffects(task) : undefined
-      const wasSent = result.usedSnapshot && ((path: string) => this.#wasSent(task, path))
-      await this.#session.take(task, {
-        ending: { ...ending, stdout, stderr },
-        origin: 'own',
-        wasSent,
-        changes,
-        effects
-      })
+      const received = {
+        ...(await receiveResult(session.context, result, this.#job.blobDir)),
+        wasSent: result.usedSnapshot && ((path: string) => this.#wasSent(task, path)),
+        effects: isInPlace ? observedEffects(session.context, task) : undefined
+      }
+      if (this.#job.hasReruns === true) await this.#resolver.take(task, received, submittedAt)
+      else await session.take(task, received)
     } catch (error) {
       // A restart takes the blobs with it. Then this throws, and the command is resubmitted.
       await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs: [] })
-      this.#session.lose(task, `its result could not be written: ${errorMessage(error)}`, ending)
+      session.lose(task, `its result could not be written: ${errorMessage(error)}`, endingOf(result))
+      await this.#resolver.abandon(seq)
+    }
+  }
+
+  /** Submits the trials and reruns that are due. That also releases the results that they follow. */
+  async #submitReruns(): Promise<void> {
+    let commands: Wire.CommandSpec[] = []
+    let bytes = 0
+    const runs = this.#resolver.waiting === 0 ? [] : await this.#resolver.next()
+    for (const [i, { task, attempts, replaces, prefix, files }] of runs.entries()) {
+      const { argv, files: named = [], checkpointPatterns, ...command } = this.#commandOf(task)
+      const rerun = {
+        ...command,
+        argv: [...prefix, ...argv],
+        files: [...new Set([...named, ...files])],
+        checkpointPatterns: replaces === undefined ? undefined : checkpointPatterns,
+        rerun: { attempts, replaces }
+      }
+      commands.push(rerun)
+      bytes += this.#countOutstanding(rerun)
+      if (commands.length < PAGE.commands && bytes < PAGE.bytes && i < runs.length - 1) continue
+      await this.#post(`${ROUTE}/${this.#job.id}/tasks`, { commands })
+      commands = []
+      bytes = 0
     }
   }
 
@@ -272,38 +298,9 @@ export class CommandJob<C extends FilledCommand> {
     return sent.some(named => named === path || containsPath(realLocation(named), path))
   }
 
-  /** In place there is no change set: a change to what the command names counts as its own. */
-  #observedEffects(task: PlannedTask<C>): readonly Effect[] {
-    const { list, creators } = this.#session.context
-    return task.named.flatMap((named): readonly Effect[] => {
-      const { path, type, stamp, isAppendedTo, isTruncated } = named
-      if (type === 'directory')
-        return list.reads({ ...task, named: [named] }).map(([inside]) => ({ path: inside, kind: 'replaced' }))
-      if (stampAt(path) === stamp) return []
-      const isOutput = type === 'missing' || isTruncated || creators.get(path) === task.key
-      return [{ path, kind: isAppendedTo ? 'appended' : isOutput ? 'created' : 'replaced' }]
-    })
-  }
-
-  #change(change: Wire.PathChange): Change {
-    if (!('mtimeMs' in change)) return change
-    const modifiedMs = change.mtimeMs
-    return 'content' in change
-      ? { ...change, modifiedMs, content: this.#content(change.content) }
-      : { ...change, modifiedMs }
-  }
-
-  #content(content: Wire.ContentRef): Content {
-    const { size } = content
-    if ('data' in content) return { size, read: () => [Buffer.from(content.data, 'base64')] }
-    const file = join(this.#job.blobDir, content.blob)
-    const isWhole = size > LIMITS.commandInlineBytes && tryStat(file)?.size === size
-    return { size, read: () => readRange({ file, start: content.offset, size }), movable: isWhole ? file : undefined }
-  }
-
   #showOutput({ seq, attempt, stream, data }: EventOf<'output'>): void {
     const task = this.#tasks.get(seq)
-    if (task === undefined || this.#session.hasResult(task)) return
+    if (task === undefined || this.#session.hasResult(task) || this.#resolver.isOnTrial(seq)) return
     const decoders = this.#decoders.get(seq) ?? new Map<string, StringDecoder>()
     const decoder = decoders.get(`${stream}${attempt}`) ?? new StringDecoder()
     this.#decoders.set(seq, decoders.set(`${stream}${attempt}`, decoder))
@@ -314,35 +311,49 @@ export class CommandJob<C extends FilledCommand> {
   }
 
   #nextPage(): { readonly commands: readonly Wire.CommandSpec[]; readonly close: boolean } {
-    const { list, isSequential } = this.#session.context
     const commands: Wire.CommandSpec[] = []
     const maxBytes = this.#outstandingBytes + PAGE.bytes
     while (commands.length < PAGE.commands && this.#outstandingBytes < maxBytes) {
       const task = this.#unsent.pop()
       if (task === undefined) break
-      const { seq, words, env, stdin, checkpointPatterns } = task.command
-      const command = {
-        seq,
-        argv: this.#directExec(words).map(word => (word === SHELL ? this.#shell : word)),
-        env,
-        files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
-        checkpointPatterns: checkpointPatterns?.slice(),
-        stdin: stdin?.map(part =>
-          part instanceof Uint8Array
-            ? { data: Buffer.from(part).toString('base64') }
-            : { path: part.hostPath, offset: part.start, size: part.end - part.start }
-        )
-      }
-      const bytes = JSON.stringify(command).length + 8 * words.length
-      this.#outstanding.set(seq, bytes)
-      this.#outstandingBytes += bytes
+      const command = this.#commandOf(task)
+      if (!this.#submittedAt.has(command.seq)) this.#submittedAt.set(command.seq, Date.now())
+      this.#countOutstanding(command)
       commands.push(command)
     }
     return { commands, close: this.#hasSentAll }
   }
 
+  #commandOf(task: PlannedTask<C>): Wire.CommandSpec {
+    const { list, isSequential } = this.#session.context
+    const { seq, words, env, stdin, checkpointPatterns } = task.command
+    return {
+      seq,
+      argv: this.#directExec(words).map(word => (word === SHELL ? this.#shell : word)),
+      env,
+      files: [...new Set([...commandFiles(list, task, isSequential), ...this.#baseFiles])],
+      checkpointPatterns: checkpointPatterns?.slice(),
+      stdin: stdin?.map(part =>
+        part instanceof Uint8Array
+          ? { data: Buffer.from(part).toString('base64') }
+          : { path: part.hostPath, offset: part.start, size: part.end - part.start }
+      )
+    }
+  }
+
+  /** Returns the command's bytes. */
+  #countOutstanding(command: Wire.CommandSpec): number {
+    const bytes = JSON.stringify(command).length + 8 * command.argv.length
+    this.#outstanding.set(command.seq, bytes)
+    this.#outstandingBytes += bytes
+    return bytes
+  }
+
+  /** Any result may call for a rerun, unless commands run in place. */
   get #hasSentAll(): boolean {
-    return this.#unsent.length === 0 && (!this.#isInputOpen || this.#isOutgrown)
+    const mayRerun =
+      this.#request.inPlace !== true && (this.#isTaking || this.#outstanding.size + this.#resolver.waiting > 0)
+    return !mayRerun && this.#unsent.length === 0 && (!this.#isInputOpen || this.#isOutgrown)
   }
 
   /** One request at a time, so that the one that closes the job comes last. */
@@ -356,7 +367,7 @@ export class CommandJob<C extends FilledCommand> {
       this.#takesCommands &&
       (this.#unsent.length > 0 || this.#hasSentAll) &&
       !this.#isDraining &&
-      this.#outstanding.size < MAX_OUTSTANDING.commands &&
+      this.#outstanding.size + this.#resolver.waiting < MAX_OUTSTANDING.commands &&
       this.#outstandingBytes < MAX_OUTSTANDING.bytes
     ) {
       const page = this.#nextPage()
@@ -408,26 +419,4 @@ function interruptedInPlace(cause: unknown): NightshiftError {
 /** The event stream tells whether the job has ended or was forgotten. */
 function ignoreIfEnded(error: unknown): void {
   if (asNightshiftError(error).code !== 'NS_E_JOB_STATE') throw error
-}
-
-/** Groups the events that arrive within a time window. */
-async function* eventGroups(
-  events: AsyncIterator<Wire.CommandEvent>,
-  windowMs: number
-): AsyncGenerator<readonly Wire.CommandEvent[]> {
-  let next = events.next()
-  for (let first = await next; first.done !== true; first = await next) {
-    const group = [first.value]
-    const window = windowMs === 0 ? nextTurn(undefined) : delay(windowMs, undefined, { ref: false })
-    for (;;) {
-      next = events.next()
-      // An error is thrown by the outer loop, after this group.
-      const settled = next.catch(() => undefined)
-      if (group.length >= MAX_GROUP || URGENT.has(group.at(-1)?.type)) break
-      const item = await Promise.race([settled, window])
-      if (item === undefined || item.done === true) break
-      group.push(item.value)
-    }
-    yield group
-  }
 }

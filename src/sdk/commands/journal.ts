@@ -38,6 +38,21 @@ export interface DeferredWrite {
   readonly content: FileRange
   readonly mode?: number | undefined
   readonly modifiedMs?: number | undefined
+  /**
+   * Writes are applied by rank, and then in input order. The rank is 0, unless the command has seen the changes of
+   * others and so must come after them in every file.
+   */
+  readonly rank?: number | undefined
+  /** for a whole file: the version that it was meant to replace */
+  readonly expected?: Stamp | undefined
+}
+
+/** The bytes that one command has appended to a file. */
+export interface AppendedRange {
+  readonly key: string
+  readonly start: number
+  readonly size: number
+  readonly hash: string
 }
 
 /** An atomic step. Once it is in the journal, its operations are applied: by this process, or else by the next. */
@@ -50,6 +65,8 @@ export interface Commit {
   readonly deferred?: readonly DeferredWrite[] | undefined
   /** ids of the deferred writes that it carries out */
   readonly settles?: readonly string[]
+  /** in ascending order; with `isAll` they replace the file's earlier ranges */
+  readonly appended?: { readonly path: string; readonly ranges: readonly AppendedRange[]; readonly isAll?: boolean }
 }
 
 /** A job in isolated mode, which keeps running without its client. */
@@ -132,6 +149,8 @@ export class Journal {
   /** how commits left each path */
   readonly written = new Map<string, Stamp>()
   readonly deferred = new Map<string, DeferredWrite>()
+  /** by path, in ascending order */
+  readonly appended = new Map<string, AppendedRange[]>()
   readonly openJobs = new Map<string, RecordedJob>()
   readonly legacyExitCodes = new Map<string, number>()
   readonly legacyOutputs: Extract<LegacyNote, { paths: unknown }>[] = []
@@ -205,6 +224,7 @@ export class Journal {
         }
         for (const write of note.deferred ?? []) this.deferred.set(write.id, write)
         for (const settled of note.settles ?? []) moveEntry(settled, this.deferred, this.#settling)
+        if (note.appended !== undefined) this.#loadAppended(note.appended)
         break
       case 'postponed':
         for (const postponed of note.ids) moveEntry(postponed, this.#settling, this.deferred)
@@ -222,6 +242,15 @@ export class Journal {
       case 'closed':
         run.isActive = false
     }
+  }
+
+  #loadAppended({ path, ranges, isAll }: NonNullable<Commit['appended']>): void {
+    const known = (isAll === true ? undefined : this.appended.get(path)) ?? []
+    // A range that reaches into the new ones was never written, or the file has been cut since.
+    const start = ranges[0]?.start ?? Infinity
+    known.length = known.findLastIndex(range => range.start + range.size <= start) + 1
+    for (const range of ranges) known.push(range)
+    this.appended.set(path, known)
   }
 
   /** Another call that ran the same command meanwhile does not replace what this round knows of it. */

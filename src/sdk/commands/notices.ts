@@ -13,6 +13,19 @@ const TEXTS = {
     `another machine wrote ${files} anew, as it was not sent there (--basefile sends a file); ` +
     'the previous version is kept as .old',
   joined: (files: string) => `several commands appended to ${files}: joined in input order`,
+  reranInTurn: (files: string) =>
+    `several commands read and changed ${files}, so they ran again, one after the other; ` +
+    'if they lock what they share, --in-place is faster',
+  reranForEdit: (files: string) => `${files} changed while a command was changing it too, so that command ran again`,
+  keptEdit: (files: string) => `${files} changed after a command had written it; that version is kept as .old`,
+  keptRemoved: (files: string) => `kept the removed ${files} as .old, as files that the command wrote were discarded`,
+  unfinished: (files: string) => `what an interrupted call of this command had yet to write is in ${files}`,
+  notUndone: (files: string) =>
+    `${files} still holds what commands that now run again wrote before; to be rid of it, start without --resume`,
+  backupAsInput: (files: string) => `the inputs include ${files}, which map kept as a backup; --overwrite makes none`,
+  links: (files: string) => `${files} was written without its hard links; --in-place keeps them`,
+  xattrs: (files: string) => `the extended attributes or ACLs of ${files} were not kept; --in-place keeps them`,
+  group: (files: string) => `the group of ${files} could not be kept; --in-place keeps it`,
   notRemoved: (files: string) => `did not remove ${files}, which has content that the removing command did not see`,
   undeclared: (files: string) =>
     `${files} went to ${FROM_OTHERS}/, as the command does not name such files; ` +
@@ -22,7 +35,7 @@ const TEXTS = {
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
     'and from an image only with --overwrite',
   discarded: (files: string) =>
-    `discarded ${files} with the command's private temporary directory; --write DIR keeps what is written to DIR`,
+    `discarded ${files} with the command's private temporary or cache directory; --write DIR keeps what is written to DIR`,
   cutShort: (files: string) =>
     `discarded ${files}, as the command was killed; --in-place writes files at once, and --checkpoint saves state`
 } as const

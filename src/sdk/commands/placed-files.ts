@@ -5,6 +5,8 @@ export interface ResultNote {
   readonly modifiedMs: number
   /** an untrusted worker or image made it */
   readonly byOthers?: true | undefined
+  /** it is the previous version of another file, and no result */
+  readonly isBackup?: true
 }
 
 /** The results of earlier runs in a directory. Until the user changes one, it is replaced without a backup. */
@@ -31,6 +33,10 @@ export class PlacedFiles {
   isReplaceable(file: string, modifiedMs: number, byUntrusted = false): boolean {
     const note = this.#placed.get(file)
     return note?.modifiedMs === modifiedMs && (!byUntrusted || note.byOthers === true)
+  }
+
+  isBackup(file: string): boolean {
+    return this.#placed.get(file)?.isBackup === true
   }
 
   add(notes: readonly ResultNote[]): void {

@@ -3,14 +3,25 @@ import { dirname } from 'node:path'
 import { ABSENT, type Stamp, stampAt, stampOf, tryLstat, tryRealpath, tryStat } from '../../fs/entries.ts'
 import { backupName, type Operation, removal } from '../../fs/operations.ts'
 import { projectFilter } from '../../fs/project.ts'
+import { isInRepositoryMetadata } from '../../fs/repository.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
-import { type EarlierRun, type CommandRecord, isIntact, type Journal, type Stamps } from './journal.ts'
+import { withoutAppends } from './appends.ts'
+import {
+  type Commit,
+  type EarlierRun,
+  type CommandRecord,
+  type Effect,
+  isIntact,
+  type Journal,
+  type Stamps
+} from './journal.ts'
 import { isUnfinishedJob } from './jobs/job-directory.ts'
 import { listed } from './notices.ts'
 import { take, type PlannedTask, type TaskList } from './tasks.ts'
 import type { FilledCommand, CommandRunOptions } from './types.ts'
+import { ChangedVariables, describeVariable, isVariableKey, variableStamps } from './variables.ts'
 
 /** Code and configuration. A change to any other file of the project is reported, but reruns nothing. */
 const SOURCE = new RegExp(
@@ -21,10 +32,11 @@ const SOURCE = new RegExp(
 const LOG = /(log|\.(out|err|old(-\d+)?))$/
 const MAX_PROJECT_ENTRIES = 5000
 
-/** The versions of the files that commands may read without naming them. */
+/** The versions of the files that commands may read without naming them, and of the variables that they use. */
 export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
   const stamps = list.sharedFiles().map(path => [path, stampAt(path)] as const)
   if (!seesProject) return stamps
+  for (const stamp of variableStamps(list)) stamps.push(stamp)
   const isOfProject = projectFilter(list.root)
   const tree = list.root.walk(entry => {
     const named = list.paths.get(entry.hostPath)
@@ -66,6 +78,7 @@ export class Resumption<C extends FilledCommand> {
   /** by legacy key */
   readonly #lostLegacyOutputs = new Map<string, string>()
   readonly #projectChanges = new Map<EarlierRun, readonly string[]>()
+  readonly #variables = new Map<EarlierRun, ChangedVariables>()
   readonly #reruns = new Map<Reason[0], string[]>()
   readonly #ignoredChanges = new Set<string>()
   readonly #ignoredInputs: string[] = []
@@ -97,7 +110,7 @@ export class Resumption<C extends FilledCommand> {
     const isRetry = run.isOfJob ? !this.#journal.isOfRound(run) : this.#retriesFailed
     if (ending === undefined) {
       if (run.inPlace && !isRetry && this.#hasChangedInput(task, entry)) return 'uncertain'
-      return (this.#changedRead(task, entry) ?? this.#changedSource(entry)) === undefined ? 'continue' : 'run'
+      return (this.#changedRead(task, entry) ?? this.#changedCode(task, entry)) === undefined ? 'continue' : 'run'
     }
     if (ending.exitCode !== 0 && isRetry) return 'run'
     const reason = run.isOfJob ? this.#whyLost(entry) : this.#whyStale(task, entry)
@@ -116,7 +129,9 @@ export class Resumption<C extends FilledCommand> {
   }
 
   notices(): readonly string[] {
-    const names = (paths: Iterable<string>): string => listed([...paths].map(path => this.#list.root.display(path)))
+    const nameOf = (path: string): string =>
+      isVariableKey(path) ? describeVariable(path) : this.#list.root.display(path)
+    const names = (paths: Iterable<string>): string => listed([...paths].map(nameOf))
     const lines = [...this.#reruns].map(
       ([what, paths]) => `running ${counted(paths.length, 'command')} again: ${names(paths)} ${what}`
     )
@@ -132,12 +147,8 @@ export class Resumption<C extends FilledCommand> {
    * modified since are left alone.
    */
   undo({ key }: PlannedTask<C>): readonly Operation[] {
-    const entry = this.#journal.entries.get(key)
-    if (entry === undefined || (!this.#resumes && !entry.run.isOfJob)) return []
-    const isRestorable = (backup?: string): backup is string => backup !== undefined && tryLstat(backup) !== undefined
-    // Its outputs may be all that is left of what it removed.
-    if (entry.effects.some(({ path, kind, backup }) => kind === 'removed' && !isRestorable(backup) && isGone(path)))
-      return []
+    const entry = this.#undoable(key)
+    if (entry === undefined) return []
     const own = entry.effects.filter(
       ({ path }) => this.#writers.get(path) === 1 && this.#isOwnWrite(path, stampAt(path))
     )
@@ -155,8 +166,42 @@ export class Resumption<C extends FilledCommand> {
         moved.add(path)
       }
       if (isRestorable(backup)) return [{ op: 'install', path, from: backup, expected: stampOf(info) }]
-      return kind === 'created' && info !== undefined ? [removal(path, info, backupName(path))] : []
+      if (kind !== 'created' || info === undefined || isInRepositoryMetadata(path)) return []
+      return [removal(path, info, backupName(path))]
     })
+  }
+
+  /**
+   * Takes the appends of these commands out of their files.
+   * @returns also the files that keep one of their changes
+   */
+  undoShared(tasks: readonly PlannedTask<C>[]): { readonly commits: Commit[]; readonly left: string[] } {
+    const keysByPath = new Map<string, Set<string>>()
+    for (const { key } of tasks)
+      for (const { path, kind } of this.#undoable(key)?.effects ?? []) {
+        const isShared = (kind === 'created' || kind === 'replaced') && (this.#writers.get(path) ?? 0) > 1
+        if (kind === 'appended' || isShared) keysByPath.set(path, (keysByPath.get(path) ?? new Set<string>()).add(key))
+      }
+    const commits: Commit[] = []
+    const left: string[] = []
+    for (const [path, keys] of keysByPath) {
+      const info = tryStat(path)
+      if (info?.isFile() !== true || info.size === 0) continue
+      const commit = withoutAppends(this.#journal, path, keys)
+      if (commit === undefined) left.push(path)
+      else commits.push(commit)
+    }
+    return { commits, left }
+  }
+
+  #undoable(key: string): CommandRecord | undefined {
+    const entry = this.#journal.entries.get(key)
+    if (entry === undefined || (!this.#resumes && !entry.run.isOfJob)) return undefined
+    // Its outputs may be all that is left of what it removed.
+    const hasConsumed = entry.effects.some(
+      ({ path, kind, backup }) => kind === 'removed' && !isRestorable(backup) && isGone(path)
+    )
+    return hasConsumed ? undefined : entry
   }
 
   #rerun([what, path]: Reason): ResumeVerdict {
@@ -195,7 +240,7 @@ export class Resumption<C extends FilledCommand> {
     )?.[0]
     // Without a file that it names the command could only fail, and its result would be lost.
     if (gone !== undefined) return this.#list.paths.has(gone) ? undefined : ['disappeared', gone]
-    return this.#changedRead(task, entry) ?? this.#changedSource(entry)
+    return this.#changedRead(task, entry) ?? this.#changedCode(task, entry)
   }
 
   /** New files are not flushed, so a power loss may leave them empty. */
@@ -225,17 +270,28 @@ export class Resumption<C extends FilledCommand> {
     return undefined
   }
 
+  #changedCode(task: PlannedTask<C>, entry: CommandRecord): Reason | undefined {
+    return this.#changedSource(entry) ?? this.#changedVariable(task, entry)
+  }
+
+  #changedVariable(task: PlannedTask<C>, entry: CommandRecord): Reason | undefined {
+    const variables = this.#variables.get(entry.run) ?? new ChangedVariables(this.#list, entry.run.project)
+    this.#variables.set(entry.run, variables)
+    const changed = variables.usedBy(task)
+    if (changed === undefined) return undefined
+    const canTakeOut = ({ path, kind }: Effect): boolean => kind === 'appended' && this.#journal.appended.has(path)
+    if (isRepeatable({ ...entry, effects: entry.effects.filter(effect => !canTakeOut(effect)) }))
+      return ['changed', changed]
+    this.#ignoredChanges.add(changed)
+    return undefined
+  }
+
   #changedSource(entry: CommandRecord): Reason | undefined {
     const changed = this.#changesSince(entry.run)
     if (changed[0] === undefined) return undefined
     if (this.#shared.has(changed[0])) return ['changed', changed[0]]
     // That the command reads this source is a guess, which must not apply an edit twice.
-    const inputs = new Set(entry.reads.map(([path]) => path))
-    const isRepeatable = entry.effects.every(
-      ({ path, kind, backup }) =>
-        kind !== 'appended' && (kind === 'created' || kind === 'touched' || backup !== undefined || !inputs.has(path))
-    )
-    if (isRepeatable) return ['changed', changed[0]]
+    if (isRepeatable(entry)) return ['changed', changed[0]]
     this.#ignoredChanges.add(changed[0])
     return undefined
   }
@@ -246,6 +302,7 @@ export class Resumption<C extends FilledCommand> {
     if (known !== undefined) return known
     const sources: string[] = []
     for (const [path, before] of run.project) {
+      if (isVariableKey(path)) continue
       const now = stampAt(path)
       if (now === before || this.#writers.has(path)) continue
       const named = this.#list.paths.get(path)
@@ -264,6 +321,19 @@ export class Resumption<C extends FilledCommand> {
     const { written } = this.#journal
     return (written.get(path) ?? written.get(tryRealpath(path) ?? path)) === stamp
   }
+}
+
+/** Whether running a command again would apply none of its edits twice. */
+function isRepeatable({ reads, effects }: CommandRecord): boolean {
+  const inputs = new Set(reads.map(([path]) => path))
+  return effects.every(
+    ({ path, kind, backup }) =>
+      kind !== 'appended' && (kind === 'created' || kind === 'touched' || backup !== undefined || !inputs.has(path))
+  )
+}
+
+function isRestorable(backup: string | undefined): backup is string {
+  return backup !== undefined && !isGone(backup)
 }
 
 function onlyCreates({ effects, hasDeferred }: CommandRecord): boolean {

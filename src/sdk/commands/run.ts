@@ -220,14 +220,10 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const inPlace = this.#mode === 'in-place'
     journal.begin(inPlace)
     if (this.#resumption === undefined && !journal.isShared) {
-      // What an interrupted call had yet to append is applied, except for the commands that now run again.
+      // What an interrupted call had yet to write is set aside, except for the commands that now run again.
       const settles = session.committer.dropDeferred(new Set(list.tasks.map(({ key }) => key)))
       if (settles.length > 0) journal.commit([{ keys: [], operations: [], effects: [], settles }], false)
-      await session.committer.settle()
-      if (session.committer.filesWritten > 0) {
-        session.context.notices.line('an interrupted call of this command had writes left, which were applied first')
-        for (const task of list.tasks) list.refresh(task)
-      }
+      await session.committer.setDeferredAside()
       session.context.writers.clear()
       await journal.clear()
       journal.begin(inPlace)
@@ -286,7 +282,10 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const commits = undos.flatMap(({ operations }) =>
       operations.length === 0 ? [] : { keys: [], operations, effects: [] }
     )
-    this.#journal.commit([...commits, { keys: [], operations: [], effects: [], settles }], commits.length > 0)
+    const shared = resumption.undoShared(tasks)
+    for (const path of shared.left) session.context.notices.file('notUndone', this.#list.root.display(path))
+    const all = [...commits, ...shared.commits]
+    this.#journal.commit([...all, { keys: [], operations: [], effects: [], settles }], all.length > 0)
     for (const { key, operations } of undos) session.cleanups.set(key, operations.flatMap(backupRemovals))
     for (const task of tasks) this.#list.refresh(task)
   }

@@ -12,6 +12,8 @@ export interface BackendResult {
   readonly ending: StoredCommandOutcome
   readonly origin: Author['origin']
   readonly wasSent?: Author['wasSent']
+  readonly hasDiscarded?: Author['hasDiscarded']
+  readonly rank?: Author['rank']
   readonly changes: readonly Change[]
   /** what the command has done to the real directory itself */
   readonly effects?: readonly Effect[]
@@ -44,6 +46,7 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.events = events
     this.committer = committer
     this.#order = events.order === 'completion' ? [] : [...tasks]
+    this.#warnOfBackups(tasks)
     expectManyListeners(this.#stop.signal)
     if (events.signal?.aborted === true) this.#onAbort()
     events.signal?.addEventListener('abort', this.#onAbort)
@@ -75,6 +78,7 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
       if (this.events.order !== 'completion') this.#order.push(task)
       this.#chain?.addedAt.set(task.command.seq, this.#ended)
     }
+    this.#warnOfBackups(tasks)
     this.events.onAdded?.(tasks.map(({ command }) => command))
   }
 
@@ -85,15 +89,24 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     if (this.#chain !== undefined) this.#deliverLater(false)
   }
 
+  get isChained(): boolean {
+    return this.#chain !== undefined
+  }
+
+  /** Whether a chained command arrived after the one with this number had ended, and so has seen its files. */
+  hasEndedBefore(seq: number, { command }: PlannedTask): boolean {
+    return (this.#chain?.endedAt.get(seq) ?? Infinity) <= (this.#chain?.addedAt.get(command.seq) ?? 0)
+  }
+
   hasResult(task: PlannedTask<C>): boolean {
     return this.#taken.has(task)
   }
 
   /** Stages a result; the command ends with the committer's next flush. One call at a time. */
-  async take(task: PlannedTask<C>, { ending, origin, wasSent, changes, effects }: BackendResult): Promise<void> {
+  async take(task: PlannedTask<C>, { ending, changes, effects, ...traits }: BackendResult): Promise<void> {
     this.#forgetPredecessors(task, changes)
     const hasFailed = ending.exitCode !== 0
-    const author = { key: task.key, seq: task.command.seq, origin, hasFailed, wasSent }
+    const author = { key: task.key, seq: task.command.seq, hasFailed, ...traits }
     const operations = hasFailed ? undefined : this.cleanups.get(task.key)
     await this.committer.prepare(author, changes, { ending, effects, operations }, problem =>
       this.end(task, problem === undefined ? ending : { ...ending, exitCode: NO_RESULT, problem })
@@ -164,15 +177,23 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     }
   }
 
+  /** A pattern such as `*` also matches the backups of an earlier call. */
+  #warnOfBackups(tasks: readonly PlannedTask<C>[]): void {
+    const { placed, notices, list } = this.context
+    for (const { named } of tasks)
+      for (const { path, type } of named)
+        if (type !== 'missing' && placed.isBackup(path) && !list.constants.has(path))
+          notices.file('backupAsInput', list.root.display(path))
+  }
+
   /** A chained command has seen the files of those that ended before it arrived, so changing one is no conflict. */
-  #forgetPredecessors({ command }: PlannedTask<C>, changes: readonly Change[]): void {
+  #forgetPredecessors(task: PlannedTask<C>, changes: readonly Change[]): void {
     if (this.#chain === undefined) return
     const { list, writers } = this.context
-    const addedAt = this.#chain.addedAt.get(command.seq) ?? 0
     for (const change of changes) {
       const path = list.root.locate(change.path)
       const writer = writers.get(path)
-      if (writer !== undefined && (this.#chain.endedAt.get(writer) ?? Infinity) <= addedAt) writers.delete(path)
+      if (writer !== undefined && this.hasEndedBefore(writer, task)) writers.delete(path)
     }
   }
 

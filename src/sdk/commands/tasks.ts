@@ -46,8 +46,8 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
   readonly paths = new Map<string, NamedPath>()
   /** paths that the template names, whatever the input is */
   readonly constants: ReadonlySet<string>
+  readonly env: NonNullable<CommandRequest['env']>
   readonly #request: Pick<CommandRequest, 'commands' | 'base' | 'more'>
-  readonly #env: NonNullable<CommandRequest['env']>
   readonly #byTyped = new Map<string, NamedPath>()
   readonly #realDirectories = new Map<string, string>()
   readonly #matches = new Map<string, readonly string[]>()
@@ -56,10 +56,10 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
 
   constructor(request: CommandRequest<C>) {
     this.#request = request
-    this.#env = request.env ?? { ...process.env }
+    this.env = request.env ?? { ...process.env }
     this.root = new RootedDir(request.cwd)
     const { words } = request.template
-    const constant = pathWords(words.length === 1 ? ['-c', ...words] : words, this.#env).map(({ text }) => text)
+    const constant = pathWords(words.length === 1 ? ['-c', ...words] : words, this.env).map(({ text }) => text)
     this.constants = new Set(constant.map(text => this.root.locate(text)))
     this.#programs = constant.flatMap(text => this.#ownProgram(text) ?? [])
     this.add(request.commands)
@@ -111,7 +111,7 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
 
   #namedBy({ words, files, outputDirectories }: FilledCommand): readonly NamedPath[] {
     const named = new Set(files.map(({ hostPath }) => this.#entry(hostPath)))
-    const texts: readonly PathWord[] = outputDirectories?.map(text => ({ text })) ?? pathWords(words, this.#env)
+    const texts: readonly PathWord[] = outputDirectories?.map(text => ({ text })) ?? pathWords(words, this.env)
     for (const { text, redirect, isPattern } of texts) {
       const typed = resolve(this.root.path, text)
       if (KERNEL_PATH.test(typed) || TOO_LONG.test(typed)) continue
@@ -165,7 +165,7 @@ export class TaskList<C extends FilledCommand = FilledCommand> {
   /** Where PATH finds a program that did not come with the system. */
   #ownProgram(name: string): string | undefined {
     if (!/^\w[\w.+-]*$/.test(name)) return undefined
-    const candidates = (this.#env['PATH'] ?? '').split(delimiter).map(bin => resolve(this.root.path, bin, name))
+    const candidates = (this.env['PATH'] ?? '').split(delimiter).map(bin => resolve(this.root.path, bin, name))
     const found = candidates.find(path => tryStat(path)?.isFile() === true)
     return found === undefined || SYSTEM_PATH.test(realLocation(found)) ? undefined : found
   }

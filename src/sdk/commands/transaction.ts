@@ -3,6 +3,7 @@ import { dirname, extname, resolve } from 'node:path'
 import { stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { backupName, type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
+import { isInRepositoryMetadata } from '../../fs/repository.ts'
 import { enclosingDirectory, RootedDir } from '../../fs/rooted-dir.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { isHidden } from '../../model/paths.ts'
@@ -34,6 +35,9 @@ export type Change = { readonly path: string } & Attributes &
 
 type Write = Extract<Change, { kind: 'file' | 'append' }>
 
+/** What commands do with a file that several of them change. With `read`, each has seen the version that it changes. */
+export type PathUse = 'appended' | 'overwritten' | 'read'
+
 /** What the transactions of a run share. */
 export interface CommitContext {
   readonly list: TaskList
@@ -47,6 +51,8 @@ export interface CommitContext {
   readonly creators: ReadonlyMap<string, string>
   /** the command that wrote each path */
   readonly writers: Map<string, number>
+  /** as far as `ConflictResolver` has found out */
+  readonly uses: Map<string, PathUse>
   /** applies transactions that are prepared but not committed, if one of them concerns this path */
   readonly sync: (path: string) => Promise<void>
 }
@@ -59,6 +65,12 @@ export interface Author {
   readonly hasFailed: boolean
   /** for a command on another machine: whether it was sent a file */
   readonly wasSent?: ((path: string) => boolean) | undefined
+  /** files that it wrote were thrown away, and may be the only copies of those that it removed */
+  readonly hasDiscarded?: boolean | undefined
+  /** see `DeferredWrite` */
+  readonly rank?: number | undefined
+  /** the file of its deferred write has been changed since */
+  readonly isOvertaken?: boolean
   /** these are deferred writes that are now being applied */
   readonly isSettling?: boolean
 }
@@ -134,15 +146,16 @@ export class FileTransaction {
   }
 
   async #write(path: string, given: Write): Promise<void> {
-    const { list, journal, isSequential } = this.#context
-    const { key, seq, origin, isSettling } = this.author
+    const { list, journal, isSequential, uses } = this.#context
+    const { key, seq, origin, rank, isSettling } = this.author
     const change = origin === 'own' && isSettling !== true ? this.#asIntended(path, given) : given
     const { kind, mode, modifiedMs } = change
     // A shared file stays as it is during the run, so that every command starts from the same version.
     const isShared = origin === 'own' && !isSequential && (list.paths.get(path)?.users ?? 0) > 1
-    if (change.kind === 'append' || (isShared && isSettling !== true)) {
+    if (change.kind === 'append' || (isShared && isSettling !== true && uses.get(path) !== 'read')) {
       const content = await journal.spool(change.content)
-      this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, mode, modifiedMs })
+      const expected = kind === 'file' ? stampOf(this.#current(path)) : undefined
+      this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, mode, modifiedMs, rank, expected })
       return
     }
     const staged = this.#stagingPath(path)
@@ -152,17 +165,19 @@ export class FileTransaction {
     await this.#install(path, staged)
   }
 
-  /** A worker infers appends from content alone. A redirection in the command line overrides that guess. */
+  /** A worker infers appends from content alone. A known use or a redirection overrides that guess. */
   #asIntended(path: string, change: Write): Write {
-    const { list, writers, isSequential } = this.#context
+    const { list, writers, isSequential, uses } = this.#context
+    const use = uses.get(path)
+    if (use === 'read' || use === 'appended') return change
     const named = list.paths.get(path)
-    const isLog = named?.isAppendedTo === true && !named.isTruncated
+    const isLog = use === undefined && named?.isAppendedTo === true && !named.isTruncated
     if (change.kind === 'file') {
       const isJoined = isLog && named.type === 'missing' && named.users > 1 && !isSequential
       return isJoined ? { ...change, kind: 'append', baseSize: 0 } : change
     }
     const isRewrite = named?.isTruncated === true || named?.users === 1 || (writers.has(path) && !isSequential)
-    if (isLog || !isRewrite) return change
+    if (use === undefined && (isLog || !isRewrite)) return change
     const { baseSize, content } = change
     if (baseSize > 0 && tryStat(path)?.size !== baseSize)
       throw new NightshiftError('NS_E_OUTPUT_UNWRITABLE', `${this.#root.display(path)} changed while the command ran`, {
@@ -176,8 +191,8 @@ export class FileTransaction {
   }
 
   async #install(path: string, staged: string): Promise<void> {
-    const { writers, overwrite, isSequential, sync, list } = this.#context
-    const { seq, origin } = this.author
+    const { writers, overwrite, isSequential, sync, list, uses } = this.#context
+    const { seq, origin, isOvertaken } = this.author
     await sync(path)
     const current = this.#current(path)
     if (current?.isDirectory() === true)
@@ -197,11 +212,14 @@ export class FileTransaction {
     if (isUnseen) this.#notice('unseen', path)
     let backup: string | undefined
     if (rival !== undefined) {
-      const mayReplace = isSequential && origin === 'own' && overwrite && !isUnseen
+      const isSuccessor = uses.get(path) === 'read' || isInRepositoryMetadata(path)
+      const mayReplace = origin === 'own' && !isUnseen && (isSuccessor || (isSequential && overwrite))
+      const isBeside = !mayReplace && (!isSequential || origin !== 'own')
       if (!mayReplace) this.#notice('conflict', path)
-      if (!isSequential || origin !== 'own') return await this.#install(withNumber(path, seq), staged)
+      if (isBeside) return await this.#install(withNumber(path, seq), staged)
       backup = mayReplace ? undefined : withNumber(path, rival)
     } else if (isUnseen) backup = await this.#backup(path, 'unseen')
+    else if (current !== undefined && isOvertaken === true) backup = await this.#backup(path, 'keptEdit')
     else if (current !== undefined && this.#needsBackup(path, current)) {
       if (!overwrite && (origin === 'untrusted' || (origin === 'isolated' && isHidden(this.#root.display(path))))) {
         this.#notice('keptBeside', path)
@@ -213,6 +231,7 @@ export class FileTransaction {
     const isOutput =
       current === undefined ||
       (backup === undefined && (list.paths.get(path)?.isTruncated === true || this.#wasOutput(path)))
+    if (origin === 'own' && current?.isFile() === true) this.#inherit(path, current, staged)
     const isUntrusted = origin === 'untrusted' || undefined
     this.operations.push({ op: 'install', path, from: staged, expected: stampOf(current), backup, isUntrusted })
     this.effects.push({ path, kind: isOutput ? 'created' : 'replaced', backup })
@@ -220,6 +239,18 @@ export class FileTransaction {
     this.results.push(path)
     this.files++
     writers.set(path, seq)
+  }
+
+  /** Gives a staged file the group of the one that it replaces, and reports what it cannot take over. */
+  #inherit(path: string, { gid, nlink }: fs.Stats, staged: string): void {
+    if (nlink > 1) this.#notice('links', path)
+    const own = fs.lstatSync(osPath(staged))
+    if (!own.isFile() || own.gid === gid) return
+    try {
+      fs.chownSync(osPath(staged), own.uid, gid)
+    } catch {
+      this.#notice('group', path)
+    }
   }
 
   /** Updates attributes only. The file keeps its status as a result or a user's file. */
@@ -237,8 +268,8 @@ export class FileTransaction {
 
   /** @param paths each directory after its entries */
   async #removeAll(paths: readonly string[]): Promise<void> {
-    const { writers, isSequential, sync } = this.#context
-    const removable = new Set(paths.filter(path => isSequential || !writers.has(path)))
+    const { writers, isSequential, sync, uses } = this.#context
+    const removable = new Set(paths.filter(path => isSequential || !writers.has(path) || uses.get(path) === 'read'))
     const moved = new Set<string>()
     for (const path of paths.toReversed()) {
       await sync(path)
@@ -253,17 +284,24 @@ export class FileTransaction {
         this.#notice('notRemoved', path)
         continue
       }
-      const isKept = [path, ...inside].some(entry => {
-        const info = tryLstat(entry)
-        return info?.isDirectory() === false && this.#needsBackup(entry, info)
-      })
-      const backup = isKept ? await this.#backup(path) : undefined
-      if (isKept) moved.add(path)
+      const backup = await this.#backUpRemoved(path, inside)
+      if (backup !== undefined) moved.add(path)
       this.#last.set(path, removal(path, current, backup))
       this.effects.push({ path, kind: 'removed', backup })
       this.#removed.add(path)
       this.claimed.add(path)
     }
+  }
+
+  async #backUpRemoved(path: string, inside: readonly string[]): Promise<string | undefined> {
+    const hasFile = (isWanted: (entry: string, info: fs.Stats) => boolean): boolean =>
+      [path, ...inside].some(entry => {
+        const info = tryLstat(entry)
+        return info?.isDirectory() === false && isWanted(entry, info)
+      })
+    if (hasFile((entry, info) => this.#needsBackup(entry, info))) return await this.#backup(path)
+    const mayBeLost = this.author.hasDiscarded === true && hasFile(() => true)
+    return mayBeLost ? await this.#backup(path, 'keptRemoved') : undefined
   }
 
   /** Moves a pending removal ahead of the write that reuses its path. */
@@ -303,7 +341,9 @@ export class FileTransaction {
     return !overwrite && !this.#isResult(path, current)
   }
 
-  async #backup(path: string, notice?: 'unseen'): Promise<string> {
+  /** Returns the backup's name. A repository gets none in its metadata, where `main.old` would be a branch. */
+  async #backup(path: string, notice?: 'unseen' | 'keptEdit' | 'keptRemoved'): Promise<string | undefined> {
+    if (this.author.origin === 'own' && notice !== 'unseen' && isInRepositoryMetadata(path)) return undefined
     const name = (): string => backupName(path, taken => this.claimed.has(taken) || this.#paths.has(taken))
     await this.#context.sync(name())
     const backup = name()

@@ -1,0 +1,82 @@
+// Two ways to learn how a command uses a file that it changes: from its line, or by a trial.
+import { createHash } from 'node:crypto'
+import { basename, relative } from 'node:path'
+import { findPerl } from '../../../runtime/commands/launcher.ts'
+import { cachedProgramSource } from '../../../util/program-files.ts'
+import type { CommandCode } from '../command-code.ts'
+import { pathWords } from '../path-words.ts'
+import type { PlannedTask, TaskList } from '../tasks.ts'
+import type { Change, PathUse } from '../transaction.ts'
+import type { CommandOutput } from '../types.ts'
+
+/** Each needs an argument, an inotify watch and 16 KiB. */
+export const MAX_TRIAL_PATHS = 500
+const NEWLINE = 0x0a
+
+/** What a trial found out about one path. */
+export interface Finding {
+  readonly use: PathUse
+  /** for an append: how many lines it added to a file that had content */
+  readonly lines?: number
+}
+
+/** The use of a file that the line only redirects to, and that the command's scripts and functions do not mention. */
+export function redirectedUse(list: TaskList, code: CommandCode, task: PlannedTask, path: string): PathUse | undefined {
+  if (!task.named.some(named => named.path === path && (named.isAppendedTo || named.isTruncated))) return undefined
+  const name = basename(path).replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+  const mention = new RegExp(`(?<![\\w.-])${name}(?![\\w.-])`)
+  const words = pathWords(task.command.words, list.env).filter(({ text }) => mention.test(text))
+  // An inline script is listed both whole and word by word.
+  const isInlineScript = (text: string): boolean => text.includes('>') && !path.endsWith(text)
+  const redirects = new Set(words.filter(({ text }) => !isInlineScript(text)).map(({ redirect }) => redirect))
+  const [redirect] = redirects
+  if (redirects.size > 1 || redirect === undefined) return undefined
+  if (code.of(task).some(({ source, text }) => source !== path && mention.test(text))) return undefined
+  return redirect === 'append' ? 'appended' : 'overwritten'
+}
+
+/** What goes before a command's arguments to make it a trial; see trial.pl. */
+export function trialPrefix(cwd: string, paths: readonly string[]): readonly string[] {
+  const source = cachedProgramSource('static/map-trial.pl').toString()
+  return [findPerl() ?? 'perl', '-e', source, '--', String(paths.length), ...paths.map(path => relative(cwd, path))]
+}
+
+/**
+ * Interprets one line of a trial's output. A trial that broke counts as a read, since a rerun is always safe.
+ * @param real what the command did to the path in its real run
+ * @param tried the same in the trial
+ * @returns undefined if the trial ended before the command came to the path
+ */
+export async function findingOf(line: string, real: Change, tried: Change | undefined): Promise<Finding | undefined> {
+  const [word, lines] = line.split(' ')
+  if (word === 'unknown') return undefined
+  if (word === 'overwritten') return { use: 'overwritten' }
+  if (word === 'appended') return { use: 'appended', lines: Number(lines) }
+  // It read only what it had written itself, if the file's earlier content made no difference.
+  const isScratch = word === 'scratch' && real.kind === 'file' && tried?.kind === 'file'
+  const isSame =
+    isScratch && real.content.size === tried.content.size && (await startsWith(real.content, tried.content))
+  return { use: isSame ? 'overwritten' : 'read' }
+}
+
+export async function startsWith(whole: CommandOutput, prefix: CommandOutput): Promise<boolean> {
+  return whole.size >= prefix.size && (await hashOf(whole, prefix.size)) === (await hashOf(prefix, prefix.size))
+}
+
+export async function countLines({ read }: CommandOutput): Promise<number> {
+  let lines = 0
+  for await (const bytes of read())
+    for (let at = bytes.indexOf(NEWLINE); at >= 0; at = bytes.indexOf(NEWLINE, at + 1)) lines++
+  return lines
+}
+
+async function hashOf({ read }: CommandOutput, size: number): Promise<string> {
+  const hash = createHash('sha256')
+  let left = size
+  for await (const bytes of read()) {
+    hash.update(bytes.subarray(0, left))
+    left -= bytes.length
+    if (left <= 0) break
+  }
+  return hash.digest('hex')
+}
