@@ -188,7 +188,8 @@ describe('backups', () => {
     const { map, sh } = await project({}, { command, values: ['r', 'r'] })
     sh(`git init -qb main r; ${git} r commit -qm 0 --allow-empty; git -C r branch topic`)
     expect((await map()).failed).toBe(0)
-    const state = "git branch --format='%(refname:short)'; git log --format=%s | sort; find . -name '*.old' -o -name '*_2*'"
+    const state =
+      "git branch --format='%(refname:short)'; git log --format=%s | sort; find . -name '*.old' -o -name '*_2*'"
     expect(sh(`cd r; git fsck 2>/dev/null >&2; echo $(${state})`)).toBe('main topic 0 1 2\n')
   })
 

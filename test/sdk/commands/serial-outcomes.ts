@@ -88,7 +88,9 @@ export async function expectSerialOutcomes(
       return cwd
     }
     const dumpsOf = (cwd: string): string[] =>
-      bash([...Object.values(FILES).map(({ dump }) => dump), "ls | grep -v '[.]old$'"].join('; echo ==; '), cwd).split('==')
+      bash([...Object.values(FILES).map(({ dump }) => dump), "ls | grep -v '[.]old$'"].join('; echo ==; '), cwd).split(
+        '=='
+      )
 
     const cwd = await prepare()
     const request = isScript ? { command: 'sh steps.sh {}', values: ids } : { command: '{}', values: lines }
