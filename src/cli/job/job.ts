@@ -112,6 +112,10 @@ export function define(job: Command, run: Run): void {
   withOutput(job.command('continue <id>', { hidden: true }))
     .description('be the process of a detached map')
     .action(run(async (id: string) => await (await import('../map/continue.ts')).continueMapJob(id, env)))
+  job
+    .command('steps <name>', { hidden: true })
+    .description('run the commands that a workflow engine sends')
+    .action(run(async (name: string) => await (await import('./job-steps.ts')).serveSteps(name, env)))
   withOutput(job.command('prepare', { hidden: true }))
     .description('upload the directories of a job for a client in another language')
     .action(run(lazyAction(async () => (await import('./job-prepare.ts')).printPreparedJob)))
