@@ -1,0 +1,5 @@
+rule label:
+    output:
+        "results/label.txt",
+    shell:
+        "echo {config[label]} >{output}"
