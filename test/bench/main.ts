@@ -16,6 +16,7 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> =
   market: async () => await (await import('./market.ts')).benchMarket(),
   engines: async () => await (await import('./engines.ts')).benchEngines(),
   service: async () => await (await import('./service.ts')).benchService(),
+  pipeline: async () => await (await import('./pipeline.ts')).benchPipeline(),
   page: async () => await (await import('./dashboard.ts')).benchDashboard(),
   memory: async () => await (await import('./noop.ts')).benchMemory()
 }
