@@ -1,5 +1,6 @@
 import dataclasses
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -64,6 +65,8 @@ def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nig
     [
         ({"app": "./missing"}, "NS_E_MANIFEST_MISSING"),
         ({"input": "missing.txt"}, "NS_E_INPUT_UNREADABLE"),
+        ({"input": "job:j-0"}, "NS_E_JOB_UNKNOWN"),
+        ({"after": "j-0"}, "NS_E_JOB_UNKNOWN"),
         ({"output": "results"}, "NS_E_USAGE"),
         ({"params": {"app": {"seeds": {1}}}}, "NS_E_USAGE"),
     ],
@@ -71,6 +74,14 @@ def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nig
 def test_rejects_a_bad_job(remote: nightshift.Client, options: dict[str, Any], code: str) -> None:
     with pytest.raises(NightshiftError, match=code):
         remote.run(**{"app": "hello", **options})
+
+
+def test_chains_jobs(app: Path, remote: nightshift.Client) -> None:
+    first = remote.run(app, input=b"a b\n")
+    other = remote.run(app, input=b"c\n")
+    second = remote.run(app, input=first, after=[other])
+    assert second.status()["after"] == [other.id, first.id]
+    assert json.loads(second.results()[0].text())["words"] == len(re.findall(r"\w+", first.results()[0].text()))
 
 
 def test_rejects_a_wrong_key(cluster: Machine) -> None:

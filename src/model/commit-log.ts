@@ -37,7 +37,7 @@ export type CommitLogLine =
   /** `process` is the client's process mark */
   | { readonly type: 'opened'; readonly cwd: string; readonly process: string }
   | CommitLine
-  /** not complete if writes are left for a later run */
-  | { readonly type: 'closed'; readonly isComplete: boolean }
+  /** not complete if writes are left for a later run; `succeeded` includes commands that an earlier job committed */
+  | { readonly type: 'closed'; readonly isComplete: boolean; readonly succeeded?: number | undefined }
   /** added by the coordinator */
   | { readonly type: 'hashed'; readonly file: CommittedFile }

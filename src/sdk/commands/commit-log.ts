@@ -52,8 +52,8 @@ export class CommitLog {
     if (this.#path !== undefined) this.#write(commits.map(commit => lineOf(commit, describe)))
   }
 
-  close(isComplete: boolean): void {
-    this.#write([{ type: 'closed', isComplete }])
+  close(isComplete: boolean, succeeded?: number): void {
+    this.#write([{ type: 'closed', isComplete, succeeded }])
     this.#path = undefined
   }
 

@@ -18,7 +18,7 @@ import { predecessorGone, resolvePredecessor } from './predecessors.ts'
 import type { User } from './records.ts'
 
 const POLL_MS = 250
-const MAX_CACHED_VERDICTS = 10_000
+const MAX_CACHED_JOBS = 10_000
 
 interface PipelineContext {
   readonly jobs: JobAccess
@@ -34,8 +34,8 @@ interface PipelineContext {
  */
 export class Pipelines {
   readonly #context: PipelineContext
-  /** final verdicts on command jobs by id and end time, since a commit log may have millions of lines */
-  readonly #verdicts = new BoundedMap<string, Readiness>(MAX_CACHED_VERDICTS)
+  /** command jobs that are known to be committed, by id and end time: a commit log may have millions of lines */
+  readonly #committed = new BoundedMap<string, true>(MAX_CACHED_JOBS)
   readonly #timer = setInterval(() => this.#poll(), POLL_MS).unref()
   #pass: Promise<void> | undefined
 
@@ -133,14 +133,12 @@ export class Pipelines {
   async #readinessAfterCommits(id: string): Promise<Readiness> {
     const { history } = this.#context
     const { commitsFiles, endedAt, total } = history.record(id)
-    if (commitsFiles !== true) return {}
     const key = `${id} ${endedAt}`
-    const known = this.#verdicts.get(key)
-    if (known !== undefined) return known
+    if (commitsFiles !== true || this.#committed.has(key)) return {}
     const committed = await history.results.committedCount(id)
     if (committed === undefined) return { waiting: predecessorPending(id) }
     if (committed < total) return { waiting: predecessorFailed(id, 'could not write all of its files') }
-    this.#verdicts.set(key, {})
+    this.#committed.set(key, true)
     return {}
   }
 }

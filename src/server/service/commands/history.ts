@@ -41,6 +41,11 @@ export interface CommandJobWait {
   readonly since: number
 }
 
+function newRecord(id: string, name: string, priority: number): CommandJobRecord {
+  const counts = { total: 0, succeeded: 0, failed: 0, attempts: 0 }
+  return { id, name, priority, createdAt: Date.now(), state: 'RUNNING', warnings: [], ...counts }
+}
+
 /** Command jobs, running and ended, behind the same queries as other jobs. */
 export class CommandHistory {
   readonly results = new CommittedResults(this)
@@ -76,9 +81,7 @@ export class CommandHistory {
     const known = this.#jobs.get(id)
     if (known?.record.reason !== undefined) Object.assign(known.record, { name, priority })
     known?.reopen()
-    const counts = { total: 0, succeeded: 0, failed: 0, attempts: 0 }
-    const recorder =
-      known ?? this.#track({ id, name, priority, createdAt: Date.now(), state: 'RUNNING', warnings: [], ...counts })
+    const recorder = known ?? this.#track(newRecord(id, name, priority))
     this.#interrupted.delete(recorder)
     this.#save(recorder)
     this.#io.changes.notify(id)
@@ -92,7 +95,8 @@ export class CommandHistory {
     const known = this.#jobs.get(id)
     const isNewWait = known === undefined || (known.record.endedAt ?? Infinity) < since
     if (!isNewWait && (!this.isWaiting(id) || known.record.reason?.text === reason.text)) return
-    const recorder = isNewWait ? this.begin(id, name, 0) : known
+    if (isNewWait) known?.reopen()
+    const recorder = known ?? this.#track(newRecord(id, name, 0))
     Object.assign(recorder.record, { after, reason })
     this.#save(recorder)
     recorder.progress([], undefined)

@@ -33,6 +33,8 @@ export class CommitLogReader {
   cwd: string | undefined
   /** the client has committed all that it will */
   isComplete = false
+  /** the client's final count of successful commands, if it gave one */
+  succeeded: number | undefined
   readonly #path: string
   readonly #exclusive = createSemaphore(1)
   #writer: string | undefined
@@ -97,6 +99,7 @@ export class CommitLogReader {
       case 'closed':
         this.#writer = undefined
         this.isComplete = line.isComplete
+        this.succeeded = line.succeeded
         break
       case 'commit':
         this.#loadCommit(line)

@@ -102,7 +102,7 @@ export class CommittedResults {
     // The client may have written its last lines and exited since the log was read.
     await log.update()
     if (!log.isComplete) return 0
-    return [...log.commands.values()].filter(({ outcome }) => outcome?.hasFailed === false).length
+    return log.succeeded ?? [...log.commands.values()].filter(({ outcome }) => outcome?.hasFailed === false).length
   }
 
   async filesOf(log: CommitLogReader, seq: number): Promise<readonly ResultFileRef[]> {
