@@ -161,7 +161,7 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
     this.events.signal?.removeEventListener('abort', this.#onAbort)
     try {
       await this.committer.settle()
-      this.committer.log.close(true)
+      this.committer.log.close(true, this.counts.succeeded)
     } finally {
       this.committer.log.close(false)
       this.#deliverLater(true)
