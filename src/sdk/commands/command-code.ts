@@ -19,10 +19,16 @@ export interface Code {
   readonly variables: readonly string[]
 }
 
+/** The name of the function that bash has exported as this variable. */
+export function functionName(variable: string): string | undefined {
+  return /^BASH_FUNC_(.*)%%$/.exec(variable)?.[1]
+}
+
 /** Finds the code that a command runs besides its line: the scripts that it names, and exported functions. */
 export class CommandCode {
   readonly #list: TaskList
-  readonly #exported: ReadonlySet<string>
+  /** variables by the word that mentions them */
+  readonly #exported = new Map<string, string[]>()
   readonly #common: readonly string[]
   /** by source; undefined for a file that is no script */
   readonly #known = new Map<string, Code | undefined>()
@@ -30,11 +36,15 @@ export class CommandCode {
   /** @param formerlyExported variables to look for, though they may be unset now */
   constructor(list: TaskList, formerlyExported: Iterable<string> = []) {
     this.#list = list
-    this.#exported = new Set([...Object.keys(list.env), ...formerlyExported])
+    for (const name of new Set([...Object.keys(list.env), ...formerlyExported])) {
+      const word = functionName(name) ?? name
+      this.#exported.set(word, [...(this.#exported.get(word) ?? []), name])
+    }
     this.#common = list.sharedFiles()
   }
 
-  of({ command, named }: PlannedTask): readonly Code[] {
+  /** Also returns the exported variables and functions that the command mentions, in its line or its code. */
+  of({ command, named }: PlannedTask): { readonly code: readonly Code[]; readonly variables: ReadonlySet<string> } {
     const scripts = named.filter(
       ({ type, path }) => type === 'file' && (this.#list.constants.has(path) || SCRIPT.test(path))
     )
@@ -43,22 +53,16 @@ export class CommandCode {
     const functions: Code[] = []
     // The set grows while it is visited, as functions call others.
     for (const name of variables) {
-      if (!name.startsWith('BASH_FUNC_')) continue
+      if (functionName(name) === undefined) continue
       const code = this.#function(name)
       functions.push(code)
       for (const used of code.variables) variables.add(used)
     }
-    return [...files, ...functions]
-  }
-
-  /** The exported variables and functions that a command mentions, in its line or its code. */
-  variablesOf(task: PlannedTask): readonly string[] {
-    return [...this.#variablesIn(task.command.words.join(' ')), ...this.of(task).flatMap(({ variables }) => variables)]
+    return { code: [...files, ...functions], variables }
   }
 
   #variablesIn(text: string): string[] {
-    const names = [...new Set(text.match(IDENTIFIER))]
-    return names.flatMap(name => [name, `BASH_FUNC_${name}%%`]).filter(name => this.#exported.has(name))
+    return [...new Set(text.match(IDENTIFIER))].flatMap(word => this.#exported.get(word) ?? [])
   }
 
   #function(name: string): Code {

@@ -86,7 +86,7 @@ type RunNote =
   | ({ readonly type: 'opened'; readonly process: string } & Pick<EarlierRun, 'pid' | 'inPlace' | 'job' | 'round'>)
   | { readonly type: 'submitted'; readonly commitLog?: string | undefined }
   | { readonly type: 'notice'; readonly notice: CommandNotice }
-  | { readonly type: 'project'; readonly stamps: Stamps }
+  | { readonly type: 'project' | 'variables'; readonly stamps: Stamps }
   | { readonly type: 'started'; readonly key: string; readonly reads: Stamps }
   | { readonly type: 'staging'; readonly directory: string }
   | ({ readonly type: 'commit' } & Commit)
@@ -119,6 +119,8 @@ export interface EarlierRun {
   /** set once a coordinator has accepted its commands */
   submitted?: { readonly commitLog?: string | undefined }
   project: Stamps
+  /** the exported variables that its commands use; absent if it did not record them */
+  variables?: Map<string, Stamp>
   unapplied: Commit[]
   staging: string[]
 }
@@ -202,6 +204,9 @@ export class Journal {
     switch (note.type) {
       case 'project':
         run.project = note.stamps
+        break
+      case 'variables':
+        run.variables = new Map([...(run.variables ?? []), ...note.stamps])
         break
       case 'started':
         if (!this.#isShadowed(note.key, run)) this.entries.set(note.key, { run, reads: note.reads, effects: [] })

@@ -35,7 +35,7 @@ const TEXTS = {
     `${files} left out: other programs load such files, so they are accepted only from your own machines, ` +
     'and from an image only with --overwrite',
   discarded: (files: string) =>
-    `discarded ${files} with the command's private temporary or cache directory; --write DIR keeps what is written to DIR`,
+    `discarded ${files} with the command's private temporary or cache directory; --write DIR keeps writes to DIR`,
   cutShort: (files: string) =>
     `discarded ${files}, as the command was killed; --in-place writes files at once, and --checkpoint saves state`
 } as const

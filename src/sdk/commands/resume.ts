@@ -1,5 +1,5 @@
 import { fstatSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { dirname, isAbsolute } from 'node:path'
 import { ABSENT, type Stamp, stampAt, stampOf, tryLstat, tryRealpath, tryStat } from '../../fs/entries.ts'
 import { backupName, type Operation, removal } from '../../fs/operations.ts'
 import { projectFilter } from '../../fs/project.ts'
@@ -21,7 +21,7 @@ import { isUnfinishedJob } from './jobs/job-directory.ts'
 import { listed } from './notices.ts'
 import { take, type PlannedTask, type TaskList } from './tasks.ts'
 import type { FilledCommand, CommandRunOptions } from './types.ts'
-import { ChangedVariables, describeVariable, isVariableKey, variableStamps } from './variables.ts'
+import { ChangedVariables } from './variables.ts'
 
 /** Code and configuration. A change to any other file of the project is reported, but reruns nothing. */
 const SOURCE = new RegExp(
@@ -32,11 +32,10 @@ const SOURCE = new RegExp(
 const LOG = /(log|\.(out|err|old(-\d+)?))$/
 const MAX_PROJECT_ENTRIES = 5000
 
-/** The versions of the files that commands may read without naming them, and of the variables that they use. */
+/** The versions of the files that commands may read without naming them. */
 export function projectStamps(list: TaskList, seesProject: boolean): Stamps {
   const stamps = list.sharedFiles().map(path => [path, stampAt(path)] as const)
   if (!seesProject) return stamps
-  for (const stamp of variableStamps(list)) stamps.push(stamp)
   const isOfProject = projectFilter(list.root)
   const tree = list.root.walk(entry => {
     const named = list.paths.get(entry.hostPath)
@@ -129,8 +128,8 @@ export class Resumption<C extends FilledCommand> {
   }
 
   notices(): readonly string[] {
-    const nameOf = (path: string): string =>
-      isVariableKey(path) ? describeVariable(path) : this.#list.root.display(path)
+    // A variable is described in words.
+    const nameOf = (path: string): string => (isAbsolute(path) ? this.#list.root.display(path) : path)
     const names = (paths: Iterable<string>): string => listed([...paths].map(nameOf))
     const lines = [...this.#reruns].map(
       ([what, paths]) => `running ${counted(paths.length, 'command')} again: ${names(paths)} ${what}`
@@ -275,7 +274,8 @@ export class Resumption<C extends FilledCommand> {
   }
 
   #changedVariable(task: PlannedTask<C>, entry: CommandRecord): Reason | undefined {
-    const variables = this.#variables.get(entry.run) ?? new ChangedVariables(this.#list, entry.run.project)
+    if (entry.run.variables === undefined) return undefined
+    const variables = this.#variables.get(entry.run) ?? new ChangedVariables(this.#list, entry.run.variables)
     this.#variables.set(entry.run, variables)
     const changed = variables.usedBy(task)
     if (changed === undefined) return undefined
@@ -302,7 +302,6 @@ export class Resumption<C extends FilledCommand> {
     if (known !== undefined) return known
     const sources: string[] = []
     for (const [path, before] of run.project) {
-      if (isVariableKey(path)) continue
       const now = stampAt(path)
       if (now === before || this.#writers.has(path)) continue
       const named = this.#list.paths.get(path)

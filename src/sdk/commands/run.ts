@@ -23,6 +23,7 @@ import type {
   CommandSummary
 } from './types.ts'
 import { withHalt } from './halt.ts'
+import { VariableRecorder } from './variables.ts'
 
 /**
  * How commands with these options run on a coordinator.
@@ -116,6 +117,8 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   readonly #resumption: Resumption<C> | undefined
   readonly #legacyKeys: readonly string[]
   readonly #verdicts: readonly ResumeVerdict[]
+  /** undefined where commands do not get the environment, or are not resumed from the journal */
+  readonly #variables: VariableRecorder | undefined
   #hasEnded = false
   #inputError: unknown
 
@@ -125,6 +128,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     this.#mode = mode
     this.#journal = journal
     this.#list = new TaskList(request)
+    if (mode !== 'isolated' && request.isChained !== true) this.#variables = new VariableRecorder(this.#list, journal)
     const isFresh = request.resume === undefined && !journal.isContinued
     this.#resumption = isFresh ? undefined : new Resumption(journal, this.#list, request.resume)
     this.#legacyKeys = journal.legacyExitCodes.size + journal.openJobs.size === 0 ? [] : this.#list.legacyKeys()
@@ -246,6 +250,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
   }
 
   #recordStarts(tasks: readonly PlannedTask<C>[]): void {
+    this.#variables?.record(tasks)
     const readsOf = (task: PlannedTask<C>): Stamps => (this.#request.isChained === true ? [] : this.#list.reads(task))
     for (let first = 0; first < tasks.length; first += NOTES_PER_WRITE) {
       const page = tasks.slice(first, first + NOTES_PER_WRITE)

@@ -1,32 +1,37 @@
-// The exported variables and functions that commands use, as stamps beside those of the project's files.
+// The exported variables and functions that commands use: a run records them, and resuming compares them.
 import { ABSENT, type Stamp } from '../../fs/entries.ts'
-import { CommandCode } from './command-code.ts'
-import type { Stamps } from './journal.ts'
+import { CommandCode, functionName } from './command-code.ts'
+import type { Journal } from './journal.ts'
 import { shortHash } from './json-lines-log.ts'
 import type { PlannedTask, TaskList } from './tasks.ts'
 
-/** Starts the key of a variable's stamp. Alone, it marks a run that recorded its variables. */
-const PREFIX = '$'
 /** These differ between two terminals of one user. */
 const OF_SESSION =
   /^(_|PWD|OLDPWD|SHLVL|PATH|TERM|COLUMNS|LINES|DISPLAY|TMPDIR|TMUX|STY|(SSH|XDG|DBUS|SLURM|NIGHTSHIFT|PARALLEL)_.*)$/
 /** Enough to notice a change, and too little to confirm a guess at a secret. */
 const STAMP_CHARS = 6
 
-export function isVariableKey(key: string): boolean {
-  return key.startsWith(PREFIX)
-}
+export class VariableRecorder {
+  readonly #list: TaskList
+  readonly #journal: Journal
+  readonly #code: CommandCode
+  #recorded: Set<string> | undefined
 
-/** `$NAME`, or `the function NAME`. */
-export function describeVariable(key: string): string {
-  const name = /^\$BASH_FUNC_(.*)%%$/.exec(key)?.[1]
-  return name === undefined ? key : `the function ${name}`
-}
+  constructor(list: TaskList, journal: Journal) {
+    this.#list = list
+    this.#journal = journal
+    this.#code = new CommandCode(list)
+  }
 
-export function variableStamps(list: TaskList): Stamps {
-  const code = new CommandCode(list)
-  const used = new Set(list.tasks.flatMap(task => code.variablesOf(task)))
-  return [[PREFIX, ABSENT], ...[...used].map(name => [PREFIX + name, stampOfVariable(list, name)] as const)]
+  /** The first call writes a note even without variables, to tell this run from those of earlier releases. */
+  record(tasks: readonly PlannedTask[]): void {
+    const names = new Set<string>()
+    for (const task of tasks)
+      for (const name of this.#code.of(task).variables) if (this.#recorded?.has(name) !== true) names.add(name)
+    if (names.size === 0 && this.#recorded !== undefined) return
+    this.#recorded = new Set([...(this.#recorded ?? []), ...names])
+    this.#journal.add([{ type: 'variables', stamps: [...names].map(name => [name, stampOf(this.#list, name)]) }])
+  }
 }
 
 /** Compares the environment with that of an earlier run. */
@@ -35,23 +40,23 @@ export class ChangedVariables {
   readonly #before: ReadonlyMap<string, Stamp>
   readonly #code: CommandCode
 
-  constructor(list: TaskList, earlier: Stamps) {
+  constructor(list: TaskList, before: ReadonlyMap<string, Stamp>) {
     this.#list = list
-    this.#before = new Map(earlier.flatMap(([key, stamp]) => (isVariableKey(key) ? [[key.slice(1), stamp]] : [])))
-    this.#code = new CommandCode(list, this.#before.keys())
+    this.#before = before
+    this.#code = new CommandCode(list, before.keys())
   }
 
-  /** The key of one that the command uses, and that was changed, set or unset. */
+  /** One that the command uses and that was changed, set or unset: `$NAME`, or `the function NAME`. */
   usedBy(task: PlannedTask): string | undefined {
-    if (!this.#before.has('')) return undefined
-    const changed = this.#code
-      .variablesOf(task)
-      .find(name => (this.#before.get(name) ?? ABSENT) !== stampOfVariable(this.#list, name))
-    return changed === undefined ? undefined : PREFIX + changed
+    const used = [...this.#code.of(task).variables]
+    const changed = used.find(name => (this.#before.get(name) ?? ABSENT) !== stampOf(this.#list, name))
+    if (changed === undefined) return undefined
+    const name = functionName(changed)
+    return name === undefined ? `$${changed}` : `the function ${name}`
   }
 }
 
-function stampOfVariable({ env, root }: TaskList, name: string): Stamp {
+function stampOf({ env, root }: TaskList, name: string): Stamp {
   const value = env[name]
   return value === undefined || OF_SESSION.test(name) ? ABSENT : shortHash([root.path, value]).slice(0, STAMP_CHARS)
 }

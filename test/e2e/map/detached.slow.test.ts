@@ -197,3 +197,13 @@ it('appends once after a failed write, and after a killed call that is repeated'
     ...[1, 15_000, 17_000, '2 3 2 3', '1 2']
   )
 })
+
+it('sets the appends of a killed call aside when a fresh one has other inputs', async () => {
+  await expectOutput(
+    `line="echo {} >>rows; [ {} = 1 ] || $gate"
+    nightshift map --joblog ../log "$line" ::: 1 2 & await '[ $(wc -l <../log) = 2 ]'; kill -KILL $!; wait
+    touch ../gate; map "$line" ::: 3 4; echo $(cat rows); cat rows.unfinished`,
+    '3 4',
+    1
+  )
+})

@@ -98,13 +98,13 @@ it('treats results as untrusted after login', async () => {
 })
 
 describe.runIf(SLOW)('in the slow tier', () => {
-  it('keeps every version of a contested file', async () => {
+  it('keeps every version of an overwritten file, and lets commands take turns on one that they read', async () => {
     await expectOutput(
       `for i in $(seq 40); do mkdir -p s/$i; echo $i >s/$i/p.txt; done
       map 's/**' -- cp {} {/.}.out; cat p*out* | sort -u | wc -l
-      map 'echo {} >> tmp; wc -l < tmp' ::: $(seq 12) | uniq; echo $(cat tmp)`,
+      map 'echo {} >> tmp; echo {} >> all; wc -l < tmp' ::: $(seq 12) | sort -n | xargs; cmp tmp all && sort -n all | xargs`,
       40,
-      1,
+      '1 2 3 4 5 6 7 8 9 10 11 12',
       '1 2 3 4 5 6 7 8 9 10 11 12'
     )
   })

@@ -219,12 +219,13 @@ describe('resuming', () => {
     expect((await map({ resume: 'ended' })).notices).toContainEqual(naming('counts'))
   })
 
-  it.each([
+  const usesQ = { 'BASH_FUNC_f%%': '() { echo $Q >$1.out; }' }
+  it.each<[string, Record<string, string>, Record<string, string>]>([
     ['echo $Q >{}.out', { Q: '10' }, { Q: '90' }],
     ['sh go.sh {}', { Q: '10' }, { Q: '90' }],
     ['echo ${Q:-90} >{}.out', { Q: '10' }, {}],
     ['f {}', { 'BASH_FUNC_f%%': '() { echo 10 >$1.out; }' }, { 'BASH_FUNC_f%%': '() { echo 90 >$1.out; }' }],
-    ['f {}', ...['10', '90'].map(Q => ({ 'BASH_FUNC_f%%': '() { echo $Q >$1.out; }', Q }))]
+    ['f {}', { ...usesQ, Q: '10' }, { ...usesQ, Q: '90' }]
   ])('reruns %s for a changed variable or function, but not for an unused one', async (command, before, after) => {
     const { cwd, map } = await project({ 'go.sh': 'echo $Q >$1.out' }, { command, values: ['a'] })
     await map({ env: before })

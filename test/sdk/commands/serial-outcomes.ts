@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { expect } from 'vitest'
 import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
-import type { MapRequest } from '../../../src/sdk/map.ts'
 
 interface SharedFile {
   /** what the command with the id `$1` does to it */
@@ -71,8 +70,7 @@ function commonOrder(ids: readonly string[], dumps: readonly string[]): string[]
 export async function expectSerialOutcomes(
   client: Nightshift,
   newDirectory: () => Promise<string>,
-  parameters: { readonly seed: number; readonly numRuns: number },
-  more: Partial<MapRequest> = {}
+  parameters: { readonly seed: number; readonly numRuns: number }
 ): Promise<void> {
   const property = fc.asyncProperty(scenarios, async ({ isScript, existing, overwrite, jobs, commands }) => {
     const ids = commands.map((_, i) => `c${i}`)
@@ -94,7 +92,7 @@ export async function expectSerialOutcomes(
 
     const cwd = await prepare()
     const request = isScript ? { command: 'sh steps.sh {}', values: ids } : { command: '{}', values: lines }
-    const summary = await client.map({ cwd, ...request, overwrite, jobs, tries: 1, ...more })
+    const summary = await client.map({ cwd, ...request, overwrite, jobs, tries: 1 })
     expect(summary).toMatchObject({ succeeded: ids.length, failed: 0 })
     const actual = dumpsOf(cwd)
     const order = commonOrder(ids, actual.slice(0, -1))

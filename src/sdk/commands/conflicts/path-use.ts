@@ -31,7 +31,7 @@ export function redirectedUse(list: TaskList, code: CommandCode, task: PlannedTa
   const redirects = new Set(words.filter(({ text }) => !isInlineScript(text)).map(({ redirect }) => redirect))
   const [redirect] = redirects
   if (redirects.size > 1 || redirect === undefined) return undefined
-  if (code.of(task).some(({ source, text }) => source !== path && mention.test(text))) return undefined
+  if (code.of(task).code.some(({ source, text }) => source !== path && mention.test(text))) return undefined
   return redirect === 'append' ? 'appended' : 'overwritten'
 }
 

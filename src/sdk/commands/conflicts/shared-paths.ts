@@ -52,11 +52,14 @@ export class SharedPaths<C extends FilledCommand> {
     for (const shared of this.#paths.values()) Object.assign(shared, { owner: undefined, isOnTrial: false })
   }
 
-  /** Undefined for a change that cannot conflict: one to a directory, a symlink or attributes. */
+  /** Undefined for a change that cannot conflict: one to a directory, a symlink or mere attributes. */
   async assess(candidate: Candidate<C>, change: Change): Promise<Assessment | undefined> {
-    if (change.kind !== 'file' && change.kind !== 'append' && change.kind !== 'remove') return undefined
-    const { list, sync } = this.#session.context
+    if (change.kind === 'directory' || change.kind === 'symlink') return undefined
+    const { list, sync, uses } = this.#session.context
     const path = resolve(list.root.path, change.path)
+    // A worker reports only attributes if another command has just committed the same content, as for a counter.
+    const isUpdated = uses.get(path) === 'read' && this.#paths.get(path)?.hasHeader !== true
+    if (change.kind === 'attributes' && !isUpdated) return undefined
     const shared = this.#paths.get(path) ?? this.#inherit(path)
     if (shared !== undefined) await sync(path)
     const current = tryLstat(path)

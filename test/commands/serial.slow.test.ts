@@ -1,0 +1,27 @@
+import { join } from 'node:path'
+import { afterAll, beforeAll, it, vi } from 'vitest'
+import { findCoordinator } from '../../src/sdk/client/connect.ts'
+import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
+import { expectSerialOutcomes } from '../sdk/commands/serial-outcomes.ts'
+import { type Cluster, startCluster } from './cluster.ts'
+
+let cluster: Cluster
+let client: Nightshift
+beforeAll(async () => {
+  cluster = await startCluster()
+  vi.stubEnv('NIGHTSHIFT_DATA', join(cluster.root, 'data'))
+  client = await findCoordinator(cluster.coordinator.dataDir)
+})
+afterAll(async () => {
+  vi.unstubAllEnvs()
+  await cluster.stop()
+})
+
+it('gives the files of some serial order on two machines', async () => {
+  await expectSerialOutcomes(client, cluster.project, { seed: 2, numRuns: 10 })
+})
+
+it("does so without the caller's machine", async () => {
+  await cluster.laptop.stop('SIGKILL')
+  await expectSerialOutcomes(client, cluster.project, { seed: 3, numRuns: 10 })
+})
