@@ -33,7 +33,7 @@ const INTERRUPTED = {
 }
 
 /** What the client of a `map --after` reports while it waits. */
-export interface CommandJobWait {
+interface CommandJobWait {
   readonly name: string
   readonly after: readonly string[]
   readonly reason: Reason
