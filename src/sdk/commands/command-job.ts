@@ -220,6 +220,8 @@ export class CommandJob<C extends FilledCommand> {
         if (end === undefined && events.drain?.aborted === true) await this.#drain()
         if (end === undefined && !this.#isDraining) await this.#submitReruns()
         this.#isTaking = false
+        // Deferred writes wait for the end of the job, which an open input may put off for ever.
+        if (taken.length > 0 && this.#waitsForInput) await this.#session.committer.settle()
         const seqs = taken.filter(seq => !this.#outstanding.has(seq))
         if (seqs.length > 0) await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs })
         if (end !== undefined) return end
@@ -347,6 +349,10 @@ export class CommandJob<C extends FilledCommand> {
     this.#outstanding.set(command.seq, bytes)
     this.#outstandingBytes += bytes
     return bytes
+  }
+
+  get #waitsForInput(): boolean {
+    return this.#isInputOpen && this.#outstanding.size + this.#resolver.waiting + this.#unsent.length === 0
   }
 
   /** Any result may call for a rerun, unless commands run in place. */

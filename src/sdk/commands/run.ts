@@ -154,12 +154,12 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       try {
         await this.#start(session)
         await this.#execute(client, session)
-        if (this.#inputError !== undefined) session.stop(this.#inputError)
       } catch (error) {
         if (!session.signal.aborted) session.stop(error)
       }
       this.#hasEnded = true
       summary = await session.finish()
+      if (this.#inputError !== undefined) throw this.#inputError
       return summary
     } finally {
       await this.#journal.close(summary !== undefined)
