@@ -38,6 +38,14 @@ function removeHosts(): void {
   }
 }
 
+/** A killed engine leaves its bridge behind. The next one uses it, but never removes it. */
+async function removeStaleBridge(): Promise<void> {
+  const plain = await openRig()
+  const networks = await (await plain.engine()).api.listNetworks()
+  await plain.close()
+  if (!networks.some(({ Name }) => Name === 'nightshift-egress')) spawnSync(IP ?? 'ip', ['link', 'del', 'nightshift0'])
+}
+
 /** Counts the conntrack entries of a source address. */
 function conntrackCount(from: string): number {
   const options = { encoding: 'utf8', stdio: 'pipe', maxBuffer: Infinity } as const
@@ -108,6 +116,7 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
   beforeAll(async () => {
     // Namespaces left by a killed run would conflict.
     removeHosts()
+    await removeStaleBridge()
     for (const { name, subnet } of HOSTS) {
       ip('netns', 'add', name)
       ip('link', 'add', `${name}h`, 'type', 'veth', 'peer', 'name', `${name}n`, 'netns', name)
@@ -426,6 +435,16 @@ describe.skipIf((CONTAINER_SKIP_REASON ?? NO_NET) !== undefined)('a task with eg
     await own.close()
     expect(own.notes[0]).toMatch(/Tasks get no network.*broken.*util-linux/s)
     expect(existsSync('/sys/class/net/nightshift0')).toBe(false)
+  })
+
+  it('closes without a warning if the bridge outlives the network', async () => {
+    await rig.executor.close()
+    ip('link', 'add', 'nightshift0', 'type', 'bridge')
+    onTestFinished(removeStaleBridge)
+    const own = await openRig({ egress: true })
+    await own.close()
+    expect(own.notes).toEqual([])
+    expect(firewallRules()).not.toMatch(/nightshift/i)
   })
 
   it('removes the rules and warns if conntrack cleanup fails', async () => {

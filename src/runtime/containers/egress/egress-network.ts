@@ -222,8 +222,8 @@ async function closeEgress(
   try {
     const subnet = await removeNetwork(engine)
     await removeHostFirewall().finally(async () => {
-      // another node has recreated the network
-      if (hasBridge()) await applyHostFirewall(engine, routers)
+      // Another node may have recreated the network. Docker also keeps a bridge that it did not create.
+      if (hasBridge()) await applyHostFirewall(engine, routers).catch(ignoreMissingNetwork)
     })
     // a new network may get another subnet and would not account for these entries
     if (subnet !== undefined) await flushConntrack(subnet)
@@ -241,9 +241,13 @@ async function removeNetwork(engine: ContainerEngine): Promise<string | undefine
     await engine.api.getNetwork(NETWORK).remove()
     return subnet
   } catch (error) {
-    if (statusOf(error) !== 404) throw error
-    return undefined
+    return ignoreMissingNetwork(error)
   }
+}
+
+function ignoreMissingNetwork(error: unknown): undefined {
+  if (statusOf(error) !== 404) throw error
+  return undefined
 }
 
 function hasBridge(): boolean {
