@@ -73,6 +73,7 @@ async function build(input) {
     cwd: root,
     input,
     platform: 'node',
+    moduleTypes: { '.py': 'text' },
     external: id => outside.some(name => id === name || id.startsWith(`${name}/`)),
     resolve: { alias: Object.fromEntries(UNUSED.map(name => [name, false])) }
   })

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 /** The last file that a build writes. */
 const BUILT = 'dist/licenses.txt'
 /** Build inputs, excluding generated files. */
-const SOURCE = /(?<!^protocol.(control|blob))\.ts$|\.(proto|tsx|css|html)$/
+const SOURCE = /(?<!^protocol.(control|blob))\.ts$|\.(proto|tsx|css|html|py|pl|sh)$/
 
 /** Rebuilds dist/ if it is stale, since many tests run the built CLI. */
 export default function buildWhenChanged(): void {

@@ -7,7 +7,7 @@ import { fileSha256 } from '../../fs/file-hash.ts'
 import { moveFile } from '../../fs/replace-file.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { FRAME } from '../runner/messages.ts'
-import { HARNESS, PREPARE } from '../runner/python-harness.ts'
+import { PREPARE } from '../runner/python-harness.ts'
 import { type RunnerIsolation, sandboxCommand } from '../sandbox/isolation.ts'
 import { RunnerProcess } from '../sandbox/runner-process.ts'
 
@@ -49,7 +49,7 @@ export function pyodideVersion(): string {
 /** A short hash of everything that a snapshot depends on. */
 function snapshotKey(): string {
   return createHash('sha256')
-    .update([pyodideVersion(), process.version, process.arch, PREPARE, HARNESS].join('\0'))
+    .update([pyodideVersion(), process.version, process.arch, PREPARE].join('\0'))
     .digest('hex')
     .slice(0, 16)
 }

@@ -1,7 +1,9 @@
 import { constants, readFileSync } from 'node:fs'
 import type { PyodideAPI } from 'pyodide'
+import { APP_DIR } from '../task-layout.ts'
+import HARNESS from './harness.py'
 import type { EmscriptenFs } from './python-files.ts'
-import { HARNESS, PREPARE } from './python-harness.ts'
+import { PREPARE, PYTHON_PACKAGES_DIR } from './python-harness.ts'
 
 /** CPython in WebAssembly, ready for one task. */
 export interface Interpreter {
@@ -83,7 +85,7 @@ interface Internals {
 function seal(python: PyodideAPI): Interpreter {
   python.unregisterJsModule('js')
   python.unregisterJsModule('pyodide_js')
-  const run = python.runPython(HARNESS) as (entrypoint: string, env: string) => string
+  const run = python.runPython(HARNESS) as (app: string, packages: string, entrypoint: string, env: string) => string
   python.setStdin({ stdin: () => null })
   const internals = python as unknown as Internals
   for (const name of UNSAFE_APIS) Reflect.deleteProperty(internals._api, name)
@@ -94,7 +96,7 @@ function seal(python: PyodideAPI): Interpreter {
   return {
     fs: internals.FS,
     run: (entrypoint, env) => {
-      const [exit, memory] = run(entrypoint, JSON.stringify(env)).split(' ')
+      const [exit, memory] = run(APP_DIR, PYTHON_PACKAGES_DIR, entrypoint, JSON.stringify(env)).split(' ')
       return { exit: Number(exit), memory: memory === '1' }
     },
     onOutput: (stdout, stderr) => {
