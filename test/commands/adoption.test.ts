@@ -1,197 +1,7 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MAX_AWAY_MS } from '../../src/coordinator/commands/absence.ts'
-import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
-import type { JobMachine } from '../../src/coordinator/commands/task.ts'
-import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
-import type { SchedulingMessage } from '../../src/protocol/commands.ts'
-
-const OFFER = { slots: 2, memoryMiB: 1024, isSuspended: false, resumes: true }
-const EMPTY = { size: 0, data: '' }
-const SECOND = 1000
-
-interface Run {
-  readonly seq: number
-  readonly attempt: number
-  ranMs: number
-}
-
-/** A worker that goes on without its connection. */
-class ModelWorker {
-  machine: JobMachine | undefined
-  isIntact = true
-  queue: Run[] = []
-  readonly slots = new Map<number, { run?: Run | undefined; isRevoked: boolean }>()
-  readonly finished = new Map<number, Run>()
-  readonly unclaimed = new Set<number>()
-  readonly name: string
-
-  constructor(name: string) {
-    this.name = name
-  }
-
-  get running(): Run[] {
-    return [...this.slots.values()].flatMap(({ run }) => run ?? [])
-  }
-
-  stop(seq: number): boolean {
-    const slot = [...this.slots.values()].find(({ run }) => run?.seq === seq)
-    if (slot !== undefined) slot.run = undefined
-    return slot !== undefined
-  }
-}
-
-/** A resumable job with its client, which commits each result one step before it acknowledges it. */
-function simulate(given: Partial<CommandJobSpec>, seconds: readonly number[], names = ['local', 'other']) {
-  const spec = { name: 'test', cwd: '/', env: {}, ...given }
-  const workers = names.map(name => new ModelWorker(name))
-  const committed = new Map<number, CommandResult>()
-  const starts: number[] = []
-  /** what the coordinator's log of in-place starts holds */
-  const sentTo = new Map<number, string>()
-  let unacknowledged: number[] = []
-  let scheduler = new CommandScheduler(spec)
-  let now = 0
-  const held = ({ seq, attempt, ranMs }: Run, isFinished: boolean) => ({
-    seq,
-    attempt,
-    ranMs,
-    unsavedMs: ranMs,
-    digest: 'same',
-    isFinished
-  })
-  const submit = (): void => {
-    const left = [...seconds.keys()].filter(seq => !committed.has(seq))
-    scheduler.submit(
-      left.map(seq => ({ seq, argv: ['true'], digest: 'same' })),
-      now
-    )
-    scheduler.close()
-  }
-  const report = ({ machine, name }: ModelWorker, { seq, attempt, ranMs }: Run): void => {
-    const outcome = { exitCode: 0, stdout: EMPTY, stderr: EMPTY, changes: [], slot: 1, startedAt: 0, wallMs: ranMs }
-    scheduler.result(machine!, { ...outcome, seq, machine: name, attempts: attempt }, ranMs, now)
-  }
-  const handle = (worker: ModelWorker, message: SchedulingMessage): void => {
-    const giveBack = (seqs: readonly number[]): void => {
-      const queued = worker.queue.filter(({ seq }) => seqs.includes(seq)).map(({ seq }) => seq)
-      worker.queue = worker.queue.filter(({ seq }) => !seqs.includes(seq))
-      scheduler.returned(worker.machine!, queued)
-    }
-    if (message.type === 'grant') worker.slots.set(message.slot, { isRevoked: false })
-    else if (message.type === 'revoke') worker.slots.get(message.slot)!.isRevoked = true
-    else if (message.type === 'run') {
-      const { command, attempt } = message.assignment
-      worker.queue.push({ seq: command.seq, attempt, ranMs: 0 })
-      sentTo.set(command.seq, worker.name)
-    } else if (message.type === 'recall') giveBack(message.seqs)
-    else if (message.type === 'cancel') {
-      if (worker.stop(message.seq)) scheduler.returned(worker.machine!, [message.seq])
-      else giveBack([message.seq])
-    } else if (message.type === 'adopt' || message.type === 'forget')
-      for (const seq of message.seqs) {
-        const wasUnclaimed = worker.unclaimed.delete(seq)
-        const run = worker.finished.get(seq)
-        if (message.type === 'forget') worker.finished.delete(seq)
-        if (message.type === 'forget' && wasUnclaimed) worker.stop(seq)
-        if (message.type === 'adopt' && run !== undefined) report(worker, run)
-      }
-  }
-  const connect = (worker: ModelWorker): void => {
-    if (worker.machine !== undefined) return
-    const slots = (isRevoked: boolean) =>
-      [...worker.slots].flatMap(([n, slot]) => (slot.isRevoked === isRevoked ? n : []))
-    const commands = [
-      ...worker.running.map(run => held(run, false)),
-      ...[...worker.finished.values()].map(run => held(run, true))
-    ]
-    const holdings = { commands, slots: slots(false), revoked: slots(true), isIntact: worker.isIntact }
-    worker.machine = scheduler.join(worker.name, { ...OFFER, name: worker.name }, now)
-    scheduler.ready(worker.machine, now, { isLocal: worker.name === 'local', holdings })
-    worker.isIntact = true
-  }
-  const disconnect = (worker: ModelWorker): void => {
-    if (worker.machine !== undefined) scheduler.leave(worker.machine, now)
-    worker.machine = undefined
-    worker.queue = []
-    for (const { seq } of worker.running) worker.unclaimed.add(seq)
-  }
-  const step = (ms = SECOND): void => {
-    now += ms
-    for (const seq of unacknowledged.splice(0)) scheduler.acknowledge(seq)
-    for (const effect of scheduler.plan(now, true)) {
-      if (effect.kind === 'deliver') {
-        expect(committed.has(effect.result.seq)).toBe(false)
-        committed.set(effect.result.seq, effect.result)
-        unacknowledged.push(effect.result.seq)
-      }
-      const worker = effect.kind === 'send' ? workers.find(({ machine }) => machine === effect.machine) : undefined
-      if (effect.kind === 'send' && worker !== undefined) handle(worker, effect.message)
-    }
-    for (const worker of workers) work(worker, ms)
-  }
-  const work = (worker: ModelWorker, ms: number): void => {
-    for (const [number, slot] of worker.slots) {
-      if (slot.run === undefined && slot.isRevoked) {
-        worker.slots.delete(number)
-        worker.machine?.revoked.delete(number)
-        continue
-      }
-      const run = (slot.run ??= worker.queue.shift())
-      if (run === undefined) continue
-      if (run.ranMs === 0) starts.push(run.seq)
-      run.ranMs = Math.min(run.ranMs + ms, seconds[run.seq]! * SECOND)
-      if (run.ranMs < seconds[run.seq]! * SECOND) continue
-      slot.run = undefined
-      worker.finished.set(run.seq, run)
-      if (worker.machine !== undefined && !worker.unclaimed.has(run.seq)) report(worker, run)
-    }
-    const progress = worker.running.map(run => held(run, false))
-    if (worker.machine !== undefined) scheduler.progress(worker.machine, progress, undefined, now)
-  }
-  submit()
-  workers.forEach(connect)
-  return {
-    workers,
-    committed,
-    starts,
-    connect,
-    disconnect,
-    step,
-    losses: () => scheduler.losses.totals,
-    wait: (steps: number): void => {
-      for (let i = 0; i < steps; i++) step()
-    },
-    kill: (worker: ModelWorker): void => {
-      disconnect(worker)
-      worker.slots.clear()
-      worker.unclaimed.clear()
-      worker.isIntact = false
-    },
-    restartCoordinator: (): void => {
-      const saved = scheduler.save(now)
-      workers.forEach(disconnect)
-      unacknowledged = []
-      scheduler = new CommandScheduler(spec)
-      for (const { name: peer } of workers) {
-        const machine = saved.find(it => it.peer === peer)
-        const logged = [...sentTo].flatMap(([seq, name]) =>
-          spec.inPlace === true && name === peer ? held({ seq, attempt: 1, ranMs: 0 }, false) : []
-        )
-        const commands = [...logged, ...(machine?.commands ?? [])]
-        scheduler.restore(
-          { peer, offer: { ...OFFER, name: peer }, isLocal: false, slots: [], ...machine, commands },
-          now
-        )
-      }
-      submit()
-    },
-    finish: (): void => {
-      for (let steps = 0; committed.size < seconds.length && steps < 5000; steps++) step()
-      step()
-    }
-  }
-}
+import { SECOND, simulateCommandJob } from '../simulation/commands/command-job.ts'
 
 const specs = fc.record({ parallel: fc.integer({ min: 1, max: 6 }), inPlace: fc.boolean() }, { requiredKeys: [] })
 const durations = fc.array(fc.integer({ min: 1, max: 9 }), { maxLength: 30, size: 'max' })
@@ -201,7 +11,7 @@ const faults = (...kinds: string[]) =>
 it('commits each command once through disconnections, kills and restarts, and leaves nothing on workers', () => {
   const events = faults('cut', 'connect', 'kill', 'restart', 'step', 'minute', 'hour')
   const property = fc.property(specs, durations, events, (spec, seconds, events) => {
-    const run = simulate(spec, seconds)
+    const run = simulateCommandJob(spec, seconds)
     for (const [event, index] of events) {
       const worker = run.workers[index]!
       if (event === 'cut') run.disconnect(worker)
@@ -223,7 +33,7 @@ it('commits each command once through disconnections, kills and restarts, and le
 it('repeats nothing after outages and restarts that are shorter than the commands', () => {
   const long = fc.array(fc.integer({ min: 100, max: 140 }), { minLength: 1, maxLength: 12 })
   const property = fc.property(specs, long, faults('cut', 'restart'), (spec, seconds, events) => {
-    const run = simulate(spec, seconds)
+    const run = simulateCommandJob(spec, seconds)
     run.wait(60)
     for (const [event, index] of events.slice(0, 6)) {
       if (event === 'cut') run.disconnect(run.workers[index]!)
@@ -240,7 +50,7 @@ it('repeats nothing after outages and restarts that are shorter than the command
 })
 
 it('starts a copy on an idle machine once the absence has lasted as long as a command, and counts the loss', () => {
-  const run = simulate({}, [100, 100, 100])
+  const run = simulateCommandJob({}, [100, 100, 100])
   run.wait(90)
   run.kill(run.workers[1]!)
   run.wait(95)
@@ -251,7 +61,7 @@ it('starts a copy on an idle machine once the absence has lasted as long as a co
 })
 
 it('stops the younger copy when a machine returns', () => {
-  const run = simulate({}, [10, 10, 500])
+  const run = simulateCommandJob({}, [10, 10, 500])
   const other = run.workers[1]!
   run.wait(20)
   run.disconnect(other)
@@ -263,7 +73,7 @@ it('stops the younger copy when a machine returns', () => {
 })
 
 it('keeps the order of a sequential job while its machine is away', () => {
-  const run = simulate({ parallel: 1, lockstep: true }, [50, 50, 50])
+  const run = simulateCommandJob({ parallel: 1, lockstep: true }, [50, 50, 50])
   run.wait(20)
   run.kill(run.workers[0]!)
   run.finish()
@@ -271,7 +81,7 @@ it('keeps the order of a sequential job while its machine is away', () => {
 })
 
 it('fails an in-place command only when its machine has been away for 40 minutes', () => {
-  const run = simulate({ inPlace: true }, [9000], ['local'])
+  const run = simulateCommandJob({ inPlace: true }, [9000], ['local'])
   run.step()
   run.disconnect(run.workers[0]!)
   run.step(MAX_AWAY_MS - SECOND)

@@ -1,4 +1,5 @@
 import { parseArgs } from 'node:util'
+import { runCommandSeed } from './commands/run-seed.ts'
 import { runSeed, type SeedResult } from './world/run-seed.ts'
 import { runSeeds } from './world/run-seeds.ts'
 import { Stats } from './world/stats.ts'
@@ -9,6 +10,7 @@ const { values } = parseArgs({
     seed: { type: 'string' },
     from: { type: 'string', default: '1' },
     processes: { type: 'string' },
+    commands: { type: 'boolean', default: false },
     trace: { type: 'boolean', default: false },
     'keep-going': { type: 'boolean', default: false }
   }
@@ -31,12 +33,15 @@ function recordResult(result: SeedResult): boolean {
   invariants.count(violation.invariant)
   console.log(`seed ${seed}, event ${violation.event}: ${violation.what}`)
   for (const line of violation.recent) console.log(`    ${line}`)
-  console.log(`replay: npm run sim -- --seed ${seed} --trace`)
+  console.log(`replay: npm run sim --${values.commands ? ' --commands' : ''} --seed ${seed} --trace`)
   process.exitCode = 1
   return values['keep-going']
 }
 
-if (values.seed === undefined) {
+if (values.seed === undefined && values.commands) {
+  const first = Number(values.from)
+  for (let seed = first; seed < first + Number(values.seeds); seed++) if (!recordResult(runCommandSeed(seed))) break
+} else if (values.seed === undefined) {
   await runSeeds(
     {
       first: Number(values.from),
@@ -46,7 +51,8 @@ if (values.seed === undefined) {
     recordResult
   )
 } else {
-  const result = await runSeed(
+  const run = values.commands ? runCommandSeed : runSeed
+  const result = await run(
     Number(values.seed),
     values.trace
       ? line => {
