@@ -1,12 +1,8 @@
 import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
-import { Value } from '@sinclair/typebox/value'
-import { readStateFile } from '../fs/read-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
 import { replaceFile } from '../fs/replace-file.ts'
-import { NightshiftError } from '../model/errors.ts'
-import { ignoreMissing } from '../util/fallible.ts'
-import { tryParseJson } from '../util/json.ts'
+import { readMembership } from './membership-file.ts'
 
 const FILE = 'lending.json'
 
@@ -37,14 +33,8 @@ export type Lending = Static<typeof LendingSchema>
  * @throws NS_E_DATA_CORRUPT
  */
 export async function readLending(dataDir: string): Promise<Lending | undefined> {
-  const file = join(dataDir, FILE)
-  const text = await readStateFile(file).catch(ignoreMissing)
-  if (text === undefined) return undefined
-  const value = tryParseJson(text)
-  if (Value.Check(LendingSchema, value)) return value
-  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
-    remedy: 'remove it, then run "nightshift lend INVITATION" again; your earnings are kept'
-  })
+  const remedy = 'remove it, then run "nightshift lend INVITATION" again; your earnings are kept'
+  return await readMembership(join(dataDir, FILE), LendingSchema, remedy)
 }
 
 export async function writeLending(dataDir: string, lending: Lending): Promise<void> {

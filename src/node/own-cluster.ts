@@ -1,11 +1,8 @@
 import { join } from 'node:path'
 import { type Static, Type } from '@sinclair/typebox'
-import { Value } from '@sinclair/typebox/value'
-import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import { removeFile } from '../fs/remove-tree.ts'
-import { readStateFile } from '../fs/read-file.ts'
-import { tryParseJson } from '../util/json.ts'
+import { readMembership } from './membership-file.ts'
 
 const FILE = 'own-cluster.json'
 
@@ -48,17 +45,8 @@ export type OwnCluster = Static<typeof OwnClusterSchema>
  * @throws NS_E_DATA_CORRUPT
  */
 export async function readOwnCluster(dataDir: string): Promise<OwnCluster | undefined> {
-  const file = join(dataDir, FILE)
-  const text = await readStateFile(file).catch((error: unknown) => {
-    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return undefined
-    throw error
-  })
-  if (text === undefined) return undefined
-  const value = tryParseJson(text)
-  if (Value.Check(OwnClusterSchema, value)) return value
-  throw new NightshiftError('NS_E_DATA_CORRUPT', `${file} is corrupt`, {
-    remedy: 'remove it, then run "nightshift up" on the first machine or "nightshift join CODE" on any other'
-  })
+  const remedy = 'remove it, then run "nightshift up" on the first machine or "nightshift join CODE" on any other'
+  return await readMembership(join(dataDir, FILE), OwnClusterSchema, remedy)
 }
 
 export async function writeOwnCluster(dataDir: string, cluster: OwnCluster): Promise<void> {

@@ -19,19 +19,22 @@ import {
 } from './fields.ts'
 
 const attemptId = { jobId: text, chunk: number, epoch: number }
+const lease = {
+  coordinator: text,
+  id: object(attemptId),
+  spec: blob,
+  input: blob,
+  leasedAtMs: number,
+  chunkSeed: text,
+  lotHash: text,
+  price: units
+}
 const earnings = object({ amount: units, accepted: number, rejected: number, ranMs: number })
 
 /** A worker's database. It also has `receipt` records, like a coordinator's. */
 export const WORKER_SCHEMAS = {
   attempt: object({
-    coordinator: text,
-    id: object(attemptId),
-    spec: blob,
-    input: blob,
-    leasedAtMs: number,
-    chunkSeed: text,
-    lotHash: text,
-    price: units,
+    ...lease,
     member: optional(text),
     isExtra: flag,
     charged: text,
@@ -47,14 +50,7 @@ export const WORKER_SCHEMAS = {
     closedAtMs: optional(number)
   }),
   checkpointed: object({
-    coordinator: text,
-    id: object(attemptId),
-    spec: blob,
-    input: blob,
-    leasedAtMs: number,
-    chunkSeed: text,
-    lotHash: text,
-    price: units,
+    ...lease,
     mostMs: optional(number),
     member: optional(text),
     cacheUser: optional(text),
