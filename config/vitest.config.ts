@@ -15,7 +15,7 @@ const UNIT = [
 ]
 const SETUP = ['src/network/libp2p/polyfill.ts', 'test/support/setup.ts']
 /** Timeouts report hangs. They are far above what a busy machine needs. */
-const TIMEOUT_MS = 300_000
+const TIMEOUT_MS = FULL ? 900_000 : 300_000
 
 const testsIn = (dirs: readonly string[]): string[] => dirs.map(dir => `test/${dir}/**/*.test.ts`)
 

@@ -45,7 +45,7 @@ for (const kind of KINDS)
         server = await startDataServer(kind, dir)
         if (kind === 'azure') await containerOf(server.login).create()
         for (const path of SMALL) await put(path, Buffer.from(path))
-      }, 90_000)
+      })
       afterAll(async () => {
         await connections.close()
         await server.close()

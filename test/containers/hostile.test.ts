@@ -107,11 +107,12 @@ describe.skipIf(CONTAINER_SKIP_REASON !== undefined)('hostile apps', () => {
     await fails('for i in $(seq 101); do echo x > /results/$i; done', 'OUTPUT_EXCEEDED', /100 result files/)
   })
 
+  // Output beyond the cap is read at 6 MiB a second at most, so a GiB takes three minutes on an idle machine.
   it.runIf(SLOW)(`${FLOOD_MIB} MiB of output are capped and taken without harm`, async () => {
     const { outcome } = await rig.run(
       image,
       `yes "a line that is not short at all, so that it goes faster" | head -c ${FLOOD_MIB * MIB}; echo done >&2`,
-      { limits: { wallMs: 240_000 } }
+      { limits: { wallMs: 900_000 } }
     )
     expect(outcome).toMatchObject({ ok: true, logs: { truncated: true, stderr: 'done\n' } })
     expect(outcome.logs.stdout.length).toBe(64 * 1024)

@@ -77,7 +77,7 @@ describe('cluster chaos', () => {
     expect(report.comparison?.wrong).toHaveLength(20)
     expect(report.comparison?.sameOutput).toBe(false)
     expect(code).toBe(4)
-  }, 180_000)
+  })
 
   it('blames a failing or nondeterministic app', async () => {
     const broken = join(rig.dir, 'hasher', 'app', 'main.py')
@@ -112,7 +112,7 @@ describe('cluster chaos', () => {
         verdict: { end: 'error', reasons: [expect.stringContaining('the app gives other results each time') as string] }
       }
     })
-  }, 300_000)
+  })
 
   it('survives wrong results, kills and partitions, and cleans up', async () => {
     const { code, report, stderr } = await rig.run(

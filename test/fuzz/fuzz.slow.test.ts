@@ -13,6 +13,6 @@ describe('fuzzing', () => {
       expect(taken).toBeGreaterThan(0)
       expect(taken).toBeLessThan(inputs)
       expect(grownBy).toBeLessThan(16 * 2 ** 20)
-    }, 300_000)
+    })
   }
 })

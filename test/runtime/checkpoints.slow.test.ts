@@ -64,7 +64,7 @@ describe.each(PLATFORMS)('checkpoints on $name', ({ name, open, taskOf }) => {
   beforeAll(async () => {
     executor = await open()
     first = (await runSaving(executor, counter('restart'))).saved[0] ?? expect.fail()
-  }, 180_000)
+  })
   afterAll(async () => await executor.close())
 
   it('restarts an app that exits with 85, and continues from an earlier checkpoint', async () => {

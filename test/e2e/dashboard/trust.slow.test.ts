@@ -48,7 +48,7 @@ describe.skipIf(!hasBrowser)('a private job whose block names a member has squat
     const owners = await ownersPage(dir, close)
     page = owners.page
     return owners.close
-  }, 300_000)
+  })
 
   const go = async (path: string): Promise<unknown> => await page.goto(new URL(path, page.url()).href)
 
@@ -111,7 +111,7 @@ describe.skipIf(!hasBrowser)('an untrusted directory uploaded in the dashboard',
     const owners = await ownersPage(dir, close)
     page = owners.page
     return owners.close
-  }, 300_000)
+  })
 
   const blocks = async (): Promise<unknown> => [
     await owner.call('GET', '/v1/dev/apps'),

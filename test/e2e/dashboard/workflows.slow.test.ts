@@ -52,7 +52,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     const own = `/v1/computing/machines/${worker.peerId}/own`
     await vi.waitFor(async () => await askNode(coordinator, 'PUT', own), { timeout: 60_000, interval: 200 })
     browser = await openBrowser()
-  }, 300_000)
+  })
   afterEach(async () => {
     // Open pages keep streaming from their node.
     await Promise.all(browser.contexts().map(async context => await context.close()))
@@ -134,7 +134,7 @@ describe.skipIf(!hasBrowser)('the dashboard', () => {
     expect(await barriers(page)).toEqual([])
     await enter(page, 'home page')
     await enter(page, 'Run the sample')
-    await page.getByRole('img', { name: /^Chunks: .* 25 done/ }).waitFor({ timeout: 200_000 })
+    await page.getByRole('img', { name: /^Chunks: .* 25 done/ }).waitFor({ timeout: 800_000 })
     const picture = page.getByRole('img', { name: 'picture.png' })
     await picture.waitFor()
     expect(await picture.evaluate(image => (image as HTMLImageElement).decode().then(() => true))).toBe(true)

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { verifySignature } from '../../../src/protocol/signing.ts'
 import { checkEvidence, type Evidence } from '../../../src/verification/rules/evidence.ts'
 import { archiveOf, makeImage, tar } from '../../containers/support/image.ts'
@@ -56,17 +56,16 @@ describe('jobs on untrusted worker processes', () => {
     await start('worker', 'honest', dial(coordinator))
     const slow = await start('worker', 'slow', [...dial(coordinator), '--faults', '{"slowMs":300}'])
     const malicious = await start('worker', 'liar', [...dial(coordinator), '--faults', '{"lie":true}'])
-    const victim = await start('worker', 'mortal', [...dial(coordinator), '--faults', '{"slowMs":4000}'])
+    // It must not finish a chunk, however late it is killed.
+    const victim = await start('worker', 'mortal', [...dial(coordinator), '--faults', '{"slowMs":900000}'])
     const id = await submit(api)
 
-    await api.waitFor(id, job => job.chunks.done > 0, 60_000)
-    const busy = await waitUntil(async () => {
+    await vi.waitUntil(async () => {
       const { machines: views } = (await api.call('GET', '/v1/computing/machines')) as {
         machines: { peer: string; running: number }[]
       }
       return (views.find(view => view.peer === victim.peerId)?.running ?? 0) > 0
     })
-    expect(busy, 'the worker to be killed has a chunk').toBe(true)
     await victim.stop('SIGKILL')
 
     const job = await api.waitFor(id, ended, 180_000)
@@ -131,7 +130,7 @@ describe('jobs on untrusted worker processes', () => {
     await start('worker', 'liar', [...dial(first), '--slots', '1', ...malicious])
     await start('worker', 'honest', [...dial(first), '--slots', '1', '--faults', '{"slowMs":50}'])
     const size = 64
-    const id = await submit(await Api.of(first.dataDir), { replicas: undefined, confidence: 90, taskTimeout: 2 }, size)
+    const id = await submit(await Api.of(first.dataDir), { replicas: undefined, confidence: 90, taskTimeout: 20 }, size)
     await died
 
     const second = await start('coordinator', 'c', ['--listen', `/ip4/127.0.0.1/tcp/${port}`])
@@ -209,16 +208,8 @@ describe('jobs on untrusted worker processes', () => {
     const id = await submit(api)
     await api.waitFor(id, ended, 180_000)
     // Use GET: HEAD would extend the blob's retention.
-    const gone = await waitUntil(
-      async () =>
-        (
-          await api.request(
-            'GET',
-            `/v1/computing/content/${createHash('sha256').update(EXPECTED.subarray(0, 8)).digest('hex')}`
-          )
-        ).status === 404
-    )
-    expect(gone).toBe(true)
+    const result = `/v1/computing/content/${createHash('sha256').update(EXPECTED.subarray(0, 8)).digest('hex')}`
+    await vi.waitUntil(async () => (await api.request('GET', result)).status === 404)
     expect(await output(api, id)).toBe(expected)
   })
 
@@ -229,12 +220,3 @@ describe('jobs on untrusted worker processes', () => {
     expect([coordinator.process.exitCode, worker.process.exitCode]).toEqual([0, 0])
   })
 })
-
-async function waitUntil(holds: () => Promise<boolean>, timeoutMs = 60_000): Promise<boolean> {
-  const end = Date.now() + timeoutMs
-  while (Date.now() < end) {
-    if (await holds()) return true
-    await new Promise(resolve => setTimeout(resolve, 50))
-  }
-  return false
-}

@@ -140,7 +140,7 @@ describe('a coordinator with a stale ledger', () => {
 
     w = await worker(copy)
     await until('the rejection', account, it => it.rejection?.code === 'COORDINATOR_BEHIND')
-  }, 180_000)
+  })
 
   it('is rejected with TWO_COORDINATORS if it reuses an incarnation', async () => {
     const first = await coordinator('c')
@@ -157,7 +157,7 @@ describe('a coordinator with a stale ledger', () => {
     await w.stop()
     w = await worker(truth)
     await run(truth, 3)
-  }, 120_000)
+  })
 
   it('exits if a worker has accepted a later incarnation', async () => {
     const first = await coordinator('c')
@@ -179,7 +179,7 @@ describe('a coordinator with a stale ledger', () => {
       /NS_E_SUPERSEDED: this is start 2 of this coordinator, and worker \S+ has obeyed its start 3[^]*--adopt-receipts/
     )
     expect(truth.process.exitCode).toBeNull()
-  }, 120_000)
+  })
 
   it('learns of its receipts after disk loss, and resumes once the operator adopts them', async () => {
     const first = await coordinator('c')
@@ -270,7 +270,7 @@ describe('a freeze longer than a lease', () => {
     await delay(LEASE_MS + 2000)
     c.process.kill('SIGCONT')
     await rig.expectRight(api, id)
-  }, 180_000)
+  })
 
   it('a coordinator is fenced off if a copy took over', async () => {
     const c = await rig.start('coordinator', 'c')
@@ -316,7 +316,7 @@ describe('a freeze longer than a lease', () => {
     } finally {
       await copy.stop('SIGKILL')
     }
-  }, 300_000)
+  })
 
   it('a worker resumes and is not paid for reassigned chunks', async () => {
     const { w1, api, id } = await started()

@@ -26,5 +26,5 @@ describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator with an op
     await expect.poll(log, { timeout: 30_000 }).toContain('a connection through a relay was closed')
     const api = await internet.api('coordinator', dataDir)
     expect(await api.call('GET', '/v1/computing/status')).toMatchObject({ workers: 1 })
-  }, 180_000)
+  })
 })

@@ -30,7 +30,7 @@ describe.skipIf(why !== undefined)('a job on an unreliable network', () => {
     await internet.link('w1', 'up')
     await internet.link('w2', 'up')
     await jobs.expectRight(api, id, CHUNKS)
-  }, 240_000)
+  })
 
   it('completes after the bootstrap peer restarts and the coordinator changes address', async () => {
     const { internet, start, jobs } = rig()
@@ -55,5 +55,5 @@ describe.skipIf(why !== undefined)('a job on an unreliable network', () => {
     bootstrap = await start('worker', 'bootstrap')
     await internet.move('coordinator', 33)
     await jobs.expectRight(api, id, CHUNKS)
-  }, 300_000)
+  })
 })

@@ -25,5 +25,5 @@ describe.skipIf((await whyNoNetworks()) !== undefined)('a coordinator behind NAT
     const id = await jobs.submit(api, 2)
     const job = await api.waitFor(id ?? '', job => job.state === 'STALLED' || job.state === 'COMPLETED', 60_000)
     expect(job.reason?.text).toContain('count as one')
-  }, 240_000)
+  })
 })

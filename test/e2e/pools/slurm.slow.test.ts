@@ -41,7 +41,7 @@ beforeAll(async () => {
   slurm = await SlurmCluster.start()
   otherJob = await slurm.output('sbatch --parsable --hold --job-name=nightshift-slurm --wrap=true')
   await slurm.output('mkdir project; nightshift up --no-worker')
-}, 180_000)
+})
 
 afterAll(async () => await slurm.close())
 

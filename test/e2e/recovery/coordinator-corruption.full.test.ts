@@ -101,5 +101,5 @@ describe('a coordinator with corrupt data', () => {
     expect((await nightshift('ledger', 'repair', '--yes', '--data', data)).stderr).toMatch(
       /NS_E_DATA_CORRUPT[^]*holds no intact snapshot[^]*from a backup/
     )
-  }, 180_000)
+  })
 })

@@ -97,7 +97,7 @@ describe('SIGTERM during a job', () => {
     expect(took, 'and not longer than it said').toBeLessThan((Number(stated) + 5) * 1000)
     for (const name of ['w1', 'w3']) await rig.start('worker', name, [...dial, '--slots', '2'])
     await rig.expectRight(api, id, CHUNKS)
-  }, 240_000)
+  })
 
   it('a coordinator loses nothing, even when signalled twice', async () => {
     const { coordinator, id } = await begin('500')

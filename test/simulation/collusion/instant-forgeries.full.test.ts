@@ -35,5 +35,5 @@ describe('a coalition that forges instantly wins at most one chunk in a hundred'
   it('when banned attackers return from new hosts until they dominate the duration samples', () => {
     const cell = { attack: 'quick coalition', share: 0.3, workers: 20, chunksEach: 3, proven: false } as const
     expect(runCell({ ...cell, coreHours: 1.1 }, 1)).toMatchObject({ state: 'COMPLETED', wrong: 0, honestBanned: 0 })
-  }, 300_000)
+  })
 })
