@@ -55,6 +55,7 @@ await copyFile(join(root, 'src/sdk/commands/isolated/runner.sh'), join(dist, 'st
 await copyFile(join(root, 'src/sdk/commands/conflicts/trial.pl'), join(dist, 'static/map-trial.pl'))
 await writeFile(join(dist, 'static/commit'), currentCommit())
 await copyFile(join(root, 'src/runtime/commands/launcher.pl'), join(dist, 'static/launcher.pl'))
+await copyFile(join(root, 'src/runtime/commands/fuse/relay.pl'), join(dist, 'static/fuse-relay.pl'))
 await writeNotices(root, dist, [...chunks.flatMap(chunk => chunk.moduleIds), ...pageModules])
 await chmod(join(dist, 'cli/main.js'), 0o755)
 await removeOld(

@@ -14,7 +14,76 @@ from nightshift._job import count_slots
 pytestmark = pytest.mark.slow
 
 
-def test_another_machine_gets_the_project_and_never_a_wrong_view_of_it(desktop: Machine, tmp_path: Path) -> None:
+@pytest.fixture
+def snapshot(desktop: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NIGHTSHIFT_SHARE", "snapshot")
+
+
+def test_another_machine_sees_the_callers_files_as_they_are_now(desktop: Machine, tmp_path: Path) -> None:
+    write(tmp_path / "home/.rates.ini", "[tax]\nrate = 20")
+    write(tmp_path / "project/.gitignore", "local_settings.py")
+    write(tmp_path / "project/local_settings.py", "RATE = 21")
+    script = """
+        import configparser, glob, os, socket, nightshift, numpy
+        os.environ["HOME"] = os.path.abspath("../home")
+        def rate():
+            settings = configparser.ConfigParser()
+            settings.read(os.path.expanduser("~/.rates.ini"))
+            return socket.gethostname(), settings.getint("tax", "rate", fallback=0), __import__("local_settings").RATE
+        def total():
+            return float(numpy.memmap("state.dat", "f8", "r").sum()), len(glob.glob("*.part"))
+        with nightshift.Executor(1, placement="remote") as pool:
+            print(*pool.submit(rate).result())
+            state = numpy.memmap("state.dat", "f8", "w+", shape=100)
+            for step in (1, 2, 3):
+                state[:] = step
+                open(f"{step}.part", "w").close()
+                print(*pool.submit(total).result())
+        """
+    assert run_script(tmp_path / "project", script) == "desktop 20 21\n100.0 1\n200.0 2\n300.0 3\n"
+
+
+def test_calls_that_write_files_keep_their_interpreter(desktop: Machine, tmp_path: Path) -> None:
+    script = """
+        import os, pathlib, nightshift
+        def save(name, text):
+            pathlib.Path(name).write_text(text)
+            return os.getpid()
+        os.mkdir("out")
+        with nightshift.Executor(1, placement="remote") as pool:
+            pids = {pool.submit(save, f"out/{index}", text).result() for text in ("old", "new") for index in range(3)}
+            print(len(pids), *(path.read_text() for path in pathlib.Path("out").iterdir()))
+            os.remove("out/0")
+            pathlib.Path("out/1").write_text("edited")
+            print(*pool.submit(lambda: (os.path.exists("out/0"), open("out/1").read())).result())
+        """
+    assert run_script(tmp_path / "project", script) == "1 new new new\nFalse edited\n"
+
+
+def test_no_write_or_credential_goes_missing_in_silence(desktop: Machine, tmp_path: Path) -> None:
+    write(tmp_path / "project/.env", "RATE=20")
+    (tmp_path / "outside").mkdir()
+    script = """
+        import contextlib, itertools, os, pathlib, time, nightshift
+        def attempt(action, *args):
+            with contextlib.suppress(OSError):
+                return action(*args)
+        def claim(index):
+            time.sleep(0.2)
+            for number in itertools.count():
+                with contextlib.suppress(FileExistsError):
+                    return os.mkdir(f"run{number}")
+        with nightshift.Executor(1, placement="remote") as pool:
+            print(pool.submit(attempt, pathlib.Path(".env").read_text).exception().code)
+            print(pool.submit(attempt, pathlib.Path("../outside/file").write_text, "x").exception().code)
+        with nightshift.Executor() as pool:
+            list(pool.map(claim, range(20)))
+        print(len(list(pathlib.Path().glob("run*"))))
+        """
+    assert run_script(tmp_path / "project", script) == "NEEDS_CALLER\nNEEDS_CALLER\n20\n"
+
+
+def test_a_snapshot_has_the_project_and_never_gives_a_wrong_view_of_it(snapshot: None, tmp_path: Path) -> None:
     write(tmp_path / "library/src/shapes/__init__.py", "def area(): from .lazy import SIDE; return SIDE**2")
     write(tmp_path / "library/src/shapes/lazy.py", "SIDE = 3")
     write(tmp_path / "project/scripts/helper.py", "import nightshift\ndef read(): return open('data.txt').read()")
@@ -35,7 +104,7 @@ def test_another_machine_gets_the_project_and_never_a_wrong_view_of_it(desktop: 
     assert output == "desktop data 9\ndata\nKeyError(1)\nNEEDS_CALLER\nNEEDS_CALLER\n"
 
 
-def test_another_machine_builds_the_callers_package_version(desktop: Machine, tmp_path: Path) -> None:
+def test_a_machine_with_a_snapshot_builds_the_callers_package_version(snapshot: None, tmp_path: Path) -> None:
     for version in "12":
         info = tmp_path / version / f"numeric-{version}.dist-info"
         write(info.with_name("numeric.py"), f"VERSION = {version}")
@@ -91,13 +160,13 @@ def test_a_grid_search_survives_a_killed_worker_and_coordinator(
 ) -> None:
     # Fits on the laptop wait in the scorer, so the search cannot finish before the nodes are killed.
     text = """
-        import os, pathlib, time, joblib, nightshift.joblib
+        import os, socket, time, joblib, nightshift.joblib
         from sklearn.datasets import load_iris
         from sklearn.model_selection import GridSearchCV
         from sklearn.svm import SVC
 
         def score(model, X, y):
-            machine = pathlib.Path.home().name
+            machine = "desktop" if socket.gethostname() == "desktop" else "laptop"
             print(machine)
             while machine == "laptop" and not os.path.exists("../killed"): time.sleep(0.1)
             return {"score": model.score(X, y), "on_desktop": machine == "desktop"}

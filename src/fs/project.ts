@@ -21,7 +21,7 @@ export function projectFilter(root: RootedDir): (entry: TreeEntry) => boolean {
   const rulesIn = (directory: string): NonNullable<ReturnType<typeof cache.get>> => {
     let found = cache.get(directory)
     if (found === undefined) {
-      const rules = readRules(directory)
+      const rules = readIgnoreRules(directory, IGNORE_FILES)
       const prefix = join(directory, '/')
       // A repository that ignores the whole project says nothing about the files in it.
       const applies = root.contains(directory) || rules?.ignores(`${root.path.slice(prefix.length)}/`) === false
@@ -47,8 +47,8 @@ function repositoryAround(directory: string): string | undefined {
   return directory === dirname(directory) ? undefined : repositoryAround(dirname(directory))
 }
 
-function readRules(directory: string): Ignore | undefined {
-  const files = IGNORE_FILES.map(name => join(directory, name)).filter(file => tryStat(file)?.isFile() === true)
+export function readIgnoreRules(directory: string, names: readonly string[]): Ignore | undefined {
+  const files = names.map(name => join(directory, name)).filter(file => tryStat(file)?.isFile() === true)
   if (files.length === 0) return undefined
   return ignore({ ignorecase: false, allowRelativePaths: true }).add(files.map(readText).join('\n'))
 }

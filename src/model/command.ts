@@ -88,6 +88,21 @@ export const CommandJobSpecSchema = Type.Object(
 )
 export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
 
+export const SHARING_MODES = ['all', 'project', 'snapshot'] as const
+
+/**
+ * What other machines may read. It is a variable of the job, so that it works for every client, and an older
+ * coordinator accepts it. A misspelt value shares the least.
+ */
+export function sharingOf(env: CommandJobSpec['env']): (typeof SHARING_MODES)[number] {
+  const wanted = env['NIGHTSHIFT_SHARE'] || 'all'
+  return SHARING_MODES.find(mode => mode === wanted) ?? 'snapshot'
+}
+
+/** How programs usually complain of a missing file or program. */
+export const MISSING_FILE =
+  /No such file or directory|Too many levels of symbolic links|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
+
 /** The app name that lists show and that an owner's allow and deny rules match, such as `map-gzip`. */
 export function commandAppName(jobName: string): string {
   const [program = ''] = jobName.replace(/^map:? /, '').split(' ')
@@ -222,10 +237,10 @@ export interface CommandFailure {
     | 'INPUT_UNAVAILABLE'
     | 'SANDBOX_CRASHED'
     | 'WORKER_LOST'
+    | 'NEEDS_CALLER'
     // only in persistent jobs
     | 'START_FAILED'
     | 'PROCESS_EXITED'
-    | 'NEEDS_CALLER'
   readonly message: string
   readonly remedy: string
 }
@@ -240,6 +255,8 @@ export interface CommandResult {
   readonly machine: string
   /** the command saw the snapshot and its own files, not the real directory */
   readonly usedSnapshot?: true
+  /** the command ran on another machine, in the caller's file system */
+  readonly usedView?: true
   /** from 1; unique among the job's running commands */
   readonly slot: number
   readonly attempts: number
@@ -266,6 +283,8 @@ export interface CommandResult {
   readonly processId?: string
   /** for the coordinator; clients do not get it */
   readonly accesses?: readonly PathAccess[] | undefined
+  /** likewise, by path: the stamp of each file that a persistent process has replaced without reading it */
+  readonly unreadVersions?: Readonly<Record<string, string>> | undefined
 }
 
 /** What a command used, and the limits that applied to it. */

@@ -2,6 +2,7 @@ import type { CommandSpec, CommandEvent, CommandJobSpec, CommandResult, RunningO
 import { errorMessage } from '../model/errors.ts'
 import type { LossCause } from '../model/lost-time.ts'
 import type { PackageIndexes, PythonInstallation, PythonPackage, PythonPin } from '../model/python-env.ts'
+import type { FileQuery } from './caller-files.ts'
 
 // Messages of command jobs. Only nodes of one owner exchange them, and they trust each other. A receiver ignores types
 // and fields that it does not know; any other change needs a new protocol version.
@@ -69,9 +70,36 @@ export interface JobOrigin {
   readonly blobDir: string
 }
 
+/** See `ViewLayout`. */
+export interface JobDirectories {
+  readonly cwd: string
+  readonly recorded: readonly string[]
+  readonly temporary: readonly string[]
+  readonly caches: readonly string[]
+  readonly hidden: readonly string[]
+}
+
+/** Invites another machine to mount the caller's file system. */
+export interface ViewOffer {
+  /** the caller's platform and architecture */
+  readonly system: string
+  readonly uid: number
+  readonly gid: number
+  readonly directories: JobDirectories
+}
+
+export interface FileAnswer {
+  readonly type: 'file-answer'
+  readonly id: number
+  readonly value?: unknown
+  readonly error?: string
+}
+
 export interface Assignment {
   readonly command: CommandSpec
   readonly attempt: number
+  /** for a machine with the view: see `CallerRoot` */
+  readonly epoch?: number
   /** for another machine: the command's files */
   readonly entries?: readonly SnapshotEntry[]
   /** for another machine: the key of its standard input */
@@ -164,6 +192,7 @@ export interface OpenMessage {
   readonly type: 'open'
   readonly spec: CommandJobSpec
   readonly origin: JobOrigin
+  readonly view?: ViewOffer | undefined
   /** Only for a resumable job. Work that was kept under another `key` is void. `opened` echoes `nonce` */
   readonly resumption?: { readonly key: string; readonly nonce: string } | undefined
 }
@@ -178,6 +207,7 @@ export type CoordinatorJobMessage =
   | { readonly type: 'output-wanted' }
   | { readonly type: 'checkpoint-received'; readonly blob: string }
   | SchedulingMessage
+  | FileAnswer
   | BlobPart
 
 export type WorkerJobMessage =
@@ -185,14 +215,15 @@ export type WorkerJobMessage =
   | { readonly type: 'orphaned' }
   /** earlier messages belong to an earlier `open` */
   | { readonly type: 'opened'; readonly nonce: string }
-  /** it needs a snapshot or a nonce */
-  | { readonly type: 'remote' }
+  /** It needs a snapshot or a nonce. After `ready`, it has given up the view and its commands */
+  | { readonly type: 'remote'; readonly whyNoView?: string | undefined }
   /** `gpus`: how many the job may use there; absent if the worker ignores `spec.gpus` */
   | {
       readonly type: 'ready'
       readonly isLocal: boolean
       readonly gpus?: number
       readonly hasPython?: boolean
+      readonly hasView?: boolean
       readonly holdings?: Holdings | undefined
     }
   | { readonly type: 'refused'; readonly reason: string }
@@ -212,6 +243,7 @@ export type WorkerJobMessage =
   | { readonly type: 'lost'; readonly cause: LossCause; readonly ms: number }
   /** answers `output-wanted` */
   | { readonly type: 'output-so-far'; readonly commands: readonly RunningOutput[] }
+  | { readonly type: 'file-query'; readonly id: number; readonly query: FileQuery }
   | { readonly type: 'fetch'; readonly keys: readonly string[] }
   /** `busyMs` includes the transfer of its files */
   | { readonly type: 'result'; readonly result: CommandResult; readonly busyMs: number }

@@ -32,10 +32,17 @@ export const processState = async (pid: string | undefined): Promise<string> =>
 
 const hasExited = ({ process }: StartedNode): boolean => process.exitCode !== null || process.signalCode !== null
 
+/** As `jobEnv`, for tests of the fallback. */
+export const SNAPSHOT_ONLY = { NIGHTSHIFT_SHARE: 'snapshot' }
+
 export type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** A coordinator with the worker "laptop", and the worker "desktop", which cannot see the projects or `hiddenFiles`. */
-export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFiles: readonly string[] = []) {
+export async function startCluster(
+  workerEnv: NodeJS.ProcessEnv = {},
+  hiddenFiles: readonly string[] = [],
+  jobEnv = {}
+) {
   const root = await realpath(await mkdtemp(join(tmpdir(), 'nightshift-commands-')))
   const projects = join(root, 'projects')
   await mkdir(projects)
@@ -87,7 +94,7 @@ export async function startCluster(workerEnv: NodeJS.ProcessEnv = {}, hiddenFile
       resumption = {}
     }: { close?: boolean; snapshot?: string[]; resumption?: JobResumption } = {}
   ) {
-    const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...given.env }
+    const env = { PATH: '/usr/bin:/bin', HOSTNAME: 'laptop', ...jobEnv, ...given.env }
     const spec = { name: 'test', cwd: given.cwd ?? (await project()), ...given, env }
     const { id, blobDir } = (await api.call('POST', ROUTES, { spec, commands, close, ...resumption })) as {
       id: string

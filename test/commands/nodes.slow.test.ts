@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { CommandJobSpec } from '../../src/model/command.ts'
 import { Api } from '../support/nodes.ts'
-import { type Cluster, printed, processState, ROUTES, shell, startCluster, text } from './cluster.ts'
+import { type Cluster, printed, processState, ROUTES, shell, SNAPSHOT_ONLY, startCluster, text } from './cluster.ts'
 import { applyResult, createFixture, LINES, NAMED, runInShell, SNAPSHOT } from './shell-oracle.ts'
 
 const PATIENT = { timeout: 60_000 }
@@ -14,7 +14,7 @@ const LOCAL = { placement: 'local' } as const
 let cluster: Cluster
 
 beforeAll(async () => {
-  cluster = await startCluster()
+  cluster = await startCluster({}, [], SNAPSHOT_ONLY)
   await vi.waitUntil(async () => (await cluster.api.call('GET', `${ROUTES}/capacity`)).machines.length === 2, PATIENT)
 })
 afterAll(async () => await cluster.stop())

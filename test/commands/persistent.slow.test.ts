@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { CommandJobSpec } from '../../src/model/command.ts'
 import { Api, startNode } from '../support/nodes.ts'
-import { type Cluster, printed, processState, ROUTES, shell, startCluster, text } from './cluster.ts'
+import { type Cluster, printed, processState, ROUTES, shell, SNAPSHOT_ONLY, startCluster, text } from './cluster.ts'
 import { PERL_RUNNER, perlRequest, replyTexts } from './perl-runner.ts'
 
 const PATIENT = { timeout: 60_000, interval: 20 }
@@ -13,7 +13,7 @@ const REMOTE = { placement: 'remote', parallel: 1 } as const
 let cluster: Cluster
 
 beforeAll(async () => {
-  cluster = await startCluster()
+  cluster = await startCluster({}, [], SNAPSHOT_ONLY)
   await vi.waitUntil(async () => (await cluster.api.call('GET', `${ROUTES}/capacity`)).machines.length === 2, PATIENT)
 })
 afterAll(async () => await cluster.stop())

@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { removeTree } from '../../src/fs/remove-tree.ts'
 import { findInstalled } from '../../src/runtime/python-env/tools.ts'
-import { type Cluster, ROUTES, shell, startCluster, text } from '../commands/cluster.ts'
+import { type Cluster, ROUTES, shell, SNAPSHOT_ONLY, startCluster, text } from '../commands/cluster.ts'
 import { type Files, serveIndex, wheel, writeFiles } from './support.ts'
 
 const UV = resolve('node_modules/.cache/nightshift/uv/bin/uv')
@@ -29,7 +29,7 @@ beforeAll(async () => {
   symlinkSync(UV, workerUv)
   const env = { HOME: home, PATH: '/usr/bin:/bin', VIRTUAL_ENV: join(home, '.venv'), UV_DEFAULT_INDEX: index.url }
   const systemUvs = findInstalled('uv', env).filter(path => path !== workerUv)
-  cluster = await startCluster({ ...ISOLATED, ...env, UV_HTTP_TIMEOUT: '600' }, systemUvs)
+  cluster = await startCluster({ ...ISOLATED, ...env, UV_HTTP_TIMEOUT: '600' }, systemUvs, SNAPSHOT_ONLY)
   await vi.waitUntil(async () => (await cluster.api.call('GET', `${ROUTES}/capacity`)).machines.length === 2, PATIENT)
 })
 afterAll(async () => {

@@ -1,4 +1,5 @@
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -11,6 +12,8 @@ const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url))
 const NOBODY = 65_534
 const IS_ROOT = process.getuid?.() === 0
 const MACHINES = ['laptop', 'desktop'] as const
+/** What a worker needs, and the shell that starts it. */
+const BASE_PROGRAMS = ['bash', 'bwrap', 'env', 'mkdir', 'node', 'nsenter', 'perl', 'sh', 'taskset', 'true', 'unshare']
 
 type Contributor = `contributor${number}`
 type Machine = (typeof MACHINES)[number] | Contributor | `host${number}`
@@ -29,6 +32,25 @@ interface ShellOptions {
   /** relative to the home directory; created if missing */
   readonly cwd?: string
   readonly on?: Machine
+  /** for `desktop`: it has no programs but those of a worker, no Python, and another time zone */
+  readonly isBare?: boolean
+}
+
+/** Arguments of bubblewrap. */
+function bareSystem(): string[] {
+  const hidden = [
+    '/usr/bin',
+    '/usr/lib/python3',
+    '/usr/lib/git-core',
+    '/usr/lib/gcc',
+    '/usr/include',
+    '/usr/share/zoneinfo'
+  ]
+  return [
+    ...hidden.filter(path => existsSync(path)).flatMap(path => ['--tmpfs', path]),
+    ...BASE_PROGRAMS.flatMap(name => ['--ro-bind-try', `/usr/bin/${name}`, `/usr/bin/${name}`]),
+    ...['--setenv', 'TZ', 'EST5']
+  ]
 }
 
 /**
@@ -58,6 +80,8 @@ export class UserMachines {
     await symlink(main, join(dir, 'bin/nightshift'))
     await symlink(process.execPath, join(dir, 'bin/node'))
     if (!IS_ROOT) return new UserMachines(dir, installation, undefined)
+    // distributions let everyone open /dev/fuse, but containers and minimal images do not
+    execFileSync('mknod', ['--mode', '666', join(dir, 'fuse'), 'c', '10', '229'])
     const machines = new UserMachines(dir, installation, await Internet.make())
     for (const name of MACHINES) await machines.addMachine(name, placement)
     return machines
@@ -104,16 +128,17 @@ export class UserMachines {
   }
 
   /** Starts a bash script. The child's process id is that of bash on `laptop`. */
-  start(script: string, { cwd = '.', on = 'laptop' }: ShellOptions = {}): ChildProcess {
+  start(script: string, { cwd = '.', on = 'laptop', isBare = false }: ShellOptions = {}): ChildProcess {
     const home = join(this.#dir, on)
     // `ip netns exec` has its own mount namespace. The checkout may be below a directory that only root can enter.
-    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
+    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && mount --bind ${this.#dir}/fuse /dev/fuse && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
     const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
     const [program = '', ...args] = [
       ...(this.#internet === undefined
         ? []
         : [...this.#enter(this.#internet, on), 'sh', '-c', dropRoot, this.#installation]),
       ...(on === 'desktop' ? hideLaptop.split(' ') : []),
+      ...(isBare ? bareSystem() : []),
       'bash',
       '-c',
       `mkdir -p '${cwd}' && cd '${cwd}' || exit\n${script}`
@@ -139,9 +164,9 @@ export class UserMachines {
     await this.output(`${prefix} nightshift up --name laptop`)
   }
 
-  async joinDesktop(prefix = ''): Promise<void> {
+  async joinDesktop(prefix = '', { isBare = false } = {}): Promise<void> {
     const { code } = JSON.parse(await this.output('nightshift join --new --output json')) as { code: string }
-    await this.output(`${prefix} nightshift join ${code} --name desktop`, { on: 'desktop' })
+    await this.output(`${prefix} nightshift join ${code} --name desktop`, { on: 'desktop', isBare })
   }
 
   /** Process ids of the Nightshift commands on these machines whose first argument starts with `command`. */

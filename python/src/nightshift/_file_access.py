@@ -1,4 +1,4 @@
-"""Records the paths that calls use on another machine, so that the node can tell when they needed the caller's."""
+"""Records the paths that calls use in a snapshot, so that the node can tell when they needed the caller's."""
 
 import functools
 import hashlib

@@ -85,8 +85,8 @@ class Runner:
         self._replaced_env: dict[str, str | None] = {}
         self._own_path = list(sys.path)
         self._pid = os.getpid()
-        is_remote = os.environ.get("NIGHTSHIFT_REMOTE") == "1"
-        self._files = FileAccessLog(finder.root, self._checkpoints) if is_remote else None
+        has_snapshot = os.environ.get("NIGHTSHIFT_REMOTE") == "1" and "NIGHTSHIFT_VIEW" not in os.environ
+        self._files = FileAccessLog(finder.root, self._checkpoints) if has_snapshot else None
         if self._files:  # The rest of the home directory is read-only there.
             os.environ.setdefault("MPLCONFIGDIR", os.path.expanduser("~/.cache/matplotlib"))
         self._is_initialized = False

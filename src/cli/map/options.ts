@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander'
+import { SHARING_MODES } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
 import { byteChips } from '../job/job-options.ts'
@@ -57,6 +58,7 @@ export interface MapOptions extends CommandOptions {
   readonly inPlace?: boolean
   readonly write?: readonly string[]
   readonly overwrite?: boolean
+  readonly share?: (typeof SHARING_MODES)[number]
   readonly basefile?: readonly string[]
   readonly transferfile?: readonly string[]
   readonly return?: readonly string[]
@@ -187,7 +189,16 @@ export function withMapOptions(command: Command): Command {
     .option('--in-place', 'run in the real directory, once, without a sandbox')
     .option('--write <dir>', 'another directory that commands may write to', repeatable)
     .option('--overwrite', 'replace and remove files without keeping them as .old')
-    .option('--bf, --basefile <path>', 'also send this file or directory to other machines', repeatable)
+    .addOption(
+      new Option('--share <what>', 'what other machines may read; with "snapshot" they run their own programs').choices(
+        SHARING_MODES
+      )
+    )
+    .option(
+      '--bf, --basefile <path>',
+      'share this file or directory with other machines, even a credential',
+      repeatable
+    )
     .option('--tf, --transferfile <name>', 'also send a file per input, such as {.}.srt', repeatable)
     .option('--return <name>', 'an output to accept from an image or untrusted worker, such as {.}.out', repeatable)
     .option('--trc <name>', 'the same as --return', repeatable)

@@ -73,6 +73,7 @@ export async function commandRequestOf(
     priority,
     budget,
     overwrite,
+    share: options.share,
     envNames: options.env?.flatMap(names => names.split(',')),
     network: options.network ?? (isOnline && 'implied'),
     halt: options.halt,

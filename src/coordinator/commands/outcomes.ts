@@ -24,6 +24,10 @@ interface Attempt {
 export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], attempt: Attempt): CommandVerdict {
   if (spec.persistent !== undefined) return judgeReply(spec, attempt)
   const { machine, task, result } = attempt
+  if (result.failure?.code === 'NEEDS_CALLER') {
+    task.needsCaller = true
+    return { kind: spec.placement === 'remote' ? 'fail' : 'retry', rank: 0 }
+  }
   const isExcused = isMachineAtFault(spec, machines, attempt)
   // A remote success that missed a file does not overrule a failure on the caller's machine.
   const isOverruled = !machine.isLocal && missedSomething(result) && task.bestFailure?.rank === LOCAL_RANK

@@ -1,8 +1,5 @@
-import type { CommandFailure, CommandResult, ContentRef } from '../../model/command.ts'
+import { type CommandFailure, type CommandResult, type ContentRef, MISSING_FILE } from '../../model/command.ts'
 import { errorLine } from '../../util/error-line.ts'
-
-const MISSING =
-  /No such file or directory|Too many levels of symbolic links|: (command )?not found|ModuleNotFoundError|Cannot find module|ENOENT/
 
 export const LOST_IN_PLACE: CommandFailure = {
   code: 'WORKER_LOST',
@@ -15,9 +12,12 @@ export function inlineText(content: ContentRef): string {
   return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
 }
 
-/** Whether it missed a file or program. The exit code does not tell: `cat missing | wc -l` succeeds. */
-export function missedSomething({ stderr, exitCode }: CommandResult): boolean {
-  return exitCode === 127 || MISSING.test(inlineText(stderr))
+/**
+ * Whether it missed a file or program that another machine may have. The exit code does not tell:
+ * `cat missing | wc -l` succeeds.
+ */
+export function missedSomething({ stderr, exitCode, usedView }: CommandResult): boolean {
+  return usedView !== true && (exitCode === 127 || MISSING_FILE.test(inlineText(stderr)))
 }
 
 /** Explains a missing file or program on a machine that has only the snapshot. */

@@ -221,7 +221,7 @@ export class CommandScheduler {
     this.#assignSlots(now)
     const { active } = this.#job
     this.#job.index.rebuild(active, now)
-    if (this.#spec.persistent !== undefined) this.#giveUpOnCaller(now)
+    this.#giveUpOnCaller(now)
     if (!isStarting) return
     this.#job.queue.requeued.sort((a, b) => a.command.seq - b.command.seq)
     const busyLast = active.toSorted((a, b) => Number(isBusy(a, now)) - Number(isBusy(b, now)))
@@ -237,8 +237,10 @@ export class CommandScheduler {
     if (this.#callerSeenAt === undefined || local.some(({ slots }) => slots.size > 0)) this.#callerSeenAt = now
     if (now - this.#callerSeenAt < MAX_CALLER_ABSENCE_MS) return
     const unconfirmed = this.#job.queue.requeued.filter(
-      ({ bestFailure }) =>
-        bestFailure !== undefined && (local.length === 0 || bestFailure.result.failure?.code !== 'NEEDS_CALLER')
+      ({ needsCaller, bestFailure }) =>
+        needsCaller &&
+        bestFailure !== undefined &&
+        (local.length === 0 || bestFailure.result.failure?.code !== 'NEEDS_CALLER')
     )
     for (const task of unconfirmed) this.#job.finish(task, task.bestFailure?.result)
     if (unconfirmed.length > 0) this.#job.queue.prune()

@@ -35,7 +35,7 @@ export class CommandTask {
   failedAttempt = 0
   /** the failure to report if no attempt succeeds */
   bestFailure: { readonly result: CommandResult; readonly rank: number } | undefined
-  /** a request that went wrong on another machine */
+  /** it needs a withheld file, or is a request that went wrong on another machine */
   needsCaller = false
   /** see `Assignment` */
   maxCalls: number | undefined

@@ -6,6 +6,7 @@ import type { Logger } from '../../util/logger.ts'
 import type { Admission } from '../../worker/owner/admission.ts'
 import type { WorkerState } from '../../worker/state.ts'
 import type { PeerContent } from '../peer-content/peer-content.ts'
+import type { CallerRoots } from './caller-roots.ts'
 import type { FileCache } from './file-cache.ts'
 
 /** Resources shared by all jobs on a worker. */
@@ -17,6 +18,7 @@ export interface CommandHost {
   readonly state: WorkerState
   readonly admission: Admission
   readonly cache: FileCache
+  readonly roots: CallerRoots
   readonly venvs: VenvCache
   readonly peers: PeerContent
   readonly memory: MemoryPool

@@ -71,6 +71,7 @@ export class CommandQueue {
         for (const lane of this.#lanes.values()) lane.isRevoked ||= lane.number === message.slot
         break
       case 'run':
+        context.layout.caller?.root.expect(message.assignment.epoch ?? 1)
         this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads))
         if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break

@@ -24,6 +24,7 @@ import { abortable, deadline } from '../../util/deadline.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { appDenied, coordinatorDenied, whyNoNewWork } from '../../worker/owner/restrictions.ts'
 import type { WorkerStatus } from '../../worker/reports.ts'
+import { CallerRoots } from './caller-roots.ts'
 import type { CommandHost } from './command-host.ts'
 import type { CommandQueue } from './command-queue.ts'
 import type { PackSource } from './downloads.ts'
@@ -70,13 +71,16 @@ export class CommandWorker implements CommandServer {
   readonly #entries = new Map<string, JobEntry>()
   readonly #closing = new Set<Promise<void>>()
 
-  static async open(options: Omit<CommandHost, 'cache' | 'venvs' | 'memory' | 'forcedView'>): Promise<CommandWorker> {
+  static async open(
+    options: Omit<CommandHost, 'cache' | 'roots' | 'venvs' | 'memory' | 'forcedView'>
+  ): Promise<CommandWorker> {
     const dataDir = await realpath(options.dataDir)
     const worker = new CommandWorker({
       ...options,
       dataDir,
       forcedView: process.env['NIGHTSHIFT_COMMAND_VIEW']?.split(',') ?? [],
       cache: new FileCache(join(commandScratch(dataDir), 'cache')),
+      roots: new CallerRoots(join(commandScratch(dataDir), 'roots'), options.gpus.devices()),
       venvs: new VenvCache(join(dataDir, 'python-envs')),
       memory: new MemoryPool(() => options.state.owner.allowance.memoryMiB)
     })
@@ -183,6 +187,7 @@ export class CommandWorker implements CommandServer {
       this.#stopJob(entry)
     }
     await Promise.all([...this.#closing, this.#host.venvs.close()])
+    await this.#host.roots.close()
     await Promise.all(kept.map(async ({ held }) => await held?.persist()))
     await this.#removeScratch()
   }
@@ -217,7 +222,7 @@ export class CommandWorker implements CommandServer {
     entry.expiry = undefined
     if (entry.job !== undefined) return entry.job.attach(to)
     const fetch: PackSource['fetch'] = async (pack, signal) => await this.#host.peers.fetch(peer, pack, signal)
-    entry.job = new WorkerJob(this.#host, message, { to, packs: { jobId, fetch }, held: entry.held })
+    entry.job = new WorkerJob(this.#host, message, { peer, to, packs: { jobId, fetch }, held: entry.held })
   }
 
   #whyUnsupported(): string | undefined {

@@ -2,9 +2,16 @@ import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
-import { commandEnvironment, jobDirectories, withAllocatedGpus } from '../../runtime/commands/environment.ts'
+import {
+  commandEnvironment,
+  jobDirectories,
+  viewEnvironment,
+  withAllocatedGpus
+} from '../../runtime/commands/environment.ts'
+import { CAN_MOUNT } from '../../runtime/commands/launcher.ts'
 import type { ViewKind } from '../../runtime/commands/slot-view.ts'
 import { StagingArea } from '../../runtime/commands/staging-area.ts'
+import type { CallerAccess } from '../../runtime/commands/view.ts'
 import { JobVenv } from '../../runtime/python-env/job-venv.ts'
 import type { PythonProvision } from '../../runtime/python-env/provide.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
@@ -16,10 +23,13 @@ import type {
   PythonRequest,
   Sender,
   SnapshotEntry,
+  ViewOffer,
   WorkerJobMessage
 } from '../../protocol/commands.ts'
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
+import { CallerLink } from './caller-link.ts'
+import type { RootLease } from './caller-roots.ts'
 import type { CommandHost } from './command-host.ts'
 import { CommandQueue } from './command-queue.ts'
 import { Downloads, type FileLease, type PackSource } from './downloads.ts'
@@ -27,7 +37,16 @@ import type { HeldResults } from './held-results.ts'
 import { JobLink } from './job-link.ts'
 import { withSources } from './task-runner.ts'
 
+/** How commands get the caller's files. With none of these, they run in place on a shared file system. */
+interface FileAccess {
+  readonly isLocal?: boolean
+  readonly view?: { readonly offer: ViewOffer; readonly caller: CallerAccess }
+  readonly entries?: readonly SnapshotEntry[]
+  readonly python?: PythonRequest | undefined
+}
+
 interface JobParts {
+  readonly peer: string
   readonly to: Sender<WorkerJobMessage>
   readonly packs: PackSource
   /** only for a resumable job */
@@ -45,6 +64,8 @@ export class WorkerJob {
   readonly #origin: JobOrigin
   readonly #downloads: Downloads
   readonly #closed = new AbortController()
+  readonly #callerLink: CallerLink
+  #rootLease: RootLease | undefined
   #ready: Extract<WorkerJobMessage, { type: 'ready' }> | undefined
   /** the coordinator has seen its first `ready`, and so knows that earlier commands are gone */
   #isConfirmed = false
@@ -52,7 +73,7 @@ export class WorkerJob {
   #snapshotFiles: FileLease | undefined
   #preparing = Promise.resolve()
 
-  constructor(host: CommandHost, { spec, origin }: OpenMessage, { to, packs, held }: JobParts) {
+  constructor(host: CommandHost, { spec, origin, view }: OpenMessage, { peer, to, packs, held }: JobParts) {
     this.#host = host
     this.#jobId = packs.jobId
     this.#to.attach(to)
@@ -60,8 +81,10 @@ export class WorkerJob {
     this.#spec = host.state.config.ephemeral === undefined ? spec : withAllocatedGpus(spec)
     this.#origin = origin
     this.#downloads = new Downloads(host.cache, keys => this.#to.send({ type: 'fetch', keys }), packs)
-    if (this.#isCallersMachine()) this.#prepare(true)
-    else to.send({ type: 'remote' })
+    this.#callerLink = new CallerLink(this.#to, this.#downloads, host.cache, this.#closed.signal)
+    if (this.#isCallersMachine()) this.#preparing = this.#prepare({ isLocal: true })
+    else if (view === undefined) to.send({ type: 'remote' })
+    else this.#preparing = this.#prepareView(peer, view)
   }
 
   /** Whether it has something to go on with after a disconnection. */
@@ -73,24 +96,27 @@ export class WorkerJob {
   detach(): void {
     this.#to.detach()
     this.queue?.disconnect()
+    this.#callerLink.interrupt()
     this.#downloads.interrupt()
   }
 
   /** Continues a detached job on a new connection, or for a reopened one. */
   attach(to: Sender<WorkerJobMessage>): void {
     this.#to.attach(to)
+    this.#rootLease?.root.use(this.#callerLink)
     this.#sendReady()
   }
 
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
     this.#isConfirmed ||= message.type === 'grant'
     if (message.type === 'blob') this.#downloads.receive(message, payload)
-    else if (message.type === 'snapshot') this.#prepare(false, message.entries, message.python)
+    else if (message.type === 'file-answer') this.#callerLink.receive(message)
+    else if (message.type === 'snapshot') this.#preparing = this.#prepare(message)
     else if (message.type === 'checkpoint-received') this.#to.confirmCheckpoint(message.blob)
     else if (message.type === 'output-wanted')
       this.#to.send({ type: 'output-so-far', commands: this.queue?.outputSoFar() ?? [] })
     else if (message.type !== 'nonce') this.queue?.handle(message)
-    else if (existsSync(message.path)) this.#prepare(false)
+    else if (existsSync(message.path)) this.#preparing = this.#prepare({})
     else
       this.#to.send({
         type: 'refused',
@@ -102,8 +128,10 @@ export class WorkerJob {
     this.#closed.abort()
     this.#to.detach()
     const closing = this.queue?.close()
+    this.#callerLink.interrupt()
     this.#downloads.close()
     await Promise.all([closing, this.#preparing])
+    await this.#rootLease?.release()
     this.#snapshotFiles?.release()
     this.#host.cache.evict()
     if (this.#dir !== undefined) await removeDirectory(this.#dir)
@@ -116,14 +144,41 @@ export class WorkerJob {
     return existsSync(blobDir) && existsSync(cwd) && String(statSync(cwd, { bigint: true }).ino) === cwdInode
   }
 
-  #prepare(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): void {
-    this.#preparing = this.#openQueue(isLocal, entries, python).then(
-      () => {
-        this.#ready = { type: 'ready', isLocal, gpus: this.#gpuCount(isLocal), hasPython: python !== undefined }
-        this.#sendReady()
-      },
-      (error: unknown) => this.#to.send({ type: 'refused', reason: errorMessage(error) })
-    )
+  async #prepare(access: FileAccess): Promise<void> {
+    const { isLocal = false, python, view } = access
+    try {
+      await this.#openQueue(access)
+    } catch (error) {
+      return this.#to.send({ type: 'refused', reason: errorMessage(error) })
+    }
+    const gpus = this.#gpuCount(isLocal)
+    this.#ready = { type: 'ready', isLocal, gpus, hasPython: python !== undefined, hasView: view !== undefined }
+    this.#sendReady()
+  }
+
+  async #prepareView(peer: string, offer: ViewOffer): Promise<void> {
+    const system = `${process.platform} ${process.arch}`
+    try {
+      if (offer.system !== system) throw new Error(`it runs ${system}, and this machine ${offer.system}`)
+      if (this.#host.forcedView.length > 0) throw new Error('its worker has NIGHTSHIFT_COMMAND_VIEW set')
+      if (!CAN_MOUNT || this.#host.isolation !== 'namespaces') throw new Error('it has no sandbox')
+      this.#rootLease = await this.#host.roots.lease(peer, this.#spec.persistent !== undefined)
+    } catch (error) {
+      return this.#to.send({ type: 'remote', whyNoView: errorMessage(error) })
+    }
+    const { root } = this.#rootLease
+    root.use(this.#callerLink)
+    const giveUp = (why: string): never => this.#giveUpView(why)
+    await this.#prepare({ view: { offer, caller: { root, uid: offer.uid, gid: offer.gid, giveUp } } })
+  }
+
+  /** The coordinator closes this job, and opens it again without the view. */
+  #giveUpView(why: string): never {
+    this.#to.send({ type: 'remote', whyNoView: why })
+    this.#ready = undefined
+    this.detach()
+    void this.queue?.close()
+    throw new Error(why)
   }
 
   #sendReady(): void {
@@ -131,15 +186,17 @@ export class WorkerJob {
     if (this.#ready !== undefined) this.#to.send({ ...this.#ready, holdings })
   }
 
-  async #openQueue(isLocal: boolean, entries?: readonly SnapshotEntry[], python?: PythonRequest): Promise<void> {
+  async #openQueue({ isLocal = false, view, entries, python }: FileAccess): Promise<void> {
     const [host, spec, to] = [this.#host, this.#spec, this.#to]
     const gpus = this.#gpuCount(isLocal)
     if (gpus < (spec.gpus ?? 0))
       throw new Error(`your CUDA_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES leaves ${gpus} of its GPUs, fewer than --gpus`)
     mkdirSync(commandScratch(host.dataDir), { recursive: true, mode: 0o700 })
     const dir = (this.#dir = mkdtempSync(join(commandScratch(host.dataDir), 'job-')))
-    const env = commandEnvironment(spec, isLocal)
-    const directories = jobDirectories(spec, env, [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])])
+    const hasGpuDriver = host.gpus.devices().some(({ driverFiles }) => Object.keys(driverFiles).length > 0)
+    const env = view === undefined ? commandEnvironment(spec, isLocal) : viewEnvironment(spec, hasGpuDriver)
+    const dataDirs = [host.dataDir, ...(isLocal ? [this.#origin.dataDir] : [])]
+    const directories = view?.offer.directories ?? jobDirectories(spec, env, dataDirs)
     const viewKind = this.#bestView(isLocal)
     const place = { dir, layout: directories, isSandboxed: viewKind !== 'unsandboxed-copy' }
     const venv = python && (await JobVenv.create(this.#provision(python, env), place))
@@ -152,6 +209,7 @@ export class WorkerJob {
       mounts: venv?.mounts,
       imported: [],
       snapshot,
+      caller: view?.caller,
       network: wantsNetwork || !canBlockNetwork,
       seesCommits: spec.lockstep === true,
       niceness: host.state.owner.rules?.nice ?? 0

@@ -33,6 +33,7 @@ const NEVER_COPIED = ['.git', 'node_modules']
 export class CopyView implements View {
   readonly launcher: Launcher
   readonly cwd: string
+  readonly pathPrefix: string
   readonly #layout: ViewLayout
   readonly #copy: StagingArea
   /** prefix under which commands reach the originals; also identifies placeholder symlinks */
@@ -46,7 +47,8 @@ export class CopyView implements View {
     this.#copy = new StagingArea(join(dir, 'copy'))
     this.#realPrefix = isSandboxed ? join(dir, 'real') : '/.'
     this.#compared = isSandboxed ? layout.recorded : ['/']
-    this.cwd = isSandboxed ? layout.cwd : this.#copy.dir + layout.cwd
+    this.pathPrefix = isSandboxed ? '' : this.#copy.dir
+    this.cwd = this.pathPrefix + layout.cwd
     for (const path of this.#mountPoints) mkdirSync(this.#copy.dir + path, { recursive: true })
     this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout)
   }

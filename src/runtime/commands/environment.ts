@@ -23,6 +23,22 @@ const SOFTWARE_VARIABLE = new RegExp(
   ].join('|')})$`
 )
 
+/** What stays this machine's where commands see the caller's file system. */
+const HOST_VARIABLE = /^(HOSTNAME|HOST|DISPLAY|WAYLAND_DISPLAY|\w+_VISIBLE_DEVICES|(SLURMD?|NIGHTSHIFT)_.*)$/
+/** Where commands find this machine's GPU driver in the caller's file system. */
+export const VIEW_DRIVER_DIRECTORY = '/nightshift-gpu'
+
+/** The environment of a job's commands on another machine that shows the caller's file system. */
+export function viewEnvironment(spec: CommandJobSpec, hasGpuDriver: boolean): Variables {
+  const isForwarded = (name: string): boolean => !HOST_VARIABLE.test(name) || spec.forwardEnv?.includes(name) === true
+  const own = Object.entries(process.env as Variables).filter(([name]) => !isForwarded(name))
+  const callers = Object.entries(commandEnvironment(spec, true)).filter(([name]) => isForwarded(name))
+  const env: Variables = { ...Object.fromEntries([...own, ...callers]), NIGHTSHIFT_JOB_DIR: spec.cwd }
+  if (!hasGpuDriver) return env
+  const withDriver = (name: string, list = ''): string => `${VIEW_DRIVER_DIRECTORY}/${name}${list && ':'}${list}`
+  return { ...env, LD_LIBRARY_PATH: withDriver('lib', env['LD_LIBRARY_PATH']), PATH: withDriver('bin', env['PATH']) }
+}
+
 /** The environment of a job's commands on this machine. */
 export function commandEnvironment(spec: CommandJobSpec, isLocal: boolean): Variables {
   // without this each of a machine's commands would start a thread per core

@@ -4,10 +4,10 @@
 # A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
 # launcher.ts. When its input closes it kills the running command, so none outlives the worker.
 use strict;
-my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR) = map { $_ + 0 } @ARGV;
+my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR, $LSETXATTR) = map { $_ + 0 } @ARGV;
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
-my ($child, $killed, $reaps);
+my ($child, $killed, $reaps, $root);
 # A persistent process inherits descriptor 3 for its requests, and answers through a pipe on 4.
 my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
@@ -109,6 +109,14 @@ sub xattrs {
   } names("$root/$relative");
 }
 
+# The files that the running processes have open or mapped.
+sub held {
+  map {
+    my $process = "/proc/$_";
+    ((map { readlink("$process/fd/$_") // () } names("$process/fd")), slurp("$process/maps") =~ m{^[^/\n]*(/.*)}mg);
+  } descendants();
+}
+
 sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
 
 sub read_if_ready {
@@ -146,6 +154,7 @@ sub run {
     setpgrp;
     open STDIN, '<&', $in; open STDOUT, '>&', $child_out; open STDERR, '>&', $child_err;
     if ($frames) { require POSIX; POSIX::dup2(fileno $child_frames, 4) }
+    !$root or chroot $root or print(STDERR "cannot enter the view: $!\n"), exit 126;
     chdir $cwd or print(STDERR "$cwd: $!\n"), exit 126;
     { exec { $argv[0] } @argv }
     my $missing = $! == $ENOENT;
@@ -198,6 +207,12 @@ my %requests = (
   },
   umount => sub { syscall($UMOUNT, $_[0], $MNT_DETACH) == 0 or die "cannot unmount $_[0]: $!\n" },
   xattrs => sub { reply('r', join "\0", xattrs($_[0], '')) },
+  setxattr => sub {
+    my ($name, $value) = ('user.nightshift', '1');
+    syscall($LSETXATTR, $_[0], $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";
+  },
+  chroot => sub { $root = $_[0] },
+  held => sub { reply('r', join "\0", held()) },
   read => sub { reply('r', slurp($_[0])) },
 );
 

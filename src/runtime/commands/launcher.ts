@@ -7,16 +7,17 @@ import { decodeOsString, encodeOsString } from '../../util/os-string.ts'
 import { cachedProgramSource } from '../../util/program-files.ts'
 import { signalProcess, reniceProcess } from '../processes.ts'
 
-/** Linux's numbers for mount, umount2, unshare, prctl and llistxattr. */
-const GENERIC_SYSCALLS = [40, 39, 97, 167, 12]
+/** Linux's numbers for mount, umount2, unshare, prctl, llistxattr and lsetxattr. */
+const GENERIC_SYSCALLS = [40, 39, 97, 167, 12, 6]
 const SYSCALLS_BY_ARCH: Partial<Record<string, readonly number[]>> = {
-  x64: [165, 166, 272, 157, 195],
+  x64: [165, 166, 272, 157, 195, 189],
   arm64: GENERIC_SYSCALLS,
   riscv64: GENERIC_SYSCALLS,
   loong64: GENERIC_SYSCALLS
 }
 const SYSCALLS = process.platform === 'linux' ? SYSCALLS_BY_ARCH[process.arch] : undefined
 export const CAN_MOUNT = SYSCALLS !== undefined
+export const MOUNT_SYSCALL = SYSCALLS?.[0]
 
 const REPLY_HEADER_BYTES = 5
 
@@ -31,7 +32,8 @@ type Request =
   | readonly ['reap' | 'unshare' | 'pids']
   | readonly ['signal', 'STOP' | 'CONT' | 'TERM' | 'KILL']
   | readonly ['mount', type: string, target: string, flags: number, options: string]
-  | readonly ['umount' | 'remove', path: string]
+  /** `chroot`: commands get this root. `setxattr` fails where the file system has no user attributes */
+  | readonly ['umount' | 'remove' | 'chroot' | 'setxattr', path: string]
   | readonly [
       'place',
       kind: 'file' | 'symlink' | 'directory',
@@ -43,6 +45,8 @@ type Request =
 
 type Query =
   | readonly ['ping']
+  /** answered with the files that processes have open or mapped, separated by NUL */
+  | readonly ['held']
   /** answered with a relative path and a name for each extended attribute, all separated by NUL */
   | readonly ['xattrs', directory: string]
   | readonly ['read', path: string]
@@ -69,8 +73,8 @@ export interface LauncherOptions {
 export class Launcher {
   /** descriptor 3 of a persistent process */
   readonly requests: Duplex | undefined
+  readonly closed: Promise<void>
   readonly #child: ChildProcessWithoutNullStreams
-  readonly #closed: Promise<void>
   #unread: Buffer = Buffer.alloc(0)
   readonly #pending: Partial<Record<'run' | 'other', Omit<PromiseWithResolvers<string>, 'promise'>>> = {}
   #listener: RunListener | undefined
@@ -99,7 +103,7 @@ export class Launcher {
     this.#child.stdin.on('error', () => undefined)
     this.#child.stderr.on('data', (bytes: Buffer) => (stderr += bytes.toString()))
     this.#child.stdout.on('data', (bytes: Buffer) => this.#read(bytes))
-    this.#closed = new Promise(resolve => {
+    this.closed = new Promise(resolve => {
       this.#child.once('close', (code, signal) => {
         // a launcher that was killed could not end its command
         if (code !== 0) for (const pid of this.#pids) signalProcess(pid, 'SIGKILL')
@@ -108,6 +112,11 @@ export class Launcher {
         resolve()
       })
     })
+  }
+
+  /** of the sandbox, from which every command descends */
+  get pid(): number {
+    return this.#child.pid ?? 0
   }
 
   send(request: Request): void {
@@ -125,7 +134,7 @@ export class Launcher {
 
   async close(): Promise<void> {
     this.#child.stdin.end()
-    await this.#closed
+    await this.closed
   }
 
   #write(fields: Request | Query): void {

@@ -4,6 +4,7 @@ import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Variables } from '../../model/task.ts'
 import { isWithin, outermost } from '../host/machine-programs.ts'
+import { CallerView } from './caller/caller-view.ts'
 import { CopyView } from './copy-view.ts'
 import { Launcher } from './launcher.ts'
 import { OverlayView } from './overlay-view.ts'
@@ -86,6 +87,7 @@ export class SlotView {
   }
 
   fallBack(why: string): void {
+    this.#context.layout.caller?.giveUp(why)
     if (this.#context.viewKind !== 'overlay') return
     this.#context.viewKind = 'copy'
     this.#context.notify(
@@ -98,8 +100,9 @@ function createView(kind: ViewKind, layout: ViewLayout, dir: string): View {
   if (kind === 'in-place') {
     const nothing = async (): Promise<void> => undefined
     const launcher = new Launcher([], dir, layout)
-    return { launcher, cwd: layout.cwd, reset: nothing, written: () => [], collect: nothing }
+    return { launcher, cwd: layout.cwd, pathPrefix: '', reset: nothing, written: () => [], collect: nothing }
   }
+  if (layout.caller !== undefined) return new CallerView(layout, layout.caller, dir)
   if (kind !== 'overlay') return new CopyView(layout, dir, kind === 'copy')
   if (layout.snapshot === undefined && process.getuid?.() !== 0) {
     const { gid, mode } = statSync(layout.cwd)

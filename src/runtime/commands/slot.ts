@@ -1,11 +1,13 @@
 import { writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
-import type { CommandResult } from '../../model/command.ts'
+import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
+import { CallerView } from './caller/caller-view.ts'
+import { CallerVerdicts } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
-import { OutputCapture, type ResultContent } from './result-content.ts'
+import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
 import { sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
@@ -52,10 +54,12 @@ export type AttemptOutcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'a
 export class Slot {
   readonly #context: SlotContext
   readonly #view: SlotView
+  readonly #verdicts: CallerVerdicts | undefined
 
   constructor(context: SlotContext) {
     this.#context = context
     this.#view = new SlotView(context)
+    this.#verdicts = context.layout.caller && new CallerVerdicts(context.layout.caller)
   }
 
   /**
@@ -111,10 +115,17 @@ export class Slot {
       this.#view.fallBack('a command renames a directory, or changes files of another user or group')
       return 'rerun'
     }
-    if (exit.exitCode !== 0 && exit.failure === undefined && checkpoints?.checkpointer.blamesCheckpoint() === true)
-      return 'rerun'
+    const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
+    const isComplete = exit.failure === undefined && obstacle() === undefined
+    if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'rerun'
     const changeSet = new ChangeSet(spec.cwd, argv, content)
-    if (exit.failure === undefined) await view.collect(changeSet)
+    if (isComplete) await view.collect(changeSet)
+    const complaint = isComplete && (exit.exitCode !== 0 || MISSING_FILE.test(errors)) ? errors : undefined
+    const verdict = this.#verdicts?.judge({ obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint })
+    if (verdict !== undefined) {
+      content.discard()
+      return verdict === 'rerun' ? verdict : voidOutcome(exit, verdict)
+    }
     const { changes } = changeSet
     const discarded = exit.failure === undefined ? changeSet.discarded : firstFiles(view.written(), spec.cwd)
     const hints = await sandboxHints(open, this.#context.layout, exit, errors)
@@ -152,15 +163,28 @@ export class Slot {
 
   /** The launcher writes a checkpoint's files through the view, so that they become part of the change set. */
   async #place({ view, dir }: OpenView, files: readonly FoundFile[]): Promise<void> {
-    // without a sandbox, the view is below another directory
-    const prefix = view.cwd.slice(0, view.cwd.length - this.#context.spec.cwd.length)
     for (const { path, file, stats } of files) {
       const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
       const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
-      view.launcher.send(['place', kind, source, prefix + path, permissions(stats), Math.floor(stats.mtimeMs / 1000)])
+      view.launcher.send([
+        'place',
+        kind,
+        source,
+        view.pathPrefix + path,
+        permissions(stats),
+        Math.floor(stats.mtimeMs / 1000)
+      ])
     }
     await view.launcher.ask(['ping'])
   }
+}
+
+/** The outcome of an attempt of which nothing may be used. */
+export function voidOutcome(
+  { startedAt, wallMs }: Pick<Exit, 'startedAt' | 'wallMs'>,
+  failure: CommandFailure
+): AttemptOutcome {
+  return { startedAt, wallMs, exitCode: 1, failure, stdout: NO_CONTENT, stderr: NO_CONTENT, changes: [] }
 }
 
 /** Named as in a change set. */

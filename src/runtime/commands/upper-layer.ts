@@ -3,20 +3,38 @@ import { osPath } from '../../util/os-string.ts'
 import { type ChangeSet, type Version } from './change-set.ts'
 import { listNames, lstatIfExists } from './tree.ts'
 
+/** What is below an upper layer. */
+export interface LowerLayer {
+  /** top first */
+  readonly versions: (path: string) => Version[]
+  readonly names: (path: string) => Iterable<string>
+  /** a lower entry that changed after this time was committed for another command, and this one may not have seen it */
+  readonly mountedAt: number
+}
+
+/** @param prefixes top first; a path is found in a layer by putting its prefix before it */
+export function directoryLayer(prefixes: readonly string[], mountedAt: number): LowerLayer {
+  const versions = (path: string): Version[] =>
+    prefixes.flatMap(prefix => {
+      const stats = lstatIfExists(prefix + path)
+      return stats === undefined ? [] : { file: prefix + path, stats }
+    })
+  const names = (path: string): Set<string> =>
+    new Set(versions(path).flatMap(({ file, stats }) => (stats.isDirectory() ? listNames(file) : [])))
+  return { versions, names, mountedAt }
+}
+
 export interface Layers {
   /** where the overlay is mounted */
   readonly target: string
   readonly upper: string
-  /** top first; a path is found in a lower layer by putting this prefix before it */
-  readonly lowerPrefixes: readonly string[]
-  /** a lower entry that changed after this time was committed for another command, and this one may not have seen it */
-  readonly mountedAt: number
+  readonly lower: LowerLayer
   /** the launcher's answer to `xattrs` for the upper layer */
   readonly listXattrs: () => Promise<string>
 }
 
 /** Marks a directory that hides the lower ones. */
-const OPAQUE = 'user.overlay.opaque'
+export const OPAQUE = 'user.overlay.opaque'
 const USER_XATTR = /^user\.(?!overlay\.)/
 const ACL = 'system.posix_acl_access'
 
@@ -25,19 +43,13 @@ const ACL = 'system.posix_acl_access'
  * @returns the names in it that must go before the next command; bytecode caches stay, so modules compile only once
  */
 export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promise<string[]> {
-  const { target, upper, lowerPrefixes, mountedAt } = layers
+  const { target, upper } = layers
+  const { versions, names: lowerNames, mountedAt } = layers.lower
   const topNames = listNames(upper)
   if (topNames.length === 0) return []
   const xattrs = parseXattrs(await layers.listXattrs())
-  const versions = (path: string): Version[] =>
-    lowerPrefixes.flatMap(prefix => {
-      const stats = lstatIfExists(prefix + path)
-      return stats === undefined ? [] : { file: prefix + path, stats }
-    })
   const lower = (path: string): Version | undefined =>
     versions(path).find(({ stats }) => stats.isDirectory() || stats.ctimeMs <= mountedAt)
-  const lowerNames = (path: string): Set<string> =>
-    new Set(versions(path).flatMap(({ file, stats }) => (stats.isDirectory() ? listNames(file) : [])))
   const remove = (path: string): void => {
     for (const name of lowerNames(path)) removeIfSeen(`${path}/${name}`)
     changes.remove(path)
@@ -85,7 +97,7 @@ export async function readUpperLayer(layers: Layers, changes: ChangeSet): Promis
 }
 
 /** The names of the extended attributes, by relative path. */
-function parseXattrs(answer: string): ReadonlyMap<string, readonly string[]> {
+export function parseXattrs(answer: string): ReadonlyMap<string, readonly string[]> {
   const fields = answer.split('\0')
   const xattrs = new Map<string, string[]>()
   for (let i = 0; i + 1 < fields.length; i += 2) {

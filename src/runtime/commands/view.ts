@@ -1,7 +1,18 @@
+import type { CallerRoot } from './caller/root.ts'
 import type { ChangeSet } from './change-set.ts'
 import type { Launcher, LauncherOptions } from './launcher.ts'
 import type { SourcedEntry, StagingArea } from './staging-area.ts'
 import type { FoundFile } from './tree.ts'
+
+/** A job's access to the caller's file system, on another machine. */
+export interface CallerAccess {
+  readonly root: CallerRoot
+  /** commands run as the caller's user, so that its entry in /etc/passwd fits */
+  readonly uid: number
+  readonly gid: number
+  /** Ends the job on this machine, which then joins it again with a snapshot. Throws. */
+  readonly giveUp: (why: string) => never
+}
 
 /** The directories of a job on one machine, as real paths. Everything else is read-only. */
 export interface ViewLayout extends LauncherOptions {
@@ -18,6 +29,8 @@ export interface ViewLayout extends LauncherOptions {
   readonly imported: readonly string[]
   /** on another machine: what stands in for the recorded directories */
   readonly snapshot: StagingArea | undefined
+  /** on another machine: what takes the place of its own file system, and of a snapshot */
+  readonly caller?: CallerAccess | undefined
   /** directories that are also shown read-only at another path */
   readonly mounts?: ReadonlyMap<string, string>
   /** the same, but writable */
@@ -34,6 +47,8 @@ export interface CommandInputs {
   readonly paths: readonly string[]
   /** on another machine: what was fetched for them */
   readonly entries: readonly SourcedEntry[]
+  /** see `CallerRoot` */
+  readonly epoch?: number | undefined
   /** as in the layout, for this command alone */
   readonly seesCommits?: boolean
 }
@@ -43,6 +58,8 @@ export interface View {
   readonly launcher: Launcher
   /** the job's directory as commands see it */
   readonly cwd: string
+  /** what the launcher puts before a path that commands see */
+  readonly pathPrefix: string
   /** Undoes the last command's changes and adds the next one's inputs. */
   readonly reset: (inputs: CommandInputs) => Promise<void>
   /** What the command has written so far, parents first. Changes nothing. */

@@ -1,10 +1,14 @@
 import { statSync } from 'node:fs'
+import { delimiter } from 'node:path'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { NESTING_VARIABLE } from './nesting.ts'
 import type { CommandSession } from './session.ts'
 import type { CommandRequest, FilledCommand } from './types.ts'
 import { writableDirectories } from './view.ts'
+
+/** The rest of a large directory is shared as a named path, which leaves out only credentials. */
+const MAX_BASEFILES = 200
 
 /** The spec of the coordinator's job, for the commands that the session has so far. */
 export function jobSpec<C extends FilledCommand>(
@@ -16,7 +20,7 @@ export function jobSpec<C extends FilledCommand>(
   const { id, round } = context.journal.job
   const hasCheckpoints = request.commands.some(({ checkpointPatterns }) => checkpointPatterns !== undefined)
   // With the round in the spec, a retry adopts no result from before the user's fix.
-  const variables = { ...env, [NESTING_VARIABLE]: `${id}/${round}` }
+  const variables = { ...env, ...sharingVariables(given), [NESTING_VARIABLE]: `${id}/${round}` }
   // Only in lockstep does a slot's view show what was written since its last command.
   const needsFreshView = context.isSequential || request.more !== undefined
   const scaled = (value: number | undefined, factor: number) => (value === undefined ? undefined : value * factor)
@@ -47,5 +51,16 @@ export function jobSpec<C extends FilledCommand>(
     slotToken: request.slotToken,
     checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
     liveOutput: events.onLiveOutput !== undefined
+  }
+}
+
+/** See `sharingOf`. */
+function sharingVariables(request: Pick<CommandRequest, 'share' | 'base' | 'env'>): NodeJS.ProcessEnv {
+  const { share, base = [], env = process.env } = request
+  const basefiles = base.slice(0, MAX_BASEFILES).map(({ hostPath }) => hostPath)
+  const all = [env['NIGHTSHIFT_BASEFILES'] ?? [], basefiles].flat()
+  return {
+    ...(share === undefined ? {} : { NIGHTSHIFT_SHARE: share }),
+    ...(basefiles.length === 0 ? {} : { NIGHTSHIFT_BASEFILES: all.join(delimiter) })
   }
 }

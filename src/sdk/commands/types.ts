@@ -1,4 +1,4 @@
-import type { LostTime } from '../../model/command.ts'
+import type { LostTime, SHARING_MODES } from '../../model/command.ts'
 import type { NightshiftError } from '../../model/errors.ts'
 
 /** As the first word of a command, stands for the worker's shell: `[SHELL, '-c', line]`. */
@@ -86,6 +86,8 @@ export interface CommandRunOptions {
   /** text in the words that stands for the slot number */
   readonly slotToken?: string | undefined
   /** only the caller's machine, or only the others */
+  /** what other machines may read; default: NIGHTSHIFT_SHARE, or else all */
+  readonly share?: (typeof SHARING_MODES)[number] | undefined
   readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined
   /** GPUs that each command has to itself, named in its CUDA_VISIBLE_DEVICES */

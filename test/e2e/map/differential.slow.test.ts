@@ -6,18 +6,28 @@ import { UserMachines } from '../../support/user-machines.ts'
 
 const fixture = (name: string): string => readFileSync(new URL(name, import.meta.url), 'utf8')
 
-const LINES = fixture('everyday-lines.txt')
-  .split('\n')
-  .filter(line => /^[^#]/.test(line))
-  .map(line => {
-    const [script = '', only, message] = line.split(/ #!(\w*) /)
-    return { script, only, message }
-  })
+const linesOf = (name: string) =>
+  fixture(name)
+    .split('\n')
+    .filter(line => /^[^#]/.test(line))
+    .map(line => {
+      const [script = '', only, message] = line.split(/ #!(\w*) /)
+      return { script, only, message }
+    })
+const EVERYDAY = linesOf('everyday-lines.txt')
+
+/** The desktop has none of the caller's files or programs. With a snapshot it needs the programs, so it gets them. */
+const PLACES = [
+  { place: 'laptop', lines: EVERYDAY },
+  { place: 'desktop', lines: [...EVERYDAY, ...linesOf('dependent-lines.txt')] },
+  { place: 'snapshot', lines: EVERYDAY.filter(({ only }, index) => only === 'snapshot' || index % 4 === 0) }
+]
 
 let machines: UserMachines
 beforeAll(async () => {
   machines = await UserMachines.make()
   await machines.output(`parallel --version\n${fixture('everyday-files.sh')}`, { cwd: 'template' })
+  await machines.output(fixture('dependent-files.sh'), { cwd: 'template/project' })
   await machines.up()
 })
 afterAll(async () => await machines.close())
@@ -45,31 +55,33 @@ async function runWith(program: string, script: string) {
 
 const oracle = new Map<string, Awaited<ReturnType<typeof runWith>>>()
 
-describe.each(['laptop', 'desktop'])('on %s', machine => {
+describe.each(PLACES)('on $place', ({ place, lines }) => {
+  const map = `nightshift map${place === 'snapshot' ? ' --share snapshot' : ''}`
+
   beforeAll(async () => {
-    if (machine === 'laptop') return
+    if (place === 'laptop') return
     await machines.kill('worker')
-    await machines.joinDesktop()
+    await machines.joinDesktop('', { isBare: place === 'desktop' })
   })
 
   it('runs commands there, without root', async () => {
     const script = `touch ~/marker; echo 'id -u; find '~' -maxdepth 1 -name marker | wc -l' >probe.sh
-      nightshift map --joblog log sh ::: probe.sh; cut -f2 log | tail -1`
-    const [uid, seen, host] = (await machines.output(script, { cwd: `probe-${machine}` })).split('\n')
+      ${map} --joblog log sh ::: probe.sh; cut -f2 log | tail -1`
+    const [uid, seen, host] = (await machines.output(script, { cwd: `probe-${place}` })).split('\n')
     expect(uid).not.toBe('0')
-    expect([host, seen]).toEqual([machine, machine === 'laptop' ? '1' : '0'])
+    expect([host, seen]).toEqual([place === 'laptop' ? place : 'desktop', place === 'snapshot' ? '0' : '1'])
   })
 
   it('loses no earlier result by appending to an ignored file', async () => {
     const script = `echo 'log*' >.gitignore; echo 'echo $1 >>log' >append.sh
-      for i in 1 2 3; do nightshift map --overwrite sh append.sh ::: $i; done; sort log*`
-    expect(await machines.output(script, { cwd: `ignored-${machine}` })).toBe('1\n2\n3\n')
+      for i in 1 2 3; do ${map} --overwrite sh append.sh ::: $i; done; sort log*`
+    expect(await machines.output(script, { cwd: `ignored-${place}` })).toBe('1\n2\n3\n')
   })
 
-  for (const { script, only, message } of LINES)
+  for (const { script, only, message } of lines)
     it.concurrent(`${script}`, async () => {
-      const { stderr, ...actual } = await runWith('nightshift map --overwrite', script)
-      if (message !== undefined && (only === '' || only === machine)) {
+      const { stderr, ...actual } = await runWith(`${map} --overwrite`, script)
+      if (message !== undefined && (only === '' || only === place)) {
         expect(stderr).toMatch(new RegExp(message))
         return
       }

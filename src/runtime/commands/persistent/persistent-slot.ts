@@ -1,13 +1,15 @@
 import { mkdtempSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import type { PathAccess } from '../../../model/command.ts'
+import { MISSING_FILE, type PathAccess } from '../../../model/command.ts'
 import type { RunGate } from '../../../model/task.ts'
 import { gpuSelection } from '../../gpus/injection.ts'
 import type { GpuLease, GpuPool } from '../../gpus/pool.ts'
 import { isWithin } from '../../host/machine-programs.ts'
+import { CallerView } from '../caller/caller-view.ts'
+import { CallerVerdicts } from '../caller/verdict.ts'
 import { ChangeSet } from '../change-set.ts'
 import { copyFiles, type CheckpointedFiles } from '../checkpoints/state.ts'
-import { type AttemptOutcome, captureOutput, type CommandAttempt } from '../slot.ts'
+import { type AttemptOutcome, captureOutput, type CommandAttempt, voidOutcome } from '../slot.ts'
 import { envAssignments, type SlotContext, SlotView } from '../slot-view.ts'
 import { listNames, listTree, portableVersion, removeEntry } from '../tree.ts'
 import type { View } from '../view.ts'
@@ -18,9 +20,12 @@ const IDLE_POLL_MS = 500
 /** A busy process keeps contended GPUs this long, because its successor has to load its model again. */
 const GPU_TURN_MS = 30_000
 /** Where a sandbox shows the slot's state directory. */
-const SANDBOX_STATE_DIRECTORY = '/nightshift-checkpoints'
+export const SANDBOX_STATE_DIRECTORY = '/nightshift-checkpoints'
 
-/** `rerun`: the process has asked for a restart. `afresh`: it failed on its checkpoint, so its replies are void. */
+/** What OpenMP and semaphores keep for as long as a process lives. */
+const PROCESS_FILE = /^\/dev\/shm\/(__KMP_REGISTERED_LIB|sem\.)/
+
+/** `rerun`: the process has asked for a restart. `afresh`: its checkpoint or a stale file has made its replies void. */
 type RequestOutcome = AttemptOutcome | 'rerun' | 'afresh'
 
 interface Warm {
@@ -36,6 +41,7 @@ export class PersistentSlot {
   readonly #context: SlotContext
   readonly #gpuPool: GpuPool
   readonly #view: SlotView
+  readonly #verdicts: CallerVerdicts | undefined
   /** in a job with checkpoints: the state of the current request */
   readonly #stateDir: string | undefined
   #warm: Warm | undefined
@@ -50,6 +56,7 @@ export class PersistentSlot {
     this.#stateDir = context.spec.checkpoint && mkdtempSync(join(context.dir, 'state-'))
     const mounts = this.#stateDir === undefined ? undefined : new Map([[this.#stateDir, SANDBOX_STATE_DIRECTORY]])
     this.#view = new SlotView(context, mounts)
+    this.#verdicts = context.layout.caller && new CallerVerdicts(context.layout.caller)
   }
 
   get holdsGpus(): boolean {
@@ -71,10 +78,7 @@ export class PersistentSlot {
     this.#idleSince = undefined
     try {
       const outcome = await this.#run(attempt, batch)
-      const isClean =
-        typeof outcome !== 'string' &&
-        outcome.failure === undefined &&
-        outcome.changes.length + (outcome.discarded?.length ?? 0) === 0
+      const isClean = typeof outcome !== 'string' && (await this.#cleanUpAfter(outcome))
       if (!isClean || this.#owesGpus(GPU_TURN_MS)) await this.close()
       return outcome
     } catch (error) {
@@ -92,6 +96,13 @@ export class PersistentSlot {
     await this.#stop().finally(gpus?.lease.release)
   }
 
+  /** Resolves with whether the process can take another request. */
+  async #cleanUpAfter({ failure, discarded = [], changes }: AttemptOutcome): Promise<boolean> {
+    const view = this.#warm?.view
+    if (failure !== undefined || discarded.length > 0) return false
+    return changes.length === 0 || (view instanceof CallerView && (await view.handOver(changes)))
+  }
+
   async #run(attempt: CommandAttempt, batch: CallBatch): Promise<RequestOutcome> {
     const { content, inputs, signal, gate, memory, checkpoints } = attempt
     const { output, print } = captureOutput(attempt)
@@ -99,8 +110,10 @@ export class PersistentSlot {
     // first, because the process must be alive when it gets the request
     await checkpoints?.checkpointer.restore(stateDir, async files => await copyFiles(files, stateDir), print)
     const warm = this.#warm
+    const isFresh = warm?.view instanceof CallerView ? await warm.view.catchUp(inputs) : true
     const isUsable =
       warm?.process.isAlive === true &&
+      isFresh &&
       warm.entryCount >= inputs.entries.length &&
       batch.retired?.includes(warm.process.id) !== true
     const { process, view, dir } = isUsable ? warm : await this.#start(attempt)
@@ -125,11 +138,20 @@ export class PersistentSlot {
         }))
     if (ending === 'restart') return 'rerun'
     const { paths, last, ...end } = ending
+    const caller = view instanceof CallerView ? view : undefined
     const hasFailed = end.error !== undefined || end.failure?.code === 'PROCESS_EXITED'
-    if (hasFailed && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'afresh'
+    if (hasFailed && caller?.obstacle === undefined && checkpoints?.checkpointer.blamesCheckpoint() === true)
+      return 'afresh'
     const wallMs = performance.now() - begunAt
     const changeSet = new ChangeSet(this.#context.spec.cwd, [], content)
     if (end.failure === undefined) await view.collect(changeSet)
+    const errors = `${output.stderr.tail}${end.error ?? ''}`
+    const complaint = MISSING_FILE.test(errors) ? errors : undefined
+    const verdict = this.#verdicts?.judge({ obstacle: caller?.obstacle, exitCode: end.exitCode, errors: complaint })
+    if (verdict !== undefined) {
+      content.discard()
+      return verdict === 'rerun' ? 'afresh' : voidOutcome({ startedAt, wallMs }, verdict)
+    }
     if (last === true) await process.close()
     return {
       startedAt,
@@ -139,7 +161,8 @@ export class PersistentSlot {
       stderr: output.stderr.content,
       replies: batch.replies.complete(),
       changes: changeSet.changes,
-      discarded: changeSet.discarded,
+      discarded: changeSet.discarded.filter(path => !PROCESS_FILE.test(path)),
+      unreadVersions: caller?.unreadVersions(changeSet.changes),
       accesses: this.#accesses(paths),
       ...end
     }
@@ -152,6 +175,7 @@ export class PersistentSlot {
     const env = envAssignments({
       ...gpuSelection(this.#gpus?.lease.devices ?? [], 'all'),
       ...(layout.snapshot === undefined ? {} : { NIGHTSHIFT_REMOTE: '1' }),
+      ...(layout.caller === undefined ? {} : { NIGHTSHIFT_REMOTE: '1', NIGHTSHIFT_VIEW: '1' }),
       ...(this.#visibleStateDir === undefined ? {} : { NIGHTSHIFT_CHECKPOINTS: this.#visibleStateDir })
     })
     const argv = spec.persistent?.argv ?? []

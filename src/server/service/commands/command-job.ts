@@ -1,13 +1,9 @@
-import { randomUUID } from 'node:crypto'
 import type { SchedulerEffect } from '../../../coordinator/commands/job-state.ts'
 import { offerForJob, whatReleaseLacks } from '../../../coordinator/commands/placement.ts'
-import { resultOfFailure } from '../../../coordinator/commands/results.ts'
 import { CommandScheduler } from '../../../coordinator/commands/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../../../coordinator/commands/status.ts'
 import type { JobMachine } from '../../../coordinator/commands/task.ts'
-import { hiddenDirectories } from '../../../runtime/commands/environment.ts'
 import { commandDemand, type JobDemand, type PoolOutlook } from '../../../coordinator/pools/demand.ts'
-import { machineFailure } from '../../../runtime/commands/supervise.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 import {
   type CommandSpec,
@@ -29,10 +25,9 @@ import {
 import { blobsOf, EventQueue } from './event-queue.ts'
 import { type JobScratch, withDigest } from './job-directory.ts'
 import { JobMember } from './job-member.ts'
-import { JobPython } from './job-python.ts'
 import type { JobRecorder } from './job-recorder.ts'
-import { PersistentJob } from './persistent/persistent-job.ts'
-import { ProjectFiles } from './project-files.ts'
+import type { PersistentJob } from './persistent/persistent-job.ts'
+import type { FileSource } from './project-files.ts'
 import { RemoteFiles } from './remote-files.ts'
 import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 
@@ -60,8 +55,6 @@ export class RunningCommandJob {
   readonly #directory: JobScratch
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
-  readonly #files: ProjectFiles
-  readonly #python: JobPython
   readonly #remote: RemoteFiles
   readonly #members = new Map<ChannelToWorker, JobMember>()
   readonly #memberOf = new Map<JobMachine, JobMember>()
@@ -83,15 +76,12 @@ export class RunningCommandJob {
     this.#links = links
     this.#recorder = recorder
     this.#scheduler = new CommandScheduler(spec)
-    const hidden = hiddenDirectories([origin.dataDir], [spec.cwd])
-    this.#files = new ProjectFiles(spec.cwd, hidden)
-    this.#python = new JobPython(spec, this.#files)
-    this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
-    const parts = { directory, files: this.#files, python: this.#python, persistent: this.persistent }
-    this.#remote = new RemoteFiles(spec, parts, {
+    this.#remote = new RemoteFiles(spec, origin.dataDir, directory, {
       askForSnapshot: () => this.events.push({ type: 'snapshot-wanted' }),
-      refuse: (member, reason) => this.#refuse(member, reason)
+      refuse: (member, reason) => this.#refuse(member, reason),
+      notify: message => this.events.push({ type: 'notice', message })
     })
+    this.persistent = this.#remote.persistent
     if (directory.isReopened) this.#restore()
   }
 
@@ -120,9 +110,8 @@ export class RunningCommandJob {
       })
     const needsDigests = this.#directory.key !== undefined || this.spec.checkpoint !== undefined
     const commands = needsDigests ? unknown.map(withDigest) : unknown
-    this.persistent?.admit(commands)
+    this.#remote.admit(commands)
     this.#scheduler.submit(commands, Date.now())
-    this.#python.observe(commands)
     if (this.persistent === undefined) this.#recorder.lines.add(commands)
     this.#recorder.record.total = this.#scheduler.total
     for (const command of given) if (command.rerun !== undefined) this.#rerun(command)
@@ -149,6 +138,7 @@ export class RunningCommandJob {
   }
 
   acknowledge(seqs: readonly number[]): void {
+    if (this.spec.lockstep === true) this.#remote.expireViews()
     for (const seq of seqs) {
       this.#directory.removeBlobs(this.events.acknowledge(seq))
       this.#scheduler.acknowledge(seq)
@@ -189,8 +179,9 @@ export class RunningCommandJob {
     this.events.dropReader()
   }
 
-  filesFor(peer: string): ProjectFiles | undefined {
-    return [...this.#memberOf.keys()].some(machine => machine.peer === peer) ? this.#files : undefined
+  filesFor(peer: string): FileSource | undefined {
+    const machine = [...this.#memberOf.keys()].find(candidate => candidate.peer === peer)
+    return machine && this.#remote.sourceFor(machine)
   }
 
   blobPath(name: string): string {
@@ -261,10 +252,7 @@ export class RunningCommandJob {
     if (lack !== undefined) return this.#refuse(member, `${lack}; upgrade Nightshift there`)
     if (this.spec.checkpoint !== undefined && offer.resumes !== true)
       this.#notify(member, 'its release saves no checkpoints; upgrade Nightshift there')
-    const { key } = this.#directory
-    const resumption = key === undefined || offer.resumes !== true ? undefined : { key, nonce: randomUUID() }
-    member.awaitedEcho = resumption?.nonce
-    to.send({ type: 'open', spec: this.spec, origin: this.origin, resumption })
+    member.open({ spec: this.spec, origin: this.origin, view: this.#remote.viewFor(peer) }, this.#directory.key)
   }
 
   reportStatus(): void {
@@ -280,18 +268,14 @@ export class RunningCommandJob {
 
   handle(channel: ChannelToWorker, message: WorkerJobMessage, payload: Uint8Array): void {
     const member = this.#members.get(channel)
-    if (member === undefined) return
-    if (member.awaitedEcho !== undefined) {
-      if (message.type === 'opened' && message.nonce === member.awaitedEcho) member.awaitedEcho = undefined
-      return
-    }
+    if (member?.accepts(message) !== true) return
     const { machine } = member
     switch (message.type) {
       case 'opened':
       case 'orphaned':
         return
       case 'remote':
-        this.#remote.prepare(member)
+        if (!this.#remote.takeRequest(member, message.whyNoView)) this.syncWorker(channel, undefined)
         break
       case 'ready':
         this.#admit(member, message)
@@ -312,15 +296,16 @@ export class RunningCommandJob {
         break
       case 'lost':
         return this.#scheduler.losses.add(machine.offer.name, message.cause, message.ms)
-      case 'checkpoint':
-        return this.#notify(member, this.#remote.takeCheckpoint(member, message))
       case 'result':
         this.#takeResult(member, message.result, message.busyMs)
         break
+      case 'file-query':
       case 'fetch':
-        return member.upload(message.keys, this.#files)
       case 'blob':
-        return this.#directory.writeBlob(message, payload)
+      case 'checkpoint':
+        return this.#notify(member, this.#remote.handle(member, message, payload))
+      case 'output-so-far':
+        return member.takeOutput(message.commands)
       case 'notice':
         return this.#notify(member, message.message)
       case 'partial':
@@ -328,8 +313,6 @@ export class RunningCommandJob {
         return this.events.push(message)
       case 'output':
         return this.events.push(message)
-      case 'output-so-far':
-        return member.takeOutput(message.commands)
     }
     this.#planSoon()
   }
@@ -341,8 +324,8 @@ export class RunningCommandJob {
   #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
     member.endProbe()
     if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
-    const lacksView = !ready.isLocal && this.spec.needsView === true
-    const obstacle = lacksView ? "it cannot see this machine's file system" : this.#remote.whyTooOld(ready)
+    member.hasView = ready.hasView === true
+    const obstacle = this.#remote.whyTooOld(ready)
     if (obstacle !== undefined) return this.#refuse(member, obstacle)
     for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
     this.#scheduler.ready(member.machine, Date.now(), ready)
@@ -370,16 +353,11 @@ export class RunningCommandJob {
 
   #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
     const { machine } = member
-    const isIncomplete = member.adopted.delete(sent.seq) && !this.#directory.hasContentOf(sent)
-    const error = this.#directory.transferError(sent) ?? (isIncomplete ? 'its output is gone' : undefined)
-    if (error !== undefined) this.#directory.removeBlobs(blobsOf(sent))
-    if (isIncomplete && this.spec.inPlace !== true) {
+    const result = this.#remote.settle(member, sent)
+    if (result === undefined) {
       member.to.send({ type: 'forget', seqs: [sent.seq] })
       return this.#scheduler.returned(machine, [sent.seq])
     }
-    const whole =
-      error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
-    const result = machine.isLocal ? whole : this.#remote.settle(machine, whole)
     if (!this.#trials.has(result.seq)) this.#recorder.attempt(machine.peer, result)
     this.#scheduler.result(machine, result, busyMs, Date.now())
   }
@@ -427,7 +405,7 @@ export class RunningCommandJob {
       case 'done':
         return removeEntry(this.#directory.checkpointPath(effect.command))
       case 'deliver':
-        this.#files.finished(effect.result.seq)
+        this.#remote.finished(effect.result.seq)
         if (!this.#trials.delete(effect.result.seq)) this.#recorder.finished(effect.result)
         return this.events.push({ type: 'result', result: effect.result })
     }
@@ -445,7 +423,7 @@ export class RunningCommandJob {
   }
 
   #stop(): void {
-    this.#python.close()
+    this.#remote.close()
     clearTimeout(this.#delay)
     for (const member of this.#members.values()) member.close()
     this.#members.clear()

@@ -24,7 +24,7 @@ import { RunningCommandJob } from './command-job.ts'
 import { CommandHistory } from './history.ts'
 import { JobScratch } from './job-directory.ts'
 import { checkPersistentSpec } from './persistent/persistent-job.ts'
-import { type ProjectFiles, resolveDirectories } from './project-files.ts'
+import { type FileSource, resolveDirectories } from './project-files.ts'
 import { type ConnectedWorker, type WorkerDirectory, WorkerLinks } from './worker-links.ts'
 
 const TICK_MS = 250
@@ -200,7 +200,7 @@ export class CommandService {
   }
 
   /** The files of a running job, if this worker takes part in it. */
-  filesOf(peer: string, id: string): ProjectFiles | undefined {
+  filesOf(peer: string, id: string): FileSource | undefined {
     return this.#jobs.get(id)?.job.filesFor(peer)
   }
 

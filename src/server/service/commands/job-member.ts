@@ -3,10 +3,16 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { JobMachine } from '../../../coordinator/commands/task.ts'
 import type { RunningOutput } from '../../../model/command.ts'
-import { type CoordinatorJobMessage, sendBlob, type Sender } from '../../../protocol/commands.ts'
+import {
+  type CoordinatorJobMessage,
+  type OpenMessage,
+  sendBlob,
+  type Sender,
+  type WorkerJobMessage
+} from '../../../protocol/commands.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 import { raceTimeout } from '../../../util/deadline.ts'
-import type { ProjectFiles } from './project-files.ts'
+import type { FileSource } from './project-files.ts'
 
 const OUTPUT_TIMEOUT_MS = 2000
 
@@ -14,12 +20,14 @@ const OUTPUT_TIMEOUT_MS = 2000
 export class JobMember {
   readonly machine: JobMachine
   readonly to: Sender<CoordinatorJobMessage>
-  /** until the worker has echoed this, its messages are for an earlier job of the same id */
-  awaitedEcho: string | undefined
   /** the commands that it brought along, until their results arrive */
   readonly adopted = new Set<number>()
   /** messages behind a request that waits for the snapshot to be checked */
   outbox: Promise<void> | undefined
+  /** it sees the caller's file system, and gets no snapshot */
+  hasView = false
+  /** until the worker has echoed this, its messages are for an earlier job of the same id */
+  #awaitedEcho: string | undefined
   #isClosed = false
   #probeFile: string | undefined
   /** files go out one after the other */
@@ -35,6 +43,20 @@ export class JobMember {
     return this.#isClosed
   }
 
+  /** @param key of a resumable job */
+  open(job: Pick<OpenMessage, 'spec' | 'origin' | 'view'>, key: string | undefined): void {
+    const resumes = key !== undefined && this.machine.offer.resumes === true
+    const resumption = resumes ? { key, nonce: randomUUID() } : undefined
+    this.#awaitedEcho = resumption?.nonce
+    this.to.send({ type: 'open', ...job, resumption })
+  }
+
+  /** Whether a message is for this opening of the job. */
+  accepts(message: WorkerJobMessage): boolean {
+    if (message.type === 'opened' && message.nonce === this.#awaitedEcho) this.#awaitedEcho = undefined
+    return this.#awaitedEcho === undefined
+  }
+
   /** Asks the worker to look for a new file in `cwd`, which it finds only on a shared file system. */
   probe(cwd: string): void {
     const path = join(cwd, `.nightshift-${randomUUID()}`)
@@ -48,7 +70,7 @@ export class JobMember {
     this.#probeFile = undefined
   }
 
-  upload(keys: readonly string[], files: ProjectFiles): void {
+  upload(keys: readonly string[], files: FileSource): void {
     this.#uploads = this.#uploads.then(async () => {
       for (const key of keys) if (!this.#isClosed) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
     })

@@ -67,6 +67,9 @@ async function realDirectory(path: string): Promise<string | undefined> {
   return stats?.isDirectory() === true ? await realpath(path) : undefined
 }
 
+/** What a machine can fetch, by key. */
+export type FileSource = Pick<ProjectFiles, 'has' | 'read' | 'hashPack'>
+
 /** The caller's files that other machines may fetch. Each is read when a machine asks for it, and never stored. */
 export class ProjectFiles {
   readonly #scope: { readonly cwd: string; readonly hidden: readonly string[] }

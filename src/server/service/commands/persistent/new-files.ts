@@ -17,24 +17,39 @@ import { LIMITS } from '../../../../model/limits.ts'
 import { lstatIfExists, removeEntry } from '../../../../runtime/commands/tree.ts'
 import { osPath } from '../../../../util/os-string.ts'
 
+interface Place {
+  readonly cwd: string
+  readonly blobDir: string
+  /** whether the call has written over this very version of a file without reading it */
+  readonly mayReplace: (path: string) => boolean
+  /** the call has seen the directories that existed */
+  readonly hasView: boolean
+}
+
 /**
- * Applies a change set that only creates files and directories. Anything else could overwrite what the caller's own
- * processes are writing.
+ * Applies a change set that only creates files and directories, or writes files afresh. Anything else could undo what
+ * the caller's own processes are writing.
  * @returns why no file was created, completing "a call ..."
  */
-export function createNewFiles(changes: readonly PathChange[], cwd: string, blobDir: string): string | undefined {
+export function createNewFiles(changes: readonly PathChange[], place: Place): string | undefined {
+  const { cwd, blobDir, mayReplace, hasView } = place
   const created: string[] = []
   try {
-    const conflict = changes.find(change => !isCreation(change, resolve(cwd, change.path)))
+    const replacements = new Set(changes.filter(({ kind, path }) => kind === 'file' && mayReplace(path)))
+    const conflict = changes.find(
+      change => !replacements.has(change) && !isCreation(change, resolve(cwd, change.path), hasView)
+    )
     if (conflict !== undefined) return `changed ${conflict.path}, and only new files come back from other machines`
     for (const change of changes) {
       const path = resolve(cwd, change.path)
       if (change.kind === 'directory') mkdirSync(osPath(path), { recursive: true, mode: change.mode })
-      if (change.kind !== 'file') continue
+      if (change.kind !== 'file' || replacements.has(change)) continue
       created.push(path)
       createFile(osPath(path), change.content, blobDir)
       chmodSync(osPath(path), change.mode)
     }
+    // last, because they cannot be undone
+    for (const change of replacements) if (change.kind === 'file') overwrite(resolve(cwd, change.path), change, blobDir)
     return undefined
   } catch (error) {
     // that one is somebody else's
@@ -44,10 +59,19 @@ export function createNewFiles(changes: readonly PathChange[], cwd: string, blob
   }
 }
 
-function isCreation(change: PathChange, path: string): boolean {
+function isCreation(change: PathChange, path: string, hasView: boolean): boolean {
   if (change.kind !== 'directory') return change.kind === 'file' && lstatIfExists(path) === undefined
-  // several calls may make the same directory
-  return lstatIfExists(path) === undefined || tryStat(path)?.mode === (constants.S_IFDIR | change.mode)
+  // in a snapshot, every call makes the directory that earlier ones have made
+  return lstatIfExists(path) === undefined || (!hasView && tryStat(path)?.mode === (constants.S_IFDIR | change.mode))
+}
+
+/** In place, as the call would have. */
+function overwrite(path: string, { content, mode }: Extract<PathChange, { kind: 'file' }>, blobDir: string): void {
+  const target = osPath(path)
+  if ('data' in content) writeFileSync(target, Buffer.from(content.data, 'base64'))
+  else if (content.size > LIMITS.commandInlineBytes) copyFileSync(join(blobDir, basename(content.blob)), target)
+  else writeFileSync(target, readRange(join(blobDir, basename(content.blob)), content))
+  chmodSync(target, mode)
 }
 
 function createFile(path: string | Buffer, content: ContentRef, blobDir: string): void {

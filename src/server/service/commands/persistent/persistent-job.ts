@@ -3,10 +3,11 @@ import { describeFailure, isSuspectReply, needsCallerFailure } from '../../../..
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../../../model/command.ts'
 import { errorMessage, NightshiftError } from '../../../../model/errors.ts'
 import { LIMITS } from '../../../../model/limits.ts'
-import type { SchedulingMessage, SnapshotEntry } from '../../../../protocol/commands.ts'
+import type { Assignment, SchedulingMessage, SnapshotEntry } from '../../../../protocol/commands.ts'
 import { blobsOf } from '../event-queue.ts'
 import type { JobScratch } from '../job-directory.ts'
 import type { ProjectFiles } from '../project-files.ts'
+import type { SharedView } from '../sharing/shared-view.ts'
 import { type Listing, LiveSnapshot } from './live-snapshot.ts'
 import { createNewFiles } from './new-files.ts'
 import { SharedValues } from './shared-values.ts'
@@ -84,23 +85,39 @@ export class PersistentJob {
 
   async forRemote(message: SchedulingMessage): Promise<SchedulingMessage> {
     if (message.type !== 'run') return message
-    const retired = [...this.#tainted.values()].map(({ processId }) => processId)
-    const valueSizes = message.assignment.command.request?.values?.map(hash => this.values.sizeOf(hash))
-    return {
-      type: 'run',
-      assignment: { ...message.assignment, retired, valueSizes, entries: await this.#snapshot.withdrawn() }
-    }
+    const assignment = this.describe(message.assignment)
+    return { type: 'run', assignment: { ...assignment, entries: await this.#snapshot.withdrawn() } }
   }
 
-  /** Brings back the new files of another machine's result, or replaces its replies by a failure. */
-  settle(sent: CommandResult, isWanted: boolean): CommandResult {
-    const why = this.#whyInvalid(sent) ?? createNewFiles(isWanted ? sent.changes : [], this.#cwd, this.#directory.path)
+  /** Adds what every other machine needs. */
+  describe(assignment: Assignment): Assignment {
+    const retired = [...this.#tainted.values()].map(({ processId }) => processId)
+    const valueSizes = assignment.command.request?.values?.map(hash => this.values.sizeOf(hash))
+    return { ...assignment, retired, valueSizes }
+  }
+
+  /**
+   * Brings back the new files of another machine's result, or replaces its replies by a failure.
+   * @param view undefined if the machine has a snapshot
+   */
+  settle(sent: CommandResult, isWanted: boolean, view?: SharedView): CommandResult {
+    const isUnchanged = (path: string): boolean => {
+      const stamp = sent.unreadVersions?.[path]
+      return stamp !== undefined && view?.isCurrent(resolve(this.#cwd, path), stamp) === true
+    }
+    const place = {
+      cwd: this.#cwd,
+      blobDir: this.#directory.path,
+      mayReplace: isUnchanged,
+      hasView: view !== undefined
+    }
+    const why = this.#whyInvalid(sent, view !== undefined) ?? createNewFiles(isWanted ? sent.changes : [], place)
     if (why !== undefined && sent.processId !== undefined) {
       this.#tainted.set(sent.slot, { processId: sent.processId, why })
       this.#directory.write(SAVED_TAINTS, [...this.#tainted])
     }
     const failed = why === undefined ? {} : { exitCode: 1, failure: needsCallerFailure(why), replies: undefined }
-    const result = { ...sent, ...failed, changes: [], accesses: undefined }
+    const result = { ...sent, ...failed, changes: [], accesses: undefined, unreadVersions: undefined }
     const kept = blobsOf(result)
     this.#directory.removeBlobs(blobsOf(sent).filter(blob => !kept.includes(blob)))
     return result
@@ -111,11 +128,12 @@ export class PersistentJob {
     return entries
   }
 
-  #whyInvalid(result: CommandResult): string | undefined {
+  #whyInvalid(result: CommandResult, hasView: boolean): string | undefined {
     const { machine, failure, replies, changes, accesses = [], discarded = [] } = result
     const tainted = this.#tainted.get(result.slot)
     if (tainted !== undefined && tainted.processId === result.processId) return tainted.why
-    if (this.#snapshot.isOutdated) return `ran on ${machine} after ${LIMITS.withdrawnFiles} project files had changed`
+    if (!hasView && this.#snapshot.isOutdated)
+      return `ran on ${machine} after ${LIMITS.withdrawnFiles} project files had changed`
     if (discarded[0] !== undefined) return `left ${discarded[0]} on ${machine}`
     const path = this.#snapshot.findDifference(accesses, new Set(changes.map(({ path }) => resolve(this.#cwd, path))))
     if (path !== undefined) return `used ${path}, which differs on ${machine} (ignored, changed or outside the project)`

@@ -1,0 +1,51 @@
+import { refusalCode } from '../../../protocol/caller-files.ts'
+import { tryReadText } from '../../../util/try-read.ts'
+
+/** Why an attempt on another machine may not have the result that it has on the caller's. */
+export interface Obstacle {
+  /** `write`: of a persistent process, outside the directories whose changes are recorded */
+  readonly kind: 'withheld' | 'changed' | 'write' | 'failed'
+  readonly path: string
+  readonly message?: string
+}
+
+/** @param message why the caller's machine has refused a request about the path */
+export function obstacleOf(path: string, message: string): Obstacle {
+  const code = refusalCode(message)
+  if (code === 'WITHHELD') return { kind: 'withheld', path }
+  return code === 'ESTALE' || code === 'ENOENT' ? { kind: 'changed', path } : { kind: 'failed', path, message }
+}
+
+/** What happens to the processes of one slot while they use the caller's file system. */
+export class RunWatch {
+  /** the first one since `clear` */
+  obstacle: Obstacle | undefined
+  /** paths that have changed on the caller's machine since `clear` */
+  readonly changed = new Set<string>()
+  hasRemovedDirectory = false
+  readonly #onObstacle: () => void
+
+  constructor(onObstacle: () => void) {
+    this.#onObstacle = onObstacle
+  }
+
+  report(obstacle: Obstacle): void {
+    this.obstacle ??= obstacle
+    this.#onObstacle()
+  }
+
+  clear(): void {
+    this.obstacle = undefined
+    this.changed.clear()
+    this.hasRemovedDirectory = false
+  }
+}
+
+/** The watch of the launcher that a process descends from. All of them if that cannot be told. */
+export function watchesOf(pid: number, byLauncher: ReadonlyMap<number, RunWatch>): RunWatch[] {
+  for (let at = pid; at > 1; at = Number(/^PPid:\t(\d+)/m.exec(tryReadText(`/proc/${at}/status`) ?? '')?.[1])) {
+    const watch = byLauncher.get(at)
+    if (watch !== undefined) return [watch]
+  }
+  return [...byLauncher.values()]
+}

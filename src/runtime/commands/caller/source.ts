@@ -1,0 +1,13 @@
+import type { Block, FileQueries, QueryOf } from '../../../protocol/caller-files.ts'
+
+/**
+ * The way to the caller's machine. Requests wait while it is unreachable, and reject with its refusal or once the job
+ * has ended.
+ */
+export interface CallerSource {
+  readonly ask: <Op extends keyof FileQueries>(query: QueryOf<Op>) => Promise<ReturnType<FileQueries[Op]>>
+  /** passes the block's file in the worker's cache to `use` */
+  readonly withBlock: <T>(block: Block, use: (file: string) => T) => Promise<T>
+  readonly isCached: (block: Block) => boolean
+  readonly prefetch: (blocks: readonly Block[]) => void
+}

@@ -1,0 +1,49 @@
+import type { CommandFailure } from '../../../model/command.ts'
+import type { CallerAccess } from '../view.ts'
+import type { Obstacle } from './run-watch.ts'
+
+/** A file that keeps changing, such as a log, can only be read where it is. */
+const MAX_STALE_RUNS = 2
+
+interface Attempt {
+  readonly obstacle: Obstacle | undefined
+  readonly exitCode: number
+  /** what it printed, if it failed or complained of something missing */
+  readonly errors: string | undefined
+}
+
+/** Decides what becomes of the attempts of one slot in the caller's file system. */
+export class CallerVerdicts {
+  readonly #caller: CallerAccess
+  #staleRuns = 0
+
+  constructor(caller: CallerAccess) {
+    this.#caller = caller
+  }
+
+  /** Returns undefined if the outcome counts, and throws once the job has given up the view on this machine. */
+  judge({ obstacle, exitCode, errors }: Attempt): CommandFailure | 'rerun' | undefined {
+    const { root, giveUp } = this.#caller
+    if (root.mount.isClosed) return giveUp('its FUSE mount has ended')
+    if (obstacle?.kind === 'changed' && ++this.#staleRuns <= MAX_STALE_RUNS) {
+      root.distrust()
+      return 'rerun'
+    }
+    this.#staleRuns = 0
+    if (obstacle !== undefined) return failureOf(obstacle)
+    const program = errors === undefined ? undefined : root.ownPrograms.blamedBy(errors, exitCode)
+    return program === undefined ? undefined : giveUp(`a command needs ${program}, which only that machine has`)
+  }
+}
+
+function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
+  const start = 'start a worker on this machine with "nightshift up"'
+  const problems = {
+    withheld: `needs ${path}, which is not shared with other machines`,
+    changed: `needs ${path}, which keeps changing`,
+    write: `writes ${path}, which is outside the project`,
+    failed: `needs ${path}, which could not be fetched (${message})`
+  }
+  const remedy = kind === 'withheld' ? `share it with --basefile or NIGHTSHIFT_BASEFILES, or ${start}` : start
+  return { code: 'NEEDS_CALLER', message: `it ${problems[kind]}`, remedy }
+}

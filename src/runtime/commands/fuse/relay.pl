@@ -1,0 +1,50 @@
+# Mounts a FUSE file system in the current namespace, and relays its messages, which Node can neither mount nor poll.
+# Requests go to standard output and replies come from standard input. It ends when its input closes.
+use strict;
+my ($MOUNT, $target, $flags) = @ARGV;
+my ($O_RDWR_NONBLOCK, $ENODEV, $EINTR) = (2 | 0x800, 19, 4);
+$0 = 'nightshift-files';
+
+# The worker's database leaves its descriptors open across exec.
+opendir my $fds, '/dev/fd';
+for my $fd (grep { $_ > 3 } readdir $fds) { my $file; open($file, '<&=', $fd) and close $file }
+
+sysopen my $fuse, '/dev/fuse', $O_RDWR_NONBLOCK or die "cannot open /dev/fuse: $!\n";
+my ($type, $options) = ('fuse', 'rootmode=40000,user_id=0,group_id=0,allow_other,fd=' . fileno $fuse);
+syscall($MOUNT, $type, $target, $type, $flags + 0, $options) == 0 or die "cannot mount a FUSE file system: $!\n";
+
+# Passes on the complete messages that can be read now, and returns their number.
+sub relay {
+  my ($from, $unread) = @_;
+  my $size = sysread $from, $$unread, 1 << 20, length $$unread;
+  exit if defined $size ? !$size : $! != $EINTR;
+  my $count = 0;
+  while (length $$unread >= 4 && (my $length = unpack 'L', $$unread) <= length $$unread) {
+    # It fails for a request whose process is gone, and for an entry that the kernel has not cached.
+    syswrite $fuse, $$unread, $length;
+    substr $$unread, 0, $length, '';
+    $count++;
+  }
+  $count;
+}
+
+# An invalidation waits for pending requests, so it needs a process of its own. Each is confirmed with one byte.
+open my $invalidations, '+<&=', 3 or die "no descriptor 3: $!\n";
+my $unread = '';
+if (!(fork // die "fork: $!\n")) {
+  close STDIN; close STDOUT;
+  syswrite $invalidations, '.' x relay($invalidations, \$unread) while 1;
+}
+close $invalidations;
+
+my $request;
+while (1) {
+  my $ready = '';
+  vec($ready, fileno $_, 1) = 1 for \*STDIN, $fuse;
+  next if select($ready, undef, undef, undef) < 1;
+  relay(\*STDIN, \$unread) if vec $ready, 0, 1;
+  next if !vec $ready, fileno $fuse, 1;
+  my $size = sysread $fuse, $request, 1 << 17;
+  exit if !defined $size && $! == $ENODEV;
+  for (my $at = 0; $at < $size;) { $at += syswrite(STDOUT, $request, $size - $at, $at) // exit }
+}

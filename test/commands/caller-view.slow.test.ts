@@ -1,0 +1,150 @@
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { chmod, mkdir, readFile, rm, symlink, truncate, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
+import { newJobId } from '../../src/model/task.ts'
+import { type Cluster, ROUTES, shell, startCluster, text } from './cluster.ts'
+
+const PATIENCE = { timeout: 120_000, interval: 100 }
+/** Both machines see this directory as it is. */
+const signals = join('/dev/shm', `nightshift-${randomBytes(6).toString('hex')}`)
+let cluster: Cluster
+
+beforeAll(async () => {
+  await mkdir(join(signals, 'bin'), { recursive: true })
+  await writeFile(join(signals, 'bin/desktop-tool'), '#!/bin/sh\necho own\n', { mode: 0o755 })
+  cluster = await startCluster({ PATH: `${signals}/bin:${process.env['PATH']}` })
+})
+afterAll(async () => {
+  await cluster.stop()
+  await rm(signals, { recursive: true })
+})
+
+const until = async (condition: () => unknown): Promise<void> =>
+  await vi.waitFor(async () => expect(await condition()).toBeTruthy(), PATIENCE)
+const noticesOf = ({ events }: { events: readonly { type: string; message?: string }[] }): string[] =>
+  events.flatMap(({ message }) => message ?? [])
+const outcomeOf = ({ failure, stdout }: CommandResult): string => failure?.code ?? text(stdout)
+
+async function projectWith(files: Record<string, string>): Promise<string> {
+  const cwd = await cluster.project()
+  await chmod(cwd, 0o755)
+  for (const [name, content] of Object.entries(files)) {
+    await mkdir(join(cwd, name, '..'), { recursive: true })
+    await writeFile(join(cwd, name), content)
+  }
+  return cwd
+}
+
+async function onDesktop(spec: Partial<CommandJobSpec>, ...lines: string[]): Promise<string[]> {
+  const { results } = await cluster.run({ placement: 'remote', ...spec }, shell(...lines))
+  return results.map(outcomeOf)
+}
+
+it('shows each command what was written before it was submitted', async () => {
+  const many = Object.fromEntries(Array.from({ length: 1100 }, (_, index) => [`large/${index}`, 'old']))
+  const cwd = await projectWith({ edited: 'old', removed: 'old', 'tree/leaf': 'old', ...many })
+  await symlink('edited', join(cwd, 'link'))
+  const line =
+    'for f in edited removed created tree tree/leaf link large/7 large/new; do cat $f 2>&- || echo -n -; done'
+  const job = await cluster.start({ cwd, placement: 'remote', parallel: 1 }, shell(line), { close: false })
+  await until(() => job.events.some(({ type }) => type === 'result'))
+  await rm(join(cwd, 'tree'), { recursive: true })
+  for (const name of ['removed', 'link']) await rm(join(cwd, name))
+  for (const name of ['edited', 'created', 'tree', 'large/7', 'large/new']) await writeFile(join(cwd, name), 'new')
+  await symlink('removed', join(cwd, 'link'))
+  await job.add([{ ...shell(line)[0]!, seq: 2 }])
+  const { results } = await job.done
+  expect(results.map(outcomeOf)).toEqual(['oldold--oldoldold-', 'new-newnew--newnew'])
+  expect(results[0]).toMatchObject({ machine: 'desktop', usedView: true })
+
+  await writeFile(join(cwd, 'edited'), 'NEW')
+  expect(await onDesktop({ cwd }, 'cat edited')).toEqual(['NEW'])
+})
+
+it('records the same changes as on the caller', async () => {
+  const line = 'echo more >> log; echo x > empty; chmod 700 script; rm -r gone again; mkdir again; ln -s log link'
+  const files = { log: 'first\n', empty: '', script: 'true', 'gone/deep/file': '', 'again/file': '' }
+  const changesOn = async (placement: 'local' | 'remote') => {
+    const [result] = (await cluster.run({ cwd: await projectWith(files), placement }, shell(line))).results
+    return result?.changes.map(({ kind, path }) => `${kind} ${path}`).sort()
+  }
+  const local = await changesOn('local')
+  expect(local).toEqual(expect.arrayContaining(['append log', 'attributes script', 'remove again/file']))
+  expect(await changesOn('remote')).toEqual(local)
+})
+
+it('moves a command that touches a withheld file to the caller, although it ignores the error', async () => {
+  const cwd = await projectWith({ '.env': 'SCALE=100' })
+  const line = 'sleep 0.2; . ./.env 2>&-; echo -n ${SCALE:-1}'
+  const job = await cluster.start({ cwd }, [], { close: false })
+  await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
+  await job.add(shell(line, line, line, line))
+  const done = await job.done
+  expect(done.results.map(result => `${result.machine} ${outcomeOf(result)}`)).toEqual(Array(4).fill('laptop 100'))
+  expect(noticesOf(done)).toEqual([expect.stringMatching(/\/\.env\b.*--basefile/)])
+
+  expect(await onDesktop({ cwd, env: { NIGHTSHIFT_BASEFILES: '.env' } }, line)).toEqual(['100'])
+  expect(await onDesktop({ cwd }, line, 'ls -A; test -s .env')).toEqual(['NEEDS_CALLER', '.env\n'])
+})
+
+it('moves a command that opens a FIFO, and one that leaves a narrow scope', async () => {
+  const [cwd, other] = [await projectWith({ own: 'own' }), await projectWith({ data: 'data' })]
+  execFileSync('mkfifo', [join(cwd, 'fifo')])
+  const lines = ['cat own', `cat ${other}/data`, 'cat fifo']
+  expect(await onDesktop({ cwd, env: { NIGHTSHIFT_SHARE: 'project' } }, ...lines)).toEqual([
+    'own',
+    'NEEDS_CALLER',
+    'NEEDS_CALLER'
+  ])
+})
+
+it('fetches only the part of a large file that is read', async () => {
+  const cwd = await projectWith({ large: '' })
+  await truncate(join(cwd, 'large'), 2 * 1024 ** 3)
+  const cache = join(cluster.desktop.dataDir, 'commands/cache')
+  const cachedMiB = (): number => parseInt(execFileSync('du', ['-sm', cache], { encoding: 'utf8' }))
+  const line = (file: string): string => `dd if=${file} bs=64K skip=16001 count=16 2>&- | wc -c`
+  await onDesktop({ cwd: await projectWith({ small: 'x' }) }, `cat small; ${line('small')}`)
+  const before = cachedMiB()
+  expect(await onDesktop({ cwd }, line('large'))).toEqual([`${1024 ** 2}\n`])
+  expect(cachedMiB() - before).toBeLessThan(8)
+})
+
+it('falls back to the snapshot, and says so, for a program that only the other machine has', async () => {
+  const done = await cluster.run({ placement: 'remote' }, shell('desktop-tool | cat'))
+  expect(done.results).toMatchObject([{ usedSnapshot: true, exitCode: 0 }])
+  expect(done.results.map(outcomeOf)).toEqual(['own\n'])
+  expect(noticesOf(done)).toEqual([expect.stringMatching(/^desktop .*snapshot.*desktop-tool/)])
+
+  const { results } = await cluster.run({ placement: 'remote' }, shell('no-such-tool'))
+  expect(results).toMatchObject([{ usedView: true, exitCode: 127 }])
+})
+
+it('lets a read wait through a restart of the coordinator, and kills a command that waits', async () => {
+  const spec = { cwd: await projectWith({ 'unseen/file': 'found' }), placement: 'remote' as const }
+  const options = { resumption: { id: newJobId({ bytes: randomBytes }) } }
+  const log = join(signals, 'log')
+  const hasLogged = (word: string) => async () => (await readFile(log, 'utf8').catch(() => '')).includes(word)
+  const commands = shell(
+    // the programs are loaded first
+    `timeout 60 cat /dev/null; sleep 0; echo started >> ${log}; until [ -e ${signals}/go ]; do sleep 0.1; done
+     timeout -s KILL 1 cat unseen/file; echo killed >> ${log}; cat unseen/file`
+  )
+  const first = await cluster.start(spec, commands, options)
+  first.done.catch(() => undefined)
+  await until(hasLogged('started'))
+  await cluster.coordinator.stop('SIGKILL')
+  await writeFile(join(signals, 'go'), '')
+  await until(hasLogged('killed'))
+  await cluster.startCoordinator()
+  await until(async () => {
+    const { machines } = (await cluster.api.call('GET', `${ROUTES}/capacity`)) as { machines: unknown[] }
+    return machines.length === 2
+  })
+  const { results } = await cluster.run(spec, commands, options)
+  expect(results.map(outcomeOf)).toEqual(['found'])
+  expect(await readFile(log, 'utf8')).toBe('started\nkilled\n')
+})

@@ -1,0 +1,107 @@
+import { chmodSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterAll, expect, it } from 'vitest'
+import { CommandTask, JobMachine } from '../../src/coordinator/commands/task.ts'
+import { blockKey, type FileEntry, type FileQuery, formatStamp, refusalCode } from '../../src/protocol/caller-files.ts'
+import { ProjectFiles } from '../../src/server/service/commands/project-files.ts'
+import { SharedView } from '../../src/server/service/commands/sharing/shared-view.ts'
+
+const KEY = `-----BEGIN OPENSSH ${'PRIVATE'} KEY-----\nAAAA\n`
+const home = realpathSync(mkdtempSync(join(tmpdir(), 'nightshift-sharing-')))
+const cwd = join(home, 'project')
+afterAll(() => rmSync(home, { recursive: true }))
+
+const SHARED = [
+  'project/data',
+  'project/owner-only',
+  'project/.gitignore',
+  'project/.env.d/lib',
+  'project/ca.pem',
+  'notes'
+]
+const WITHHELD = [
+  ...['project/.env', 'project/.env.local', 'project/deep/id_rsa', 'project/deploy.pem', 'project/ignored/file'],
+  ...['project/.git/config', '.ssh/config', '.aws/credentials', '.netrc', '.cache/huggingface/token', 'state/key'],
+  ...['owner-only', 'closed/file']
+]
+const CONTENT: Record<string, string> = {
+  'project/deploy.pem': KEY,
+  'project/.git/config': 'url = https://me:word@example.org/x',
+  'project/.nightshiftignore': 'ignored/'
+}
+for (const name of [...SHARED, ...WITHHELD, 'project/.nightshiftignore']) {
+  mkdirSync(dirname(join(home, name)), { recursive: true })
+  writeFileSync(join(home, name), CONTENT[name] ?? 'text')
+  chmodSync(dirname(join(home, name)), name.startsWith('closed/') ? 0o700 : 0o755)
+  chmodSync(join(home, name), name.endsWith('owner-only') ? 0o600 : 0o644)
+}
+chmodSync(home, 0o700)
+symlinkSync('../.ssh', join(cwd, 'directory-link'))
+symlinkSync('../.netrc', join(cwd, 'file-link'))
+
+/** A worker of a job, which asks what it likes. */
+function worker({ env = {}, files = [] as string[], hasTask = true, directory = cwd } = {}) {
+  const view = new SharedView({ name: 'test', cwd: directory, env: { HOME: home, ...env } }, join(home, 'state'))
+  const machine = new JobMachine('peer', { name: 'desktop', slots: 1, memoryMiB: 1, isSuspended: false }, 0)
+  if (hasTask) machine.assigned.set(1, new CommandTask({ seq: 1, argv: ['true'], files }))
+  const ask = async (query: FileQuery): Promise<unknown> => {
+    const { value, error } = await view.answer(machine, 1, query)
+    return error === undefined ? value : refusalCode(error)
+  }
+  const read = async (name: string): Promise<string | undefined> => {
+    const path = name.startsWith('/') ? name : `${home}/${name}`
+    const entry = await ask({ op: 'lookup', path })
+    const guess = formatStamp({ mode: 0o100644n, size: 4n, nlink: 1n, ino: 1n, mtimeNs: 0n, ctimeNs: 0n }, '')
+    const key = blockKey({ path, stamp: Array.isArray(entry) ? (entry as unknown as FileEntry)[0] : guess, index: 0 })
+    try {
+      for await (const bytes of view.sourceFor(machine, new ProjectFiles(cwd, [])).read(key)) return String(bytes)
+      return undefined
+    } catch (error) {
+      return refusalCode((error as Error).message)
+    }
+  }
+  return { ask, read }
+}
+
+it.each(SHARED)('shares %s', async name => expect(await worker().read(name)).toBe('text'))
+it.each(WITHHELD)('withholds %s', async name => expect(await worker().read(name)).toBe('WITHHELD'))
+
+it.each(['project/directory-link/config', 'project/file-link', 'project/../.netrc', '/proc/self/environ', '/dev/zero'])(
+  'gives nothing for %s',
+  async name => expect(await worker().read(name)).toMatch(/^(WITHHELD|ESTALE)$/)
+)
+
+it('does not list a withheld directory, but tells an absent name from a withheld one', async () => {
+  const { ask } = worker()
+  expect(await ask({ op: 'list', path: `${home}/.ssh` })).toBeNull()
+  expect(await ask({ op: 'names', path: `${home}/.ssh` })).toBe('WITHHELD')
+  expect(await ask({ op: 'lookup', path: `${home}/.ssh/config` })).toBe('WITHHELD')
+  expect(await ask({ op: 'lookup', path: `${home}/.ssh/none` })).toBeNull()
+})
+
+it('gives nothing to a worker without a task, or of a job that shares only a snapshot', async () => {
+  expect(await worker({ hasTask: false }).read('project/data')).toBe('NO_TASK')
+  expect(await worker({ hasTask: false }).ask({ op: 'list', path: cwd })).toBe('NO_TASK')
+  for (const NIGHTSHIFT_SHARE of ['snapshot', 'misspelt'])
+    expect(await worker({ env: { NIGHTSHIFT_SHARE } }).read('notes')).toBe('WITHHELD')
+})
+
+it('shares a named path unless it is a credential, and a basefile even then', async () => {
+  const { read } = worker({ files: ['../closed', 'ignored/file', '.env', '..'] })
+  expect(await Promise.all(['closed/file', 'project/ignored/file', 'project/.env', 'owner-only'].map(read))).toEqual([
+    'text',
+    'text',
+    'WITHHELD',
+    'WITHHELD'
+  ])
+  const chosen = worker({ env: { NIGHTSHIFT_BASEFILES: '.env:deploy.pem' } })
+  expect([await chosen.read('project/.env'), await chosen.read('project/deploy.pem')]).toEqual(['text', KEY])
+})
+
+it('narrows sharing to the project, named paths and the system', async () => {
+  const { read, ask } = worker({ env: { NIGHTSHIFT_SHARE: 'project' }, files: ['../closed/file'] })
+  expect(await Promise.all(['project/data', 'closed/file', 'notes'].map(read))).toEqual(['text', 'text', 'WITHHELD'])
+  expect(await ask({ op: 'names', path: home })).toBe('WITHHELD')
+  expect(await read('/etc/passwd')).toContain('root')
+})
