@@ -108,6 +108,9 @@ export class JobVenv {
       this.#link(uv, 'bin/uv')
     }
     if (isEnvironment) for (const name of ['share', 'etc', 'include']) this.#link(join(prefix, name), name)
+    // conda's Python looks for native libraries below its prefix
+    const libraries = existsSync(join(prefix, 'conda-meta')) ? listNamesIfReadable(join(prefix, 'lib')) : []
+    for (const name of libraries) if (!/^python\d/.test(name)) this.#link(join(prefix, 'lib', name), join('lib', name))
     this.#write(
       join(venvSite, '_sources.pth'),
       paths.map(path => `import sys; sys.path.append(${this.#sourceExpression(path)})\n`).join('')

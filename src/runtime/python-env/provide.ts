@@ -72,8 +72,8 @@ export async function checkHardCodedPython(job: PythonProvision): Promise<void> 
 }
 
 /** What identifies a package's code, whichever index delivered it. */
-function releaseOf({ name, version, digest, contents, need }: PythonPin): unknown[] {
-  return [name, version, digest, contents, need]
+function releaseOf({ name, version, digest, contents }: PythonPin): unknown[] {
+  return [name, version, digest, contents]
 }
 
 async function matchOrBuild(job: PythonProvision, key: string): Promise<PythonInstallation> {
