@@ -1,14 +1,16 @@
 import { accessSync, constants, lstatSync, mkdirSync, type Stats } from 'node:fs'
 import { basename, join } from 'node:path'
 import { osPath } from '../../util/os-string.ts'
-import { isWithin } from '../host/machine-programs.ts'
+import { isWithin, outermost } from '../host/machine-programs.ts'
 import { type ChangeSet } from './change-set.ts'
 import { Launcher } from './launcher.ts'
+import { PrivateTemporaries } from './private-temporaries.ts'
 import { sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, type SourcedEntry, StagingArea } from './staging-area.ts'
 import {
   entryAt,
   type FoundFile,
+  isUntouched,
   isVirtualEnv,
   lineage,
   listEntries,
@@ -39,6 +41,7 @@ export class CopyView implements View {
   /** prefix under which commands reach the originals; also identifies placeholder symlinks */
   readonly #realPrefix: string
   readonly #compared: readonly string[]
+  readonly #temporaries: PrivateTemporaries | undefined
   #baseline: Map<string, SourcedEntry> | undefined
   #isPartial = false
 
@@ -50,12 +53,14 @@ export class CopyView implements View {
     this.pathPrefix = isSandboxed ? '' : this.#copy.dir
     this.cwd = this.pathPrefix + layout.cwd
     for (const path of this.#mountPoints) mkdirSync(this.#copy.dir + path, { recursive: true })
+    this.#temporaries = isSandboxed ? this.#privateTemporaries(dir) : undefined
     this.launcher = new Launcher(isSandboxed ? this.#sandbox(dir) : [], dir, layout)
   }
 
   async reset({ paths, entries, ...inputs }: CommandInputs): Promise<void> {
     const { snapshot, cwd, hidden, recorded } = this.#layout
     const seesCommits = this.#layout.seesCommits || inputs.seesCommits === true
+    await this.#temporaries?.reset()
     if (snapshot !== undefined) {
       const shared = [...snapshot.staged.values()].map(({ entry }) => entry)
       await this.#copy.update([...directoryEntries(this.#mountPoints), ...shared, ...entries])
@@ -131,6 +136,7 @@ export class CopyView implements View {
       if (stats.isDirectory() && staged.has(path)) staged.delete(path)
       else this.#copy.remove(path)
     }
+    this.#temporaries?.collect(changes)
     if (this.#isPartial)
       changes.notes.push(
         `the directory has over ${MAX_COPIED_ENTRIES} files or ${MAX_COPIED_BYTES / 2 ** 20} MiB, so some files that ` +
@@ -144,11 +150,20 @@ export class CopyView implements View {
     return [...shown, ...hidden.filter(path => isWithin(path, shown))]
   }
 
+  /** One that holds fetched files is already the slot's own. */
+  #privateTemporaries(dir: string): PrivateTemporaries {
+    const { temporary, imported, recorded, hidden, mounts = new Map<string, string>() } = this.#layout
+    const targets = temporary.filter(path => !imported.includes(path))
+    const mountPoints = outermost([...imported, ...recorded, ...hidden, ...mounts.values(), dir])
+    return new PrivateTemporaries(targets, join(dir, 'temporary'), this.#realPrefix, mountPoints)
+  }
+
   #sandbox(dir: string): readonly string[] {
     const { temporary, caches, recorded, imported, hidden, snapshot } = this.#layout
-    const originals = snapshot === undefined ? recorded : []
+    const substitutes = this.#temporaries?.sources ?? new Map<string, string>()
+    const originals = outermost([...substitutes.keys(), ...(snapshot === undefined ? recorded : [])])
     return [
-      ...sandboxArgs(this.#layout, [...temporary, ...caches], [...imported, ...recorded]),
+      ...sandboxArgs(this.#layout, [...temporary, ...caches], [...imported, ...recorded], substitutes),
       ...imported.flatMap(path => [temporary.includes(path) ? '--bind' : '--ro-bind', this.#copy.dir + path, path]),
       ...recorded.flatMap(path => ['--bind', this.#copy.dir + path, path]),
       ...hidden.flatMap(path => ['--tmpfs', path]),
@@ -198,11 +213,6 @@ export class CopyView implements View {
       ? []
       : listNamesIfReadable(directory).map(name => join(directory, name))
   }
-}
-
-function isUntouched(before: Stats, after: Stats): boolean {
-  if (after.isDirectory()) return before.mode === after.mode
-  return (['mode', 'ino', 'size', 'mtimeMs', 'ctimeMs'] as const).every(field => before[field] === after[field])
 }
 
 function isReadable(path: string): boolean {

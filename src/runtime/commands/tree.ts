@@ -83,6 +83,11 @@ export function readTarget(symlink: string): string {
 
 export const permissions = ({ mode }: Stats): number => mode & 0o7777
 
+export function isUntouched(before: Stats, after: Stats): boolean {
+  if (after.isDirectory()) return before.mode === after.mode
+  return (['mode', 'ino', 'size', 'mtimeMs', 'ctimeMs'] as const).every(field => before[field] === after[field])
+}
+
 /** Gives the owner access to what a command has left without it. */
 export function makeAccessible(path: string, stats: Stats): void {
   const needed = stats.isDirectory() ? 0o700 : 0o400
