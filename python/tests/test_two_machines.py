@@ -20,12 +20,11 @@ def snapshot(desktop: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_another_machine_sees_the_callers_files_as_they_are_now(desktop: Machine, tmp_path: Path) -> None:
-    write(tmp_path / "home/.rates.ini", "[tax]\nrate = 20")
+    write(Path.home() / ".rates.ini", "[tax]\nrate = 20")
     write(tmp_path / "project/.gitignore", "local_settings.py")
     write(tmp_path / "project/local_settings.py", "RATE = 21")
     script = """
         import configparser, glob, os, socket, nightshift, numpy
-        os.environ["HOME"] = os.path.abspath("../home")
         def rate():
             settings = configparser.ConfigParser()
             settings.read(os.path.expanduser("~/.rates.ini"))

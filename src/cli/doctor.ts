@@ -8,7 +8,7 @@ import { diagnose, type DoctorReport } from '../cluster/doctor/diagnose.ts'
 const HELP = `
 Each finding has a code and a severity: ok, note, warning or broken. Any broken one sets exit code 1.
 
-  machine      NODE_VERSION ISOLATION ENGINE EXPOSURE CAPACITY MEMORY_LOW GPU GPU_DRIVER SELF_TEST CHECK_FAILED
+  machine      NODE_VERSION ISOLATION VIEW ENGINE EXPOSURE CAPACITY MEMORY_LOW GPU GPU_DRIVER SELF_TEST CHECK_FAILED
   storage      DATA_FOLDER DISK_SLOW DISK_LOW DISK_FULL OPEN_FILES
   node         NOT_RUNNING NODE_SICK NOT_DIALABLE DIALABLE_UNKNOWN PEER_UNREACHED
   peers        CLOCK_DRIFT CLOCK_UNKNOWN VERSION_OLD PEERS_NEWER

@@ -17,7 +17,7 @@ import { readSecret } from './user-input.ts'
 import type { EphemeralFlags } from './join-ephemeral.ts'
 import { numberIn, type Run, parseDurationOption, withOutput } from './options.ts'
 import { EXIT, printResult, say } from './output.ts'
-import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
+import { lifecycleHints, nextMachineLines, SHARING_LINE, workerLine } from './machine-lines.ts'
 import { allowProcessIsolationOption, decideUnsandboxed } from './sandbox-consent.ts'
 
 export function define(command: Command, run: Run): void {
@@ -100,7 +100,13 @@ async function join(given: string | undefined, command: JoinCommand): Promise<nu
   if (foreground === true) return await workInForeground()
   await ensureLocalWorker()
   const status = await localWorkerStatus()
-  printResult(output, { joined: coordinator, worker: status }, workerLine(status), ...lifecycleHints('worker'))
+  printResult(
+    output,
+    { joined: coordinator, worker: status },
+    workerLine(status),
+    SHARING_LINE,
+    ...lifecycleHints('worker')
+  )
   return EXIT.done
 }
 

@@ -9,7 +9,7 @@ function envOverride(variable: string): string | undefined {
   return process.env[variable] === '' ? undefined : process.env[variable]
 }
 
-function dataRoot(): string {
+export function dataRoot(): string {
   return envOverride('NIGHTSHIFT_DATA') ?? paths.data
 }
 

@@ -3,6 +3,7 @@ import { access, constants, open, readdir } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
+import { probeViews } from '../../runtime/commands/probe-views.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
 import {
   CONTAINERS_UNKILLABLE,
@@ -23,6 +24,7 @@ import { freeBytes, RESERVE_BYTES } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { HASH_FLOODING, isVulnerableToHashFlooding } from '../../util/hash-flooding.ts'
 import { openFileLimitOf } from '../../util/open-files.ts'
+import { dataRoot } from '../../util/paths.ts'
 import { formatBytes } from '../../util/format.ts'
 import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
@@ -129,7 +131,13 @@ const ENGINE_TIMEOUT_MS = 10_000
 /** Checks the Node version, sandbox, container support and capacity. */
 export async function checkMachine(): Promise<readonly Finding[]> {
   const hardware = await readHardware()
-  return [nodeVersion(), await isolation(), ...(await containers(hardware.gpus)), ...capacity(hardware)]
+  return [
+    nodeVersion(),
+    await isolation(),
+    await commandViews(),
+    ...(await containers(hardware.gpus)),
+    ...capacity(hardware)
+  ]
 }
 
 function nodeVersion(): Finding {
@@ -158,6 +166,20 @@ async function isolation(): Promise<Finding> {
     `this machine cannot sandbox apps: ${cause}`,
     `${remedy}; or run your own jobs without a sandbox: "nightshift up --allow-process-isolation"`
   )
+}
+
+async function commandViews(): Promise<Finding> {
+  const snapshot = "another machine's commands get only a snapshot of their project, and this machine's programs"
+  if ((await sandboxProblem()) !== undefined) return note('VIEW', `without a sandbox, ${snapshot}`)
+  const { overlay, fuse } = await probeViews(existsSync(dataRoot()) ? dataRoot() : os.tmpdir())
+  if (overlay !== undefined)
+    return note(
+      'VIEW',
+      `commands run in a copy of their directory, and ${snapshot}: ${overlay}`,
+      'use Linux 5.11 or newer with unrestricted user namespaces, and a data directory on a local disk'
+    )
+  if (fuse === undefined) return ok('VIEW', "another machine's commands see that machine's file system")
+  return note('VIEW', `${snapshot}: ${fuse}`, 'as root: modprobe fuse && chmod 666 /dev/fuse')
 }
 
 /** A container engine is needed only for egress and alternative OCI runtimes. */
