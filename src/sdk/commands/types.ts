@@ -85,9 +85,9 @@ export interface CommandRunOptions {
   readonly halt?: Halt | undefined
   /** text in the words that stands for the slot number */
   readonly slotToken?: string | undefined
-  /** only the caller's machine, or only the others */
   /** what other machines may read; default: NIGHTSHIFT_SHARE, or else all */
   readonly share?: (typeof SHARING_MODES)[number] | undefined
+  /** only the caller's machine, or only the others */
   readonly placement?: 'local' | 'remote' | undefined
   readonly cores?: number | undefined
   /** GPUs that each command has to itself, named in its CUDA_VISIBLE_DEVICES */
