@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { afterAll, beforeAll, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, it, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
 import { expectSerialOutcomes } from '../sdk/commands/serial-outcomes.ts'
@@ -21,7 +21,11 @@ it('gives the files of some serial order on two machines', async () => {
   await expectSerialOutcomes(client, cluster.project, { seed: 2, numRuns: 10 })
 })
 
-it("does so without the caller's machine", async () => {
-  await cluster.laptop.stop('SIGKILL')
-  await expectSerialOutcomes(client, cluster.project, { seed: 3, numRuns: 10 })
+describe("without the caller's machine", () => {
+  beforeAll(async () => await cluster.laptop.stop('SIGKILL'))
+
+  it.each(['all', 'snapshot'])('does so when %s is shared', async share => {
+    vi.stubEnv('NIGHTSHIFT_SHARE', share)
+    await expectSerialOutcomes(client, cluster.project, { seed: 3, numRuns: 8 })
+  })
 })
