@@ -194,3 +194,12 @@ it('gives each command one result while machines of a large pool fail, pause and
   expect(run.results.map(({ seq }) => seq).sort((a, b) => a - b)).toEqual([...durations.keys()])
   expect(run.results.filter(({ exitCode }) => exitCode !== 0)).toEqual([])
 })
+
+it('keeps commands off a machine with less memory than they reserve, if another has enough', () => {
+  const run = simulate({ memoryMiB: 2048 }, [5, 5, 5, 5])
+  run.join('local')
+  const large = run.join('other')
+  large.offer = { ...large.offer, memoryMiB: 4096 }
+  run.finish()
+  expect(run.results.map(({ machine }) => machine)).toEqual(Array(4).fill('other'))
+})

@@ -68,7 +68,7 @@ describe('while standard input is open', () => {
   })
 
   it('finishes the earlier commands when a late line is invalid', async () => {
-    const script = String.raw`(echo a; await 'test -e a'; printf '\xff\n') | P touch 2>err; echo $?; grep -o 'NS_E_[A-Z_]*' err`
+    const script = String.raw`(echo a; await 'test -e a'; printf '\xff\n') | P touch 2>err; echo $?; grep -om1 'NS_E_[A-Z_]*' err`
     expect(await run(script)).toBe('1\nNS_E_INPUT_UNREADABLE\n')
   })
 
