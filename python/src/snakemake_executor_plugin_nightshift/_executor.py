@@ -47,7 +47,14 @@ class Executor(RealExecutor):
         else:
             env |= _rules.shell_variables(job)
         seq = next(self._numbers)
-        step = {"seq": seq, "argv": argv, "env": env, "outputDirectories": list(directories), **_rules.needs(job)}
+        step = {
+            "seq": seq,
+            "argv": argv,
+            "env": env,
+            "inputPaths": _rules.outside_inputs(job, self.workflow),
+            "outputDirectories": list(directories),
+            **_rules.needs(job),
+        }
         if self._steps is None:
             self._steps = StepProcess(self._report, self._notify, self.workflow.scheduler.executor_error_callback)
         self._active[seq] = SubmittedJobInfo(job)

@@ -54,6 +54,14 @@ def _is_default(rule: Any, name: str) -> bool:
     return any(resource.raw == expression for resource in rule.resources.values())
 
 
+def outside_inputs(job: Job, workflow: Any) -> list[str]:
+    """Other machines get an owner-only path outside the project only if a command names it."""
+    # Snakemake reads the workflow's source files from copies in a private directory.
+    paths = [workflow.sourcecache.runtime_cache_path, *job.input]
+    project = os.path.join(os.getcwd(), "")
+    return [path for path in map(os.path.realpath, paths) if not path.startswith(project)]
+
+
 def create_output_directories(job: Job) -> set[str]:
     """Creates the directories of a job's outputs, logs and benchmark, and returns their real paths."""
     paths = [path for member in members(job) for path in member.products()]

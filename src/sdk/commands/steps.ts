@@ -14,6 +14,8 @@ const IDLE_MS = 10_000
 export const StepSchema = Type.Object({
   ...Type.Pick(CommandSchema, ['seq', 'argv', 'env']).properties,
   ...Type.Pick(CommandJobSpecSchema, ['cores', 'memoryMiB', 'gpus']).properties,
+  /** what it reads outside the working directory */
+  inputPaths: Type.Array(Type.String({ minLength: 1 })),
   /** the real paths of the existing directories that it writes to */
   outputDirectories: Type.Array(Type.String({ minLength: 1 }))
 })
@@ -60,9 +62,9 @@ export class StepRunner {
   }
 
   submit(step: Step): void {
-    const { seq, argv, env } = step
+    const { seq, argv, env, inputPaths } = step
     const outputDirectories = step.outputDirectories.filter(path => !containsPath(this.#place.cwd, path)).sort()
-    const command: FilledCommand = { seq, words: argv, env, outputDirectories, files: [] }
+    const command: FilledCommand = { seq, words: argv, env, inputPaths, outputDirectories, files: [] }
     const key = JSON.stringify([step.cores, step.memoryMiB, step.gpus, outputDirectories])
     const job = this.#open.get(key)
     if (job !== undefined) {

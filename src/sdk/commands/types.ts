@@ -50,6 +50,8 @@ export interface FilledCommand {
   readonly env?: Readonly<Record<string, string>> | undefined
   /** the directories that it writes to. If they are given, `words` are not searched for paths */
   readonly outputDirectories?: readonly string[] | undefined
+  /** files and directories that it reads, which other machines get as if `words` named them */
+  readonly inputPaths?: readonly string[] | undefined
   /** the files that hold its state, as in .gitignore */
   readonly checkpointPatterns?: readonly string[] | undefined
 }

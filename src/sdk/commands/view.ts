@@ -88,10 +88,11 @@ function travelsWithCommand({ root, constants: fixed }: TaskList, { type, path, 
  * The paths that another machine needs for one command.
  * @param isSequential an earlier command may create what is missing now
  */
-export function commandFiles(list: TaskList, { named }: PlannedTask, isSequential: boolean): string[] {
+export function commandFiles(list: TaskList, { named, command }: PlannedTask, isSequential: boolean): string[] {
   return named
     .filter(entry => travelsWithCommand(list, entry) || (isSequential && entry.type === 'missing' && entry.users > 1))
     .map(({ typed }) => list.root.display(typed))
+    .concat(command.inputPaths ?? [])
 }
 
 /**
