@@ -5,7 +5,7 @@ import { tryStat } from '../../fs/entries.ts'
 import type { CommandFailure, CommandJobSpec } from '../../model/command.ts'
 import type { OpenView } from './slot-view.ts'
 import type { Exit } from './supervise.ts'
-import type { ViewLayout } from './view.ts'
+import type { View, ViewLayout } from './view.ts'
 
 /** A write can fail with this much left, which the file system keeps for its metadata. */
 const MIN_FREE_BYTES = 256 * 1024
@@ -16,8 +16,10 @@ const NETWORK_ERROR =
 const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
 /** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
 const FAILED_CONNECTIONS = new Set(['OutNoRoutes', 'AttemptFails', 'NoPorts'])
-/** Reading them would slow down the quickest commands. They keep their values, so a later command reports for all. */
-const MIN_CHECKED_WALL_MS = 10
+/** Reading them after every command would slow down quick ones. They keep their values, so a later command reports. */
+const CHECK_INTERVAL_MS = 500
+
+const countersReadAt = new WeakMap<View, number>()
 
 /** When a slot of this worker last found the disk full. Its files are then removed, so others may not find it so. */
 let lastFullAt = 0
@@ -65,7 +67,7 @@ function freeBytes(path: string): number {
 export async function sandboxHints(
   { view, kind }: OpenView,
   { network }: ViewLayout,
-  { exitCode, wallMs }: Exit,
+  { exitCode }: Exit,
   errors: string
 ): Promise<string[]> {
   if (kind !== 'overlay' && kind !== 'copy') return []
@@ -76,7 +78,8 @@ export async function sandboxHints(
     )
   if (OWNERSHIP_ERROR.test(errors)) hints.push('commands can change owners, groups and ACLs only with --in-place')
   if (network) return hints
-  const isChecked = exitCode !== 0 || wallMs >= MIN_CHECKED_WALL_MS
+  const isChecked = exitCode !== 0 || Date.now() - (countersReadAt.get(view) ?? 0) >= CHECK_INTERVAL_MS
+  if (isChecked) countersReadAt.set(view, Date.now())
   const counters = isChecked ? await view.launcher.ask(['read', '/proc/self/net/snmp']) : ''
   if (NETWORK_ERROR.test(errors) || hasFailedConnections(counters))
     hints.push('commands have no network access without --network')
