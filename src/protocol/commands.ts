@@ -100,6 +100,8 @@ export interface Assignment {
   readonly attempt: number
   /** for a machine with the view: see `CallerRoot` */
   readonly epoch?: number
+  /** with its first task: the keys of the program files that other machines have needed */
+  readonly prefetch?: readonly string[] | undefined
   /** for another machine: the command's files */
   readonly entries?: readonly SnapshotEntry[]
   /** for another machine: the key of its standard input */
@@ -171,6 +173,8 @@ export interface BlobPart {
   readonly isLast: boolean
   /** replaces what an interrupted transfer has left */
   readonly isFirst?: boolean
+  /** only for a block of the caller's files */
+  readonly isDeflated?: boolean
   readonly error?: string
 }
 

@@ -1,6 +1,7 @@
 import { appendFileSync } from 'node:fs'
 import { Limiter } from '../../limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
+import { contentOf } from '../../protocol/block-compression.ts'
 import type { BlobPart } from '../../protocol/commands.ts'
 import type { PackEntry } from '../../protocol/tracker.ts'
 import { removeEntry } from '../../runtime/commands/tree.ts'
@@ -74,12 +75,14 @@ export class Downloads {
     }
   }
 
-  receive({ name, isLast, error }: BlobPart, payload: Uint8Array): void {
+  receive(part: BlobPart, payload: Uint8Array): void {
+    const { name, isLast, error } = part
     const download = this.#pending.get(name)
     if (download === undefined) return
     try {
-      if (download.error === undefined) appendFileSync(download.file.path, payload)
-      download.file.size += payload.length
+      const bytes = contentOf(part, payload)
+      if (download.error === undefined) appendFileSync(download.file.path, bytes)
+      download.file.size += bytes.length
     } catch (cause) {
       download.error = errorMessage(cause)
     }

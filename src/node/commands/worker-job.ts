@@ -16,6 +16,7 @@ import { JobVenv } from '../../runtime/python-env/job-venv.ts'
 import type { PythonProvision } from '../../runtime/python-env/provide.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
+import { parseBlockKey } from '../../protocol/caller-files.ts'
 import type {
   CoordinatorJobMessage,
   JobOrigin,
@@ -109,6 +110,8 @@ export class WorkerJob {
 
   handle(message: Exclude<CoordinatorJobMessage, { type: 'open' | 'close' }>, payload: Uint8Array): void {
     this.#isConfirmed ||= message.type === 'grant'
+    if (message.type === 'run' && message.assignment.prefetch !== undefined)
+      this.#callerLink.prefetch(message.assignment.prefetch.flatMap(key => parseBlockKey(key) ?? []))
     if (message.type === 'blob') this.#downloads.receive(message, payload)
     else if (message.type === 'file-answer') this.#callerLink.receive(message)
     else if (message.type === 'snapshot') this.#preparing = this.#prepare(message)

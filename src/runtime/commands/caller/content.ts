@@ -1,15 +1,22 @@
 import { createHash } from 'node:crypto'
 import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import { dirname, extname, join } from 'node:path'
 import { stampAt } from '../../../fs/entries.ts'
-import { type Block, BLOCK_BYTES } from '../../../protocol/caller-files.ts'
+import { type Block, BLOCK_BYTES, isInstalled, parseStamp } from '../../../protocol/caller-files.ts'
 import { osPath } from '../../../util/os-string.ts'
 import type { CallerSource } from './source.ts'
-import type { CallerNode } from './tree.ts'
+import type { CallerNode, CallerTree } from './tree.ts'
 
 const MAX_READAHEAD_BLOCKS = 16
 /** A smaller file is fetched as quickly as it is compared, and a larger one takes too long to hash. */
 const COMPARED_BYTES = { min: 64 * 1024, max: 256 * 1024 * 1024 } as const
+
+/** Modules that are usually loaded together with others of their directory. */
+const MODULE = /^\.(pyc|py|js|cjs|mjs|pm|rb|h|hpp)$/
+/** Mapped, and touched only here and there. */
+const LIBRARY = /\.so(\.[\d.]+)?$/
+const MAX_SIBLING_BYTES = { each: 128 * 1024, all: 768 * 1024 } as const
 
 /** How one file is being read. */
 interface Reading {
@@ -24,9 +31,13 @@ interface Reading {
 export class CallerContent {
   readonly #source: () => CallerSource
   readonly #readings = new WeakMap<CallerNode, Reading>()
+  readonly #tree: CallerTree
+  /** directories whose modules have been prefetched */
+  readonly #prefetched = new WeakSet<CallerNode>()
 
-  constructor(source: () => CallerSource) {
+  constructor(source: () => CallerSource, tree: CallerTree) {
     this.#source = source
+    this.#tree = tree
   }
 
   async read(node: CallerNode, offset: number, wanted: number): Promise<Buffer> {
@@ -42,6 +53,7 @@ export class CallerContent {
       const part = bytes.subarray(done, done + BLOCK_BYTES - start)
       const arrival = this.#source().withBlock(blockOf(node, index), file => readInto(part, file, start))
       this.#readAhead(node, reading, index, size)
+      this.#prefetchSiblings(node)
       if ((await arrival) < part.length) throw new Error(`ESTALE: ${node.path} has become shorter`)
       done += part.length
     }
@@ -70,9 +82,26 @@ export class CallerContent {
     return isEqual ? stamp : undefined
   }
 
+  /** Saves a round trip for each module of an installed package. */
+  #prefetchSiblings({ path }: CallerNode): void {
+    const extension = extname(path)
+    const directory = MODULE.test(extension) && isInstalled(path) ? this.#tree.known(dirname(path)) : undefined
+    if (directory === undefined || this.#prefetched.has(directory)) return
+    this.#prefetched.add(directory)
+    const blocks: Block[] = []
+    let total = 0
+    for (const [name, entry] of directory.listing?.entries ?? []) {
+      const size = entry === undefined || extname(name) !== extension ? 0 : Number(parseStamp(entry[0]).size)
+      if (entry === undefined || size === 0 || size > MAX_SIBLING_BYTES.each) continue
+      total += size
+      if (total <= MAX_SIBLING_BYTES.all) blocks.push({ path: join(directory.path, name), stamp: entry[0], index: 0 })
+    }
+    this.#source().prefetch(blocks)
+  }
+
   /** The window grows with the length of a sequential read. */
   #readAhead(node: CallerNode, reading: Reading, index: number, size: number): void {
-    if (index === reading.lastIndex) return
+    if (index === reading.lastIndex || LIBRARY.test(node.path)) return
     reading.runLength = index === reading.lastIndex + 1 ? reading.runLength + 1 : 0
     reading.lastIndex = index
     const left = Math.ceil(size / BLOCK_BYTES) - index - 1

@@ -51,7 +51,7 @@ export class CallerRoot {
       return this.#source
     }
     this.tree = new CallerTree(source, own)
-    this.content = new CallerContent(source)
+    this.content = new CallerContent(source, this.tree)
     this.#fileSystem = new CallerFileSystem(path, {
       tree: this.tree,
       content: this.content,

@@ -166,10 +166,18 @@ export class CallerTree {
     const fetch = async (): Promise<void> => {
       const listing = await this.#source().ask({ op: 'list', path: directory.path })
       directory.listing = listing && indexed(listing)
+      // Python is about to ask for it
+      if (directory.listing?.entries.has('__pycache__') === true)
+        this.#listChild(directory, '__pycache__').catch(() => undefined)
     }
     const request = this.#listingRequests.get(directory) ?? fetch()
     this.#listingRequests.set(directory, request)
     await request.finally(() => this.#listingRequests.delete(directory))
+  }
+
+  async #listChild(directory: CallerNode, name: string): Promise<void> {
+    const child = await this.lookup(directory, name)
+    if (child?.children !== undefined) await this.#track(this.#list(child))
   }
 
   async #track<T>(lookup: Promise<T>): Promise<T> {

@@ -10,6 +10,9 @@ import {
   type Sender,
   type WorkerJobMessage
 } from '../../../protocol/commands.ts'
+import { errorMessage } from '../../../model/errors.ts'
+import { sendBlock } from '../../../protocol/block-compression.ts'
+import { parseBlockKey } from '../../../protocol/caller-files.ts'
 import { removeEntry } from '../../../runtime/commands/tree.ts'
 import { raceTimeout } from '../../../util/deadline.ts'
 import type { FileSource } from './project-files.ts'
@@ -72,7 +75,11 @@ export class JobMember {
 
   upload(keys: readonly string[], files: FileSource): void {
     this.#uploads = this.#uploads.then(async () => {
-      for (const key of keys) if (!this.#isClosed) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
+      for (const key of keys) {
+        if (this.#isClosed) return
+        if (parseBlockKey(key) === undefined) await sendBlob(this.to, key, files.read(key), () => this.#isClosed)
+        else await this.#sendBlock(key, files)
+      }
     })
   }
 
@@ -87,6 +94,15 @@ export class JobMember {
   takeOutput(commands: readonly RunningOutput[]): void {
     this.#output?.resolve(commands)
     this.#output = undefined
+  }
+
+  async #sendBlock(name: string, files: FileSource): Promise<void> {
+    try {
+      for await (const block of files.read(name)) await sendBlock(this.to, name, block)
+      await this.to.drained()
+    } catch (error) {
+      this.to.send({ type: 'blob', name, isLast: true, error: errorMessage(error) })
+    }
   }
 
   /** Sends nothing. */

@@ -173,10 +173,8 @@ export class RemoteFiles {
     if (member.hasView && message.type === 'run') {
       if (message.assignment.command.rerun !== undefined) this.#view.epoch++
       const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
-      to.send({
-        type: 'run',
-        assignment: { ...this.#withCheckpoint(assignment), entries: [], epoch: this.#view.epoch }
-      })
+      const forView = { entries: [], epoch: this.#view.epoch, prefetch: this.#view.prefetchFor(machine) }
+      to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
     } else if (this.persistent !== undefined && !member.hasView) {
       const prepared = this.persistent.forRemote(
         message.type === 'run' ? { type: 'run', assignment: this.#withCheckpoint(message.assignment) } : message

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import type { CommandTask, JobMachine } from '../../../../coordinator/commands/task.ts'
 import { type CommandJobSpec, sharingOf } from '../../../../model/command.ts'
 import { errorMessage } from '../../../../model/errors.ts'
-import { type FileQuery, parseBlockKey, type Stamp } from '../../../../protocol/caller-files.ts'
+import { type FileQuery, isInstalled, parseBlockKey, type Stamp } from '../../../../protocol/caller-files.ts'
 import type { FileAnswer, JobDirectories, ViewOffer } from '../../../../protocol/commands.ts'
 import { jobDirectories } from '../../../../runtime/commands/environment.ts'
 import { yieldIfBusy } from '../../../../runtime/commands/yield.ts'
@@ -13,6 +13,7 @@ import type { FileSource } from '../project-files.ts'
 import { FileServer } from './file-server.ts'
 
 const SHARED_MEMORY = '/dev/shm'
+const MAX_PREFETCHED_BLOCKS = 4000
 
 /** The caller's file system as one job shares it. Only a machine that holds a task of the job gets answers. */
 export class SharedView {
@@ -22,6 +23,9 @@ export class SharedView {
   epoch = 1
   readonly #spec: CommandJobSpec
   readonly #seen = new WeakSet<CommandTask>()
+  /** the blocks of installed programs that were served, in that order */
+  readonly #served = new Set<string>()
+  readonly #started = new WeakSet<JobMachine>()
   #server: FileServer | undefined
 
   constructor(spec: CommandJobSpec, dataDir: string) {
@@ -45,6 +49,13 @@ export class SharedView {
     }
   }
 
+  /** What a machine will probably need, for its first task. */
+  prefetchFor(machine: JobMachine): string[] | undefined {
+    if (this.#started.has(machine)) return undefined
+    this.#started.add(machine)
+    return [...this.#served]
+  }
+
   isCurrent(path: string, stamp: Stamp): boolean {
     return this.#server?.isCurrent(path, stamp) === true
   }
@@ -52,10 +63,12 @@ export class SharedView {
   /** Adds the blocks of the caller's files to what a machine can fetch. */
   sourceFor(machine: JobMachine, others: FileSource): FileSource {
     const serverFor = (): FileServer => this.#serverFor(machine)
+    const served = this.#served
     async function* read(key: string): AsyncGenerator<Uint8Array> {
       const block = parseBlockKey(key)
-      if (block === undefined) yield* others.read(key)
-      else yield await serverFor().read(block)
+      if (block === undefined) return yield* others.read(key)
+      yield await serverFor().read(block)
+      if (isInstalled(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
     }
     return {
       read,
