@@ -26,8 +26,9 @@ if (first === undefined || first === 'native') await (await import('./native/mai
 if (first === undefined || first === 'map') await (await import('./map.ts')).benchMap(rest)
 if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
+if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)
 if (first === 'churn') await (await import('./churn.ts')).benchChurn(rest)
-if (first !== 'churn' && first !== 'native' && first !== 'map' && first !== 'python') {
+if (!['churn', 'native', 'map', 'python', 'view'].includes(first ?? '')) {
   for (const [name, bench] of Object.entries(BENCHES)) {
     if (first === undefined || first === name || rest.includes(name)) printMeasurements(await bench())
   }
