@@ -64,11 +64,13 @@ export class SharedView {
   sourceFor(machine: JobMachine, others: FileSource): FileSource {
     const serverFor = (): FileServer => this.#serverFor(machine)
     const served = this.#served
-    async function* read(key: string): AsyncGenerator<Uint8Array> {
+    async function* read(key: string): AsyncGenerator<Uint8Array, void> {
       const block = parseBlockKey(key)
-      if (block === undefined) return yield* others.read(key)
-      yield await serverFor().read(block)
-      if (isInstalled(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
+      if (block === undefined) yield* others.read(key)
+      else {
+        yield await serverFor().read(block)
+        if (isInstalled(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
+      }
     }
     return {
       read,
