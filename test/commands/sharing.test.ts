@@ -49,11 +49,11 @@ function worker({ env = {}, files = [] as string[], hasTask = true, directory = 
     const { value, error } = await view.answer(machine, 1, query)
     return error === undefined ? value : refusalCode(error)
   }
-  const read = async (name: string): Promise<string | undefined> => {
+  const readBlock = async (name: string, index: number): Promise<string | undefined> => {
     const path = name.startsWith('/') ? name : `${home}/${name}`
     const entry = await ask({ op: 'lookup', path })
     const guess = formatStamp({ mode: 0o100644n, size: 4n, nlink: 1n, ino: 1n, mtimeNs: 0n, ctimeNs: 0n }, '')
-    const key = blockKey({ path, stamp: Array.isArray(entry) ? (entry as unknown as FileEntry)[0] : guess, index: 0 })
+    const key = blockKey({ path, stamp: Array.isArray(entry) ? (entry as unknown as FileEntry)[0] : guess, index })
     try {
       for await (const bytes of view.sourceFor(machine, new ProjectFiles(cwd, [])).read(key)) return String(bytes)
       return undefined
@@ -61,7 +61,7 @@ function worker({ env = {}, files = [] as string[], hasTask = true, directory = 
       return refusalCode((error as Error).message)
     }
   }
-  return { ask, read }
+  return { ask, readBlock, read: async (name: string) => await readBlock(name, 0) }
 }
 
 it.each(SHARED)('shares %s', async name => expect(await worker().read(name)).toBe('text'))
@@ -71,6 +71,10 @@ it.each(['project/directory-link/config', 'project/file-link', 'project/../.netr
   'gives nothing for %s',
   async name => expect(await worker().read(name)).toMatch(/^(WITHHELD|ESTALE)$/)
 )
+
+it('gives no part of a key from another offset', async () => {
+  expect(await worker().readBlock('project/deploy.pem', 2 ** -20)).toBe('WITHHELD')
+})
 
 it('does not list a withheld directory, but tells an absent name from a withheld one', async () => {
   const { ask } = worker()

@@ -1,6 +1,6 @@
 import { basename } from 'node:path'
 
-/** Files and directories that hold credentials, by the end of their path. docs/security.md lists them too. */
+/** Files and directories that hold credentials, by the end of their path. */
 const CREDENTIALS = [
   // keys and passwords
   ...['.ssh', '.gnupg', '.password-store', '.pki', '.local/share/keyrings', '.local/share/kwalletd', '.Xauthority'],
@@ -22,7 +22,9 @@ const CREDENTIALS = [
 /** Only files: a directory named `.env` is a venv. */
 const CREDENTIAL_FILE =
   /^\.env|\.(env|token|p12|pfx|jks|keytab|kdbx)$|^id_(rsa|dsa|ecdsa|ed25519)(_sk)?$|^\.\w+_history$/
-const NAMES = new Set(CREDENTIALS.map(path => basename(path)))
+/** In lower case, because some file systems ignore case. */
+const ENDS = CREDENTIALS.map(path => `/${path.toLowerCase()}`)
+const NAMES = new Set(ENDS.map(end => basename(end)))
 
 const PRIVATE_KEY = /-----BEGIN [A-Z ]*PRIVATE KEY( BLOCK)?-----(\r?\n|\\n)/
 const URL_WITH_PASSWORD = /:\/\/[^\s/:@]+:[^\s/@]+@/
@@ -32,9 +34,10 @@ const MAY_HAVE_LOGINS = /(^|\/)(\.git\/config|\.gitconfig|git\/config|pip\.conf|
 export const MAX_CREDENTIAL_BYTES = 64 * 1024
 
 export function hasCredentialName(path: string, isDirectory: boolean): boolean {
-  const name = basename(path)
+  const lowered = path.toLowerCase()
+  const name = basename(lowered)
   if (!isDirectory && CREDENTIAL_FILE.test(name)) return true
-  return NAMES.has(name) && CREDENTIALS.some(end => path.endsWith(`/${end}`))
+  return NAMES.has(name) && ENDS.some(end => lowered.endsWith(end))
 }
 
 export function hasCredentialContent(path: string, content: Buffer): boolean {

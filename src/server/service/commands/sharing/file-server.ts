@@ -95,6 +95,8 @@ export class FileServer {
 
   async read(block: Block): Promise<Buffer> {
     const { path, stamp, index } = block
+    // from another offset, a key would not be recognized
+    if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
     const { isBasefile } = this.#shared(path)
     const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
     try {
@@ -129,6 +131,7 @@ export class FileServer {
   }
 
   #lookup(path: string): FileEntry | null {
+    if (!isCanonical(path)) throw withheld(path)
     const parent = this.#standing(dirname(path), true)
     const stats = OF_THE_MACHINE.test(path) ? undefined : lstat(path)
     if (stats === undefined) return null
@@ -183,7 +186,7 @@ export class FileServer {
 
   #standing(path: string, isDirectory: boolean): Standing {
     if (path === '/') return this.rules.root
-    if (path !== resolve('/', path) || OF_THE_MACHINE.test(path)) throw withheld(path)
+    if (!isCanonical(path) || OF_THE_MACHINE.test(path)) throw withheld(path)
     const parent = this.#standing(dirname(path), true)
     const stats = lstatSync(osPath(path), { bigint: true })
     if (isDirectory ? !stats.isDirectory() : stats.isSymbolicLink()) throw new Error(`ESTALE: ${path} has changed`)
@@ -214,6 +217,12 @@ export class FileServer {
     this.#fileSystemTypes.set(dev, type)
     return type
   }
+}
+
+/** The rules compare names, so a path must have only one spelling. */
+function isCanonical(path: string): boolean {
+  const bytes = osPath(path)
+  return path === resolve('/', path) && (typeof bytes === 'string' || decodeOsString(bytes) === path)
 }
 
 function withheld(path: string): Error {
