@@ -31,7 +31,7 @@ export interface OpenBlobStore extends DurableBlobStore {
 }
 
 /** A store contained in one directory. */
-interface DirectoryStore extends OpenBlobStore {
+export interface DirectoryStore extends OpenBlobStore {
   /** Deletes all other blobs. Must not run concurrently with writes. */
   keepOnly: (needed: ReadonlySet<string>) => Promise<void>
 }
