@@ -100,6 +100,8 @@ export interface Assignment {
   readonly attempt: number
   /** for a machine with the view: see `CallerRoot` */
   readonly epoch?: number
+  /** likewise: the caller's machine has a worker, to which the command can move */
+  readonly hasCaller?: boolean
   /** with its first task: the keys of the program files that other machines have needed */
   readonly prefetch?: readonly string[] | undefined
   /** for another machine: the command's files */

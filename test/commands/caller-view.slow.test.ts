@@ -101,6 +101,15 @@ it('moves a command that opens a FIFO, and one that leaves a narrow scope', asyn
   ])
 })
 
+it('keeps the view when a command renames a directory', async () => {
+  const cwd = await projectWith({ 'old/file': '' })
+  const job = await cluster.start({ cwd }, [], { close: false })
+  await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
+  await job.add(shell(...Array(4).fill(`perl -e 'rename "old", "new" or die $!'`)))
+  const { results } = await job.done
+  expect(results).toMatchObject(Array(4).fill({ exitCode: 0, machine: 'laptop' }))
+})
+
 it('fetches only the part of a large file that is read', async () => {
   const cwd = await projectWith({ large: '' })
   await truncate(join(cwd, 'large'), 2 * 1024 ** 3)

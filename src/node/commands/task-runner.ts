@@ -314,7 +314,7 @@ export class CommandRunner {
     const { slotToken, liveOutput, cwd } = context.spec
     const task = this.#task
     const paths = this.#paths
-    const { command, entries = [], stdinKey = '', epoch } = task.assignment
+    const { command, entries = [], stdinKey = '', epoch, hasCaller } = task.assignment
     const { seq, stdin } = command
     const argv = context.redirect?.(command.argv) ?? command.argv
     const slot = String(this.#place.number)
@@ -326,6 +326,7 @@ export class CommandRunner {
         paths: command.files ?? [],
         entries: paths === undefined ? [] : withSources(entries, paths),
         epoch,
+        hasCaller,
         seesCommits: command.rerun !== undefined
       },
       stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),

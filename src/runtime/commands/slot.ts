@@ -3,7 +3,7 @@ import { join, relative } from 'node:path'
 import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { CallerView } from './caller/caller-view.ts'
-import { CallerVerdicts } from './caller/verdict.ts'
+import { CallerVerdicts, NEEDS_COPY } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
@@ -112,6 +112,11 @@ export class Slot {
     const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
     const exit = failure === undefined ? ended : { ...ended, failure, exitCode: ended.exitCode || 1 }
     if (kind === 'overlay' && OVERLAY_LIMIT.test(errors)) {
+      // better than a snapshot for all of this machine's commands
+      if (view instanceof CallerView && attempt.inputs.hasCaller === true) {
+        content.discard()
+        return voidOutcome(exit, NEEDS_COPY)
+      }
       this.#view.fallBack('a command renames a directory, or changes files of another user or group')
       return 'rerun'
     }

@@ -49,6 +49,8 @@ export interface CommandInputs {
   readonly entries: readonly SourcedEntry[]
   /** see `CallerRoot` */
   readonly epoch?: number | undefined
+  /** see `Assignment` */
+  readonly hasCaller?: boolean | undefined
   /** as in the layout, for this command alone */
   readonly seesCommits?: boolean
 }

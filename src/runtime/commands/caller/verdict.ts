@@ -5,6 +5,14 @@ import type { Obstacle } from './run-watch.ts'
 /** A file that keeps changing, such as a log, can only be read where it is. */
 const MAX_STALE_RUNS = 2
 
+const START_WORKER = 'start a worker on this machine with "nightshift up"'
+
+export const NEEDS_COPY: CommandFailure = {
+  code: 'NEEDS_CALLER',
+  message: 'it renames a directory, which an overlay cannot do',
+  remedy: START_WORKER
+}
+
 interface Attempt {
   readonly obstacle: Obstacle | undefined
   readonly exitCode: number
@@ -37,13 +45,13 @@ export class CallerVerdicts {
 }
 
 function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
-  const start = 'start a worker on this machine with "nightshift up"'
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
     changed: `needs ${path}, which keeps changing`,
     write: `writes ${path}, which is outside the project`,
     failed: `needs ${path}, which could not be fetched (${message})`
   }
-  const remedy = kind === 'withheld' ? `share it with --basefile or NIGHTSHIFT_BASEFILES, or ${start}` : start
+  const remedy =
+    kind === 'withheld' ? `share it with --basefile or NIGHTSHIFT_BASEFILES, or ${START_WORKER}` : START_WORKER
   return { code: 'NEEDS_CALLER', message: `it ${problems[kind]}`, remedy }
 }

@@ -416,7 +416,7 @@ export class RunningCommandJob {
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
     if (machine.isLocal) return member.to.send(message)
-    const failed = this.#remote.send(member, message)
+    const failed = this.#remote.send(member, message, this.machines[0]?.isLocal === true)
     if (failed === undefined) return
     this.#takeResult(member, failed, machine.meanMs ?? 1000)
     this.#planSoon()

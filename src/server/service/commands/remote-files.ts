@@ -168,12 +168,12 @@ export class RemoteFiles {
   }
 
   /** Sends an assignment with its files. Returns a failed result if they cannot be listed. */
-  send(member: JobMember, message: SchedulingMessage): CommandResult | undefined {
+  send(member: JobMember, message: SchedulingMessage, hasCaller: boolean): CommandResult | undefined {
     const { to, machine } = member
     if (member.hasView && message.type === 'run') {
       if (message.assignment.command.rerun !== undefined) this.#view.epoch++
       const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
-      const forView = { entries: [], epoch: this.#view.epoch, prefetch: this.#view.prefetchFor(machine) }
+      const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
       to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
     } else if (this.persistent !== undefined && !member.hasView) {
       const prepared = this.persistent.forRemote(
