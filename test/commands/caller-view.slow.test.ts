@@ -105,7 +105,7 @@ it('keeps the view when a command renames a directory', async () => {
   const cwd = await projectWith({ 'old/file': '' })
   const job = await cluster.start({ cwd }, [], { close: false })
   await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
-  await job.add(shell(...Array(4).fill(`perl -e 'rename "old", "new" or die $!'`)))
+  await job.add(shell(...Array<string>(4).fill(`perl -e 'rename "old", "new" or die $!'`)))
   const { results } = await job.done
   expect(results).toMatchObject(Array(4).fill({ exitCode: 0, machine: 'laptop' }))
 })

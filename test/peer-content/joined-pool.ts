@@ -54,7 +54,9 @@ export class JoinedPool {
     const [name, core] = [`m${machine}`, machine % availableParallelism()]
     const home = join(this.dir, name)
     const program = `taskset -c ${core} '${process.execPath}' '${this.#programs[machine] ?? ''}'`
-    const prelude = `hostname ${name}; nightshift() { ${program} "$@"; }`
+    // or they would find equal files on their own disk
+    const hideFirst = machine === 0 ? ':' : `mount -t tmpfs none ${this.dir}/m0`
+    const prelude = `hostname ${name}; ${hideFirst}; nightshift() { ${program} "$@"; }`
     const env = { HOME: home, NIGHTSHIFT_DATA: join(home, 'data'), PATH: '/usr/bin:/usr/sbin', DOCKER_HOST: 'none' }
     const args = ['--uts', ...this.internet.on(name), 'bash', '-ec', `${prelude}\n${script}`]
     return (await execute('unshare', args, { cwd: home, env: { ...env, ...this.#env } })).stdout
@@ -74,12 +76,12 @@ export class JoinedPool {
   }
 
   /** Runs `map` in a project of random files, and checks them on every machine. */
-  async sendProject(bytes: number, { files = 1, isNamed = false } = {}): Promise<number> {
+  async sendProject(bytes: number, { files = 1, isNamed = false, share = 'all' } = {}): Promise<number> {
     const dir = (await this.run(`cd $(mktemp -d -p .); pwd; ${randomFiles(bytes, files)}`)).trim()
     if (isNamed) await this.run(`echo 'x*' > ${dir}/.gitignore`)
     const command = `cksum ${isNamed ? 'xaaa' : 'x*'} | cmp - sums && ${BARRIER}; test $? = 0 -a {} != 0`
     return await this.bytesSentFor(
-      async () => await this.run(`cd ${dir}; nightshift map '${command}' ::: $(seq ${this.size})`)
+      async () => await this.run(`cd ${dir}; nightshift map --share ${share} '${command}' ::: $(seq ${this.size})`)
     )
   }
 

@@ -16,9 +16,12 @@ beforeAll(async () => {
 })
 afterAll(async () => await pool.close())
 
-it.each([{ files: 100 }, { isNamed: true }])('sends a project once for two joined machines: %o', async options => {
-  expect((await pool.sendProject(BYTES, options)) / BYTES).toBeCloseTo(1, 0)
-})
+it.each([{ files: 100, share: 'snapshot' }, { isNamed: true }])(
+  'sends a project once for two joined machines: %o',
+  async options => {
+    expect((await pool.sendProject(BYTES, options)) / BYTES).toBeCloseTo(1, 0)
+  }
+)
 
 it("sends an app's model once", async () => {
   expect((await pool.sendApp(BYTES)) / BYTES).toBeCloseTo(1, 0)

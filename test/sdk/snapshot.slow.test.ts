@@ -34,7 +34,7 @@ it('loses no write of sequential commands, named or not', async () => {
   const script = { 'log.sh': 'printf $1 >>unnamed' }
   const cwd = await folder(script)
   await client.map({ cwd, command: 'printf {} >>all; sh log.sh {}', values: [1, 2, 3], jobs: 1, overwrite: true })
-  expect(treeOf(cwd)).toEqual({ ...script, all: '123', unnamed_1: '1', unnamed_2: '2', unnamed: '3' })
+  expect(treeOf(cwd)).toEqual({ ...script, all: '123', unnamed: '123' })
 })
 
 it('keeps a file that a command replaced without having been sent it', async () => {

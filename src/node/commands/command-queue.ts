@@ -35,7 +35,7 @@ export class CommandQueue {
   readonly #held: HeldResults | undefined
   readonly #lanes = new Map<number, Lane>()
   readonly #stopping = new AbortController()
-  readonly #progressTimer = setInterval(() => this.#reportProgress(), PROGRESS_INTERVAL_MS)
+  readonly #progressTimer = setInterval(() => this.#tick(), PROGRESS_INTERVAL_MS)
   #waiting: QueuedCommand[] = []
   /** identifies the last `progress` message */
   #reported = ''
@@ -218,10 +218,17 @@ export class CommandQueue {
     if (this.#held === undefined && !isLocal) content.discard()
   }
 
+  #tick(): void {
+    const { link, context } = this.#job
+    if (!link.isAttached) return
+    this.#reportProgress()
+    const startedAt = Math.min(...this.running.map(task => task.startedAt))
+    context.layout.caller?.root.poll(Date.now() - startedAt, context.layout.recorded)
+  }
+
   /** Tells the coordinator which commands run, and which wait for other jobs, whenever that changes. */
   #reportProgress(): void {
     const { link } = this.#job
-    if (!link.isAttached) return
     const running = this.#runningTasks()
       .map(task => task.progress)
       .filter(({ ranMs }) => ranMs >= MIN_REPORTED_MS)

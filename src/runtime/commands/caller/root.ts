@@ -5,7 +5,10 @@ import { CallerFileSystem } from './file-system.ts'
 import { OwnPrograms } from './own-programs.ts'
 import { type RunWatch, watchesOf } from './run-watch.ts'
 import type { CallerSource } from './source.ts'
-import { CallerTree } from './tree.ts'
+import { CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
+
+/** A running command sees the caller's changes after a tenth of its running time, within these bounds. */
+const POLL_MS = { min: 2000, max: 30_000 } as const
 
 export interface RootOptions {
   /** see `CallerFileSystem` */
@@ -33,6 +36,7 @@ export class CallerRoot {
   /** the tree has everything up to this epoch */
   #epoch = -1
   #refreshing: Promise<void> | undefined
+  #refreshedAt = 0
 
   /** Rejects with the reason if this machine cannot mount it. */
   static async open(parent: string, options: RootOptions): Promise<CallerRoot> {
@@ -90,11 +94,23 @@ export class CallerRoot {
   /** @param epoch from 1 */
   async catchUp(epoch: number): Promise<void> {
     this.expect(epoch)
-    // One in progress has begun too early for this task, or is invalidating what it would use.
-    await this.#refreshing?.catch(() => undefined)
-    if (this.#refreshing === undefined && this.#epoch < epoch)
-      this.#refreshing = this.#refresh().finally(() => (this.#refreshing = undefined))
+    // One in progress may have begun too early for this task, or be invalidating what it would use.
+    while (this.#refreshing !== undefined) await this.#refreshing.catch(() => undefined)
+    if (this.#epoch >= epoch) return
+    const isThorough = this.#epoch < 0
+    this.#epoch = this.#wantedEpoch
+    this.#refreshing = this.#refresh({ isThorough })
     await this.#refreshing
+  }
+
+  /**
+   * Call regularly while commands run, which may be waiting for a file.
+   * @param recorded left out, because the change sets of running commands refer to these versions
+   */
+  poll(runningMs: number, recorded: readonly string[]): void {
+    const intervalMs = Math.min(POLL_MS.max, Math.max(POLL_MS.min, runningMs / 10))
+    const isDue = runningMs >= POLL_MS.min && performance.now() - this.#refreshedAt >= intervalMs
+    if (isDue) this.#refreshing ??= this.#refresh({ isThorough: false, skipped: recorded }).catch(() => undefined)
   }
 
   async close(): Promise<void> {
@@ -102,20 +118,21 @@ export class CallerRoot {
     rmdirSync(this.mount.path)
   }
 
-  async #refresh(): Promise<void> {
-    const isThorough = this.#epoch < 0
-    this.#epoch = this.#wantedEpoch
+  async #refresh(scope: RefreshScope): Promise<void> {
+    const changes = new TreeChanges()
     try {
-      const { paths, invalidations, hasRemovedDirectory } = await this.tree.refresh(isThorough)
-      for (const watch of this.watches.values()) {
-        for (const path of paths) watch.changed.add(path)
-        watch.hasRemovedDirectory ||= hasRemovedDirectory
-      }
-      await this.mount.invalidate(invalidations)
+      await this.tree.refresh(scope, changes)
     } catch (error) {
-      // the kernel may now cache what the tree has dropped
-      await this.mount.close()
+      this.distrust()
       throw error
+    } finally {
+      for (const watch of this.watches.values()) {
+        for (const path of changes.paths) watch.changed.add(path)
+        watch.hasRemovedDirectory ||= changes.hasRemovedDirectory
+      }
+      await this.mount.invalidate(changes.invalidations)
+      this.#refreshedAt = performance.now()
+      this.#refreshing = undefined
     }
   }
 }

@@ -55,6 +55,13 @@ interface KnownListing extends Listing {
   readonly entries: ReadonlyMap<string, FileEntry | undefined>
 }
 
+export interface RefreshScope {
+  /** also compare the files of installed programs */
+  readonly isThorough: boolean
+  /** directories that stay as they are */
+  readonly skipped?: readonly string[]
+}
+
 /** What a refresh has found. */
 export class TreeChanges {
   readonly paths = new Set<string>()
@@ -116,13 +123,12 @@ export class CallerTree {
 
   /**
    * Catches up with the caller's machine.
-   * @param isThorough also compare the files of installed programs
+   * @param changes has to be passed on to the kernel even if this rejects
    */
-  async refresh(isThorough: boolean): Promise<TreeChanges> {
+  async refresh(scope: RefreshScope, changes: TreeChanges): Promise<void> {
     // their answers may be older than this call
     await Promise.allSettled(this.#lookups)
-    const changes = new TreeChanges()
-    const check = this.#planCheck(isThorough, changes)
+    const check = this.#planCheck(scope, changes)
     const { entries, listings } = await this.#source().ask({ op: 'check', ...check })
     const compared = new Set(check.digests.map(([path]) => path))
     for (const [path, entry] of entries) {
@@ -135,7 +141,6 @@ export class CallerTree {
       const node = this.known(path)
       if (node !== undefined) this.#replaceListing(node, listing && indexed(listing), changes)
     }
-    return changes
   }
 
   async #lookup(directory: CallerNode, name: string): Promise<CallerNode | undefined> {
@@ -193,7 +198,7 @@ export class CallerTree {
   }
 
   /** A directory's stamp covers its absent names, and the digest of its listing covers the listed entries. */
-  #planCheck(isThorough: boolean, changes: TreeChanges): Check {
+  #planCheck({ isThorough, skipped = [] }: RefreshScope, changes: TreeChanges): Check {
     const directories = [this.root]
     const files: CallerNode[] = []
     const digests: Check['digests'][number][] = []
@@ -201,7 +206,7 @@ export class CallerTree {
       const hasMutableFiles = isThorough || !isInstalled(path)
       if (listing?.digest !== undefined && hasMutableFiles) digests.push([path, listing.digest])
       for (const [name, child] of children ?? []) {
-        if (child === null) continue
+        if (child === null || skipped.includes(child.path)) continue
         if (this.#own.has(child.path)) {
           // such as resolv.conf, which changes with the network
           if (isThorough && child.ownFile !== undefined) this.#drop(child, changes)
