@@ -44,6 +44,8 @@ const startOnBoth: Cluster['start'] = async (spec, commands, options) => {
 }
 const resumable = () => ({ resumption: { id: newJobId({ bytes: randomBytes }) } })
 const awaitSignal = (name: string): string => `until [ -e ${signals}/${name} ]; do sleep 0.1; done`
+/** During an outage, a command on the desktop would wait for programs that it has not used before. */
+const LOAD_PROGRAMS = 'seq 0; sleep 0'
 const signal = async (name: string): Promise<void> => await writeFile(join(signals, name), '')
 const lines = async (name: string): Promise<string[]> =>
   (await readFile(join(signals, name), 'utf8').catch(() => '')).split('\n').filter(line => line !== '')
@@ -62,7 +64,7 @@ describe('a resumable job', () => {
     const commands = shell(
       ...['early', 'late', 'early', 'late'].map(
         when =>
-          `echo $$ >> ${signals}/starts; echo begun; ${awaitSignal(when)}; seq 30000; echo $HOSTNAME > out$PARALLEL_SEQ`
+          `${LOAD_PROGRAMS}; echo $$ >> ${signals}/starts; echo begun; ${awaitSignal(when)}; seq 30000; echo $HOSTNAME > out$PARALLEL_SEQ`
       )
     )
     const first = await startOnBoth(spec, commands, options)
@@ -101,7 +103,8 @@ describe('a resumable job', () => {
   it('gets a result that its worker kept on disk through a restart, unless the command has changed', async () => {
     const spec = { cwd: await cluster.project(), placement: 'remote' as const }
     const options = resumable()
-    const line = (word: string): string => `echo ${word} >> ${signals}/kept; ${awaitSignal('go')}; echo ${word}`
+    const line = (word: string): string =>
+      `${LOAD_PROGRAMS}; echo ${word} >> ${signals}/kept; ${awaitSignal('go')}; echo ${word}`
     await cluster.start(spec, shell(line('a'), line('b')), options)
     await until(async () => (await lines('kept')).length === 2)
     await cluster.coordinator.stop('SIGKILL')

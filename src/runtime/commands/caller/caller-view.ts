@@ -72,7 +72,9 @@ export class CallerView implements View {
     await root.catchUp(epoch)
     for (const mount of this.#overlays.mounts) {
       if (mount.mountedAt !== undefined) continue
-      const mode = (await root.tree.find(mount.target))?.attributes.mode ?? 0o755n
+      // with its listing, a command can create files there while the caller is unreachable
+      const directory = await (mount.role === 'recorded' ? root.tree.list(mount.target) : root.tree.find(mount.target))
+      const mode = directory?.attributes.mode ?? 0o755n
       chmodSync(this.#overlays.upperOf(mount), Number(mode & 0o7777n) | 0o700)
     }
     const stale = this.#staleMounts()

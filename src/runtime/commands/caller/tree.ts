@@ -110,6 +110,13 @@ export class CallerTree {
     return node
   }
 
+  /** Like `find`, and also fetches a directory's listing. */
+  async list(path: string): Promise<CallerNode | undefined> {
+    const node = await this.find(path)
+    if (node?.children !== undefined) await this.#track(this.#list(node))
+    return node
+  }
+
   async lookup(directory: CallerNode, name: string): Promise<CallerNode | undefined> {
     const known = directory.children?.get(name)
     return known === undefined ? await this.#track(this.#lookup(directory, name)) : (known ?? undefined)
@@ -173,16 +180,11 @@ export class CallerTree {
       directory.listing = listing && indexed(listing)
       // Python is about to ask for it
       if (directory.listing?.entries.has('__pycache__') === true)
-        this.#listChild(directory, '__pycache__').catch(() => undefined)
+        this.list(join(directory.path, '__pycache__')).catch(() => undefined)
     }
     const request = this.#listingRequests.get(directory) ?? fetch()
     this.#listingRequests.set(directory, request)
     await request.finally(() => this.#listingRequests.delete(directory))
-  }
-
-  async #listChild(directory: CallerNode, name: string): Promise<void> {
-    const child = await this.lookup(directory, name)
-    if (child?.children !== undefined) await this.#track(this.#list(child))
   }
 
   async #track<T>(lookup: Promise<T>): Promise<T> {
