@@ -12,8 +12,8 @@ import { isWithin } from '../../../../runtime/host/machine-programs.ts'
 import { BoundedMap } from '../../../../util/bounded-map.ts'
 import { hasCredentialName } from './credentials.ts'
 
-/** Directories below the home that are owner-only by convention, whatever they hold. */
-const CONVENTIONALLY_PRIVATE = ['.', '.cache', '.local', '.local/share']
+/** Like the home and its parents, these may be owner-only by convention, whatever they hold. */
+const CONVENTIONALLY_PRIVATE = ['.cache', '.local', '.local/share']
 const SYSTEM = /^\/(usr|s?bin|lib\w*|etc|opt|nix|snap|var\/cache\/fontconfig|var\/lib\/texmf)(\/|$)/
 /** Mount points, and where the C library looks for the services of a machine. */
 const ALWAYS_PASSED = ['/proc', '/sys', '/dev', '/var/run/nscd', '/run/systemd', '/var/lib/sss/pipes', '/var/cache']
@@ -56,7 +56,7 @@ export class SharingRules {
     this.#isNarrow = sharingOf(env) === 'project'
     this.#state = hidden
     const home = CONVENTIONALLY_PRIVATE.map(path => join(this.#home, path))
-    this.#conventional = new Set([...home, ...temporary, ...caches])
+    this.#conventional = new Set([...lineage(this.#home), ...home, ...temporary, ...caches])
     for (const path of [cwd, env['PWD'] ?? cwd, ...recorded, ...temporary, ...caches, ...ALWAYS_PASSED])
       this.#allowWayTo(resolve(cwd, path))
     const basefiles = (env['NIGHTSHIFT_BASEFILES'] ?? '').split(delimiter).filter(path => path !== '')
