@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, rm, symlink, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
@@ -62,6 +63,16 @@ it('shows each command what was written before it was submitted', async () => {
 
   await writeFile(join(cwd, 'edited'), 'NEW')
   expect(await onDesktop({ cwd }, 'cat edited')).toEqual(['NEW'])
+})
+
+it('runs a command again if a file is replaced between two of its reads', async () => {
+  const cwd = await projectWith({ file: 'old' })
+  const line = `cat file; touch ${signals}/read; until [ -e ${signals}/replaced ]; do sleep 0.1; done; cat file 2>&-; true`
+  const job = await cluster.start({ cwd, placement: 'remote' }, shell(line), { close: false })
+  await until(() => existsSync(join(signals, 'read')))
+  await writeFile(join(cwd, 'file'), 'newer')
+  await job.add([{ seq: 2, argv: ['touch', join(signals, 'replaced')] }])
+  expect((await job.done).results.map(outcomeOf)).toEqual(['newernewer', ''])
 })
 
 it('records the same changes as on the caller', async () => {

@@ -223,7 +223,8 @@ export class CommandQueue {
     if (!link.isAttached) return
     this.#reportProgress()
     const startedAt = Math.min(...this.running.map(task => task.startedAt))
-    context.layout.caller?.root.poll(Date.now() - startedAt, context.layout.recorded)
+    const { caller, recorded, temporary, caches } = context.layout
+    caller?.root.poll(Date.now() - startedAt, [...recorded, ...temporary, ...caches])
   }
 
   /** Tells the coordinator which commands run, and which wait for other jobs, whenever that changes. */

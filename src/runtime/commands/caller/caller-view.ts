@@ -31,7 +31,7 @@ export class CallerView implements View {
   readonly #isPersistent: boolean
   readonly #dir: string
   readonly #overlays: Overlays
-  readonly #watch = new RunWatch(() => this.launcher.send(['signal', 'KILL']))
+  readonly #watch: RunWatch
 
   constructor(layout: ViewLayout, caller: CallerAccess, dir: string) {
     const { root, uid, gid } = caller
@@ -43,6 +43,8 @@ export class CallerView implements View {
       .flatMap(role => layout[role].map(target => ({ role, target })))
       .map((mount, id): Mount => ({ ...mount, id, lower: ['real'], dirty: [] }))
     this.#overlays = new Overlays(layout, dir, mounts, this.pathPrefix)
+    const overlaid = mounts.map(({ target }) => target)
+    this.#watch = new RunWatch(overlaid, () => this.launcher.send(['signal', 'KILL']))
     mkdirSync(join(dir, 'root'))
     for (const { id, target } of mounts) symlinkSync(`../root${target}`, `${dir}/${id}/real`)
     const writable = [...(layout.writableMounts ?? [])]
@@ -93,7 +95,7 @@ export class CallerView implements View {
     const changed = [...this.#watch.changed].filter(path => this.#caller.root.tree.known(path)?.children === undefined)
     this.#watch.clear()
     if (hasRemovedDirectory || obstacle !== undefined || (await this.#holdsAny(changed))) return false
-    for (const mount of stale) this.#dropCachedNames(mount)
+    for (const mount of stale) await this.#dropCachedNames(mount)
     return true
   }
 
@@ -107,7 +109,7 @@ export class CallerView implements View {
     for (const mount of this.#overlays.mounts.filter(({ role }) => role === 'recorded')) {
       const own = paths.filter(path => isWithin(path, [mount.target]))
       for (const path of own) removeEntry(this.#overlays.upperOf(mount) + path.slice(mount.target.length))
-      if (own.length > 0) this.#dropCachedNames(mount)
+      if (own.length > 0) await this.#dropCachedNames(mount)
     }
     this.#caller.root.expire()
     return true
@@ -162,8 +164,9 @@ export class CallerView implements View {
   }
 
   /** A remount empties the directory cache of a file system that is in use. */
-  #dropCachedNames({ target }: Mount): void {
+  async #dropCachedNames({ target }: Mount): Promise<void> {
     this.launcher.send(['mount', 'overlay', this.pathPrefix + target, MS_REMOUNT, ''])
+    await this.launcher.ask(['ping'])
   }
 
   /** Whether a process has one of these files open or mapped. */

@@ -32,7 +32,7 @@ interface Parts {
   readonly reportsWrites: boolean
   /** the process has met something that would have gone differently on the caller's machine */
   readonly onObstacle: (pid: number, obstacle: Obstacle) => void
-  readonly onLookup: (path: string, isPresent: boolean) => void
+  readonly onLookup: (pid: number, path: string, isPresent: boolean) => void
 }
 
 /** Answers the kernel's FUSE requests from the caller's tree. */
@@ -71,7 +71,7 @@ export class CallerFileSystem {
     const { opcode, body } = request
     switch (opcode) {
       case OPCODE.lookup:
-        return await this.#lookup(node, fuse.nameAt(body, 0))
+        return await this.#lookup(request.pid, node, fuse.nameAt(body, 0))
       case OPCODE.getattr:
         return fuse.attributesReply(node.attributes)
       case OPCODE.readlink:
@@ -102,9 +102,9 @@ export class CallerFileSystem {
     }
   }
 
-  async #lookup(directory: CallerNode, name: string): Promise<Buffer> {
+  async #lookup(pid: number, directory: CallerNode, name: string): Promise<Buffer> {
     const node = await this.#parts.tree.lookup(directory, name)
-    this.#parts.onLookup(join(directory.path, name), node !== undefined)
+    this.#parts.onLookup(pid, join(directory.path, name), node !== undefined)
     if (node === undefined) return fuse.entryReply()
     // a socket or FIFO leads to a process on the caller's machine
     if (![fs.S_IFDIR, fs.S_IFREG, fs.S_IFLNK].includes(node.type)) throw new Error('WITHHELD')

@@ -61,7 +61,10 @@ export class CallerRoot {
       content: this.content,
       reportsWrites,
       onObstacle: (pid, obstacle) => watchesOf(pid, this.watches).forEach(watch => watch.report(obstacle)),
-      onLookup: (looked, isPresent) => this.ownPrograms.recordLookup(looked, isPresent)
+      onLookup: (pid, looked, isPresent) => {
+        this.ownPrograms.recordLookup(looked, isPresent)
+        this.#reportIfStale(pid, looked)
+      }
     })
   }
 
@@ -105,17 +108,23 @@ export class CallerRoot {
 
   /**
    * Call regularly while commands run, which may be waiting for a file.
-   * @param recorded left out, because the change sets of running commands refer to these versions
+   * @param overlaid left out, because an overlay cannot follow changes of its lower layer
    */
-  poll(runningMs: number, recorded: readonly string[]): void {
+  poll(runningMs: number, overlaid: readonly string[]): void {
     const intervalMs = Math.min(POLL_MS.max, Math.max(POLL_MS.min, runningMs / 10))
     const isDue = runningMs >= POLL_MS.min && performance.now() - this.#refreshedAt >= intervalMs
-    if (isDue) this.#refreshing ??= this.#refresh({ isThorough: false, skipped: recorded }).catch(() => undefined)
+    if (isDue) this.#refreshing ??= this.#refresh({ isThorough: false, skipped: overlaid }).catch(() => undefined)
   }
 
   async close(): Promise<void> {
     await this.mount.close()
     rmdirSync(this.mount.path)
+  }
+
+  /** An overlay looks a name up again just before it fails for it. */
+  #reportIfStale(pid: number, path: string): void {
+    if (![...this.watches.values()].some(({ stale }) => stale.has(path))) return
+    for (const watch of watchesOf(pid, this.watches)) if (watch.stale.has(path)) watch.report({ kind: 'changed', path })
   }
 
   async #refresh(scope: RefreshScope): Promise<void> {
@@ -126,10 +135,7 @@ export class CallerRoot {
       this.distrust()
       throw error
     } finally {
-      for (const watch of this.watches.values()) {
-        for (const path of changes.paths) watch.changed.add(path)
-        watch.hasRemovedDirectory ||= changes.hasRemovedDirectory
-      }
+      for (const watch of this.watches.values()) watch.record(changes)
       await this.mount.invalidate(changes.invalidations)
       this.#refreshedAt = performance.now()
       this.#refreshing = undefined

@@ -1,5 +1,7 @@
 import { refusalCode } from '../../../protocol/caller-files.ts'
 import { tryReadText } from '../../../util/try-read.ts'
+import { isWithin } from '../../host/machine-programs.ts'
+import type { TreeChanges } from './tree.ts'
 
 /** Why an attempt on another machine may not have the result that it has on the caller's. */
 export interface Obstacle {
@@ -23,10 +25,20 @@ export class RunWatch {
   /** paths that have changed on the caller's machine since `clear` */
   readonly changed = new Set<string>()
   hasRemovedDirectory = false
+  /** Those of them that an overlay may have cached. It fails with ESTALE for these until its cache is emptied. */
+  readonly stale = new Set<string>()
+  readonly #overlaid: readonly string[]
   readonly #onObstacle: () => void
 
-  constructor(onObstacle: () => void) {
+  constructor(overlaid: readonly string[], onObstacle: () => void) {
+    this.#overlaid = overlaid
     this.#onObstacle = onObstacle
+  }
+
+  record({ paths, replaced, hasRemovedDirectory }: TreeChanges): void {
+    for (const path of paths) this.changed.add(path)
+    for (const path of replaced) if (isWithin(path, this.#overlaid)) this.stale.add(path)
+    this.hasRemovedDirectory ||= hasRemovedDirectory
   }
 
   report(obstacle: Obstacle): void {
@@ -37,6 +49,7 @@ export class RunWatch {
   clear(): void {
     this.obstacle = undefined
     this.changed.clear()
+    this.stale.clear()
     this.hasRemovedDirectory = false
   }
 }
