@@ -89,7 +89,9 @@ it('records the same changes as on the caller', async () => {
 
 it('moves a command that touches a withheld file to the caller, although it ignores the error', async () => {
   const cwd = await projectWith({ '.env': 'SCALE=100' })
-  const line = 'sleep 0.2; . ./.env 2>&-; echo -n ${SCALE:-1}'
+  // the laptop's slots stay busy until the desktop has started a command
+  const line = `[ $HOSTNAME = laptop ] || : > ${signals}/tried; until [ -e ${signals}/tried ]; do sleep 0.1; done
+    . ./.env 2>&-; echo -n \${SCALE:-1}`
   const job = await cluster.start({ cwd }, [], { close: false })
   await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
   await job.add(shell(line, line, line, line))
