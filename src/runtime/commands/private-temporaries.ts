@@ -5,7 +5,7 @@ import type { ChangeSet } from './change-set.ts'
 import { directoryEntries, type SourcedEntry, StagingArea } from './staging-area.ts'
 import { entryAt, isUntouched, lineage, listNamesIfReadable, listTree, lstatIfExists, makeAccessible } from './tree.ts'
 
-/** The user's small files are copied, so that a command can write over them. The rest is read-only. */
+/** The user's first small files in each directory are copied, so that a command can write over them. The rest is read-only. */
 const MAX_COPIED = { files: 100, bytes: 64 * 1024 } as const
 const MAX_DISCARDED = 16
 
@@ -37,9 +37,9 @@ export class PrivateTemporaries {
     const kept = [...this.#targets, ...this.#mountPoints]
     const directories = new Set(kept.flatMap(lineage))
     const entries: SourcedEntry[] = directoryEntries(kept)
-    let copies = 0
     for (const directory of directories) {
       if (!isWithin(directory, this.#targets) || this.#mountPoints.includes(directory)) continue
+      let copies = 0
       for (const path of listNamesIfReadable(directory).map(name => join(directory, name))) {
         const stats = directories.has(path) ? undefined : lstatIfExists(path)
         if (stats === undefined) continue
