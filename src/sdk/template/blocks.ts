@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { closeSync, createWriteStream, fstatSync, openSync, readSync, statSync } from 'node:fs'
-import { appendFile, rm, statfs, writeFile } from 'node:fs/promises'
+import { appendFile, unlink, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { readRange } from '../../fs/operations.ts'
@@ -150,7 +150,7 @@ export async function* splitOpenStream(
     const complete = stored(blocks.slice(0, -1))
     const next = join(directory, `stdin-${blockCount}`)
     await writeFile(next, bytesOf(blocks.at(-1) ?? []))
-    if (totalBytes <= MAX_BUFFERED_BYTES) await rm(path)
+    if (totalBytes <= MAX_BUFFERED_BYTES) await unlink(path)
     path = next
     options = { ...given, skipFirstLine: false }
     splitAtBytes = minBytes
