@@ -5,7 +5,7 @@ import type { ChangeSet } from './change-set.ts'
 import { directoryEntries, type SourcedEntry, StagingArea } from './staging-area.ts'
 import { entryAt, isUntouched, lineage, listNamesIfReadable, listTree, lstatIfExists, makeAccessible } from './tree.ts'
 
-/** The user's first small files in each directory are copied, so that a command can write over them. The rest is read-only. */
+/** The user's first small files in a directory are copied, so that commands can write them. The rest is read-only. */
 const MAX_COPIED = { files: 100, bytes: 64 * 1024 } as const
 const MAX_DISCARDED = 16
 
