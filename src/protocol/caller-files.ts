@@ -10,21 +10,21 @@ const INSTALLED =
   /^\/(usr|s?bin|lib\w*|nix|snap)(\/|$)|\/(site-packages|dist-packages|node_modules|lib\/python3\.\d+)(\/|$)/
 
 /** An entry's attributes as text. As in git's index, they identify its version, so that content need not be hashed. */
-export type Stamp = string
+export type EntryStamp = string
 
 export type Attributes = Pick<BigIntStats, 'mode' | 'size' | 'nlink' | 'ino' | 'mtimeNs' | 'ctimeNs'>
 
 /** A symlink that is withheld has no target. */
-export type FileEntry = readonly [stamp: Stamp, target?: string]
+export type FileEntry = readonly [stamp: EntryStamp, target?: string]
 
-export interface Listing {
+export interface DirectoryListing {
   readonly digest: string
   /** `type` is a `DT_` constant. A name without an entry has to be looked up */
   readonly names: readonly (readonly [name: string, type: number, entry?: FileEntry])[]
 }
 
 export interface Check {
-  readonly stamps: readonly (readonly [path: string, stamp: Stamp])[]
+  readonly stamps: readonly (readonly [path: string, stamp: EntryStamp])[]
   readonly digests: readonly (readonly [directory: string, digest: string])[]
 }
 
@@ -32,16 +32,16 @@ export interface Check {
 export interface FileQueries {
   readonly lookup: (query: { readonly path: string }) => FileEntry | null
   /** null for a directory that is large, withheld or unreadable */
-  readonly list: (query: { readonly path: string }) => Listing | null
+  readonly list: (query: { readonly path: string }) => DirectoryListing | null
   /** without entries, whatever the directory's size */
-  readonly names: (query: { readonly path: string }) => Listing['names']
+  readonly names: (query: { readonly path: string }) => DirectoryListing['names']
   /** what has changed */
   readonly check: (query: Check) => {
     readonly entries: readonly (readonly [path: string, entry: FileEntry | null])[]
-    readonly listings: readonly (readonly [directory: string, listing: Listing | null])[]
+    readonly listings: readonly (readonly [directory: string, listing: DirectoryListing | null])[]
   }
   /** whether the file has this SHA-256 */
-  readonly compare: (query: { readonly path: string; readonly stamp: Stamp; readonly sha256: string }) => boolean
+  readonly compare: (query: { readonly path: string; readonly stamp: EntryStamp; readonly sha256: string }) => boolean
 }
 
 export type QueryOf<Op extends keyof FileQueries> = { readonly op: Op } & Parameters<FileQueries[Op]>[0]
@@ -58,43 +58,43 @@ export function refusalCode(message: string): string | undefined {
 }
 
 /** Installers replace files, so during a job these are checked only through their directories. */
-export function isInstalled(path: string): boolean {
+export function isInstalledPath(path: string): boolean {
   return INSTALLED.test(path)
 }
 
 /** @param mark makes the stamp differ from others with these attributes */
-export function formatStamp({ mode, size, nlink, ino, mtimeNs, ctimeNs }: Attributes, mark: string): Stamp {
+export function formatStamp({ mode, size, nlink, ino, mtimeNs, ctimeNs }: Attributes, mark: string): EntryStamp {
   return `${mode} ${size} ${nlink} ${ino} ${mtimeNs} ${ctimeNs} ${mark}`
 }
 
-export function withoutMark(stamp: Stamp): string {
+export function withoutMark(stamp: EntryStamp): string {
   return stamp.slice(0, stamp.lastIndexOf(' '))
 }
 
-export function parseStamp(stamp: Stamp): Attributes {
+export function parseStamp(stamp: EntryStamp): Attributes {
   const [mode = 0n, size = 0n, nlink = 1n, ino = 0n, mtimeNs = 0n, ctimeNs = 0n] = stamp.split(' ', 6).map(BigInt)
   return { mode, size, nlink, ino, mtimeNs, ctimeNs }
 }
 
-export interface Block {
+export interface FileBlock {
   readonly path: string
-  readonly stamp: Stamp
+  readonly stamp: EntryStamp
   readonly index: number
 }
 
 /** The key under which a block is fetched and cached. Like every key, it starts with a hash. */
-export function blockKey({ path, stamp, index }: Block): string {
+export function blockKey({ path, stamp, index }: FileBlock): string {
   const json = JSON.stringify([path, stamp, index])
   return createHash('sha256').update(json).digest('hex').slice(0, 8) + json
 }
 
 /** Undefined for another kind of key. */
-export function parseBlockKey(key: string): Block | undefined {
+export function parseBlockKey(key: string): FileBlock | undefined {
   if (key[8] !== '[') return undefined
-  const [path, stamp, index] = JSON.parse(key.slice(8)) as [string, Stamp, number]
+  const [path, stamp, index] = JSON.parse(key.slice(8)) as [string, EntryStamp, number]
   return { path, stamp, index }
 }
 
-export function blockSize({ stamp, index }: Block): number {
+export function blockSize({ stamp, index }: FileBlock): number {
   return Math.max(0, Math.min(BLOCK_BYTES, Number(parseStamp(stamp).size) - index * BLOCK_BYTES))
 }

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { errorMessage } from '../../model/errors.ts'
 import {
-  type Block,
+  type FileBlock,
   blockKey,
   blockSize,
   type FileQueries,
@@ -45,7 +45,7 @@ export class CallerLink implements CallerSource {
     return answer as ReturnType<FileQueries[Op]>
   }
 
-  async withBlock<T>(block: Block, use: (file: string) => T): Promise<T> {
+  async withBlock<T>(block: FileBlock, use: (file: string) => T): Promise<T> {
     const read = async (): Promise<T> => {
       const lease = this.#lease([block])
       try {
@@ -60,11 +60,11 @@ export class CallerLink implements CallerSource {
     return await (this.isCached(block) ? read() : this.#patiently(read))
   }
 
-  isCached(block: Block): boolean {
+  isCached(block: FileBlock): boolean {
     return this.#cache.find(blockKey(block)) !== undefined
   }
 
-  prefetch(blocks: readonly Block[]): void {
+  prefetch(blocks: readonly FileBlock[]): void {
     if (!this.#link.isAttached) return
     const lease = this.#lease(blocks)
     void lease.files.then(lease.release)
@@ -83,7 +83,7 @@ export class CallerLink implements CallerSource {
     for (const id of this.#unanswered.keys()) this.receive({ type: 'file-answer', id, error: 'disconnected' })
   }
 
-  #lease(blocks: readonly Block[]): FileLease {
+  #lease(blocks: readonly FileBlock[]): FileLease {
     return this.#downloads.lease(blocks.map(block => ({ key: blockKey(block), size: blockSize(block) })))
   }
 

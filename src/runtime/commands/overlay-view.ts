@@ -3,7 +3,7 @@ import { join, relative } from 'node:path'
 import { isWithin } from '../host/machine-programs.ts'
 import type { ChangeSet } from './change-set.ts'
 import { CAN_MOUNT, Launcher } from './launcher.ts'
-import { type Mount, MS_BIND, MS_RDONLY, Overlays } from './overlays.ts'
+import { type OverlayMount, MS_BIND, MS_RDONLY, Overlays } from './overlays.ts'
 import { mountPoints, sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, StagingArea } from './staging-area.ts'
 import { type FoundFile, listNames, permissions } from './tree.ts'
@@ -11,7 +11,7 @@ import { directoryLayer } from './upper-layer.ts'
 import type { CommandInputs, ViewLayout, View } from './view.ts'
 
 /** Whether this machine's own directory is the lowest layer. */
-const showsReal = ({ lower }: Mount): boolean => lower.includes('real')
+const showsReal = ({ lower }: OverlayMount): boolean => lower.includes('real')
 
 /** A copy-on-write view: the launcher mounts overlays inside bubblewrap and remounts those that were written to. */
 export class OverlayView implements View {
@@ -70,7 +70,7 @@ export class OverlayView implements View {
     const restaged = new Set(changed?.map(path => mounts.findLast(({ target }) => isWithin(path, [target]))))
     // a bytecode cache may belong to inputs that are gone now
     for (const mount of restaged) if (mount?.role === 'recorded') mount.dirty = listNames(this.#overlays.upperOf(mount))
-    const isStale = (mount: Mount): boolean => restaged.has(mount) || (seesCommits && mount.role === 'recorded')
+    const isStale = (mount: OverlayMount): boolean => restaged.has(mount) || (seesCommits && mount.role === 'recorded')
     for (const mount of this.#overlays.remount(this.launcher, isStale)) this.#bindSockets(mount)
   }
 
@@ -85,7 +85,7 @@ export class OverlayView implements View {
     )
   }
 
-  #createLayers(mount: Mount): void {
+  #createLayers(mount: OverlayMount): void {
     const { id, target } = mount
     const { snapshot } = this.#layout
     if (snapshot !== undefined) {
@@ -97,7 +97,7 @@ export class OverlayView implements View {
   }
 
   /** A socket cannot be reached through an overlay. The type of a bind mount is its source. */
-  #bindSockets(mount: Mount): void {
+  #bindSockets(mount: OverlayMount): void {
     const { id, target, role } = mount
     for (const socket of this.#layout.sockets ?? [])
       if (role === 'temporary' && showsReal(mount) && isWithin(socket, [target]) && existsSync(socket))
@@ -106,10 +106,10 @@ export class OverlayView implements View {
 }
 
 /** A directory with a mount point below it cannot be a lower layer. If it is scratch space, the real one is shared. */
-function planMounts(layout: ViewLayout): { readonly mounts: Mount[]; readonly shared: string[] } {
+function planMounts(layout: ViewLayout): { readonly mounts: OverlayMount[]; readonly shared: string[] } {
   const points = mountPoints()
   const staged = layout.snapshot === undefined ? [] : ['inputs', 'snapshot']
-  const mounts: Mount[] = []
+  const mounts: OverlayMount[] = []
   const shared: string[] = []
   for (const role of ['recorded', 'temporary', 'caches', 'imported', 'hidden'] as const) {
     for (const target of layout[role]) {

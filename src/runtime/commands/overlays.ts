@@ -11,7 +11,7 @@ import type { ViewLayout } from './view.ts'
 export const MS_RDONLY = 1
 export const MS_BIND = 4096
 
-export interface Mount {
+export interface OverlayMount {
   /** names its directory in the slot's, which is the launcher's working directory */
   readonly id: number
   readonly target: string
@@ -29,7 +29,7 @@ export interface Mount {
  */
 export class Overlays {
   /** outermost first */
-  readonly mounts: readonly Mount[]
+  readonly mounts: readonly OverlayMount[]
   readonly #dir: string
   readonly #layout: ViewLayout
   readonly #pathPrefix: string
@@ -37,7 +37,7 @@ export class Overlays {
   #hasReportedCaches = false
 
   /** @param pathPrefix see `View` */
-  constructor(layout: ViewLayout, dir: string, mounts: readonly Mount[], pathPrefix = '') {
+  constructor(layout: ViewLayout, dir: string, mounts: readonly OverlayMount[], pathPrefix = '') {
     this.#layout = layout
     this.#dir = dir
     this.#pathPrefix = pathPrefix
@@ -47,12 +47,12 @@ export class Overlays {
         for (const name of ['upper', 'work']) mkdirSync(`${dir}/${id}/${name}`, { recursive: true })
   }
 
-  upperOf({ id }: Mount): string {
+  upperOf({ id }: OverlayMount): string {
     return `${this.#dir}/${id}/upper`
   }
 
   /** Mounts those that are new, were written to or are stale, and returns them. */
-  remount(launcher: Launcher, isStale: (mount: Mount) => boolean): Mount[] {
+  remount(launcher: Launcher, isStale: (mount: OverlayMount) => boolean): OverlayMount[] {
     this.#resetAt = Date.now()
     const stale = this.mounts.filter(mount => mount.mountedAt === undefined || mount.dirty.length > 0 || isStale(mount))
     const targets = stale.map(({ target }) => target)
@@ -67,7 +67,7 @@ export class Overlays {
     return this.mounts.flatMap(mount => (mount.role === 'recorded' ? listTree(this.upperOf(mount), mount.target) : []))
   }
 
-  async collect(launcher: Launcher, changes: ChangeSet, lowerOf: (mount: Mount) => LowerLayer): Promise<void> {
+  async collect(launcher: Launcher, changes: ChangeSet, lowerOf: (mount: OverlayMount) => LowerLayer): Promise<void> {
     for (const mount of this.mounts) {
       const { id, target, role } = mount
       const upper = this.upperOf(mount)
@@ -98,7 +98,7 @@ export class Overlays {
     }
   }
 
-  #mount(launcher: Launcher, mount: Mount): void {
+  #mount(launcher: Launcher, mount: OverlayMount): void {
     const { id, role, lower, dirty } = mount
     const target = this.#pathPrefix + mount.target
     // An overlay mounts on a file system without user attributes, and fails only when it first needs one.

@@ -2,17 +2,17 @@ import { chmodSync, mkdirSync, mkdtempSync, symlinkSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { PathChange } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
-import type { Stamp } from '../../../protocol/caller-files.ts'
+import type { EntryStamp } from '../../../protocol/caller-files.ts'
 import { isWithin } from '../../host/machine-programs.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { Launcher } from '../launcher.ts'
-import { type Mount, MS_BIND, Overlays } from '../overlays.ts'
+import { type OverlayMount, MS_BIND, Overlays } from '../overlays.ts'
 import { sandboxArgs } from '../sandbox.ts'
 import { type FoundFile, listNames, removeEntry } from '../tree.ts'
 import { OPAQUE, parseXattrs } from '../upper-layer.ts'
 import type { CallerAccess, CommandInputs, View, ViewLayout } from '../view.ts'
 import { CallerLowerLayer } from './lower-layer.ts'
-import { type Obstacle, obstacleOf, RunWatch } from './run-watch.ts'
+import { type Obstacle, obstacleOf, SlotWatch } from './slot-watch.ts'
 
 const [MS_REMOUNT, MS_REC] = [32, 16384]
 const MACHINE_MOUNTS = ['/proc', '/sys', '/dev']
@@ -31,7 +31,7 @@ export class CallerView implements View {
   readonly #isPersistent: boolean
   readonly #dir: string
   readonly #overlays: Overlays
-  readonly #watch: RunWatch
+  readonly #watch: SlotWatch
 
   constructor(layout: ViewLayout, caller: CallerAccess, dir: string) {
     const { root, uid, gid } = caller
@@ -41,10 +41,10 @@ export class CallerView implements View {
     this.#dir = dir
     const mounts = (['recorded', 'temporary', 'caches'] as const)
       .flatMap(role => layout[role].map(target => ({ role, target })))
-      .map((mount, id): Mount => ({ ...mount, id, lower: ['real'], dirty: [] }))
+      .map((mount, id): OverlayMount => ({ ...mount, id, lower: ['real'], dirty: [] }))
     this.#overlays = new Overlays(layout, dir, mounts, this.pathPrefix)
     const overlaid = mounts.map(({ target }) => target)
-    this.#watch = new RunWatch(overlaid, () => this.launcher.send(['signal', 'KILL']))
+    this.#watch = new SlotWatch(overlaid, () => this.launcher.send(['signal', 'KILL']))
     mkdirSync(join(dir, 'root'))
     for (const { id, target } of mounts) symlinkSync(`../root${target}`, `${dir}/${id}/real`)
     const writable = [...(layout.writableMounts ?? [])]
@@ -141,7 +141,7 @@ export class CallerView implements View {
   }
 
   /** The stamps of the files that these changes replace, if no process here has read them. */
-  unreadVersions(changes: readonly PathChange[]): Record<string, Stamp> {
+  unreadVersions(changes: readonly PathChange[]): Record<string, EntryStamp> {
     const found = changes.flatMap(({ path }) => {
       const node = this.#caller.root.tree.known(resolve(this.cwd, path))
       return node === undefined || node.wasRead || node.children !== undefined ? [] : [[path, node.entry[0]] as const]
@@ -149,7 +149,7 @@ export class CallerView implements View {
     return Object.fromEntries(found)
   }
 
-  #opacityIn({ id, target }: Mount): (path: string) => Promise<boolean> {
+  #opacityIn({ id, target }: OverlayMount): (path: string) => Promise<boolean> {
     let xattrs: ReturnType<typeof parseXattrs> | undefined
     return async path => {
       xattrs ??= parseXattrs(await this.launcher.ask(['xattrs', `${id}/upper`]))
@@ -158,13 +158,13 @@ export class CallerView implements View {
   }
 
   /** An overlay remembers absent names, whatever its lower layer says. */
-  #staleMounts(): Mount[] {
+  #staleMounts(): OverlayMount[] {
     const changed = [...this.#watch.changed]
     return this.#overlays.mounts.filter(({ target }) => changed.some(path => isWithin(path, [target])))
   }
 
   /** A remount empties the directory cache of a file system that is in use. */
-  async #dropCachedNames({ target }: Mount): Promise<void> {
+  async #dropCachedNames({ target }: OverlayMount): Promise<void> {
     this.launcher.send(['mount', 'overlay', this.pathPrefix + target, MS_REMOUNT, ''])
     await this.launcher.ask(['ping'])
   }

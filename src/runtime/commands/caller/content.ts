@@ -3,7 +3,7 @@ import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { dirname, extname, join } from 'node:path'
 import { stampAt } from '../../../fs/entries.ts'
-import { type Block, BLOCK_BYTES, isInstalled, parseStamp } from '../../../protocol/caller-files.ts'
+import { type FileBlock, BLOCK_BYTES, isInstalledPath, parseStamp } from '../../../protocol/caller-files.ts'
 import { osPath } from '../../../util/os-string.ts'
 import type { CallerSource } from './source.ts'
 import type { CallerNode, CallerTree } from './tree.ts'
@@ -85,10 +85,10 @@ export class CallerContent {
   /** Saves a round trip for each module of an installed package. */
   #prefetchSiblings({ path }: CallerNode): void {
     const extension = extname(path)
-    const directory = MODULE.test(extension) && isInstalled(path) ? this.#tree.known(dirname(path)) : undefined
+    const directory = MODULE.test(extension) && isInstalledPath(path) ? this.#tree.known(dirname(path)) : undefined
     if (directory === undefined || this.#prefetched.has(directory)) return
     this.#prefetched.add(directory)
-    const blocks: Block[] = []
+    const blocks: FileBlock[] = []
     let total = 0
     for (const [name, entry] of directory.listing?.entries ?? []) {
       const size = entry === undefined || extname(name) !== extension ? 0 : Number(parseStamp(entry[0]).size)
@@ -110,7 +110,7 @@ export class CallerContent {
   }
 }
 
-function blockOf({ path, entry }: CallerNode, index: number): Block {
+function blockOf({ path, entry }: CallerNode, index: number): FileBlock {
   return { path, stamp: entry[0], index }
 }
 

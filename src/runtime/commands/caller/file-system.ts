@@ -2,14 +2,14 @@ import { constants as fs } from 'node:fs'
 import { constants } from 'node:os'
 import { basename, join } from 'node:path'
 import { errorMessage } from '../../../model/errors.ts'
-import { type Listing, refusalCode } from '../../../protocol/caller-files.ts'
+import { type DirectoryListing, refusalCode } from '../../../protocol/caller-files.ts'
 import { encodeOsString } from '../../../util/os-string.ts'
 import { tryReadText } from '../../../util/try-read.ts'
 import * as fuse from '../fuse/messages.ts'
 import { type FuseRequest, OPCODE } from '../fuse/messages.ts'
 import { FuseMount } from '../fuse/mount.ts'
 import type { CallerContent } from './content.ts'
-import { type Obstacle, obstacleOf } from './run-watch.ts'
+import { type Obstacle, obstacleOf } from './slot-watch.ts'
 import type { CallerNode, CallerTree } from './tree.ts'
 
 const { EACCES, EINTR, EIO, ENOSYS, EROFS, ESTALE } = constants.errno
@@ -42,7 +42,7 @@ export class CallerFileSystem {
   /** the waiting thread of each unanswered request */
   readonly #pending = new Map<bigint, number>()
   /** by handle: an open directory keeps the names that it had at its first read */
-  readonly #openDirectories = new Map<number, Listing['names']>()
+  readonly #openDirectories = new Map<number, DirectoryListing['names']>()
   #lastHandle = 0
 
   constructor(path: string, parts: Parts) {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { CallerContent } from './content.ts'
 import { CallerFileSystem } from './file-system.ts'
 import { OwnPrograms } from './own-programs.ts'
-import { type RunWatch, watchesOf } from './run-watch.ts'
+import { type SlotWatch, watchesOf } from './slot-watch.ts'
 import type { CallerSource } from './source.ts'
 import { CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
 
@@ -29,7 +29,7 @@ export class CallerRoot {
   readonly content: CallerContent
   readonly ownPrograms = new OwnPrograms()
   /** by the process id of each slot's launcher */
-  readonly watches = new Map<number, RunWatch>()
+  readonly watches = new Map<number, SlotWatch>()
   readonly #fileSystem: CallerFileSystem
   #source: CallerSource | undefined
   #wantedEpoch = 0

@@ -1,4 +1,4 @@
-import type { Block, FileQueries, QueryOf } from '../../../protocol/caller-files.ts'
+import type { FileBlock, FileQueries, QueryOf } from '../../../protocol/caller-files.ts'
 
 /**
  * The way to the caller's machine. Requests wait while it is unreachable, and reject with its refusal or once the job
@@ -7,7 +7,7 @@ import type { Block, FileQueries, QueryOf } from '../../../protocol/caller-files
 export interface CallerSource {
   readonly ask: <Op extends keyof FileQueries>(query: QueryOf<Op>) => Promise<ReturnType<FileQueries[Op]>>
   /** passes the block's file in the worker's cache to `use` */
-  readonly withBlock: <T>(block: Block, use: (file: string) => T) => Promise<T>
-  readonly isCached: (block: Block) => boolean
-  readonly prefetch: (blocks: readonly Block[]) => void
+  readonly withBlock: <T>(block: FileBlock, use: (file: string) => T) => Promise<T>
+  readonly isCached: (block: FileBlock) => boolean
+  readonly prefetch: (blocks: readonly FileBlock[]) => void
 }

@@ -5,8 +5,8 @@ import {
   type Check,
   type FileEntry,
   formatStamp,
-  isInstalled,
-  type Listing,
+  isInstalledPath,
+  type DirectoryListing,
   parseStamp
 } from '../../../protocol/caller-files.ts'
 import { invalidation } from '../fuse/messages.ts'
@@ -51,7 +51,7 @@ export class CallerNode {
   }
 }
 
-interface KnownListing extends Listing {
+interface KnownListing extends DirectoryListing {
   readonly entries: ReadonlyMap<string, FileEntry | undefined>
 }
 
@@ -124,7 +124,7 @@ export class CallerTree {
     return known === undefined ? await this.#track(this.#lookup(directory, name)) : (known ?? undefined)
   }
 
-  async names(directory: CallerNode): Promise<Listing['names']> {
+  async names(directory: CallerNode): Promise<DirectoryListing['names']> {
     if (this.#own.has(directory.path)) return []
     await this.#track(this.#list(directory))
     return directory.listing?.names ?? (await this.#source().ask({ op: 'names', path: directory.path }))
@@ -207,7 +207,7 @@ export class CallerTree {
     const files: CallerNode[] = []
     const digests: Check['digests'][number][] = []
     for (const { path, listing, children } of directories) {
-      const hasMutableFiles = isThorough || !isInstalled(path)
+      const hasMutableFiles = isThorough || !isInstalledPath(path)
       if (listing?.digest !== undefined && hasMutableFiles) digests.push([path, listing.digest])
       for (const [name, child] of children ?? []) {
         if (child === null || skipped.includes(child.path)) continue
@@ -262,7 +262,7 @@ export class CallerTree {
   }
 }
 
-function indexed(listing: Listing): KnownListing {
+function indexed(listing: DirectoryListing): KnownListing {
   return { ...listing, entries: new Map(listing.names.map(([name, , entry]) => [name, entry])) }
 }
 

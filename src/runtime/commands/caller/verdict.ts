@@ -1,6 +1,6 @@
 import type { CommandFailure } from '../../../model/command.ts'
 import type { CallerAccess } from '../view.ts'
-import type { Obstacle } from './run-watch.ts'
+import type { Obstacle } from './slot-watch.ts'
 
 /** A file that keeps changing, such as a log, can only be read where it is. */
 const MAX_STALE_RUNS = 2

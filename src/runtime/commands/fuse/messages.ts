@@ -51,7 +51,7 @@ export interface FuseRequest {
   readonly body: Buffer
 }
 
-export function parseRequest(bytes: Buffer): FuseRequest {
+export function parseFuseRequest(bytes: Buffer): FuseRequest {
   return {
     opcode: bytes.readUInt32LE(4),
     unique: bytes.readBigUInt64LE(8),

@@ -2,7 +2,7 @@ import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import type { Duplex } from 'node:stream'
 import { cachedProgramSource } from '../../../util/program-files.ts'
 import { findPerl, MOUNT_SYSCALL } from '../launcher.ts'
-import { type FuseRequest, initReply, OPCODE, parseRequest, replyHeader } from './messages.ts'
+import { type FuseRequest, initReply, OPCODE, parseFuseRequest, replyHeader } from './messages.ts'
 
 const [MS_RDONLY, MS_NOSUID, MS_NODEV] = [1, 2, 4]
 
@@ -96,7 +96,7 @@ export class FuseMount {
       unread = unread.length === 0 ? bytes : Buffer.concat([unread, bytes])
       while (unread.length >= 4 && unread.length >= unread.readUInt32LE()) {
         const length = unread.readUInt32LE()
-        handle(parseRequest(unread.subarray(0, length)))
+        handle(parseFuseRequest(unread.subarray(0, length)))
         unread = unread.subarray(length)
       }
     })

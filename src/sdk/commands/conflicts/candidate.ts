@@ -5,15 +5,15 @@ import type { PlannedTask } from '../tasks.ts'
 import type { FilledCommand } from '../types.ts'
 
 /** Identifies a version of a file, more strictly than a stamp. */
-export type Version = string
+export type CandidateVersion = string
 
-export function versionOf(info: Stats | undefined): Version {
+export function versionOf(info: Stats | undefined): CandidateVersion {
   return info === undefined ? ABSENT : `${info.ino}:${info.size}:${info.mtimeMs}:${info.ctimeMs}`
 }
 
 /** A path as it was when a rerun was submitted. */
 export interface Sighting {
-  readonly version: Version
+  readonly version: CandidateVersion
   /** the command that had changed it last */
   readonly last: number | undefined
 }
@@ -42,7 +42,7 @@ export interface Candidate<C extends FilledCommand = FilledCommand> {
 /** A file that a command of this run has changed, and what is known about how commands use it. */
 export interface SharedPath {
   /** before the first change */
-  readonly original: Version
+  readonly original: CandidateVersion
   /** the command that changed it first; unknown if that was in an earlier run */
   readonly first?: { readonly task: PlannedTask; readonly rank: number }
   /** the command that changed it last */

@@ -14,7 +14,7 @@ export const MAX_TRIAL_PATHS = 500
 const NEWLINE = 0x0a
 
 /** What a trial found out about one path. */
-export interface Finding {
+export interface PathFinding {
   readonly use: PathUse
   /** for an append: how many lines it added to a file that had content */
   readonly lines?: number
@@ -47,7 +47,11 @@ export function trialPrefix(cwd: string, paths: readonly string[]): readonly str
  * @param tried the same in the trial
  * @returns undefined if the trial ended before the command came to the path
  */
-export async function findingOf(line: string, real: Change, tried: Change | undefined): Promise<Finding | undefined> {
+export async function findingOf(
+  line: string,
+  real: Change,
+  tried: Change | undefined
+): Promise<PathFinding | undefined> {
   const [word, lines] = line.split(' ')
   if (word === 'unknown') return undefined
   if (word === 'overwritten') return { use: 'overwritten' }

@@ -8,7 +8,7 @@ import type { PlannedTask } from '../tasks.ts'
 import type { Change, PathUse } from '../transaction.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
 import { type Candidate, type SharedPath, type Sighting, versionOf } from './candidate.ts'
-import { countLines, type Finding, redirectedUse, startsWith } from './path-use.ts'
+import { countLines, type PathFinding, redirectedUse, startsWith } from './path-use.ts'
 
 /** One change to a file, and what must happen before it can be committed. */
 export interface Assessment {
@@ -96,7 +96,7 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Takes the outcome of a trial. */
-  async learn({ task }: Candidate<C>, path: string, change: Change, { use, lines }: Finding): Promise<void> {
+  async learn({ task }: Candidate<C>, path: string, change: Change, { use, lines }: PathFinding): Promise<void> {
     const shared = this.#paths.get(path)
     if (shared === undefined) return
     const wasEmpty = await this.#startsFromEmpty({ path, change, current: tryLstat(path) }, shared)

@@ -16,7 +16,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import type { CommandJobSpec } from '../../../../model/command.ts'
 import {
-  type Block,
+  type FileBlock,
   BLOCK_BYTES,
   blockSize,
   type Check,
@@ -24,9 +24,9 @@ import {
   type FileQueries,
   type FileQuery,
   formatStamp,
-  isInstalled,
-  type Listing,
-  type Stamp,
+  isInstalledPath,
+  type DirectoryListing,
+  type EntryStamp,
   withoutMark
 } from '../../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../../protocol/commands.ts'
@@ -89,11 +89,11 @@ export class FileServer {
   }
 
   /** Whether a path still has the version that a worker has seen. */
-  isCurrent(path: string, stamp: Stamp): boolean {
+  isCurrent(path: string, stamp: EntryStamp): boolean {
     return withoutMark(orUndefined(() => this.#lookup(path))?.[0] ?? '') === withoutMark(stamp)
   }
 
-  async read(block: Block): Promise<Buffer> {
+  async read(block: FileBlock): Promise<Buffer> {
     const { path, stamp, index } = block
     // from another offset, a key would not be recognized
     if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
@@ -101,13 +101,13 @@ export class FileServer {
     const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
     try {
       const before = this.#verify(fd, block)
-      const mayBeMapped = this.#hasMemoryMaps && !isInstalled(path) && ageMs(before) < WRITEBACK_MS
+      const mayBeMapped = this.#hasMemoryMaps && !isInstalledPath(path) && ageMs(before) < WRITEBACK_MS
       // A write to a page that is already dirty changes no time. After this, each write does.
       if (mayBeMapped) await promisify(fdatasync)(fd).catch(() => undefined)
       const bytes = Buffer.allocUnsafe(blockSize(block))
       const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
       this.#verify(fd, { path, stamp })
-      const isExamined = !isBasefile && !isInstalled(path) && before.size <= MAX_CREDENTIAL_BYTES
+      const isExamined = !isBasefile && !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
       if (isExamined && hasCredentialContent(path, bytes)) throw withheld(path)
       return bytes.subarray(0, count)
     } finally {
@@ -115,13 +115,13 @@ export class FileServer {
     }
   }
 
-  #verify(fd: number, { path, stamp }: Omit<Block, 'index'>): BigIntStats {
+  #verify(fd: number, { path, stamp }: Omit<FileBlock, 'index'>): BigIntStats {
     const stats = fstatSync(fd, { bigint: true })
     if (stats.isFile() && withoutMark(this.#stampOf(stats, '')) === withoutMark(stamp)) return stats
     throw new Error(`ESTALE: ${path} has changed`)
   }
 
-  async #hash(path: string, stamp: Stamp): Promise<string> {
+  async #hash(path: string, stamp: EntryStamp): Promise<string> {
     const hash = createHash('sha256')
     for (let index = 0; blockSize({ path, stamp, index }) > 0; index++) {
       hash.update(await this.read({ path, stamp, index }))
@@ -140,15 +140,15 @@ export class FileServer {
     return this.#entry(standing, stats)
   }
 
-  #list(path: string): Listing | null {
+  #list(path: string): DirectoryListing | null {
     const directory = this.#standing(path, true)
     const found = directory.isWithheld ? undefined : orUndefined(() => this.#readDirectory(directory))
-    if (found === undefined || found.length > MAX_LISTED[isInstalled(path) ? 'installed' : 'other']) return null
+    if (found === undefined || found.length > MAX_LISTED[isInstalledPath(path) ? 'installed' : 'other']) return null
     const entryOf = (name: string): FileEntry | undefined => {
       const stats = this.#mountPoints.has(join(path, name)) ? undefined : lstat(join(path, name))
       return stats && this.#entry(this.rules.standingOf(directory, name, Number(stats.mode)), stats)
     }
-    const names = found.map(([name, type]): Listing['names'][number] => {
+    const names = found.map(([name, type]): DirectoryListing['names'][number] => {
       const entry = orUndefined(() => entryOf(name))
       return entry === undefined ? [name, type] : [name, type, entry]
     })
@@ -157,7 +157,7 @@ export class FileServer {
 
   async #check({ stamps, digests }: Check): Promise<ReturnType<FileQueries['check']>> {
     const entries: [string, FileEntry | null][] = []
-    const listings: [string, Listing | null][] = []
+    const listings: [string, DirectoryListing | null][] = []
     for (const [path, stamp] of stamps) {
       const entry = orUndefined(() => this.#lookup(path)) ?? null
       if (entry?.[0] !== stamp) entries.push([path, entry])
@@ -202,7 +202,7 @@ export class FileServer {
   }
 
   /** Other machines see one file system, in which inode numbers must not repeat. */
-  #stampOf({ dev, ino, mode, size, nlink, mtimeNs, ctimeNs }: BigIntStats, mark: string): Stamp {
+  #stampOf({ dev, ino, mode, size, nlink, mtimeNs, ctimeNs }: BigIntStats, mark: string): EntryStamp {
     const device = BigInt.asUintN(15, (dev ^ this.#projectDevice) % 32749n)
     return formatStamp({ ino: ino ^ (device << 48n), mode, size, nlink, mtimeNs, ctimeNs }, mark)
   }

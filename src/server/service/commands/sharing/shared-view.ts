@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import type { CommandTask, JobMachine } from '../../../../coordinator/commands/task.ts'
 import { type CommandJobSpec, sharingOf } from '../../../../model/command.ts'
 import { errorMessage } from '../../../../model/errors.ts'
-import { type FileQuery, isInstalled, parseBlockKey, type Stamp } from '../../../../protocol/caller-files.ts'
+import { type FileQuery, isInstalledPath, parseBlockKey, type EntryStamp } from '../../../../protocol/caller-files.ts'
 import type { FileAnswer, JobDirectories, ViewOffer } from '../../../../protocol/commands.ts'
 import { jobDirectories } from '../../../../runtime/commands/environment.ts'
 import { yieldIfBusy } from '../../../../runtime/commands/yield.ts'
@@ -56,7 +56,7 @@ export class SharedView {
     return [...this.#served]
   }
 
-  isCurrent(path: string, stamp: Stamp): boolean {
+  isCurrent(path: string, stamp: EntryStamp): boolean {
     return this.#server?.isCurrent(path, stamp) === true
   }
 
@@ -69,7 +69,7 @@ export class SharedView {
       if (block === undefined) yield* others.read(key)
       else {
         yield await serverFor().read(block)
-        if (isInstalled(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
+        if (isInstalledPath(block.path) && served.size < MAX_PREFETCHED_BLOCKS) served.add(key)
       }
     }
     return {

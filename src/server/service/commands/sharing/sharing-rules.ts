@@ -5,7 +5,7 @@ import type { Ignore } from 'ignore'
 import { isEnvironment, readIgnoreRules } from '../../../../fs/project.ts'
 import { realLocation } from '../../../../fs/rooted-dir.ts'
 import { type CommandJobSpec, sharingOf } from '../../../../model/command.ts'
-import { isInstalled } from '../../../../protocol/caller-files.ts'
+import { isInstalledPath } from '../../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../../protocol/commands.ts'
 import { lineage } from '../../../../runtime/commands/tree.ts'
 import { isWithin } from '../../../../runtime/host/machine-programs.ts'
@@ -81,7 +81,7 @@ export class SharingRules {
     const isNamed = parent.isNamed || this.#named.has(path)
     // a job that runs in the home directory has not made a project of its dotfiles
     const isOfProject = isCwd || (parent.isOfProject && !(parent.path === this.#home && name.startsWith('.')))
-    const hasName = this.#state.includes(path) || (!isInstalled(path) && hasCredentialName(path, isDirectory))
+    const hasName = this.#state.includes(path) || (!isInstalledPath(path) && hasCredentialName(path, isDirectory))
     const isCredential = !isCwd && (parent.isCredential || hasName)
     const isIgnored = !isCwd && !isNamed && (parent.isIgnored || this.#isIgnored(path, isDirectory))
     const isOutside = !isNamed && !isOfProject

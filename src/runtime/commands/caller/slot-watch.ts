@@ -19,7 +19,7 @@ export function obstacleOf(path: string, message: string): Obstacle {
 }
 
 /** What happens to the processes of one slot while they use the caller's file system. */
-export class RunWatch {
+export class SlotWatch {
   /** the first one since `clear` */
   obstacle: Obstacle | undefined
   /** paths that have changed on the caller's machine since `clear` */
@@ -55,7 +55,7 @@ export class RunWatch {
 }
 
 /** The watch of the launcher that a process descends from. All of them if that cannot be told. */
-export function watchesOf(pid: number, byLauncher: ReadonlyMap<number, RunWatch>): RunWatch[] {
+export function watchesOf(pid: number, byLauncher: ReadonlyMap<number, SlotWatch>): SlotWatch[] {
   for (let at = pid; at > 1; at = Number(/^PPid:\t(\d+)/m.exec(tryReadText(`/proc/${at}/status`) ?? '')?.[1])) {
     const watch = byLauncher.get(at)
     if (watch !== undefined) return [watch]
