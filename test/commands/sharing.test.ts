@@ -41,8 +41,12 @@ symlinkSync('../.ssh', join(cwd, 'directory-link'))
 symlinkSync('../.netrc', join(cwd, 'file-link'))
 
 /** A worker of a job, which asks what it likes. */
-function worker({ env = {}, files = [] as string[], hasTask = true, directory = cwd } = {}) {
-  const view = new SharedView({ name: 'test', cwd: directory, env: { HOME: home, ...env } }, join(home, 'state'))
+function worker({ env = {}, files = [] as string[], hasTask = true, hasCaller = true, directory = cwd } = {}) {
+  const announced: string[] = []
+  const view = new SharedView({ name: 'test', cwd: directory, env: { HOME: home, ...env } }, join(home, 'state'), {
+    hasCaller: () => hasCaller,
+    onCredential: path => announced.push(path.slice(home.length + 1))
+  })
   const machine = new JobMachine('peer', { name: 'desktop', slots: 1, memoryMiB: 1, isSuspended: false }, 0)
   if (hasTask) machine.assigned.set(1, new CommandTask({ seq: 1, argv: ['true'], files }))
   const ask = async (query: FileQuery): Promise<unknown> => {
@@ -61,7 +65,7 @@ function worker({ env = {}, files = [] as string[], hasTask = true, directory = 
       return refusalCode((error as Error).message)
     }
   }
-  return { ask, readBlock, read: async (name: string) => await readBlock(name, 0) }
+  return { announced, ask, readBlock, read: async (name: string) => await readBlock(name, 0) }
 }
 
 it.each(SHARED)('shares %s', async name => expect(await worker().read(name)).toBe('text'))
@@ -101,6 +105,15 @@ it('shares a named path unless it is a credential, and a basefile even then', as
   ])
   const chosen = worker({ env: { NIGHTSHIFT_BASEFILES: '.env:deploy.pem' } })
   expect([await chosen.read('project/.env'), await chosen.read('project/deploy.pem')]).toEqual(['text', KEY])
+})
+
+it('shares and announces the credentials that a command names, if it cannot move to the caller', async () => {
+  const files = ['.env', 'deploy.pem', 'deep', 'data', 'file-link', '../state/key', '..', '.']
+  const { read, announced } = worker({ files, hasCaller: false })
+  const credentials = ['project/.env', 'project/deploy.pem', 'project/deep/id_rsa', '.netrc']
+  for (const name of [...credentials, 'project/data']) expect(await read(name)).toBe(CONTENT[name] ?? 'text')
+  for (const name of ['project/.env.local', '.ssh/config', 'state/key']) expect(await read(name)).toBe('WITHHELD')
+  expect(announced).toEqual(credentials)
 })
 
 it('narrows sharing to the project, named paths and the system', async () => {

@@ -79,7 +79,8 @@ export class RunningCommandJob {
     this.#remote = new RemoteFiles(spec, origin.dataDir, directory, {
       askForSnapshot: () => this.events.push({ type: 'snapshot-wanted' }),
       refuse: (member, reason) => this.#refuse(member, reason),
-      notify: message => this.events.push({ type: 'notice', message })
+      notify: message => this.events.push({ type: 'notice', message }),
+      hasCaller: () => this.machines[0]?.isLocal === true
     })
     this.persistent = this.#remote.persistent
     if (directory.isReopened) this.#restore()
@@ -416,7 +417,7 @@ export class RunningCommandJob {
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
     if (machine.isLocal) return member.to.send(message)
-    const failed = this.#remote.send(member, message, this.machines[0]?.isLocal === true)
+    const failed = this.#remote.send(member, message)
     if (failed === undefined) return
     this.#takeResult(member, failed, machine.meanMs ?? 1000)
     this.#planSoon()

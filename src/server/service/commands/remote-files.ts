@@ -19,11 +19,11 @@ import type { JobMember } from './job-member.ts'
 import { JobPython } from './job-python.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
 import { type FileSource, ProjectFiles } from './project-files.ts'
-import { SharedView } from './sharing/shared-view.ts'
+import { SharedView, type SharingHooks } from './sharing/shared-view.ts'
 
 /** How long an in-place job waits for other machines to look for their nonce files. */
 const MAX_PROBE_MS = 1000
-const MAX_NOTICES_OF_MOVES = 5
+const MAX_NOTICES_OF_FILES = 5
 
 type FileMessage = Extract<WorkerJobMessage, { type: 'file-query' | 'fetch' | 'blob' | 'checkpoint' }>
 
@@ -31,6 +31,7 @@ interface Hooks {
   readonly askForSnapshot: () => void
   readonly refuse: (member: JobMember, reason: string | undefined) => void
   readonly notify: (message: string) => void
+  readonly hasCaller: SharingHooks['hasCaller']
 }
 
 /**
@@ -49,7 +50,7 @@ export class RemoteFiles {
   /** by peer: why it has no view */
   readonly #withoutView = new Map<string, string>()
   readonly #announced = new Set<string>()
-  readonly #moves = new Set<string>()
+  readonly #fileNotices = new Set<string>()
   /** in place: those that have just joined */
   #newcomers: readonly JobMember[] = []
   /** the reason, if there can be none */
@@ -62,7 +63,11 @@ export class RemoteFiles {
     this.#directory = directory
     this.#files = new ProjectFiles(spec.cwd, hidden)
     this.#python = new JobPython(spec, this.#files)
-    this.#view = new SharedView(spec, dataDir)
+    this.#view = new SharedView(spec, dataDir, {
+      hasCaller: hooks.hasCaller,
+      onCredential: path =>
+        this.#notifyOnce(`the credential ${path} is shared, because a command names it and this machine has no worker`)
+    })
     this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
   }
 
@@ -168,11 +173,12 @@ export class RemoteFiles {
   }
 
   /** Sends an assignment with its files. Returns a failed result if they cannot be listed. */
-  send(member: JobMember, message: SchedulingMessage, hasCaller: boolean): CommandResult | undefined {
+  send(member: JobMember, message: SchedulingMessage): CommandResult | undefined {
     const { to, machine } = member
     if (member.hasView && message.type === 'run') {
       if (message.assignment.command.rerun !== undefined) this.#view.epoch++
       const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
+      const hasCaller = this.#hooks.hasCaller()
       const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
       to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
     } else if (this.persistent !== undefined && !member.hasView) {
@@ -227,11 +233,15 @@ export class RemoteFiles {
   }
 
   #announceMove({ message, remedy }: CommandFailure): void {
-    if (this.#moves.has(message) || this.#moves.size === MAX_NOTICES_OF_MOVES) return
-    this.#moves.add(message)
     const task = this.#spec.persistent === undefined ? 'command' : 'call'
     const advice = /^share .*(?=, or start)/.exec(remedy)?.[0]
-    this.#hooks.notify(`a ${task} moves to this machine: ${message}${advice === undefined ? '' : `; ${advice}`}`)
+    this.#notifyOnce(`a ${task} moves to this machine: ${message}${advice === undefined ? '' : `; ${advice}`}`)
+  }
+
+  #notifyOnce(notice: string): void {
+    if (this.#fileNotices.has(notice) || this.#fileNotices.size === MAX_NOTICES_OF_FILES) return
+    this.#fileNotices.add(notice)
+    this.#hooks.notify(notice)
   }
 
   #announceSnapshot({ machine: { peer, offer } }: JobMember): void {

@@ -62,8 +62,11 @@ export class FileServer {
   /** left out of listings, because a dead network mount would block this process */
   readonly #mountPoints = new Set(mountPoints())
   readonly #fileSystemTypes = new Map<bigint, number>()
+  readonly #onCredential: (path: string) => void
 
-  constructor(spec: CommandJobSpec, directories: JobDirectories) {
+  /** @param onCredential called when it serves a credential that a command requires */
+  constructor(spec: CommandJobSpec, directories: JobDirectories, onCredential: (path: string) => void) {
+    this.#onCredential = onCredential
     this.rules = new SharingRules(spec, directories)
     this.#hasMemoryMaps = spec.persistent !== undefined
     this.#projectDevice = lstatSync(osPath(spec.cwd), { bigint: true }).dev
@@ -97,7 +100,7 @@ export class FileServer {
     const { path, stamp, index } = block
     // from another offset, a key would not be recognized
     if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
-    const { isBasefile } = this.#shared(path)
+    const { isBasefile, isCredential, isRequired } = this.#shared(path)
     const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
     try {
       const before = this.#verify(fd, block)
@@ -107,8 +110,11 @@ export class FileServer {
       const bytes = Buffer.allocUnsafe(blockSize(block))
       const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
       this.#verify(fd, { path, stamp })
-      const isExamined = !isBasefile && !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
-      if (isExamined && hasCredentialContent(path, bytes)) throw withheld(path)
+      const isExamined = !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
+      if (!isBasefile && (isCredential || (isExamined && hasCredentialContent(path, bytes)))) {
+        if (!isRequired) throw withheld(path)
+        this.#onCredential(path)
+      }
       return bytes.subarray(0, count)
     } finally {
       closeSync(fd)

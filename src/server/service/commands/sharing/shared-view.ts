@@ -15,6 +15,12 @@ import { FileServer } from './file-server.ts'
 const SHARED_MEMORY = '/dev/shm'
 const MAX_PREFETCHED_BLOCKS = 4000
 
+export interface SharingHooks {
+  /** whether the caller's machine has a worker in this job, to which a command can move */
+  readonly hasCaller: () => boolean
+  readonly onCredential: (path: string) => void
+}
+
 /** The caller's file system as one job shares it. Only a machine that holds a task of the job gets answers. */
 export class SharedView {
   /** undefined if other machines get at most a snapshot */
@@ -22,14 +28,16 @@ export class SharedView {
   /** see `CallerRoot` */
   epoch = 1
   readonly #spec: CommandJobSpec
+  readonly #hooks: SharingHooks
   readonly #seen = new WeakSet<CommandTask>()
   /** the blocks of installed programs that were served, in that order */
   readonly #served = new Set<string>()
   readonly #started = new WeakSet<JobMachine>()
   #server: FileServer | undefined
 
-  constructor(spec: CommandJobSpec, dataDir: string) {
+  constructor(spec: CommandJobSpec, dataDir: string, hooks: SharingHooks) {
     this.#spec = spec
+    this.#hooks = hooks
     const isOffered = spec.inPlace !== true && spec.placement !== 'local' && sharingOf(spec.env) !== 'snapshot'
     if (!isOffered) return
     const [uid = 0, gid = 0] = [process.getuid?.(), process.getgid?.()]
@@ -93,9 +101,9 @@ export class SharedView {
   #serverFor({ assigned }: JobMachine): FileServer {
     if (this.offer === undefined) throw new Error('WITHHELD: this job shares only a snapshot')
     if (assigned.size === 0) throw new Error('NO_TASK')
-    this.#server ??= new FileServer(this.#spec, this.offer.directories)
+    this.#server ??= new FileServer(this.#spec, this.offer.directories, this.#hooks.onCredential)
     for (const task of assigned.values()) {
-      if (!this.#seen.has(task)) this.#server.rules.addNamed(task.command.files ?? [])
+      if (!this.#seen.has(task)) this.#server.rules.addNamed(task.command.files ?? [], !this.#hooks.hasCaller())
       this.#seen.add(task)
     }
     return this.#server

@@ -29,6 +29,8 @@ export interface Standing {
   readonly isBasefile: boolean
   readonly isCredential: boolean
   readonly isNamed: boolean
+  /** a command that cannot move to this machine names it, so it is shared even if it is a credential */
+  readonly isRequired: boolean
   readonly isOfProject: boolean
   readonly isIgnored: boolean
   readonly isOwnerOnly: boolean
@@ -43,6 +45,7 @@ export class SharingRules {
   readonly #state: readonly string[]
   readonly #basefiles = new Set<string>()
   readonly #named = new Set<string>()
+  readonly #required = new Set<string>()
   /** directories and symlinks that lead to something shared */
   readonly #onTheWay = new Set<string>()
   readonly #conventional: ReadonlySet<string>
@@ -62,15 +65,28 @@ export class SharingRules {
     const basefiles = (env['NIGHTSHIFT_BASEFILES'] ?? '').split(delimiter).filter(path => path !== '')
     for (const path of basefiles) this.#add(this.#basefiles, resolve(cwd, path))
     this.addNamed([...programDirectories(spec), ...(spec.persistent === undefined ? [] : (spec.writable ?? []))])
-    const nothing = { isCredential: false, isNamed: false, isOfProject: false, isIgnored: false, isOwnerOnly: false }
-    this.root = { path: '/', isWithheld: this.#isNarrow, isBasefile: false, ...nothing }
+    this.root = {
+      path: '/',
+      isWithheld: this.#isNarrow,
+      isBasefile: false,
+      isCredential: false,
+      isNamed: false,
+      isRequired: false,
+      isOfProject: false,
+      isIgnored: false,
+      isOwnerOnly: false
+    }
   }
 
   /** Naming the home, or a directory around the project, says nothing about all that it holds. */
-  addNamed(paths: readonly string[]): void {
-    for (const path of paths.map(given => resolve(this.#cwd, given)))
-      if (!this.#named.has(path) && ![this.#home, this.#cwd].some(inner => isWithin(inner, [realLocation(path)])))
-        this.#add(this.#named, path)
+  addNamed(paths: readonly string[], areRequired = false): void {
+    for (const path of paths.map(given => resolve(this.#cwd, given))) {
+      if ((areRequired ? this.#required : this.#named).has(path)) continue
+      const real = realLocation(path)
+      if ([this.#home, this.#cwd].some(inner => isWithin(inner, [real]))) continue
+      this.#add(this.#named, path)
+      if (areRequired && !isWithin(real, this.#state)) this.#add(this.#required, path)
+    }
   }
 
   standingOf(parent: Standing, name: string, mode: number): Standing {
@@ -81,15 +97,17 @@ export class SharingRules {
     const isNamed = parent.isNamed || this.#named.has(path)
     // a job that runs in the home directory has not made a project of its dotfiles
     const isOfProject = isCwd || (parent.isOfProject && !(parent.path === this.#home && name.startsWith('.')))
-    const hasName = this.#state.includes(path) || (!isInstalledPath(path) && hasCredentialName(path, isDirectory))
+    const isState = this.#state.includes(path)
+    const isRequired = !isState && (parent.isRequired || this.#required.has(path))
+    const hasName = isState || (!isInstalledPath(path) && hasCredentialName(path, isDirectory))
     const isCredential = !isCwd && (parent.isCredential || hasName)
     const isIgnored = !isCwd && !isNamed && (parent.isIgnored || this.#isIgnored(path, isDirectory))
     const isOutside = !isNamed && !isOfProject
     const hasOwnerOnlyMode = (mode & READABLE_BY_OTHERS) === 0 && !this.#conventional.has(path)
     const isOwnerOnly = isOutside && (parent.isOwnerOnly || hasOwnerOnlyMode)
     const isOutOfScope = isOutside && this.#isNarrow && !SYSTEM.test(path)
-    const isWithheld = !isBasefile && (isCredential || isIgnored || isOwnerOnly || isOutOfScope)
-    return { path, isWithheld, isBasefile, isCredential, isNamed, isOfProject, isIgnored, isOwnerOnly }
+    const isWithheld = !isBasefile && ((isCredential && !isRequired) || isIgnored || isOwnerOnly || isOutOfScope)
+    return { path, isWithheld, isBasefile, isCredential, isNamed, isRequired, isOfProject, isIgnored, isOwnerOnly }
   }
 
   /** Whether it can be passed through, even if it is withheld. */
