@@ -2,7 +2,7 @@
 import { join, relative } from 'node:path'
 import { pathToFileURL } from 'node:url'
 
-const LOADED_AT_START = /\/src\/(cli|cluster|sdk|api)\//
+const LOADED_AT_START = /\/src\/(cli|cluster|sdk|node|server)\//
 
 /** @returns the files of the cache, relative to `dist` */
 export async function writeCodeCache(dist, chunks) {

@@ -22,7 +22,8 @@ import { colours, EXIT, type Format, print, printJson, printRows, say } from './
 import { formatDuration } from '../util/format.ts'
 import { type ChaosSettings, chaosOptions } from '../cluster/chaos/settings.ts'
 import { TERMINAL } from './terminal.ts'
-import { approveForCluster, warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
+import { warnIfUnsandboxed } from '../sdk/approval/sandbox-warning.ts'
+import { approveForCluster } from '../sdk/approval/unsandboxed.ts'
 
 export function defineChaos(chaos: Command, run: Run): void {
   const some = integerInRange(0, 100)

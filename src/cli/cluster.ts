@@ -17,7 +17,7 @@ import { clusterDirectory } from '../util/paths.ts'
 import { defineChaos } from './cluster-chaos.ts'
 import { addCommand, parseNonNegativeInt, type Run, integerInRange } from './options.ts'
 import { type Columns, type CommandOptions, EXIT, printResult, printRows, say } from './output.ts'
-import { warnIfUnsandboxed } from '../sdk/approval/unsandboxed.ts'
+import { warnIfUnsandboxed } from '../sdk/approval/sandbox-warning.ts'
 import { confirmed } from './prompt.ts'
 import { TERMINAL } from './terminal.ts'
 

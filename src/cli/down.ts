@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { stopBackgroundNode, waitForAll } from '../cluster/node-process.ts'
-import { leaveCluster, localMachineRole } from '../cluster/own-machine.ts'
+import { localMachineRole } from '../cluster/machine-role.ts'
+import { leaveCluster } from '../cluster/own-machine.ts'
 import { readLending } from '../node/lending.ts'
 import { coordinatorOnOtherHost, wrongHost } from '../node/other-hosts.ts'
 import { readPools, releaseAllocations } from '../server/service/pools/pool-file.ts'

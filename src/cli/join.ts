@@ -4,11 +4,11 @@ import {
   followCoordinator,
   joinWith,
   newJoinCode,
-  localMachineRole,
   setUnsandboxed,
   ensureLocalWorker,
   localWorkerStatus
 } from '../cluster/own-machine.ts'
+import { localMachineRole } from '../cluster/machine-role.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { hostPortToMultiaddr, isJoinToken, readJoinCredential } from '../network/join-token.ts'
 import { claimMachineRoot, dataDirectory } from '../util/paths.ts'

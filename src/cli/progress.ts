@@ -1,14 +1,19 @@
 import type { WriteStream } from 'node:tty'
-import { createLogUpdate } from 'log-update'
+import type { createLogUpdate } from 'log-update'
 import { colours, printable, say } from './output.ts'
 import { formatBytes } from '../util/format.ts'
 
 /** Text at the bottom of a terminal that is redrawn in place. */
 export class LiveText {
-  readonly #update: ReturnType<typeof createLogUpdate>
+  readonly #terminal: WriteStream
+  /** loaded for the first text, because its Unicode tables take longer than a short command */
+  #update: ReturnType<typeof createLogUpdate> | undefined
+  #isLoading = false
+  /** waits for `#update` */
+  #pending: string | undefined
 
   private constructor(terminal: WriteStream) {
-    this.#update = createLogUpdate(terminal)
+    this.#terminal = terminal
   }
 
   /** Undefined if the stream is not a TTY. */
@@ -17,6 +22,11 @@ export class LiveText {
   }
 
   show(text: string): void {
+    if (this.#update === undefined) {
+      this.#pending = text
+      if (!this.#isLoading) void this.#load()
+      return
+    }
     // without this, log-update 7.2 leaves old lines on the screen when a text gets shorter
     this.#update.clear()
     this.#update(printable(text))
@@ -24,12 +34,22 @@ export class LiveText {
 
   /** Erases the text, so that ordinary lines can be written. */
   clear(): void {
-    this.#update.clear()
+    this.#pending = undefined
+    this.#update?.clear()
   }
 
   /** Leaves the final text on screen. */
   done(): void {
-    this.#update.done()
+    if (this.#pending !== undefined) this.#terminal.write(`${printable(this.#pending)}\n`)
+    this.#pending = undefined
+    this.#update?.done()
+  }
+
+  async #load(): Promise<void> {
+    this.#isLoading = true
+    this.#update = (await import('log-update')).createLogUpdate(this.#terminal)
+    if (this.#pending !== undefined) this.show(this.#pending)
+    this.#pending = undefined
   }
 }
 

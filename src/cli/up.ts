@@ -2,14 +2,13 @@ import { type Command, InvalidArgumentError } from 'commander'
 import { findCoordinator } from '../sdk/client/connect.ts'
 import {
   newJoinCode,
-  localMachineRole,
-  runsWithoutWorker,
   setUnsandboxed,
   startWithoutWorker,
   startFirstMachine,
   ensureLocalWorker,
   localWorkerStatus
 } from '../cluster/own-machine.ts'
+import { localMachineRole, runsWithoutWorker } from '../cluster/machine-role.ts'
 import { awaitRelay, type OutsideAddresses } from '../cluster/outside-addresses.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { hostPortToMultiaddr } from '../network/join-token.ts'

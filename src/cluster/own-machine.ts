@@ -26,21 +26,9 @@ import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-wa
 import { dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { removeFile } from '../fs/remove-tree.ts'
+import { localMachineRole, runsWithoutWorker } from './machine-role.ts'
 import type { OutsideAddresses } from './outside-addresses.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
-
-/** This machine's role in its owner's cluster: it hosts the coordinator, or has joined one. */
-type MachineRole = { readonly kind: 'first' } | { readonly kind: 'joined'; readonly coordinator: string }
-
-/** Undefined before the first `up` or `join`. */
-export async function localMachineRole(): Promise<MachineRole | undefined> {
-  const cluster = await readOwnCluster(dataDirectory('worker'))
-  if (cluster === undefined) return undefined
-  const { beside, coordinator } = cluster
-  return beside === undefined
-    ? { kind: 'joined', coordinator: coordinator?.name ?? 'another machine' }
-    : { kind: 'first' }
-}
 
 /**
  * Starts the local coordinator and worker unless they are running. The worker joins like any other, and the two read
@@ -85,11 +73,6 @@ export async function startWithoutWorker(signal: AbortSignal, outside?: OutsideA
   await configureCoordinator(coordinatorDir, workerDir, outside, true)
   if ((await runningNode('coordinator', coordinatorDir)) === undefined)
     await startBackgroundNode('coordinator', coordinatorDir, { signal })
-}
-
-/** Whether the last `up` had --no-worker. */
-export async function runsWithoutWorker(): Promise<boolean> {
-  return (await readOwnCluster(dataDirectory('coordinator')))?.noWorker === true
 }
 
 /** A coordinator reads its addresses when it starts. Its jobs continue afterwards. */

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { Nightshift } from '../sdk/client/nightshift.ts'
 import { readEndpoint } from '../server/api/endpoint.ts'
 import { NightshiftError } from '../model/errors.ts'
+import { signalProcess } from '../runtime/processes.ts'
 import { temporaryClustersDir } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
 import { staleProcessDirectories, createProcessDirectory } from '../fs/scratch-directory.ts'
@@ -12,8 +13,11 @@ import { removeClusterDirectory } from './cleanup.ts'
 export interface ThrowAwayCluster {
   /** throws NS_E_CLUSTER with the log tail if the coordinator has exited; it is never restarted */
   readonly connect: () => Promise<Nightshift>
-  /** stops all nodes and deletes their data; throws if cleanup is incomplete */
-  readonly close: () => Promise<void>
+  /**
+   * Stops all nodes and deletes their data. Throws if cleanup is incomplete.
+   * @param isIdle its jobs have ended
+   */
+  readonly close: (isIdle?: boolean) => Promise<void>
 }
 
 /** Shutdown grace period. */
@@ -23,8 +27,8 @@ const GRACE_MS = 500
 interface StandaloneOptions {
   /** at most `MAX_SLOTS` are used */
   readonly slots: number
-  /** false skips the self-test of containers, and offers none; default true */
-  readonly containers?: boolean
+  /** it runs only command jobs, and starts nothing that apps need */
+  readonly isForCommands?: boolean
   readonly signal?: AbortSignal
 }
 
@@ -57,7 +61,10 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
   }
   return {
     connect,
-    close: async () => {
+    close: async (isIdle = false) => {
+      // It has no sandbox to stop, and its launchers end with it.
+      if (isIdle && 'slots' in options && options.isForCommands === true && (await nodeIsRunning(coordinator)))
+        signalProcess(coordinator.pid, 'SIGKILL')
       // Nodes that fail to stop are killed by the cleanup below.
       await stopNodes([...workers, coordinator], GRACE_MS).catch(() => undefined)
       await removeClusterDirectory(dir)
@@ -65,10 +72,10 @@ export async function throwAwayCluster(options: StandaloneOptions | WorkersOptio
   }
 }
 
-async function startStandalone(dir: string, { slots, containers = true, signal }: StandaloneOptions): Promise<Cluster> {
+async function startStandalone(dir: string, { slots, isForCommands, signal }: StandaloneOptions): Promise<Cluster> {
   try {
     const args = ['coordinator', '--worker-slots', String(Math.min(slots, MAX_SLOTS)), '--api-port', '0']
-    if (!containers) args.push('--no-containers')
+    if (isForCommands === true) args.push('--commands-only', '--no-containers')
     const coordinator = await startNodeProcess([...args, ...(await localNetwork(dir))], {
       dataDir: join(dir, 'coordinator'),
       logFile: join(dir, 'logs', 'coordinator.log'),

@@ -48,7 +48,7 @@ export async function openCoordinatorData(start: NodeStart<CoordinatorOptions>, 
   const { signal } = start.closing
   await claimDataDir(dataDir)
   const identity = await loadIdentity(dataDir)
-  preloadPrograms()
+  if (options.isForCommands !== true) preloadPrograms()
   const selfTests = new SelfTests()
   const probing = startProbe(start, selfTests)
   const database = opened.add('store', await openNodeStore(dataDir, identity, log, { signal }))
@@ -132,11 +132,12 @@ function startProbe({ options, opened }: NodeStart<CoordinatorOptions>, selfTest
 
 /** Detects the hardware and opens the sandboxes that pass their self-test. */
 async function probeMachine(
-  { dataDir, allowProcessIsolation, unsandboxedForOwner, log }: CoordinatorOptions,
+  { dataDir, allowProcessIsolation, unsandboxedForOwner, isForCommands, log }: CoordinatorOptions,
   { record: onSelfTest }: SelfTests,
   signal: AbortSignal
 ): Promise<ProbedMachine> {
   const [isolation, hardware] = await Promise.all([detectIsolation(), readHardware(dataDir)])
+  if (isForCommands === true) return { hardware, sandboxes: new Map<string, Executor>() }
   if (isolation === 'process' && allowProcessIsolation !== true && unsandboxedForOwner !== true) {
     log.warn(
       {},

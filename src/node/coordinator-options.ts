@@ -28,6 +28,8 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly allowInnerSources?: boolean
   /** serves the HTTP API over libp2p; default: not offered */
   readonly peerApi?: ApiHandler
+  /** for a temporary cluster that runs only command jobs: it opens no sandbox for apps, and serves few routes */
+  readonly isForCommands?: boolean | undefined
   /** for test clusters */
   readonly onTurn?: TurnHook
 }

@@ -1,5 +1,5 @@
 import { type ThrowAwayCluster, throwAwayCluster } from '../cluster/throw-away.ts'
-import { warnIfUnsandboxed } from './approval/unsandboxed.ts'
+import { warnIfUnsandboxed } from './approval/sandbox-warning.ts'
 import type { Frontend } from './frontend.ts'
 
 export interface TeardownEvents {
@@ -18,12 +18,15 @@ export async function withTemporaryCluster<T>(
 ): Promise<T> {
   await warnIfUnsandboxed(frontend)
   const cluster = await throwAwayCluster(options)
+  let isIdle = false
   try {
-    return await work(cluster)
+    const result = await work(cluster)
+    isIdle = true
+    return result
   } finally {
     const timer = setTimeout(() => onSlowTeardown?.(), SLOW_TEARDOWN_MS)
     await cluster
-      .close()
+      .close(isIdle)
       .catch(onTeardownError)
       .finally(() => clearTimeout(timer))
   }

@@ -1,7 +1,8 @@
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { expect, it } from 'vitest'
 import { CachedLoader } from '../../src/cli/code-cache.ts'
+import { builtProgram } from '../../src/util/program-files.ts'
 import { folder } from '../support/folder.ts'
 
 it('caches parts but not the entry, and ignores a cache that V8 rejects', async () => {
@@ -17,4 +18,15 @@ it('caches parts but not the entry, and ignores a cache that V8 rejects', async 
   expect(new CachedLoader(dist).load(file)).toEqual({ sum: 21 })
   await writeFile(cache, 'damaged')
   expect(new CachedLoader(dist).load(file)).toEqual({ sum: 22 })
+})
+
+it('has the parts of the build that start a node or run a map', async () => {
+  const cached = await readdir(builtProgram('code-cache'), { recursive: true })
+  const parts = cached.filter(name => name.endsWith('.bin')).map(name => `parts/${basename(name, '.bin')}.cjs`)
+  const sources = await Promise.all(parts.map(async part => await readFile(builtProgram(part), 'utf8').catch(() => '')))
+  for (const name of ['startCoordinator', 'startWorker', 'createCoordinatorApi', 'planCommands'])
+    expect(
+      sources.some(source => source.includes(`function ${name}(`)),
+      name
+    ).toBe(true)
 })

@@ -66,10 +66,12 @@ describe('terminal output', () => {
     expect(lines).toEqual([expect.stringContaining('"name":"\\u009b2J"')])
   })
 
-  it('escapes control sequences in live text', () => {
+  it('escapes control sequences in live text', async () => {
     const terminal = Object.assign(new PassThrough(), { isTTY: true, columns: 80, rows: 24 })
     LiveText.on(terminal as unknown as WriteStream)?.show('away: \u001b]0;owned\u0007')
-    expect(String(terminal.read())).toContain('away: \\x1b]0;owned\\x07')
+    let shown = ''
+    terminal.on('data', bytes => (shown += String(bytes)))
+    await expect.poll(() => shown).toContain('away: \\x1b]0;owned\\x07')
   })
 })
 

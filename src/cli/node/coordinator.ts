@@ -47,6 +47,7 @@ export function define(command: Command, run: Run): void {
       'allow data sources and destinations at private addresses; every user can then reach your network (SSRF)'
     )
     .addOption(new Option('--worker-slots <n>').argParser(integerInRange(1, 256)).hideHelp())
+    .addOption(new Option('--commands-only').hideHelp())
     .action(run(runCoordinator))
 }
 
@@ -64,6 +65,7 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
   readonly allowInnerSources?: boolean
   /** also run a worker with this many slots, see `serveStandalone` */
   readonly workerSlots?: number
+  readonly commandsOnly?: boolean
 }
 
 async function runCoordinator(given: CoordinatorCommand): Promise<void> {
@@ -104,6 +106,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     allowProcessIsolation: allowProcessIsolation && !isDeployed,
     unsandboxedForOwner: allowProcessIsolation || command.unsandboxedForOwner,
     allowInnerSources: command.allowInnerSources === true,
+    isForCommands: command.commandsOnly,
     onTurn
   })
   limitHeapGrowth()

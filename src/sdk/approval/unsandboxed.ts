@@ -1,19 +1,12 @@
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
+import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import type { ApiClient } from '../client/api-client.ts'
 import { isUnisolated, staysInContainer } from '../client/isolation.ts'
 import type { Frontend } from '../frontend.ts'
 import { requireApproval } from './approve.ts'
+import { warnIfUnsandboxed } from './sandbox-warning.ts'
 import { FULL_ACCESS } from './store.ts'
-
-/** Silent on a machine that has a sandbox. */
-export async function warnIfUnsandboxed({ say }: Frontend): Promise<void> {
-  const problem = await sandboxProblem()
-  if (problem === undefined) return
-  say(`this machine cannot isolate apps (${problem.cause}): this app can do everything you can`)
-  say(`  to get a sandbox: ${problem.remedy}`)
-}
 
 /**
  * Requires full access for directories that go to a local cluster without a sandbox.

@@ -47,7 +47,7 @@ export async function withCommandCluster<T>(
   { mode, jobs, ...options }: CommandClusterOptions,
   work: (client: Nightshift) => Promise<T>
 ): Promise<T> {
-  const { localMachineRole, runsWithoutWorker } = await import('../../cluster/own-machine.ts')
+  const { localMachineRole, runsWithoutWorker } = await import('../../cluster/machine-role.ts')
   if (await runsWithoutWorker())
     throw new NightshiftError('NS_E_NO_COORDINATOR', 'the coordinator is stopped, and was set up with --no-worker', {
       remedy: 'start it with "nightshift up"; add --worker to run commands on this machine too'
@@ -62,7 +62,7 @@ export async function withCommandCluster<T>(
   const cores = availableParallelism()
   // an isolated job exceeds the cores only with more workers
   const size =
-    mode === 'isolated' ? { workers: Math.min(jobs ?? cores, MAX_WORKERS) } : { slots: cores, containers: false }
+    mode === 'isolated' ? { workers: Math.min(jobs ?? cores, MAX_WORKERS) } : { slots: cores, isForCommands: true }
   const role = await localMachineRole()
   frontend.say(
     role?.kind === 'joined'

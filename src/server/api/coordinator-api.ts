@@ -97,15 +97,17 @@ const ROUTES: Readonly<Record<string, readonly Group[]>> = {
   wallet: [['wallet', walletRoutes, ledgerRoutes]]
 }
 
+interface ApiOptions {
+  readonly log: Logger
+  readonly localToken: string
+  readonly remote?: RemoteAccess
+  /** serves only what the client of a command job calls, because each route takes a millisecond to register */
+  readonly isForCommands?: boolean | undefined
+}
+
 /** Builds the coordinator's HTTP API, not yet listening. */
-export function createCoordinatorApi(
-  service: Service,
-  {
-    log,
-    localToken,
-    remote: given
-  }: { readonly log: Logger; readonly localToken: string; readonly remote?: RemoteAccess }
-): FastifyInstance {
+export function createCoordinatorApi(service: Service, options: ApiOptions): FastifyInstance {
+  const { log, localToken, remote: given } = options
   const remote = given ?? {}
   const server = createServer('coordinator', log, remote)
   if (remote.tls === undefined && remote.proxy !== undefined) requireProxy(server, remote.proxy)
@@ -113,11 +115,9 @@ export function createCoordinatorApi(
   server.decorateRequest('ignored', '')
   server.decorateRequest('keyId')
   server.decorateRequest('tokenId')
-  server.register(swagger, { openapi: OPENAPI_DOCUMENT })
   server.register(helmet, { contentSecurityPolicy: false, strictTransportSecurity: remote.tls !== undefined })
   server.register(rateLimit, rateLimits(service, localToken))
-  server.register(files, { root: join(PACKAGE_ROOT, 'dist/static/docs'), prefix: '/docs/' })
-  dashboardRoutes(server, 'coordinator')
+  if (options.isForCommands !== true) addPages(server)
   const page = dashboardAccess(service)
   const authorize = async (request: FastifyRequest): Promise<void> => {
     if (needsNoToken(request)) {
@@ -154,6 +154,22 @@ export function createCoordinatorApi(
     request.body = tolerantInput(body as TSchema, request.body ?? {})
     request.ignored = unknownFields(body as TSchema, request.body)
   })
+  if (options.isForCommands !== true) addRoutes(server, service, page, given === undefined ? localToken : undefined)
+  else
+    for (const add of [jobRoutes, commandRoutes])
+      server.register(async scope => add(taggedRoutes('jobs', scope), service), { prefix: '/v1/computing' })
+  return server
+}
+
+/** The dashboard and the API's documentation. */
+function addPages(server: FastifyInstance): void {
+  server.register(swagger, { openapi: OPENAPI_DOCUMENT })
+  server.register(files, { root: join(PACKAGE_ROOT, 'dist/static/docs'), prefix: '/docs/' })
+  dashboardRoutes(server, 'coordinator')
+}
+
+/** @param ownToken the local token, where the server listens on loopback */
+function addRoutes(server: FastifyInstance, service: Service, page: DashboardAccess, ownToken?: string): void {
   legacyCoordinatorRoutes(server, service)
   server.register(async routes => {
     for (const [base, groups] of Object.entries(ROUTES)) {
@@ -163,13 +179,11 @@ export function createCoordinatorApi(
       baseDocsRoutes(routes, base)
     }
     routes.register(async scope => dashboardSessionRoutes(taggedRoutes('account', scope), page), { prefix: '/v1/auth' })
-    const ownToken = given === undefined ? localToken : undefined
     for (const prefix of ['/v1/computing', '/v1/customer'])
       routes.register(async scope => mapRoute(taggedRoutes('jobs', scope), ownToken), { prefix })
     monitoringRoutes(routes, service)
     apiDocsRoutes(routes)
   })
-  return server
 }
 
 /** Whether a request may store or run something. Signing in and out, and adding funds, do not count. */

@@ -52,7 +52,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
   try {
     if (options.metricsKey !== undefined) await node.service.people.registerMetricsKey(options.metricsKey)
     const token = newLocalToken()
-    const api = createCoordinatorApi(node.service, { log, localToken: token })
+    const api = createCoordinatorApi(node.service, { log, localToken: token, isForCommands: options.isForCommands })
     const listenAt = async (at: number): Promise<RunningServer> => await listen(api, { port: at, dataDir }, token)
     const { listening: server, taken } =
       port === undefined ? await listenOnStablePort(dataDir, listenAt) : { listening: await listenAt(port) }

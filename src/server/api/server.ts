@@ -184,7 +184,9 @@ function validatorCompiler(role: Role): (route: { schema: unknown }) => Validate
     strict: false,
     // the schemas are our own, and compiling the meta-schema would delay the first request
     validateSchema: false,
-    addUsedSchema: false
+    addUsedSchema: false,
+    // optimizing takes a third of the compile time, which the first request waits for
+    code: { optimize: false }
   })
   addFormats.default(ajv)
   return ({ schema }) => {

@@ -32,6 +32,7 @@ export async function serveStandalone(options: ServedCoordinatorOptions, slots: 
       peers: coordinator.addresses,
       own: [coordinator.peerId],
       beside: [{ peer: coordinator.peerId, dataDir: options.dataDir }],
+      sandboxes: options.isForCommands === true ? new Map() : undefined,
       skipBenchmark: true
     })
     // a job that came earlier would report that no machine is connected
