@@ -1,7 +1,16 @@
-import { existsSync, mkdtempSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmdirSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { jobDirectories } from '../../src/runtime/commands/environment.ts'
 import { MemoryPool } from '../../src/runtime/commands/memory.ts'
 import { ResultContent } from '../../src/runtime/commands/result-content.ts'
@@ -47,7 +56,7 @@ async function openSlot(viewKind: ViewKind, source: 'directory' | 'snapshot') {
       pool: new MemoryPool(() => 512),
       onOutput: () => undefined
     })
-  return { dir, run }
+  return { cwd, dir, run }
 }
 
 it.each([
@@ -72,4 +81,55 @@ it.each(['directory', 'snapshot'] as const)('gives each command in a copy of a %
   const outcome = { exitCode: 0, stdout: { data: btoa('real') }, discarded: expect.arrayContaining([created]) }
   expect([await run(line), await run(line)]).toMatchObject([outcome, outcome])
   expect([readFileSync(existing, 'utf8'), existsSync(created)]).toEqual(['real', false])
+})
+
+describe('an overlay that outlasts commands which only add files', () => {
+  const ADDING = 'echo 1 > top; echo 2 > out/added; echo 3 > d/e/added; mkdir -p new/er; ln -s top new/er/link'
+
+  /** The clock stands still, so that the mount never becomes too old. */
+  async function openUsedSlot() {
+    const slot = await openSlot('overlay', 'directory')
+    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 1 })
+    await slot.run(ADDING)
+    return slot
+  }
+
+  it('is rid of them without a new mount', async () => {
+    const { dir } = await openUsedSlot()
+    const [slot = ''] = readdirSync(dir)
+    expect(readdirSync(join(dir, slot, '0/upper'), { recursive: true }).sort()).toEqual(['d', 'd/e', 'out'])
+  })
+
+  it('gives what bash gives', async () => {
+    const { dir, run } = await openUsedSlot()
+    for (const [i, line] of LINES.entries()) {
+      const outcome = await run(line)
+      expect(outcome !== 'rerun' && applyResult(line, outcome, dir, fresh())).toEqual(expected[i])
+      await run(ADDING)
+    }
+  })
+
+  it('does not hide or remove a file that was committed under the same name', async () => {
+    const { cwd, run } = await openUsedSlot()
+    await run('test -e out/same')
+    writeFileSync(join(cwd, 'out/same'), 'theirs')
+    expect(await run('echo mine > out/same')).toMatchObject({ changes: [{ kind: 'file', path: 'out/same' }] })
+    expect(await run('cat out/same')).toMatchObject({ stdout: { data: btoa('theirs') }, changes: [] })
+  })
+
+  it('does not revert what others have done to the directories', async () => {
+    const { cwd, run } = await openUsedSlot()
+    rmdirSync(join(cwd, 'out'))
+    chmodSync(join(cwd, 'd'), 0o700)
+    expect(await run('true')).toMatchObject({ changes: [] })
+    expect(await run('touch d/other')).toMatchObject({ changes: [{ kind: 'file', path: 'd/other' }] })
+  })
+
+  it('is mounted again once it is old', async () => {
+    const { cwd, run } = await openUsedSlot()
+    await run('test -e late')
+    writeFileSync(join(cwd, 'late'), 'committed')
+    vi.advanceTimersByTime(1000)
+    expect(await run('cat late')).toMatchObject({ stdout: { data: btoa('committed') }, changes: [] })
+  })
 })

@@ -77,6 +77,13 @@ sub remove {
   }
 }
 
+# Removes paths through an overlay. Returns the first one that is not gone from the upper layer, such as a whiteout.
+sub undo {
+  my ($merged, $upper, @paths) = @_;
+  for (@paths) { (unlink "$merged/$_" or rmdir "$merged/$_") && !lstat "$upper/$_" or return $_ }
+  '';
+}
+
 # Creates an entry of a checkpoint as the command would have. The source of a symlink is its target.
 sub place {
   my ($kind, $source, $path, $mode, $mtime) = @_;
@@ -142,8 +149,6 @@ sub forward {
 sub run {
   my ($cwd, $stdin, $variables, @argv) = @_;
   my @env = splice @argv, 0, $variables;
-  local @ENV{ map { /^([^=]*)/ } @env };
-  set_env(@env);
   open(my $in, '<', $stdin) or die "cannot open $stdin: $!\n";
   pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
   my ($frames, $child_frames);
@@ -152,6 +157,7 @@ sub run {
   $child = fork // die "fork: $!\n";
   if (!$child) {
     setpgrp;
+    set_env(@env);
     open STDIN, '<&', $in; open STDOUT, '>&', $child_out; open STDERR, '>&', $child_err;
     if ($frames) { require POSIX; POSIX::dup2(fileno $child_frames, 4) }
     !$root or chroot $root or print(STDERR "cannot enter the view: $!\n"), exit 126;
@@ -211,6 +217,7 @@ my %requests = (
     my ($name, $value) = ('user.nightshift', '1');
     syscall($LSETXATTR, $_[0], $name, $value, 1, 0) == 0 or die "the data directory has no extended attributes: $!\n";
   },
+  undo => sub { reply('r', undo(@_)) },
   chroot => sub { $root = $_[0] },
   held => sub { reply('r', join "\0", held()) },
   read => sub { reply('r', slurp($_[0])) },

@@ -50,6 +50,8 @@ type Query =
   /** answered with a relative path and a name for each extended attribute, all separated by NUL */
   | readonly ['xattrs', directory: string]
   | readonly ['read', path: string]
+  /** answered with a path that could not be removed, if there is one */
+  | readonly ['undo', merged: string, upper: string, ...relativePaths: string[]]
   /** answered with the wait status and the CPU milliseconds */
   | readonly ['run', cwd: string, stdin: string, assignments: number, ...assignmentsThenArgv: string[]]
 

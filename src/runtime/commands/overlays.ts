@@ -5,11 +5,18 @@ import type { ChangeSet } from './change-set.ts'
 import { reportDiscarded } from './discarded.ts'
 import type { Launcher } from './launcher.ts'
 import { type FoundFile, listNames, listTree } from './tree.ts'
-import { type LowerLayer, readUpperLayer } from './upper-layer.ts'
+import { type DirectoryModes, type LowerLayer, readUpperLayer, type UpperLayerSummary } from './upper-layer.ts'
 import type { ViewLayout } from './view.ts'
 
 export const MS_RDONLY = 1
 export const MS_BIND = 4096
+
+/**
+ * A new mount costs more than a quick command. So the files of one that has only added some are removed through the
+ * overlay instead. That goes on for about as long as a commit takes, since an overlay may miss what is committed later.
+ */
+const MAX_REUSE_MS = 250
+const MAX_UNDONE_PATHS = 64
 
 export interface OverlayMount {
   /** names its directory in the slot's, which is the launcher's working directory */
@@ -21,7 +28,13 @@ export interface OverlayMount {
   mountedAt?: number
   /** names to remove from the upper layer */
   dirty: readonly string[]
+  /** set while all that commands have written is undone: the directories that this has left in the upper layer */
+  leftovers?: DirectoryModes | undefined
 }
+
+const isYoung = ({ mountedAt = 0 }: OverlayMount): boolean => Math.abs(Date.now() - mountedAt) < MAX_REUSE_MS
+const isClean = (mount: OverlayMount): boolean =>
+  mount.dirty.length === 0 || (mount.leftovers !== undefined && isYoung(mount))
 
 /**
  * The overlay mounts of one slot. Layers get short relative names: they need no escaping, and still resolve once the
@@ -54,7 +67,7 @@ export class Overlays {
   /** Mounts those that are new, were written to or are stale, and returns them. */
   remount(launcher: Launcher, isStale: (mount: OverlayMount) => boolean): OverlayMount[] {
     this.#resetAt = Date.now()
-    const stale = this.mounts.filter(mount => mount.mountedAt === undefined || mount.dirty.length > 0 || isStale(mount))
+    const stale = this.mounts.filter(mount => mount.mountedAt === undefined || !isClean(mount) || isStale(mount))
     const targets = stale.map(({ target }) => target)
     const affected = this.mounts.filter(({ target }) => isWithin(target, targets))
     for (const { target, mountedAt } of affected.toReversed())
@@ -79,10 +92,26 @@ export class Overlays {
             changes.notes.push(`writes to ${path} outside the current directory were discarded; add --write DIR`)
       } else if (role === 'recorded') {
         const listXattrs = async (): Promise<string> => await launcher.ask(['xattrs', `${id}/upper`])
-        mount.dirty = await readUpperLayer({ target, upper, listXattrs, lower: lowerOf(mount) }, changes)
+        const { leftovers } = mount
+        const summary = await readUpperLayer({ target, upper, listXattrs, leftovers, lower: lowerOf(mount) }, changes)
+        mount.dirty = leftovers === undefined ? summary.dirty : [...new Set([...mount.dirty, ...summary.dirty])]
+        if (summary.dirty.length > 0) mount.leftovers = await this.#undo(launcher, mount, summary)
       }
     }
     this.#collectDiscarded(changes)
+  }
+
+  /** Returns the mount's leftovers, or undefined if it has to be mounted again. */
+  async #undo(
+    launcher: Launcher,
+    mount: OverlayMount,
+    { added, parents }: UpperLayerSummary
+  ): Promise<DirectoryModes | undefined> {
+    const { seesCommits, isPersistent = false, snapshot, caller } = this.#layout
+    const isReusable = !seesCommits && !isPersistent && (snapshot ?? caller) === undefined && isYoung(mount)
+    if (!isReusable || added === undefined || added.length > MAX_UNDONE_PATHS) return undefined
+    const failedAt = await launcher.ask(['undo', mount.target, `${mount.id}/upper`, ...added.toReversed()])
+    return failedAt === '' ? new Map([...(mount.leftovers ?? []), ...parents]) : undefined
   }
 
   /** Caches grow during a job. After their first report, they are searched only for what a command may have moved. */
@@ -106,6 +135,7 @@ export class Overlays {
     // file times have fractions of a millisecond
     mount.mountedAt = Date.now() + 1
     mount.dirty = []
+    mount.leftovers = undefined
     if (role === 'hidden') return launcher.send(['mount', 'tmpfs', target, MS_RDONLY, 'mode=700'])
     const options = `userxattr,lowerdir=${lower.map(name => `${id}/${name}`).join(':')}`
     if (role === 'imported') return launcher.send(['mount', 'overlay', target, MS_RDONLY, options])
