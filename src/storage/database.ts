@@ -6,8 +6,9 @@ import { RootedDir } from '../fs/rooted-dir.ts'
 
 /** Poll interval for disk space and file descriptors. */
 const POLL_MS = 50
-/** More than can be written in one poll interval. With less free space, it is checked before every write. */
+/** More than can be written in one poll interval. Each such amount of free space saves the checks of one interval. */
 const AMPLE_FREE_BYTES = 1024 ** 3
+const MAX_UNCHECKED_MS = 1000
 
 /** Behaviour when disk space or file descriptors run out. */
 export interface ShortageOptions {
@@ -34,7 +35,7 @@ export class Database<V> {
   readonly #options: DatabaseOptions
   /** LevelDB creates files by path, even in read-triggered compactions, and would follow another user's symlinks */
   readonly #checkDir: () => string
-  #ampleSpaceAt = -Infinity
+  #hasSpaceUntil = -Infinity
   #spaceCheck: Promise<void> | undefined
   #recovering: Promise<void> | undefined
   /** the phase of recovery during which the database is closed */
@@ -56,7 +57,7 @@ export class Database<V> {
   /** `work` may be retried. */
   async write(work: (level: Level<string, V>) => Promise<unknown>): Promise<void> {
     for (;;) {
-      if (performance.now() - this.#ampleSpaceAt > POLL_MS)
+      if (performance.now() >= this.#hasSpaceUntil)
         await (this.#spaceCheck ??= this.#waitForSpace().finally(() => (this.#spaceCheck = undefined)))
       try {
         await this.read(work)
@@ -79,7 +80,7 @@ export class Database<V> {
     const dirs = secondDir === undefined ? [location] : [location, secondDir]
     const bytesLeft = async (): Promise<number> => Math.min(...(await Promise.all(dirs.map(databaseBytesLeft))))
     const left = await bytesLeft()
-    if (left >= AMPLE_FREE_BYTES) this.#ampleSpaceAt = performance.now()
+    this.#hasSpaceUntil = performance.now() + Math.min(MAX_UNCHECKED_MS, POLL_MS * Math.floor(left / AMPLE_FREE_BYTES))
     if (left >= 0) return
     log?.(`the disk is full, so writes to ${location} wait: free some space`)
     await this.#waitUntil(async () => (await bytesLeft()) >= 0, noSpace(location))

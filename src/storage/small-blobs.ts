@@ -17,6 +17,10 @@ export class SmallBlobs {
   readonly #database: Database<Uint8Array>
   readonly #dir: string
   readonly #puts = new GroupCommit<readonly [string, Uint8Array]>(async blobs => await this.#write(blobs))
+  /** an empty marker is enough: syncing the log covers all that was written before it */
+  readonly #syncs = new GroupCommit<undefined>(
+    async () => await this.#database.write(async level => await level.put('', new Uint8Array(0), { sync: true }))
+  )
   /** deleted since the last compaction */
   #deletedBytes = 0
   #compacting: Promise<void> | undefined
@@ -32,7 +36,8 @@ export class SmallBlobs {
 
   async get(key: string): Promise<Uint8Array | undefined> {
     try {
-      return await this.#database.read(async level => await level.get(key))
+      // a trip through the thread pool costs more than reading a small value
+      return await this.#database.read(level => level.getSync(key))
     } catch (error) {
       throw accessError(error, this.#dir)
     }
@@ -82,12 +87,12 @@ export class SmallBlobs {
   /** Resolves once everything put before the call survives power loss. */
   async sync(): Promise<void> {
     await this.#puts.idle()
-    // an empty marker is enough: syncing the log covers all that was written before it
-    await this.#database.write(async level => await level.put('', new Uint8Array(0), { sync: true }))
+    await this.#syncs.add(undefined)
   }
 
   async close(): Promise<void> {
     await this.#puts.idle()
+    await this.#syncs.idle()
     await this.#compacting
     await this.#database.close()
   }
