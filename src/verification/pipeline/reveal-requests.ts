@@ -33,11 +33,7 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   }
   const { job, chunk, attempt } = found
   if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
-    if (chunk.state === 'VERIFIED' && !comparesBytes(job)) {
-      // the result checker will not run again, so recall now, before acknowledging
-      recallSuperseded(turn, found)
-      return
-    }
+    if (recallIfUnwanted(turn, found)) return
     noteCommit(turn, found, hex(commit.commitment))
     turn.saveChunk(job, chunk)
   } else if (
@@ -53,6 +49,13 @@ export function onCommit(turn: Turn, worker: string, commit: Commit): void {
   // the verdict was lost
   if (attempt.state === 'VERIFIED' && isStored(chunk)) notifyAccepted(turn, found)
   askForReveals(turn, job, chunk)
+}
+
+/** Recalls an attempt whose result comes after the decision, and could not be compared with it. */
+export function recallIfUnwanted(turn: Turn, found: AttemptContext): boolean {
+  const isUnwanted = found.chunk.state === 'VERIFIED' && !comparesBytes(found.job)
+  if (isUnwanted) recallSuperseded(turn, found)
+  return isUnwanted
 }
 
 /** Records the commitment and frees the worker's slot. */

@@ -24,7 +24,7 @@ import type { Turn } from '../../coordinator/turn.ts'
 import { reviewChunk } from './apply.ts'
 import { drawTrustedResult } from './trusted-audits.ts'
 import { awaitsReveals } from './decide.ts'
-import { askForReveal, noteCommit } from './reveal-requests.ts'
+import { askForReveal, noteCommit, recallIfUnwanted } from './reveal-requests.ts'
 import { rejectAndStrike } from './strikes.ts'
 import { mayRevealDirectly, skipsCommitment } from '../attempt-policy.ts'
 import { isAbsent } from '../../coordinator/scheduling/absence.ts'
@@ -69,6 +69,7 @@ function commitImplicitly(
 ): AttemptContext<CommittedAttempt> | undefined {
   const found = findAttempt(turn.state, worker, id)
   if (found === undefined || !mayRevealDirectly(found.attempt)) return undefined
+  if (recallIfUnwanted(turn, found)) return undefined
   const attempt = noteCommit(turn, found, '')
   attempt.reveal = { askedAt: turn.now, lost: 0 }
   return { ...found, attempt }
