@@ -22,8 +22,8 @@ import { announceCheckpoints, isPaused } from './checkpoints.ts'
 
 const HEARTBEAT_MS = 3000
 /**
- * Extra heartbeat delay when there is no lease to renew. The total stays under 10 s, after which a coordinator sends a
- * more expensive probe.
+ * Extra heartbeat delay when there is no lease to renew, and the most that a coordinator can ask for. The total stays
+ * under 10 s, after which it sends a more expensive probe.
  */
 const IDLE_MS = 5000
 /** Retry interval for settlement requests. */
@@ -226,7 +226,8 @@ export function sendHeartbeats(turn: WorkerTurn): void {
     }
     if (view.nextHeartbeatMs > turn.now) continue
     const live = liveAttempts(turn.state, peer)
-    if (live.length === 0 && view.nextHeartbeatMs + IDLE_MS > turn.now) continue
+    const askedMs = (view.heartbeatIntervalMs ?? HEARTBEAT_MS) - HEARTBEAT_MS
+    if (view.nextHeartbeatMs + (live.length === 0 ? IDLE_MS : Math.min(askedMs, IDLE_MS)) > turn.now) continue
     view.nextHeartbeatMs = turn.now + HEARTBEAT_MS
     resendCommits(turn, peer)
     const { load } = turn.state.owner.seen

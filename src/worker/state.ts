@@ -125,6 +125,8 @@ export interface CoordinatorView {
    */
   readonly network?: string
   nextHeartbeatMs: number
+  /** the time between heartbeats that it has asked for */
+  heartbeatIntervalMs?: number | undefined
   nextOfferMs: number
   nextSettleRequestMs: number
   /** the handshake succeeded; until then only receipts are accepted */

@@ -180,6 +180,7 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
     onRecall(turn, peer, message.recall.attempt, message.recall.reason?.code ?? 'CANCELLED')
   else if (message.heartbeatAck !== undefined) {
     noteRenewal(turn, view, message.heartbeatAck)
+    view.heartbeatIntervalMs = message.heartbeatAck.intervalMs
     for (const attempt of message.heartbeatAck.unknown) onRecall(turn, peer, attempt)
   }
 }

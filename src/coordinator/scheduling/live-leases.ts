@@ -32,6 +32,8 @@ import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
 export const LEASE_TTL_MS = 10_000
 /** Added for connected own workers in a large pool: load delays many heartbeats at once, and reruns would add to it. */
 const OVERLOAD_GRACE_MS = 20_000
+/** With that grace they can report less often. Heartbeats are most of the traffic of a large pool. */
+const LARGE_POOL_HEARTBEAT_MS = 7000
 
 /** Whether an absent worker has been awaited long enough. */
 function hasLapsed(turn: Turn, found: AttemptContext): boolean {
@@ -85,8 +87,10 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
 export function onHeartbeat(turn: Turn, worker: string, heartbeat: Heartbeat): void {
   const { adopted, unknown } = renewLeases(turn, worker, heartbeat, false)
   for (const { job, chunk } of adopted) askForReveals(turn, job, chunk)
+  const { state } = turn
+  const pace = isLargePool(state) && state.ownMachines.has(worker) ? { intervalMs: LARGE_POOL_HEARTBEAT_MS } : {}
   const { sentAtMs } = heartbeat
-  turn.send(worker, { heartbeatAck: { unknown, ttlMs: turn.state.config.leaseTtlMs, sentAtMs } })
+  turn.send(worker, { heartbeatAck: { unknown, ttlMs: state.config.leaseTtlMs, sentAtMs, ...pace } })
 }
 
 /**

@@ -74,6 +74,32 @@ describe('late bids', () => {
   })
 })
 
+describe('heartbeats during a job', () => {
+  it.each([
+    ['own', WORKERS, 7000],
+    ['own', 3, 3000],
+    ['untrusted', WORKERS, 3000]
+  ] as const)('of %s workers in a pool of %i are %i ms apart, and keep the leases', (kind, size, intervalMs) => {
+    const net = new SimulatedNetwork(1, { unchecked: true })
+    addPool(net, size, kind, 50_000)
+    const deliver = net.onCoordinator.bind(net)
+    const lastAt = new Map<string, number>()
+    const intervals = new Map<string, number>()
+    net.onCoordinator = event => {
+      if (event.kind === 'message' && event.message.heartbeat?.live.length) {
+        const { sentAtMs } = event.message.heartbeat
+        intervals.set(event.peer, sentAtMs - (lastAt.get(event.peer) ?? 0))
+        lastAt.set(event.peer, sentAtMs)
+      }
+      deliver(event)
+    }
+    net.submit(simulatedJob(ID, { replicas: 1, estimate: 50 }), size)
+    net.quiet(32_000)
+    expect(new Set(intervals.values())).toEqual(new Set([intervalMs]))
+    expect(net.coordinator.jobs.get(ID)?.expiries.size).toBe(0)
+  })
+})
+
 describe('silent own workers in a large pool', () => {
   it('cause no reruns when most are delayed', () => {
     const { net, job, release } = start((message, peer) => !isBid(message) && peer !== 'w0')
