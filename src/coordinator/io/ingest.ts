@@ -34,6 +34,21 @@ export async function ingestJob(io: CoordinatorIo, job: Job, signal: AbortSignal
   }
 }
 
+/** Copies the first chunk while the scan goes on. If that fails it stays as it is, and `ingestJob` reports why. */
+export async function ingestEarly(
+  { blobs }: CoordinatorIo,
+  { record }: Job,
+  content: StepContent,
+  chunk: ChunkRef,
+  signal: AbortSignal
+): Promise<ChunkRef> {
+  const { origin } = chunk
+  if (origin === undefined) return chunk
+  const bytes = readOrigin(blobs, record.spec.source[origin.file] as FileRef, origin)
+  const stored = await content.put(bytes, { signal }).catch(() => undefined)
+  return stored === undefined ? chunk : { ...chunk, sha256: stored.sha256 }
+}
+
 async function* readOrigin(blobs: BlobStore, file: FileRef, origin: ChunkOrigin): AsyncGenerator<Uint8Array> {
   let checksum = 0
   for (const part of origin.parts)

@@ -16,7 +16,7 @@ import { taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { CUTS } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { hashedSource, hashJobSource } from './ingest.ts'
+import { hashedSource, hashJobSource, ingestEarly } from './ingest.ts'
 import { requireJobQuota } from './memory-quota.ts'
 import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
@@ -154,10 +154,29 @@ async function* jobChunks(
   content: StepContent,
   options: CutOptions
 ): AsyncGenerator<ChunkRef> {
-  const step = io.steps.start(job.record.id, totalSize(job.record.spec.source))
-  const scanned = await scanInput(io, job.record, { ...options, onProgress: step.add }).finally(step.end)
+  const scanned = await scanJob(io, job, content, options)
   if (scanned === undefined) await hashJobSource(io, job, content, options.signal)
   yield* scanned ?? storedChunks(io, job, content, options)
+}
+
+async function scanJob(
+  io: CoordinatorIo,
+  job: Job,
+  content: StepContent,
+  options: CutOptions
+): Promise<readonly ChunkRef[] | undefined> {
+  const step = io.steps.start(job.record.id, totalSize(job.record.spec.source))
+  let first: Promise<ChunkRef> | undefined
+  const onFirst = (chunk: ChunkRef): void => {
+    first = ingestEarly(io, job, content, chunk, options.signal)
+  }
+  try {
+    const scanned = await scanInput(io, job.record, { ...options, onProgress: step.add, onFirst })
+    return first === undefined ? scanned : scanned?.with(0, await first)
+  } finally {
+    step.end()
+    await first
+  }
 }
 
 async function* storedChunks(

@@ -81,6 +81,7 @@ interface ScanOptions {
   readonly usualBytes: number
   readonly warn?: Warn
   readonly onProgress?: (bytes: number) => void
+  readonly onFirst?: (chunk: ChunkRef) => void
 }
 
 /** Runs `scanChunks` in a child process, which reads `hostPath` files directly: IPC is far slower than the disk. */
@@ -89,11 +90,12 @@ export async function isolatedScan(
   limits: ProcessLimits,
   source: readonly SourceFile[],
   params: Readonly<Record<string, unknown>>,
-  { signal, warn, usualBytes, onProgress }: ScanOptions
+  { signal, warn, usualBytes, onProgress, onFirst }: ScanOptions
 ): Promise<readonly ChunkRef[] | undefined> {
   const { link, end } = await start(name, limits, signal, {
     ...sourceMethods(source, warn),
-    progress: (bytes: number) => Promise.resolve(onProgress?.(bytes))
+    progress: (bytes: number) => Promise.resolve(onProgress?.(bytes)),
+    first: (chunk: ChunkRef) => Promise.resolve(onFirst?.(chunk))
   })
   try {
     // the process has another working directory

@@ -95,7 +95,12 @@ async function* partition(...call: PartitionCall): AsyncGenerator<ChunkItem> {
 }
 
 async function scan(...call: PartitionCall): Promise<ChunkRef[] | undefined> {
-  return await scanChunks(chunksOf(...call), call[1], bytes => void channel.call('progress', bytes))
+  return await scanChunks(
+    chunksOf(...call),
+    call[1],
+    bytes => void channel.call('progress', bytes),
+    chunk => void channel.call('first', chunk)
+  )
 }
 
 async function assemble(name: string, chunkCount: number, params: Params, notes: unknown): Promise<void> {

@@ -10,12 +10,14 @@ const PROGRESS_BYTES = 32 * 1024 ** 2
 
 /**
  * Finds the byte ranges of all chunks without keeping or hashing their data.
+ * @param onFirst gets the first chunk at once, unless it is small
  * @returns undefined as soon as chunks prove too small, too many, or not to be verbatim parts of the input
  */
 export async function scanChunks(
   chunks: AsyncIterable<ChunkData>,
   source: readonly Pick<SourceFile, 'path'>[],
-  onProgress: (bytes: number) => void
+  onProgress: (bytes: number) => void,
+  onFirst: (chunk: ChunkRef) => void
 ): Promise<ChunkRef[] | undefined> {
   const indexes = new Map(source.map(({ path }, i) => [path, i]))
   const found: ChunkRef[] = []
@@ -29,7 +31,9 @@ export async function scanChunks(
       checksum = crc32(bytes, checksum)
     }
     const { file, parts } = chunk.place()
-    found.push({ sha256: UNKNOWN_HASH, size, origin: { file: indexes.get(file) as number, parts, crc32: checksum } })
+    const ref = { sha256: UNKNOWN_HASH, size, origin: { file: indexes.get(file) as number, parts, crc32: checksum } }
+    found.push(ref)
+    if (found.length === 1 && size >= MIN_SCANNED_CHUNK_BYTES) onFirst(ref)
     total += size
     if (total - reported < PROGRESS_BYTES) continue
     onProgress(total - reported)
