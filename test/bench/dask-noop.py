@@ -15,12 +15,12 @@ def main():
     ) as cluster:
         with Client(cluster) as client:
             client.gather(client.map(nothing, range(500), pure=False))
-            best = 0.0
-            for _ in range(2):
+            rates = []
+            for _ in range(3):
                 start = time.perf_counter()
                 client.gather(client.map(nothing, range(tasks), pure=False))
-                best = max(best, tasks / (time.perf_counter() - start))
-    print(best)
+                rates.append(tasks / (time.perf_counter() - start))
+    print(sorted(rates)[1])
 
 
 if __name__ == '__main__':

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
-import { median } from './measurement.ts'
+import { median, ROUNDS } from './measurement.ts'
 
 /** A command that takes one input as its last argument. */
 interface Workload {
@@ -11,47 +11,49 @@ interface Workload {
   readonly command: string
   /** after each run: fails unless the work was done, and removes its results */
   readonly check?: string
-  /** wall time relative to GNU parallel */
-  readonly goal: number
-  readonly inPlaceGoal?: number
+  readonly goals: Goals
+  readonly inPlaceGoals?: Goals
 }
+
+const PEERS = ['parallel', 'xargs', 'HyperQueue'] as const
+/** Wall time relative to peers. */
+type Goals = Partial<Record<(typeof PEERS)[number], number>>
 
 const gzipOf = (count: number): Workload => ({
   title: `${count} small files, \`gzip -k\``,
   setup: `mkdir in; seq ${count * 200} | split -l 200 -a 5 -d - in/; printf '%s\\n' in/*`,
   command: 'gzip -k',
   check: `[ $(find in -name '*.gz' -print -delete | wc -l) = ${count} ]`,
-  goal: 1.1,
-  inPlaceGoal: 0.4
+  goals: { xargs: 2.5, HyperQueue: 0.7 },
+  inPlaceGoals: { parallel: 0.4 }
 })
 
 const PYTHON: Workload = {
   title: '24 CPU-bound Python runs',
   setup: `echo 'print(sum(i * i % 7 for i in range(6_000_000)))' >work.py; seq 24`,
   command: 'python3 work.py',
-  goal: 1.05
+  goals: { parallel: 1.05 }
 }
 
 const WORKLOADS: Readonly<Record<string, Workload>> = {
-  echo: { title: 'one `echo`', setup: 'echo a', command: 'echo', goal: 3 },
+  echo: { title: 'one `echo`', setup: 'echo a', command: 'echo', goals: { parallel: 1.5 } },
   gzip: gzipOf(3000),
   md5: {
     title: '1 GiB in 4 files, `md5sum`',
     setup: 'for i in 1 2 3 4; do yes $i | head -c 256M >$i.bin; echo $i.bin; done',
     command: 'md5sum',
-    goal: 1.4
+    goals: { parallel: 1.4 }
   },
   skew: {
     title: '60 quick commands, then 8 of 2 s',
     setup: 'yes 0 | head -60; yes 2 | head -8',
     command: 'sleep',
-    goal: 1.1
+    goals: { parallel: 1.1 }
   },
   python: PYTHON,
-  true: { title: '5000 × `true`', setup: 'seq 5000', command: 'true', goal: 0.25 }
+  true: { title: '5000 × `true`', setup: 'seq 5000', command: 'true', goals: { xargs: 1.5 } }
 }
 
-const ROUNDS = Number(process.env['NIGHTSHIFT_BENCH_ROUNDS'] ?? 3)
 /** A Python with the package `hyperqueue`, which an unprivileged user can run. */
 const HYPERQUEUE_PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? 'python3'
 
@@ -69,8 +71,8 @@ export async function benchMap(wanted: readonly string[]): Promise<void> {
   try {
     await machines.up()
     await machines.output('nightshift map true ::: 1 2; parallel --will-cite true ::: 1', { cwd: 'warm-up' })
-    console.log('| work | GNU parallel | `xargs -P` | HyperQueue | `map` | ratio to parallel | goal |')
-    console.log('|---|---|---|---|---|---|---|')
+    console.log('| work | GNU parallel | `xargs -P` | HyperQueue | `map` | ratio (goal) |')
+    console.log('|---|---|---|---|---|---|')
     for (const name of all.filter(name => wanted.length === 0 || wanted.includes(name))) {
       const workload = WORKLOADS[name]
       if (workload !== undefined) await compare(machines, workload)
@@ -102,7 +104,7 @@ async function hyperQueueSeconds(machines: UserMachines, workload: Workload): Pr
 const seconds = (value = NaN): string => (Number.isNaN(value) ? 'not installed' : `${value.toFixed(2)} s`)
 
 async function compare(machines: UserMachines, workload: Workload): Promise<void> {
-  const { title, goal, inPlaceGoal } = workload
+  const { title, goals, inPlaceGoals } = workload
   await prepare(machines, workload)
   const rounds: number[][] = []
   for (let round = 0; round < ROUNDS; round++)
@@ -111,16 +113,19 @@ async function compare(machines: UserMachines, workload: Workload): Promise<void
       await secondsOf(machines, 'xargs -n1 -P$(nproc)', workload),
       await hyperQueueSeconds(machines, workload),
       await secondsOf(machines, 'nightshift map', workload),
-      inPlaceGoal === undefined ? NaN : await secondsOf(machines, 'nightshift map --in-place', workload)
+      inPlaceGoals === undefined ? NaN : await secondsOf(machines, 'nightshift map --in-place', workload)
     ])
   const column = (i: number): number => median(rounds.map(round => round[i] ?? NaN))
-  const printRow = (name: string, own: number, limit: number): void => {
-    const ratio = column(own) / column(0)
+  const printRow = (name: string, own: number, limits: Goals): void => {
+    const ratios = PEERS.flatMap((peer, i) => {
+      const [ratio, limit] = [column(own) / column(i), limits[peer]]
+      return limit === undefined ? [] : `${ratio.toFixed(2)} × ${peer} (${limit}${ratio > limit ? ', **missed**' : ''})`
+    })
     const times = [0, 1, 2, own].map(i => seconds(column(i))).join(' | ')
-    console.log(`| ${name} | ${times} | ${ratio.toFixed(2)} | ${limit}${ratio > limit ? ', **missed**' : ''} |`)
+    console.log(`| ${name} | ${times} | ${ratios.join('; ')} |`)
   }
-  printRow(title, 3, goal)
-  if (inPlaceGoal !== undefined) printRow('the same with `--in-place`', 4, inPlaceGoal)
+  printRow(title, 3, goals)
+  if (inPlaceGoals !== undefined) printRow('the same with `--in-place`', 4, inPlaceGoals)
 }
 
 async function scale(machines: UserMachines): Promise<void> {

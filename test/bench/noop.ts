@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import type { Measurement } from './measurement.ts'
+import { type Measurement, medianRun } from './measurement.ts'
 import { prepareOfflineRay } from './offline-ray.ts'
-import { type ClusterShape, runSmallChunks, type SmallChunks } from './small-chunks.ts'
+import { type ClusterShape, runSmallChunks, type SmallChunks, SmallCluster } from './small-chunks.ts'
 
 const run = promisify(execFile)
 
@@ -14,7 +14,7 @@ const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const NOOP_CHUNKS = 5000
 /** Other schedulers, with our target throughput as a multiple of theirs. */
 export const NOOP_PEERS = [
-  { name: 'Ray', script: 'ray-noop.py', goal: 2 },
+  { name: 'Ray', script: 'ray-noop.py', goal: 3 },
   { name: 'Dask', script: 'dask-noop.py', goal: 5 }
 ] as const
 
@@ -34,11 +34,18 @@ export async function peerNoops(script: string): Promise<number | undefined> {
   }
 }
 
-/** Best of two jobs, after a warm-up. */
+/** The median job, after a warm-up. */
 export async function noops(shape?: ClusterShape): Promise<SmallChunks> {
-  const [, first, second] = await runSmallChunks([500, NOOP_CHUNKS, NOOP_CHUNKS], shape)
-  if (first === undefined || second === undefined) throw new Error('there are no figures')
-  return first.perSecond > second.perSecond ? first : second
+  const cluster = await SmallCluster.start(shape)
+  try {
+    await cluster.run({ chunks: 500 })
+    return await medianRun(
+      async () => await cluster.run({ chunks: NOOP_CHUNKS }),
+      job => job.perSecond
+    )
+  } finally {
+    await cluster.close()
+  }
 }
 
 export async function benchNoop(): Promise<readonly Measurement[]> {

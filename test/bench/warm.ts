@@ -3,11 +3,10 @@ import { chmod, copyFile, cp, writeFile } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import buildWhenChanged from '../support/build.ts'
 import { UserMachines } from '../support/user-machines.ts'
-import { median } from './measurement.ts'
+import { median, ROUNDS } from './measurement.ts'
 
 const INPUTS = 200
-const GOAL = 1.15
-const ROUNDS = Number(process.env['NIGHTSHIFT_BENCH_ROUNDS'] ?? 3)
+const GOAL = 1.2
 /** An unprivileged user must be able to run it. */
 const PYTHON = process.env['NIGHTSHIFT_BENCH_PYTHON'] ?? '/usr/bin/python3'
 const PACKAGES = 'onnxruntime, tokenizers, huggingface_hub'

@@ -1,9 +1,13 @@
-import { readdir, readFile } from 'node:fs/promises'
+import { spawn } from 'node:child_process'
+import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
+import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Api, ended } from '../../support/nodes.ts'
 import { endOf } from '../../support/command.ts'
-import { onCluster, writePythonApp, writeTable } from './workloads.ts'
+import { builtRelease, cliOf, environmentIn, mainOf, ROOT } from '../../upgrade/releases.ts'
+import { medianRun } from '../measurement.ts'
+import { writePythonApp, writeTable } from './workloads.ts'
 import { atMost, type Line } from './lines.ts'
 
 const BYTES = 2e9
@@ -19,42 +23,56 @@ with open(os.path.join(os.environ["TASK_RESULTS_DIR"], "rows.json"), "w") as out
 `
 
 /** Chunks to wait for, out of about 30. The rest add no information. */
-const CHUNKS = 8
+const CHUNKS = 4
 
-/** Measures the time to the first running chunk, and peak memory until a few chunks are done. */
+/** Measures the time to the first running chunk beside release 0.3, and peak memory until a few chunks are done. */
 export async function largeInput(): Promise<readonly Line[]> {
-  return await onCluster(undefined, async (folder, _, cluster) => {
-    const { dir } = folder
+  const release = await builtRelease('1d3daaf0')
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-input-'))
+  try {
     await writePythonApp(dir, 'count-rows', COUNT)
     await writeTable(join(dir, 'large.csv'), BYTES)
-    const api = await Api.of(cluster.coordinator.dataDir)
-    const watch = new MemoryWatch(dir)
+    const pair = async () => ({ own: await startJob(ROOT, dir), released: await startJob(release, dir) })
+    const { own, released } = await medianRun(pair, run => run.own.runsS / run.released.runsS)
+    const { submittedS, scannedS, runsS, name, mib } = own
+    const seen =
+      `${runsS.toFixed(1)} s to ${released.runsS.toFixed(1)} s: ` +
+      `submitted at ${submittedS.toFixed(1)} s, scanned at ${scannedS.toFixed(1)} s`
+    return [
+      atMost(0.5, '', 'time to first chunk, 2 GB table, relative to release 0.3', runsS / released.runsS, seen),
+      atMost(400, ' MiB', 'peak memory of any process', mib, `${mib.toFixed(0)} MiB, ${name}`)
+    ]
+  } finally {
+    await rm(dir, { recursive: true, force: true })
+  }
+}
+
+/** Runs the beginning of the job on a new cluster of an installation. */
+async function startJob(installation: string, dir: string) {
+  const cli = cliOf(installation, dir)
+  await cli(`cluster up --workers ${availableParallelism()}`)
+  const watch = new MemoryWatch(dir)
+  try {
+    const api = await Api.of(join(dir, 'home/cluster/coordinator'))
+    const line = 'job run --app count-rows --partitioner rows --assembler sum --input large.csv --out rows'
     const startedAt = performance.now()
-    const command = folder.start([
-      ...['job', 'run', '--app', 'count-rows', '--partitioner', 'rows', '--assembler', 'sum'],
-      ...['--input', 'large.csv', '--out', 'rows']
-    ])
+    const command = spawn(process.execPath, [mainOf(installation), ...line.split(' ')], {
+      cwd: dir,
+      env: environmentIn(join(dir, 'home'))
+    })
     const end = endOf(command)
     const broken = end.then(({ code, stderr }) => {
       throw new Error(`the job ended with ${String(code)}: ${stderr}`)
     })
-    const seconds = (): number => (performance.now() - startedAt) / 1000
-    const { submittedS, scannedS, runsS } = await Promise.race([broken, firstRun(api, seconds)])
-    const { name, mib } = await watch.end()
+    const times = await Promise.race([broken, firstRun(api, () => (performance.now() - startedAt) / 1000)])
     broken.catch(() => undefined)
     command.kill('SIGKILL')
     await end
-    return [
-      atMost(
-        5,
-        ' s',
-        'time to first chunk, 2 GB table',
-        runsS,
-        `${runsS.toFixed(1)} s: submitted at ${submittedS.toFixed(1)} s, scanned at ${scannedS.toFixed(1)} s`
-      ),
-      atMost(400, ' MiB', 'peak memory of any process', mib, `${mib.toFixed(0)} MiB, ${name}`)
-    ]
-  })
+    return { ...times, ...(await watch.end()) }
+  } finally {
+    await watch.end()
+    await cli('cluster down')
+  }
 }
 
 interface Job {

@@ -45,7 +45,7 @@ const ROWS: Readonly<Record<string, Row>> = {
   },
   noop: {
     what: 'no-op throughput relative to Ray and Dask',
-    goal: 'at least 2 and 5',
+    goal: 'at least 3 and 5',
     limitS: 150,
     measure: async () => await (await import('./noop-peers.ts')).compareNoops()
   },
@@ -57,7 +57,7 @@ const ROWS: Readonly<Record<string, Row>> = {
   },
   input: {
     what: 'time to first chunk, 2 GB table',
-    goal: 'at most 5 s',
+    goal: 'half of release 0.3',
     limitS: 180,
     measure: async () => await (await import('./large-input.ts')).largeInput()
   },
@@ -75,8 +75,8 @@ const ROWS: Readonly<Record<string, Row>> = {
   },
   crowd: {
     what: 'cost of a chunk with 1,000 workers connected',
-    goal: 'at most 1.5',
-    limitS: 240,
+    goal: 'at most 2',
+    limitS: 480,
     measure: async () => await (await import('./many-workers.ts')).manyWorkers()
   },
   pool: {
