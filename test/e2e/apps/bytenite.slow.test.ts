@@ -82,7 +82,7 @@ describe('through the CLI', () => {
     await writeGreeter('hello-world')
     const { code, stdout, stderr } = await machines.run('nightshift app push hello-world --output json')
     // The self-test ran on the imported image, where the generated example lacks the parameter.
-    expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('KeyError') })
+    expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: expect.stringContaining('KeyError') })
     await cli('app activate hello-world')
     expect(await cli('app status hello-world')).toMatchObject({ status: 'active' })
     await cli('job run --template hello-world-template --input hello.txt --param app.case=upper --out greeting')

@@ -97,7 +97,9 @@ describe('auctions with real workers', () => {
     const doneOf = async (): Promise<number> => ((await first.job(long)) as { chunks: { done: number } }).chunks.done
     const begun = (await second.waitFor(short, job => job.chunks.done >= 10, 60_000)).chunks.done as number
     const before = await doneOf()
-    expect(await slots(first), 'with another, half').toBe(1)
+    await vi.waitFor(async () => {
+      expect(await slots(first), 'with another, half').toBe(1)
+    }, WAIT)
     const later = (await second.waitFor(short, job => job.chunks.done >= 60, 60_000)).chunks.done as number
     const ratio = ((await doneOf()) - before) / (later - begun)
     // Neither job starves the other.

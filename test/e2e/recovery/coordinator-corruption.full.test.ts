@@ -73,19 +73,15 @@ describe('a coordinator with corrupt data', () => {
     expect((await nightshift('status', '--data', data)).code).toBe(0)
   })
 
-  it.each(FATAL_ERRORS)(
-    'exits when %s, and resumes on restart',
-    async (_, crash, expectedLog) => {
-      const { coordinator, api } = await withWorkers(crash)
-      const gone = once(coordinator.process, 'exit')
-      const id = (await rig.submit(api, CHUNKS)) ?? ''
-      expect(await gone).toEqual([1, null])
-      expect(coordinator.log()).toMatch(expectedLog)
-      const again = await rig.start('coordinator', 'c')
-      await rig.expectRight(await Api.of(again.dataDir), id, CHUNKS)
-    },
-    180_000
-  )
+  it.each(FATAL_ERRORS)('exits when %s, and resumes on restart', async (_, crash, expectedLog) => {
+    const { coordinator, api } = await withWorkers(crash)
+    const gone = once(coordinator.process, 'exit')
+    const id = (await rig.submit(api, CHUNKS)) ?? ''
+    expect(await gone).toEqual([1, null])
+    expect(coordinator.log()).toMatch(expectedLog)
+    const again = await rig.start('coordinator', 'c')
+    await rig.expectRight(await Api.of(again.dataDir), id, CHUNKS)
+  })
 
   it('reports that the mirror is corrupt too', async () => {
     const { coordinator, api, data } = await withWorkers()
