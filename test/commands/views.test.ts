@@ -90,6 +90,7 @@ describe('an overlay that outlasts commands which only add files', () => {
   async function openUsedSlot() {
     const slot = await openSlot('overlay', 'directory')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 1 })
+    onTestFinished(() => void vi.useRealTimers())
     await slot.run(ADDING)
     return slot
   }
