@@ -32,7 +32,7 @@ const PAID: BillingPolicy = {
 /** Prices are recorded, but cost the submitter nothing. */
 const FREE: BillingPolicy = {
   usesEscrow: false,
-  resultBatchMs: 500,
+  resultBatchMs: 50,
   attemptFields: { own: true },
   cost: () => 0n,
   priceLimit: () => MAX_UNITS,

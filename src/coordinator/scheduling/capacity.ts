@@ -30,8 +30,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
   const left = job.record.chunkCount - job.record.verified - job.record.failed
   const { resultBatchMs } = billingPolicy(turn.state, job, worker.peer)
   const depth = prefetchDepth({
-    roundTripMs: Math.max(worker.overheadMs, worker.roundTripMs),
-    batchMs: resultBatchMs,
+    roundTripMs: Math.max(worker.overheadMs, worker.roundTripMs, resultBatchMs),
     chunkMs: (job.durations.count > 0 ? job.durations.value : workMs(job)) * paceOf(turn.state, job, worker),
     chunksLeft: left * plannedReplicas(job),
     workers: job.awards.slots

@@ -45,7 +45,7 @@ describe('a turn', () => {
     network.quiet(500)
     const turns = vi.spyOn(network, 'onCoordinator')
     const leased: number[] = []
-    const record = simulatedJob(ID, { replicas: 1, estimate: 0.001 })
+    const record = simulatedJob(ID, { replicas: 1 })
     turns.mockImplementation(event => {
       const before = record.executions
       SimulatedNetwork.prototype.onCoordinator.call(network, event)
