@@ -97,7 +97,7 @@ async function run(
       () => true,
       () => false
     )
-  for (const end = Date.now() + 60_000; !(await isUp()); await sleep(100))
+  for (const end = Date.now() + 180_000; !(await isUp()); await sleep(100))
     if (server.exitCode !== null || Date.now() > end) throw new Error(`${kind} does not answer: ${said}`)
   return async () => {
     const gone = once(server, 'exit')
