@@ -62,6 +62,16 @@ it('gives the files of some serial order', async () => {
 })
 
 describe('a file that several commands change', () => {
+  it.each([
+    ['keeps its header first', '[ -s rows ] || echo head >>rows; echo $1 >>rows', /^head\n(1\n2|2\n1)\n$/],
+    ['has plain appends in input order', 'echo $1 >>rows', /^1\n2\n$/]
+  ])('%s if a later command creates it', async (_, step, expected) => {
+    const files = { 'step.sh': `[ $1 = 2 ] || sleep 3; ${step}` }
+    const { map, sh } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2 })
+    await map()
+    expect(sh('cat rows')).toMatch(expected)
+  })
+
   it('is updated by each in turn, with one backup and one result for each command', async () => {
     const command = 'flock lock sh -c "expr \\$(cat n) + 1 >t; cat t >n; rm t"; cat n; : {}'
     const { map, tree } = await project({ n: '0\n' }, { command, values: numbers(12), jobs: 4 })

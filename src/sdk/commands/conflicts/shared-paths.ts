@@ -105,7 +105,10 @@ export class SharedPaths<C extends FilledCommand> {
     shared.checked.add(kind)
     if (wasEmpty || use !== 'appended') shared.checked.add(fromEmpty(kind))
     const addsHeader =
-      use === 'appended' && wasEmpty && 'content' in change && lines !== (await countLines(change.content))
+      use === 'appended' &&
+      (wasEmpty
+        ? 'content' in change && lines !== (await countLines(change.content))
+        : await this.#wasCreatedLonger(path, shared, lines))
     await this.#setUse(path, shared, use)
     const { uses } = this.#session.context
     if (!addsHeader || uses.get(path) !== 'appended') return
@@ -186,6 +189,13 @@ export class SharedPaths<C extends FilledCommand> {
     if (!this.#isAsCreated(path, shared)) return false
     const { size } = current
     return !(await startsWith(change.content, { size, read: () => readRange({ file: path, start: 0, size }) }))
+  }
+
+  /** Whether the command that created the file wrote more than `lines`. They may be a header, which must stay first. */
+  async #wasCreatedLonger(path: string, shared: SharedPath, lines = 0): Promise<boolean> {
+    if (!this.#isAsCreated(path, shared)) return false
+    const size = tryLstat(path)?.size ?? 0
+    return lines < (await countLines({ size, read: () => readRange({ file: path, start: 0, size }) }))
   }
 
   #isAsCreated(path: string, { original }: SharedPath): boolean {
