@@ -64,12 +64,28 @@ it('gives the files of some serial order', async () => {
 describe('a file that several commands change', () => {
   it.each([
     ['keeps its header first', '[ -s rows ] || echo head >>rows; echo $1 >>rows', /^head\n(1\n2|2\n1)\n$/],
-    ['has plain appends in input order', 'echo $1 >>rows', /^1\n2\n$/]
+    [
+      'keeps its header before a longer append',
+      '[ -f rows ] || echo head >>rows; seq $1 3 >>rows; [ $1 = 2 ] || seq 4 5 >>rows',
+      /^head\n[\d\n]{14}$/
+    ],
+    ['keeps a header of numbers first', '[ -s rows ] || echo 0 >>rows; echo $1 >>rows', /^0\n(1\n2|2\n1)\n$/],
+    ['keeps its opening bracket first', 'c=[; [ -s rows ] && c=,; echo $c$1 >>rows', /^\[\d\n,\d\n$/],
+    ['has plain appends in input order', 'echo $1 >>rows', /^1\n2\n$/],
+    ['has appends of different lengths in input order', 'yes $1 | head -$1 >>rows', /^1\n2\n2\n$/],
+    ['has timed appends in input order', 'date +$1.%N >>rows', /^1\.\d+\n2\.\d+\n$/]
   ])('%s if a later command creates it', async (_, step, expected) => {
     const files = { 'step.sh': `[ $1 = 2 ] || sleep 3; ${step}` }
     const { map, sh } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2 })
     await map()
     expect(sh('cat rows')).toMatch(expected)
+  })
+
+  it('has one opening bracket if all commands found it missing', async () => {
+    const files = { 'step.sh': 'c=[; [ -s rows ] && c=,; sleep 1; echo $c$1 >>rows' }
+    const { map, sh } = await project(files, { command: 'sh step.sh', values: numbers(3), jobs: 3 })
+    await map()
+    expect(sh('cat rows')).toMatch(/^\[\d\n(,\d\n){2}$/)
   })
 
   it('is updated by each in turn, with one backup and one result for each command', async () => {

@@ -3,6 +3,7 @@ import { ABSENT } from '../../../fs/entries.ts'
 import type { BackendResult } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { FilledCommand } from '../types.ts'
+import type { PathFinding } from './path-use.ts'
 
 /** Identifies a version of a file, more strictly than a stamp. */
 export type CandidateVersion = string
@@ -37,6 +38,8 @@ export interface Candidate<C extends FilledCommand = FilledCommand> {
   overtaken: number
   /** the paths of its running trial */
   tried?: readonly string[] | undefined
+  /** during its second trial, on missing files: what the first one found for them */
+  findings?: ReadonlyMap<string, PathFinding> | undefined
 }
 
 /** A file that a command of this run has changed, and what is known about how commands use it. */

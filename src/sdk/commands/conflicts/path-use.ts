@@ -12,12 +12,22 @@ import type { CommandOutput } from '../types.ts'
 /** Each needs an argument, an inotify watch and 16 KiB. */
 export const MAX_TRIAL_PATHS = 500
 const NEWLINE = 0x0a
+/** As in trial.pl. */
+const OPENING_BYTES = 256
+/** Far fewer, because numbers shrink to one character. */
+const COMPARED_CHARACTERS = 40
+
+/**
+ * What two runs of a command write alike, unless one of them adds a header: the number of lines, and the beginning
+ * without its numbers, which may be times.
+ */
+export type AppendShape = string
 
 /** What a trial found out about one path. */
 export interface PathFinding {
   readonly use: PathUse
-  /** for an append: how many lines it added to a file that had content */
-  readonly lines?: number
+  /** only for an append */
+  readonly shape?: AppendShape
 }
 
 /** The use of a file that the line only redirects to, and that the command's scripts and functions do not mention. */
@@ -36,9 +46,10 @@ export function redirectedUse(list: TaskList, code: CommandCode, task: PlannedTa
 }
 
 /** What goes before a command's arguments to make it a trial; see trial.pl. */
-export function trialPrefix(cwd: string, paths: readonly string[]): readonly string[] {
+export function trialPrefix(cwd: string, paths: readonly string[], start: 'marker' | 'missing'): readonly string[] {
   const source = cachedProgramSource('static/map-trial.pl').toString()
-  return [findPerl() ?? 'perl', '-e', source, '--', String(paths.length), ...paths.map(path => relative(cwd, path))]
+  const names = paths.map(path => relative(cwd, path))
+  return [findPerl() ?? 'perl', '-e', source, '--', start, String(names.length), ...names]
 }
 
 /**
@@ -52,10 +63,10 @@ export async function findingOf(
   real: Change,
   tried: Change | undefined
 ): Promise<PathFinding | undefined> {
-  const [word, lines] = line.split(' ')
+  const [word, lines, opening = ''] = line.split(' ')
   if (word === 'unknown') return undefined
   if (word === 'overwritten') return { use: 'overwritten' }
-  if (word === 'appended') return { use: 'appended', lines: Number(lines) }
+  if (word === 'appended') return { use: 'appended', shape: shapeFrom(Number(lines), Buffer.from(opening, 'hex')) }
   // It read only what it had written itself, if the file's earlier content made no difference.
   const isScratch = word === 'scratch' && real.kind === 'file' && tried?.kind === 'file'
   const isSame =
@@ -67,11 +78,18 @@ export async function startsWith(whole: CommandOutput, prefix: CommandOutput): P
   return whole.size >= prefix.size && (await hashOf(whole, prefix.size)) === (await hashOf(prefix, prefix.size))
 }
 
-export async function countLines({ read }: CommandOutput): Promise<number> {
+export async function appendShapeOf({ read }: CommandOutput): Promise<AppendShape> {
   let lines = 0
-  for await (const bytes of read())
+  let opening = Buffer.alloc(0)
+  for await (const bytes of read()) {
+    opening = Buffer.concat([opening, bytes.subarray(0, OPENING_BYTES - opening.length)])
     for (let at = bytes.indexOf(NEWLINE); at >= 0; at = bytes.indexOf(NEWLINE, at + 1)) lines++
-  return lines
+  }
+  return shapeFrom(lines, opening)
+}
+
+function shapeFrom(lines: number, opening: Buffer): AppendShape {
+  return `${lines} ${opening.toString('latin1').replaceAll(/\d+/g, '0').slice(0, COMPARED_CHARACTERS)}`
 }
 
 async function hashOf({ read }: CommandOutput, size: number): Promise<string> {

@@ -7,7 +7,7 @@ import type { PlannedTask } from '../tasks.ts'
 import type { Change } from '../transaction.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
 import type { Candidate } from './candidate.ts'
-import { findingOf, MAX_TRIAL_PATHS, trialPrefix } from './path-use.ts'
+import { findingOf, MAX_TRIAL_PATHS, type PathFinding, trialPrefix } from './path-use.ts'
 import { type Assessment, SharedPaths } from './shared-paths.ts'
 
 /** A command fails once this many of its reruns were overtaken by changes from outside the job. */
@@ -33,7 +33,7 @@ export interface Rerun<C extends FilledCommand> {
  * - If the command reads the file, the result is dropped, and the command runs again. When reruns conflict with each
  *   other, they take turns.
  *
- * The use is evident from a redirection, or else shown by one trial. Results that depend on a trial are held meanwhile.
+ * The use is evident from a redirection, or else shown by a trial. Results that depend on a trial are held meanwhile.
  */
 export class ConflictResolver<C extends FilledCommand> {
   readonly #session: CommandSession<C>
@@ -114,9 +114,10 @@ export class ConflictResolver<C extends FilledCommand> {
     const { root } = this.#session.context.list
     const runs: Rerun<C>[] = []
     for (const candidate of this.#toTry.splice(0)) {
-      const { task, attempts, tried = [] } = candidate
+      const { task, attempts, tried = [], findings } = candidate
+      const start = findings === undefined ? 'marker' : 'missing'
       this.#running.set(task.command.seq, candidate)
-      runs.push({ task, attempts, prefix: trialPrefix(root.path, tried.slice(0, MAX_TRIAL_PATHS)), files: [] })
+      runs.push({ task, attempts, prefix: trialPrefix(root.path, tried.slice(0, MAX_TRIAL_PATHS), start), files: [] })
     }
     for (const candidate of this.#toRerun.splice(0)) {
       if (!this.#takeTurn(candidate)) {
@@ -226,15 +227,23 @@ export class ConflictResolver<C extends FilledCommand> {
     const lines = Buffer.concat(output).toString().trim().split('\n')
     // Paths beyond the limit go with the others if those all agree.
     const rest = lines.every(line => line === 'overwritten') ? 'overwritten' : 'read'
+    const unsettled = new Map<string, PathFinding>()
     for (const [i, path] of (candidate.tried ?? []).entries()) {
       const change = real.get(path)
       if (change === undefined) continue
       const finding = await findingOf(lines[i] ?? rest, change, tried.get(path)).catch(() => ({ use: 'read' }) as const)
-      if (finding !== undefined) await this.#paths.learn(candidate, path, change, finding)
+      const first = candidate.findings?.get(path)
+      if (first !== undefined) await this.#paths.learn(candidate, { path, change }, first, finding ?? { use: 'read' })
+      else if (finding === undefined) continue
+      else if (await this.#paths.mayHaveHeader(path, change, finding)) unsettled.set(path, finding)
+      else await this.#paths.learn(candidate, { path, change }, finding)
     }
     this.#running.delete(candidate.task.command.seq)
     this.#endTrial(candidate)
-    await this.#decideHeld([candidate])
+    if (unsettled.size === 0) return await this.#decideHeld([candidate])
+    candidate.findings = unsettled
+    await this.#hold(candidate, [...unsettled.keys()])
+    await this.#decideHeld([])
   }
 
   async #decideHeld(more: readonly Candidate<C>[]): Promise<void> {
@@ -245,6 +254,7 @@ export class ConflictResolver<C extends FilledCommand> {
   #endTrial(candidate: Candidate<C>): void {
     for (const shared of (candidate.tried ?? []).flatMap(path => this.#paths.get(path) ?? [])) shared.isOnTrial = false
     candidate.tried = undefined
+    candidate.findings = undefined
   }
 
   /** Reserves a rerun's hot paths. Returns false if it is another's turn on one of them. */

@@ -8,7 +8,7 @@ import type { PlannedTask } from '../tasks.ts'
 import type { Change, PathUse } from '../transaction.ts'
 import type { CommandRequest, FilledCommand } from '../types.ts'
 import { type Candidate, type SharedPath, type Sighting, versionOf } from './candidate.ts'
-import { countLines, type PathFinding, redirectedUse, startsWith } from './path-use.ts'
+import { appendShapeOf, type PathFinding, redirectedUse, startsWith } from './path-use.ts'
 
 /** One change to a file, and what must happen before it can be committed. */
 export interface Assessment {
@@ -95,20 +95,36 @@ export class SharedPaths<C extends FilledCommand> {
     }
   }
 
-  /** Takes the outcome of a trial. */
-  async learn({ task }: Candidate<C>, path: string, change: Change, { use, lines }: PathFinding): Promise<void> {
+  /**
+   * Whether a trial on a missing file must follow one that found an append. The file's creator may have written a
+   * header, and this command has not shown what it writes into a new file.
+   */
+  async mayHaveHeader(path: string, change: Change, { use }: PathFinding): Promise<boolean> {
+    const shared = this.#paths.get(path)
+    if (use !== 'appended' || shared === undefined || this.#session.context.uses.has(path)) return false
+    const subject = { path, change, current: tryLstat(path) }
+    return this.#isAsCreated(path, shared) && !(await this.#startsFromEmpty(subject, shared))
+  }
+
+  /**
+   * Takes the outcome of a trial.
+   * @param onMissing that of the second trial, if there was one
+   */
+  async learn(
+    { task }: Candidate<C>,
+    { path, change }: Pick<Assessment, 'path' | 'change'>,
+    { use, shape }: PathFinding,
+    onMissing?: PathFinding
+  ): Promise<void> {
     const shared = this.#paths.get(path)
     if (shared === undefined) return
     const wasEmpty = await this.#startsFromEmpty({ path, change, current: tryLstat(path) }, shared)
+    const onEmpty = wasEmpty && 'content' in change ? { shape: await appendShapeOf(change.content) } : onMissing
     const kind = this.#kindOf(task)
     shared.checked ??= new Set()
     shared.checked.add(kind)
-    if (wasEmpty || use !== 'appended') shared.checked.add(fromEmpty(kind))
-    const addsHeader =
-      use === 'appended' &&
-      (wasEmpty
-        ? 'content' in change && lines !== (await countLines(change.content))
-        : await this.#wasCreatedLonger(path, shared, lines))
+    if (onEmpty !== undefined || use !== 'appended') shared.checked.add(fromEmpty(kind))
+    const addsHeader = use === 'appended' && onEmpty !== undefined && onEmpty.shape !== shape
     await this.#setUse(path, shared, use)
     const { uses } = this.#session.context
     if (!addsHeader || uses.get(path) !== 'appended') return
@@ -189,13 +205,6 @@ export class SharedPaths<C extends FilledCommand> {
     if (!this.#isAsCreated(path, shared)) return false
     const { size } = current
     return !(await startsWith(change.content, { size, read: () => readRange({ file: path, start: 0, size }) }))
-  }
-
-  /** Whether the command that created the file wrote more than `lines`. They may be a header, which must stay first. */
-  async #wasCreatedLonger(path: string, shared: SharedPath, lines = 0): Promise<boolean> {
-    if (!this.#isAsCreated(path, shared)) return false
-    const size = tryLstat(path)?.size ?? 0
-    return lines < (await countLines({ size, read: () => readRange({ file: path, start: 0, size }) }))
   }
 
   #isAsCreated(path: string, { original }: SharedPath): boolean {

@@ -1,13 +1,14 @@
 # Runs a command as an experiment, to learn how it uses some files. It runs in a view whose changes are thrown away.
 # Each file is replaced by a marker, and watched. The command is killed as soon as the answer is known.
 #
-# Arguments: the number of paths, the paths (relative), then the command. It prints a line for each path:
+# Arguments: "marker", the number of paths, the paths (relative), then the command. With "missing" in place of "marker",
+# the files are only removed, to learn what the command writes into a new file. It prints a line for each path:
 #
-#   read         the command used the marker, or left it alone
-#   overwritten  it replaced or removed the file without reading it
-#   appended N   it added N lines without reading the file
-#   scratch      it replaced the file, and read it at some point after its first write
-#   unknown      the command was killed before it came to this file
+#   read            the command used the marker, or left it alone
+#   overwritten     it replaced or removed the file without reading it
+#   appended N HEX  it added N lines, which begin with these bytes, without reading the file
+#   scratch         it replaced the file, and read it at some point after its first write
+#   unknown         the command was killed before it came to this file
 use strict;
 use Fcntl;
 use POSIX qw(WNOHANG uname);
@@ -16,9 +17,10 @@ my ($ACCESS, $MODIFY, $CLOSE_NOWRITE, $OPEN, $MOVE_SELF, $OVERFLOW) = (0x1, 0x2,
 my $EVENT_BYTES = 16;
 my $POLL_SECONDS = 0.02;
 my $MAX_SEARCHED_BYTES = 16 << 20;
+my $OPENING_BYTES = 256;
 my $LINE = "7319046528\n";
 # Long, so that a file that has just been truncated is shorter.
-my $MARKER = $LINE x 1500;
+my $MARKER = shift(@ARGV) eq 'marker' ? $LINE x 1500 : '';
 
 my $count = shift;
 my @files = map { { path => $_ } } splice @ARGV, 0, $count;
@@ -43,6 +45,7 @@ sub seed {
   }
   my $mode = (lstat $path)[2];
   unlink $path;
+  return !-e $path if !$MARKER;
   sysopen my $out, $path, O_WRONLY | O_CREAT | O_EXCL, 0600 | ($mode // 0) & 0777 or return;
   print $out $MARKER;
   close $out or return;
@@ -94,10 +97,11 @@ sub final_use {
     read $in, $start, $MAX_SEARCHED_BYTES, length $start;
     return index($start, $LINE) >= 0 ? 'read' : $was_read ? 'scratch' : 'overwritten';
   }
-  return 'read' if $was_read || eof $in;
-  my $lines = 0;
+  return 'read' if $MARKER && $was_read || eof $in;
+  read $in, my $opening, $OPENING_BYTES;
+  my $lines = $opening =~ tr/\n//;
   while (read $in, my $bytes, 1 << 20) { $lines += $bytes =~ tr/\n// }
-  "appended $lines";
+  "appended $lines " . unpack 'H*', $opening;
 }
 
 sub report { print map { ($_->{use} // 'unknown') . "\n" } @files; exit }
