@@ -62,6 +62,8 @@ export class SimulatedNetwork {
   readonly #failures = new Map<string, number>()
   readonly #lostReveals = new Map<string, number>()
   readonly #running = new Map<string, boolean>()
+  /** tasks that ended while their worker was disconnected, and report when it is back */
+  readonly #endedAway = new Map<string, (() => void)[]>()
   readonly #slots = new Map<string, Slots>()
   /** How the app's result checker would classify each result hash. */
   readonly #resultKinds = new Map<string, 'right' | 'wrong' | 'unreadable'>()
@@ -165,6 +167,7 @@ export class SimulatedNetwork {
     this.#slots.set(name, new Slots(behaviour.slots))
     this.#later(1, () => {
       this.reconnect(name)
+      for (const end of this.#endedAway.get(name)?.splice(0) ?? []) end()
     })
     if (behaviour.diesAt !== undefined) {
       this.#at(behaviour.diesAt, () => {
@@ -369,8 +372,9 @@ export class SimulatedNetwork {
     const key = `${name}/${effect.key}`
     this.#running.set(key, true)
     this.executions.set(`${jobId}/${chunk}`, (this.executions.get(`${jobId}/${chunk}`) ?? 0) + 1)
-    this.#at((this.#slots.get(name) as Slots).take(this.now, taskMsOf(behaviour, jobId)), () => {
+    const end = (): void => {
       if (this.#running.get(key) !== true) return
+      if (!this.workers.has(name)) return void this.#endedAway.set(name, [...(this.#endedAway.get(name) ?? []), end])
       if (behaviour.asksForPay === true) this.#fromWorker(name, { settleRequest: {} })
       this.onWorker(name, {
         kind: 'task-done',
@@ -378,7 +382,8 @@ export class SimulatedNetwork {
         result: this.#resultOf(name, behaviour, effect.task.id),
         content: []
       })
-    })
+    }
+    this.#at((this.#slots.get(name) as Slots).take(this.now, taskMsOf(behaviour, jobId)), end)
   }
 
   #resultOf(name: string, behaviour: WorkerBehaviour, { jobId, chunk, epoch }: AttemptId): TaskResult {

@@ -40,8 +40,6 @@ it.each(['runs already', 'comes meanwhile'])(
     const { net, liars, submit } = pool()
     const first = when === 'runs already' ? submit(40) : submit(1, 'j-bbbbbbbbbbbbbbbb')
     net.quiet(first.id === ID ? 1000 : 6000)
-    // A disconnected worker's task never ends here, so the colluders come back without theirs, free to take others.
-    for (const name of ATTACKERS) net.worker(name).attempts.clear()
     const bringBack = disconnectWorkers(net, [...ATTACKERS, ...HONEST])
     const record = first.id === ID ? first : submit(40)
     net.quiet(60_000)
