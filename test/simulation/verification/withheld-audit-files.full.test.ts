@@ -29,14 +29,14 @@ function dropEvents(net: SimulatedNetwork, isHeld: IsHeld): void {
 }
 
 /** Eight consecutive short jobs with a proven attacker that withholds the files of audited wrong results. */
-function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwork; ids: readonly string[] } {
+function submitJobs(): { net: SimulatedNetwork; ids: readonly string[] } {
   const net = new SimulatedNetwork(1, { unchecked: true })
   net.addWorker('liar', { taskMs: 200, slots: 8, lies: ({ chunk }) => chunk % 2 === 0, coalition: 'x', network: 'one' })
   for (let i = 0; i < 3; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `host ${i}` })
   dropEvents(net, isForgedFile)
   const ids = [...'abcdefgh'].map(letter => `j-${letter.repeat(16)}`)
-  for (const [place, id] of ids.entries()) {
-    const config = { replicas: undefined, taskTimeout: timeoutOf(place) }
+  for (const id of ids) {
+    const config = { replicas: undefined, taskTimeout: 2 }
     net.submit({ ...simulatedJob(id, config, undefined, FUZZY), seed: id }, 16)
     const apps = { [net.coordinator.jobs.get(id)?.appClass ?? '']: { passes: 200, at: net.now } }
     if (id === ids[0])
@@ -48,7 +48,7 @@ function submitJobs(timeoutOf: (place: number) => number): { net: SimulatedNetwo
 }
 
 it('withholding audited files gets no wrong results into later jobs', () => {
-  const { net, ids } = submitJobs(() => 2)
+  const { net, ids } = submitJobs()
   net.run(120_000)
   // The first job ends before a wrong result is audited.
   const done = ids.slice(1).filter(id => net.coordinator.jobs.get(id)?.record.state === 'COMPLETED')
@@ -57,13 +57,23 @@ it('withholding audited files gets no wrong results into later jobs', () => {
 })
 
 it('a job blocked by withheld files of another job reports it and uses its own timeout', () => {
-  const { net, ids } = submitJobs(place => (place < 4 ? 86_400 : 20))
-  net.quiet(55_000)
-  const waiting = ids.filter(id => net.coordinator.jobs.get(id)?.record.reason?.code === 'RESULT_UNAVAILABLE')
-  expect(waiting).not.toEqual([])
-  net.run(300_000, ({ record }) => !waiting.includes(record.id) || record.state === 'COMPLETED')
-  for (const id of waiting)
-    expect([net.coordinator.jobs.get(id)?.record.state, net.wrong(id)]).toEqual(['COMPLETED', []])
+  const net = new SimulatedNetwork(1, { unchecked: true })
+  let isLying = true
+  net.addWorker('liar', { taskMs: 200, slots: 8, lies: () => isLying, coalition: 'x', network: 'one' })
+  net.addWorker('honest', { taskMs: 1000, slots: 1, network: 'honest' })
+  dropEvents(net, isForgedFile)
+  const jobOf = (id: string, taskTimeout: number) =>
+    simulatedJob(id, { replicas: undefined, taskTimeout }, undefined, FUZZY)
+  const [first, later] = [jobOf('j-aaaaaaaaaaaaaaaa', 86_400), jobOf('j-bbbbbbbbbbbbbbbb', 100)]
+  proveAll(net, first)
+  net.submit(first, 16)
+  net.quiet(20_000)
+  isLying = false
+  net.submit(later, 16)
+  net.quiet(80_000)
+  expect(later.reason?.code).toBe('RESULT_UNAVAILABLE')
+  net.run(300_000, ({ record }) => record === first || record.state === 'COMPLETED')
+  expect([first.state === 'COMPLETED', later.state, net.wrong(later.id)]).toEqual([false, 'COMPLETED', []])
 })
 
 it.each([
