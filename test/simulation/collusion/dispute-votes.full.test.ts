@@ -106,7 +106,8 @@ it('colluders with 90 percent of the idle hosts do not win at 35 results', () =>
   net.quiet(300)
   const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 200_000_000_000n)
   net.submit(record, 1)
-  net.quiet(2000)
+  // long enough for every idle host, and before any busy one is free
+  net.quiet(10_000)
   expect(record.executions).toBeGreaterThanOrEqual(35)
   expect(record).toMatchObject({ verified: 0, strikes: 0 })
 })
