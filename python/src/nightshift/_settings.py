@@ -198,8 +198,8 @@ class AppliedSettings:
         self._pinned: set[tuple[str, str]] = set()
 
     def look_again(self) -> None:
-        """After imports, which may have set what the caller has since reset."""
-        self._applied = changes_in(read_settings())
+        """After imports, which may have set what the caller has since reset. The next update writes everything."""
+        self._applied = dict.fromkeys(changes_in(read_settings()), b"")
 
     def update(self, changes: Changes) -> None:
         if changes is self._applied:
