@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any
 
 import pytest
-from support import Machine
+from support import Machine, until
 
 import nightshift
 
@@ -32,6 +32,18 @@ TIMED = {
 }
 
 
+class StartsFirstCall(nightshift.Executor):
+    """test_cancel_futures expects a call to start before the cancellation, but does not wait for one."""
+
+    first: Any = None
+
+    def submit(self, *args: Any, **kwargs: Any) -> Any:
+        future = super().submit(*args, **kwargs)
+        first = self.first = self.first or future
+        until(lambda: first.running() or first.done())
+        return future
+
+
 def module_of(name: str) -> Any:
     suite = import_module("test.test_concurrent_futures")
     # It became a package in 3.11.6.
@@ -52,4 +64,5 @@ def test_cpython(cluster: Machine, monkeypatch: pytest.MonkeyPatch, mixin: str, 
 
     monkeypatch.setattr(module_of("test_shutdown"), "assert_python_ok", run_python)
     bases = getattr(module_of(MODULE_BY_MIXIN[mixin]), mixin), module_of("util").ExecutorMixin, unittest.TestCase
-    type(mixin, bases, {"executor_type": nightshift.Executor, "worker_count": 3})(name).debug()
+    executor = StartsFirstCall if name == "test_cancel_futures" else nightshift.Executor
+    type(mixin, bases, {"executor_type": executor, "worker_count": 3})(name).debug()
