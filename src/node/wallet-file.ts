@@ -63,6 +63,7 @@ export class WalletFile {
   readonly #timer: NodeJS.Timeout
   readonly #rate = new TokenBucket(WRITE_RATE_CHARS.perSecond, WRITE_RATE_CHARS.burst, performance.now())
   #written = ''
+  #isFailing = false
   #writing: Promise<void> = Promise.resolve()
 
   constructor(dataDir: string, state: WorkerState, log: Logger) {
@@ -93,8 +94,10 @@ export class WalletFile {
     try {
       await replaceFile(this.#file, text)
       this.#written = text
+      this.#isFailing = false
     } catch (err) {
-      this.#log.warn({ err }, 'the file that "wallet peers" shows could not be written')
+      if (!this.#isFailing) this.#log.warn({ err }, 'the file that "wallet peers" shows could not be written')
+      this.#isFailing = true
     }
   }
 }

@@ -12,13 +12,13 @@ vi.mock('../../src/fs/replace-file.ts')
 
 const CHANGES = 120
 
-function opened(coordinators: number) {
+function opened(coordinators: number, log = createLogger('silent')) {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const { state } = new Bench()
   for (let key = 0; key < coordinators; key++)
     state.earnings.set(`c${key}`, { amount: 0n, accepted: 0, rejected: 0, ranMs: 3_600_000 })
-  return { state, file: new WalletFile('data', state, createLogger('silent')) }
+  return { state, file: new WalletFile('data', state, log) }
 }
 
 /** Returns every write made during a minute of constant account changes and on close. */
@@ -47,4 +47,15 @@ it('rarely reserializes a large, unchanged wallet', async () => {
   await vi.advanceTimersByTimeAsync(CHANGES * 500)
   expect(listed.mock.calls.length).toBeLessThan(CHANGES / 4)
   await file.close()
+})
+
+it('warns once while the file cannot be written', async () => {
+  const log = createLogger('silent')
+  const warn = vi.spyOn(log, 'warn')
+  const write = vi.mocked(replaceFile).mockRejectedValue(new Error('ENOSPC'))
+  onTestFinished(() => void write.mockReset())
+  const { file } = opened(1, log)
+  await vi.advanceTimersByTimeAsync(CHANGES * 500)
+  await file.close()
+  expect(warn).toHaveBeenCalledOnce()
 })
