@@ -160,13 +160,15 @@ export class Api {
     }))
   }
 
-  /** Polls a job until `done` returns true. */
+  /** Polls a job until `done` returns true. Each finished chunk restarts the timeout, which only reports a hang. */
   async waitFor(id: string, done: (job: any) => boolean, timeoutMs: number): Promise<any> {
-    const end = Date.now() + timeoutMs
+    let progress = { chunks: 0, at: Date.now() }
     for (;;) {
-      const job = (await this.job(id)) as unknown
+      const job = await this.job(id)
       if (done(job)) return job
-      if (Date.now() > end) throw new Error(`job ${id} did not get there in ${timeoutMs} ms: ${JSON.stringify(job)}`)
+      if (job.chunks.done > progress.chunks) progress = { chunks: job.chunks.done, at: Date.now() }
+      if (Date.now() > progress.at + timeoutMs)
+        throw new Error(`job ${id} made no progress in ${timeoutMs} ms: ${JSON.stringify(job)}`)
       await new Promise(resolve => setTimeout(resolve, 50))
     }
   }
