@@ -33,23 +33,12 @@ describe('verification targets', () => {
     ).toBe(passes)
   })
 
-  it.runIf(FULL).each([1, 2, 3])(
-    'are met by the production policy in every cell (seed %i)',
-    async seed => {
-      const matrix = {
-        pools: [4, 10, 40],
-        shares: [0.1, 0.2, 0.3, 0.4],
-        attacks: ATTACKS,
-        chunksEach: 100,
-        leastChunks: 2000,
-        honest: true
-      }
-      const runs = await runCells(cellsOf(matrix), [seed])
-      const failed = judge(runs).filter(({ passed }) => !passed)
-      expect(failed).toEqual([])
-    },
-    1_800_000
-  )
+  // The whole matrix takes most of an hour for each seed, and so is left to `npm run sim:verification`.
+  it.runIf(FULL).each([4, 10])('are met among %i workers at the highest tolerated share of attackers', async pool => {
+    const matrix = { pools: [pool], shares: [0.3], attacks: ATTACKS, chunksEach: 100, leastChunks: 2000, honest: true }
+    const runs = await runCells(cellsOf(matrix), [1])
+    expect(judge(runs).filter(({ passed }) => !passed)).toEqual([])
+  })
 })
 
 describe('the share of wrong results', () => {
