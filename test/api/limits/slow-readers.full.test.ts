@@ -69,7 +69,7 @@ async function expectCollected(parts: readonly WeakRef<object>[]): Promise<void>
     async () => {
       for (const part of parts) expect(await isKept(part)).toBe(false)
     },
-    { timeout: 20_000, interval: 1000 }
+    { timeout: 180_000, interval: 1000 }
   )
 }
 

@@ -86,7 +86,7 @@ describe('determinism check', () => {
       `${OUT}.write(str(random.SystemRandom().randrange(10**6)))`,
       {},
       {},
-      'out.txt differs, probably in numbers'
+      'out.txt differs, probably in random or measured numbers'
     ],
     [
       'random file names',
