@@ -1,5 +1,5 @@
 import { createHash, randomBytes } from 'node:crypto'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { faultyWorker } from '../../src/cluster/chaos/faults.ts'
 import { deadline } from '../../src/util/deadline.ts'
 import { startNode, until } from '../network/support/nodes.ts'
@@ -62,9 +62,7 @@ describe('content access control', () => {
   it('denies an untrusted peer the input and app, at both coordinator and worker', async () => {
     const input = randomBytes(BYTES)
     const id = await submit(ENDLESS, input)
-    const [worker] = network.workers
-    if (worker === undefined) throw new Error('there is no worker')
-    await expect.poll(() => worker.running()).toBe(1)
+    const worker = await vi.waitUntil(() => network.workers.find(({ running }) => running() === 1), 180_000)
     for (const [role, node] of [
       ['worker', { peerId: network.coordinator.peerId, addresses: network.coordinator.addresses }],
       ['coordinator', { peerId: worker.peerId, addresses: worker.addresses() }]
