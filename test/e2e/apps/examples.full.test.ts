@@ -1,9 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { allExamples } from '../../../src/sdk/examples/catalog.ts'
+import { casesOfShare } from '../../shares/shares.ts'
 import { CommandFolder } from '../../support/command.ts'
 
 /** Needs a container platform, and takes an hour on a small machine. */
 describe('every example', async () => {
+  const names = (await allExamples()).map(({ name }) => name)
   let folder: CommandFolder
   beforeAll(async () => {
     folder = await CommandFolder.make()
@@ -16,7 +18,7 @@ describe('every example', async () => {
     await folder.remove()
   })
 
-  it.each((await allExamples()).map(({ name }) => name))(
+  it.each(casesOfShare('test/e2e/apps/examples.full.test.ts', names))(
     '%s produces a correct result',
     async name => {
       const { code, stdout, stderr } = await folder.run(['example', 'run', name])
