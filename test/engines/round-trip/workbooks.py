@@ -82,7 +82,7 @@ def main(directory: Path, seed: int, count: int) -> None:
         rows = [header] + [[(y, "0"), *(cell(draw) for _ in range(4))] for y in range(10_000 if i == 1 else 100)]
         path = directory / f"{i}.xlsx"
         (with_openpyxl, with_xlsxwriter)[i % 2](path, rows, bool(i & 2), bool(i & 4))
-        found = CalamineWorkbook.from_path(path, load_merged_cells=False).get_sheet_by_name("data").to_python()
+        found = CalamineWorkbook.from_path(path).get_sheet_by_name("data").to_python()
         read[path.name] = [[text(value) for value in row] for row in found]
     print(json.dumps(read))
 
