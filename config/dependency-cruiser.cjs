@@ -1,16 +1,16 @@
 /** Pure rules: they take everything they need as parameters. */
-const RULES = ['market', 'verification/rules', 'billing/ledger', 'kernel']
+const RULES = ['market', 'verification', 'ledger', 'kernel']
 
 /** Top to bottom. A directory imports only from its own layer and those below. */
 const LAYERS = [
-  ['cli', 'sdk', 'server/api', 'cluster', 'compat', 'dashboard', 'index.ts'],
-  ['node'],
-  ['server/service'],
-  ['coordinator', 'worker', 'verification/(?!rules/)[^/]+', 'billing/(?!ledger/)[^/]+'],
+  ['cli', 'sdk', 'commands/client', 'api', 'cluster', 'compat', 'dashboard', 'index.ts'],
+  ['node', 'commands/worker'],
+  ['service', 'commands/service'],
+  ['coordinator', 'worker', 'commands/scheduler'],
   RULES,
-  ['network', 'runtime', 'storage', 'data'],
+  ['network', 'runtime', 'storage', 'data', 'commands/runtime', 'commands/python-env', 'commands/shared'],
   ['protocol', 'fs'],
-  ['limits', 'util'],
+  ['util'],
   ['model']
 ]
 
@@ -40,7 +40,7 @@ module.exports = {
       severity: 'error',
       comment: 'rules take what they need as parameters: they import the model, messages and each other, nothing else',
       from: { path: pathOf(RULES) },
-      to: { path: '^src/', pathNot: pathOf(['model', 'util', 'limits', 'protocol', ...RULES]) }
+      to: { path: '^src/', pathNot: pathOf(['model', 'util', 'protocol', ...RULES]) }
     },
     {
       name: 'dashboard-runs-in-browsers',

@@ -10,7 +10,7 @@ const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] 
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */
 const UNIT = [
-  ...['coordinator', 'dashboard', 'hardware', 'kernel', 'ledger', 'market', 'model', 'service', 'simulation'],
+  ...['coordinator', 'dashboard', 'runtime/hardware', 'kernel', 'ledger', 'market', 'model', 'service', 'simulation'],
   ...['storage', 'util', 'verification', 'worker']
 ]
 const SETUP = ['src/network/libp2p/polyfill.ts', 'test/support/setup.ts']

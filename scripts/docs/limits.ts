@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import type { RateLimit } from '../../src/limits/rate.ts'
+import type { RateLimit } from '../../src/util/limits/rate.ts'
 import { LIMITS } from '../../src/model/limits.ts'
 
 const INTRODUCTION = `# Limits

@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { findCoordinator } from '../sdk/client/connect.ts'
-import type { ImageView } from '../server/api/routes/images.ts'
+import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-directory.ts'
 import { readRecipe } from '../runtime/images/recipes/recipe.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'

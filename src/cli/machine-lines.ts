@@ -1,4 +1,4 @@
-import type { ServedWorkerStatus } from '../server/api/worker.ts'
+import type { ServedWorkerStatus } from '../api/worker.ts'
 import { counted } from '../model/labels.ts'
 import type { WorkerStatus } from '../worker/reports.ts'
 import { formatBytes, formatDuration, present, reasonText } from '../util/format.ts'

@@ -1,6 +1,6 @@
 import { ApiClient } from '../sdk/client/api-client.ts'
-import { readEndpoint } from '../server/api/endpoint.ts'
-import type { ServedWorkerStatus } from '../server/api/worker.ts'
+import { readEndpoint } from '../api/endpoint.ts'
+import type { ServedWorkerStatus } from '../api/worker.ts'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import type { OfflineMachine } from '../coordinator/reports/views.ts'
 import { NightshiftError } from '../model/errors.ts'

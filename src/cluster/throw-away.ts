@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { Nightshift } from '../sdk/client/nightshift.ts'
-import { readEndpoint } from '../server/api/endpoint.ts'
+import { readEndpoint } from '../api/endpoint.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { signalProcess } from '../runtime/processes.ts'
 import { temporaryClustersDir } from '../util/paths.ts'

@@ -1,6 +1,13 @@
 import { NightshiftError } from '../model/errors.ts'
-import type { InputOptions } from '../sdk/template/input-options.ts'
-import { combine, type FindFiles, type InputSource, readInputs, type Row, zip } from '../sdk/template/inputs.ts'
+import type { InputOptions } from '../commands/client/template/input-options.ts'
+import {
+  combine,
+  type FindFiles,
+  type InputSource,
+  readInputs,
+  type Row,
+  zip
+} from '../commands/client/template/inputs.ts'
 
 /**
  * Reads the input of `map` as release 0.2 did: empty lines are skipped, values are not trimmed, a linked source is

@@ -1,7 +1,7 @@
 import type { Nightshift } from '../sdk/client/nightshift.ts'
 import type { ImageRules, PriceRules } from '../model/owner-rules.ts'
 import type { WorkerFaults } from '../cluster/chaos/faults.ts'
-import type { ServedCoordinator, ServedCoordinatorOptions } from '../server/api/coordinator.ts'
+import type { ServedCoordinator, ServedCoordinatorOptions } from '../api/coordinator.ts'
 import type { ContainerOptions } from '../runtime/containers/owner-settings.ts'
 import type { ReachOptions } from '../network/transport.ts'
 import type { WorkerNode } from '../node/worker-handle.ts'

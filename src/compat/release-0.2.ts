@@ -1,7 +1,7 @@
 // NIGHTSHIFT_COMPAT=0.2: the meanings that release 0.3 replaced, for scripts that were written before it.
 import type { Command } from 'commander'
 import { NightshiftError } from '../model/errors.ts'
-import type { Halt } from '../sdk/commands/types.ts'
+import type { Halt } from '../commands/client/types.ts'
 import { changedDefaults } from '../util/changed-defaults.ts'
 
 const VARIABLE = 'NIGHTSHIFT_COMPAT'

@@ -1,4 +1,4 @@
-import type { ServedWorkerOptions } from '../server/api/worker.ts'
+import type { ServedWorkerOptions } from '../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../cluster/chaos/faults.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { DEFAULT_PRICES, priceContradiction, type PriceRules } from '../model/owner-rules.ts'

@@ -55,7 +55,7 @@ interface Lease {
   price: bigint
   /** the run time that `price` covers; unset once the payment is known */
   mostMs?: number
-  /** the maximum payment and its run time, if the hold can grow; see billing/coordinator/holds.ts */
+  /** the maximum payment and its run time, if the hold can grow; see coordinator/billing/holds.ts */
   ceiling?: bigint
   ceilingMs?: number
   /** leased to an own worker: the price is recorded but not charged */

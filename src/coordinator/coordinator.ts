@@ -14,30 +14,24 @@ import {
   onInputFetched,
   onPredecessors
 } from './jobs.ts'
-import { reclaimFunds } from '../billing/coordinator/agreements.ts'
-import { growHolds } from '../billing/coordinator/holds.ts'
-import { linkWorker, topUp } from '../billing/coordinator/funds.ts'
-import { limitUser } from '../billing/coordinator/monthly-limit.ts'
-import { resendOverdueReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from '../billing/coordinator/receipts.ts'
-import { settleDue, settleWorker } from '../billing/coordinator/settlement.ts'
-import {
-  adoptReceipts,
-  checkpointWhenDue,
-  compareReceipts,
-  onRejected,
-  requestCheckpoint
-} from '../billing/coordinator/takeover.ts'
+import { reclaimFunds } from './billing/agreements.ts'
+import { growHolds } from './billing/holds.ts'
+import { linkWorker, topUp } from './billing/funds.ts'
+import { limitUser } from './billing/monthly-limit.ts'
+import { resendOverdueReceipts, issueReceipts, ledgerIsBehind, onReceiptAck } from './billing/receipts.ts'
+import { settleDue, settleWorker } from './billing/settlement.ts'
+import { adoptReceipts, checkpointWhenDue, compareReceipts, onRejected, requestCheckpoint } from './billing/takeover.ts'
 import { removeJob, collectGarbageIfDue } from './removal.ts'
 import { recordLoad } from './reports/machine-load.ts'
 import { continueJob } from './restore.ts'
 import { findAttempt } from './scheduling/attempts.ts'
 import { onBid, onNoBid, runAuction } from './scheduling/auction.ts'
-import { leaveSlowClasses } from '../verification/collusion/class-changes.ts'
-import { leaseExtraRun } from '../verification/collusion/extra-runs.ts'
+import { leaveSlowClasses } from './verification/collusion/class-changes.ts'
+import { leaseExtraRun } from './verification/collusion/extra-runs.ts'
 import { leaseChunks } from './scheduling/leases.ts'
-import { noteUndecided } from '../verification/collusion/credit.ts'
+import { noteUndecided } from './verification/collusion/credit.ts'
 import { countWastedAttempts } from './scheduling/wasted-attempts.ts'
-import { countHosts } from '../verification/collusion/missing-hosts.ts'
+import { countHosts } from './verification/collusion/missing-hosts.ts'
 import { copyStragglers } from './scheduling/stragglers.ts'
 import {
   dismiss,
@@ -60,14 +54,14 @@ import {
   dropOverdueResults,
   onResultsStored,
   reviewWaitingChunks
-} from '../verification/pipeline/apply.ts'
-import { onResultsHeld } from '../verification/pipeline/awaited-files.ts'
-import { onTaskFailed } from '../verification/pipeline/failures.ts'
-import { onPaidRead, readDoubtedChunks } from '../verification/pipeline/paid-results.ts'
-import { onReferenceDone, startReferenceRuns } from '../verification/pipeline/reference-runs.ts'
-import { onResultsChecked, startResultChecks } from '../verification/pipeline/result-checks.ts'
-import { askForReveal, askForReveals, onCommit, sendRevealRequests } from '../verification/pipeline/reveal-requests.ts'
-import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from '../verification/pipeline/reveals.ts'
+} from './verification/pipeline/apply.ts'
+import { onResultsHeld } from './verification/pipeline/awaited-files.ts'
+import { onTaskFailed } from './verification/pipeline/failures.ts'
+import { onPaidRead, readDoubtedChunks } from './verification/pipeline/paid-results.ts'
+import { onReferenceDone, startReferenceRuns } from './verification/pipeline/reference-runs.ts'
+import { onResultsChecked, startResultChecks } from './verification/pipeline/result-checks.ts'
+import { askForReveal, askForReveals, onCommit, sendRevealRequests } from './verification/pipeline/reveal-requests.ts'
+import { retryOverdueReveals, onReveal, onRevealComing, onRevealLost } from './verification/pipeline/reveals.ts'
 import { expireEphemeralWorkers, noteReturnedLease, onPeerDisconnected } from './ephemeral.ts'
 import { onOffer, onWorkerUp, setOwnMachine } from './workers.ts'
 import { invalidatePoolFacts, startScan } from './scheduling/pool-scans.ts'

@@ -1,4 +1,4 @@
-import type { EntryPosition } from '../billing/ledger/journal-entry.ts'
+import type { EntryPosition } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'

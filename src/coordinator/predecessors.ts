@@ -1,5 +1,5 @@
 // A job with predecessors is accepted like any other, and stays SUBMITTED with `isWaiting` until all have completed.
-// The core does not know command jobs, so server/service/pipelines.ts watches predecessors and reports on them.
+// The core does not know command jobs, so service/pipelines.ts watches predecessors and reports on them.
 import { NightshiftError } from '../model/errors.ts'
 import type { CoordinatorState } from './state.ts'
 

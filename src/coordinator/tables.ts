@@ -4,13 +4,13 @@ import type { Block, ByteRange, JobOutputFile } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
 import type { JobSpec } from '../model/job.ts'
 import type { BlobRef } from '../model/services.ts'
-import type { Draw } from '../verification/rules/audit-draw.ts'
-import type { WorkerReputation } from '../verification/rules/worker-reputation.ts'
+import type { Draw } from '../verification/audit-draw.ts'
+import type { WorkerReputation } from '../verification/worker-reputation.ts'
 import { type Attempt, listSize } from './attempt.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Incident, KnownMachine, Spending } from './state.ts'
 
-// Everything a coordinator stores, except the ledger, which has its own keys (billing/ledger/ledger.ts).
+// Everything a coordinator stores, except the ledger, which has its own keys (ledger/ledger.ts).
 
 /** Counts the starts of this coordinator. */
 export const INCARNATION = stored('incarnation').value<number>()

@@ -2,7 +2,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { Log } from '../protocol/control.ts'
 import { hostOf } from './attempt.ts'
 import { type AttemptContext, idOf } from './job-state.ts'
-import { isOwnOrAllowlisted } from '../verification/trust.ts'
+import { isOwnOrAllowlisted } from './verification/trust.ts'
 import type { Turn } from './turn.ts'
 
 // Any worker with a lease can write to a job's log, which is kept as long as the job. So each untrusted host has a

@@ -4,7 +4,7 @@ import { machineName, type OfferView, type Isolation } from '../model/machine.ts
 import { inOneLine, reasonFromWire } from '../protocol/codec.ts'
 import type { Offer } from '../protocol/control.ts'
 import { InFlight } from './in-flight.ts'
-import { isOwnOrAllowlisted } from '../verification/trust.ts'
+import { isOwnOrAllowlisted } from './verification/trust.ts'
 import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
 import { MACHINES, OWN_MACHINES } from './tables.ts'
 import type { Turn } from './turn.ts'

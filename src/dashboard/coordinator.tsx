@@ -1,7 +1,7 @@
 import { Box, Cpu, House, KeyRound, ListChecks, Plus, Users, Wallet } from 'lucide-react'
 import { type ComponentType, lazy, Suspense, useEffect } from 'react'
 import { Route, Switch, useRoute } from 'wouter'
-import type { UserView } from '../server/api/routes/accounts.ts'
+import type { UserView } from '../api/routes/accounts.ts'
 import { isSignedOut } from './connection.ts'
 import { refresh, useApiQuery } from './data.ts'
 import { useLiveUpdates, useLiveState } from './live.ts'

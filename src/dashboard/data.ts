@@ -1,7 +1,7 @@
 import type { Static } from '@sinclair/typebox'
 import { QueryClient, useQuery, type UseQueryResult } from '@tanstack/react-query'
-import type { UserView } from '../server/api/routes/accounts.ts'
-import type { JobSchema } from '../server/api/routes/job-schemas.ts'
+import type { UserView } from '../api/routes/accounts.ts'
+import type { JobSchema } from '../api/routes/job-schemas.ts'
 import type { JobView } from '../model/job.ts'
 import { requestApi, isNodeUnreachable, ApiRequestError } from './connection.ts'
 

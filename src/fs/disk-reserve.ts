@@ -1,6 +1,6 @@
 import { statfs } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
-import { createSemaphore } from '../limits/semaphore.ts'
+import { createSemaphore } from '../util/limits/semaphore.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { scratchBytesLeft } from './scratch-limit.ts'

@@ -1,5 +1,5 @@
 /**
- * The table of limits. It is in the lowest layer because schemas need it; src/limits/ has the mechanisms.
+ * The table of limits. It is in the lowest layer because schemas need it; src/util/limits/ has the mechanisms.
  *
  * docs/limits.md is generated from this file. A line comment starts a section, each entry's comment reads
  * "what | scope | what happens beyond it", and the suffix of its name gives the unit.

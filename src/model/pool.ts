@@ -7,7 +7,7 @@ const Text = Type.String({ pattern: '^[^\\u0000]*$' })
 
 export const POOL_NAME = /^[A-Za-z0-9][\w-]{0,23}$/
 
-/** What the owner chose for a pool. It is stored: see server/service/pools/pool-file.ts. */
+/** What the owner chose for a pool. It is stored: see service/pools/pool-file.ts. */
 export const PoolSettingsSchema = Type.Object(
   {
     name: Type.String({ pattern: POOL_NAME.source }),

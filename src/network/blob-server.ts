@@ -1,6 +1,6 @@
 import { open } from 'node:fs/promises'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
-import { Limiter, type ReleaseReservation } from '../limits/limiter.ts'
+import { Limiter, type ReleaseReservation } from '../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobStore } from '../model/services.ts'

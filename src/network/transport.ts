@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto'
 import type { Connection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { Limiter } from '../limits/limiter.ts'
+import { Limiter } from '../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { BlobStore, Clock } from '../model/services.ts'
 import type { Hello } from '../protocol/control.ts'

@@ -8,7 +8,7 @@ import {
   migrationBatches
 } from '../kernel/migrations/formats.ts'
 import type { RecordSource } from '../kernel/migrations/records.ts'
-import { sourceOf } from '../billing/ledger/stored-ledger.ts'
+import { sourceOf } from '../ledger/stored-ledger.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Store } from '../model/services.ts'
 import { writeBackup } from '../storage/backup.ts'

@@ -7,7 +7,7 @@ import { checkDataDir, openNodeStore } from './data-dir.ts'
 import { nodeSigner } from '../protocol/signing.ts'
 import { createLogger } from '../util/logger.ts'
 import { saveToUserPath } from '../fs/replace-file.ts'
-import { lifetimeReceipt } from '../billing/worker/payments.ts'
+import { lifetimeReceipt } from '../worker/billing/payments.ts'
 
 /** Writes a stopped worker's signed record of work and payments to `out`. */
 export async function exportWorkerReceipt(dataDir: string, out: string): Promise<void> {

@@ -7,7 +7,7 @@ import { boundsOf } from '../worker/leases.ts'
 import type { WorkerState } from '../worker/state.ts'
 import { withColocatedFetch } from './colocated-fetch.ts'
 import type { ColocatedNode } from './own-cluster.ts'
-import { type SharedBlobOptions, SharedBlobs } from './peer-content/shared-blobs.ts'
+import { type SharedBlobOptions, SharedBlobs } from '../network/peer-content/shared-blobs.ts'
 
 interface FetcherParts extends Pick<SharedBlobOptions, 'peers' | 'locks' | 'onUnused'> {
   readonly state: WorkerState

@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { TokenBucket } from '../limits/rate.ts'
+import { TokenBucket } from '../util/limits/rate.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { replaceFile } from '../fs/replace-file.ts'
 import type { Logger } from '../util/logger.ts'

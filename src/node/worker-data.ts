@@ -1,5 +1,5 @@
 import { hostname } from 'node:os'
-import { BASE_CREDIT } from '../billing/ledger/payment-channel.ts'
+import { BASE_CREDIT } from '../ledger/payment-channel.ts'
 import { type Hardware, machineName } from '../model/machine.ts'
 import type { Store } from '../model/services.ts'
 import { type Identity, loadIdentity } from '../network/identity.ts'

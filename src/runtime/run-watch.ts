@@ -1,4 +1,4 @@
-import { createSemaphore } from '../limits/semaphore.ts'
+import { createSemaphore } from '../util/limits/semaphore.ts'
 import { errorMessage } from '../model/errors.ts'
 import type { Limits, RunGate } from '../model/task.ts'
 import { isDiskLow } from '../fs/disk-reserve.ts'

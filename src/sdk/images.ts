@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path'
 import type { ApiClient } from './client/api-client.ts'
-import type { ImageView } from '../server/api/routes/images.ts'
+import type { ImageView } from '../api/routes/images.ts'
 import { readBlock } from '../data/blocks/block-directory.ts'
 import { type BuiltImage, ImageBuilder } from '../runtime/images/recipes/image-builder.ts'
 import { LOCAL_IMAGE_PREFIX, type Recipe, readRecipe } from '../runtime/images/recipes/recipe.ts'

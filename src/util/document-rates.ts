@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
-import { Limiter } from '../limits/limiter.ts'
-import { RateLimiter } from '../limits/rate.ts'
+import { Limiter } from './limits/limiter.ts'
+import { RateLimiter } from './limits/rate.ts'
 import { LIMITS } from '../model/limits.ts'
 
 /** Bytes per host. A megabyte of worst-case JSON takes 250 ms to parse; honest documents are kilobytes. */

@@ -1,5 +1,5 @@
 import { pino } from 'pino'
-import { TokenBucket } from '../limits/rate.ts'
+import { TokenBucket } from './limits/rate.ts'
 import { withoutControls } from './terminal-text.ts'
 
 /** The part of pino that the project uses. Spelled out, as the published types cannot refer to a bundled package. */

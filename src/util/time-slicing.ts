@@ -1,5 +1,5 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
-import { Limiter } from '../limits/limiter.ts'
+import { Limiter } from './limits/limiter.ts'
 
 export async function rest(ms: number): Promise<void> {
   await setTimeout(ms)

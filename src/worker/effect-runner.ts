@@ -1,4 +1,4 @@
-import { chargedFor } from '../billing/worker/accounts.ts'
+import { chargedFor } from './billing/accounts.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { BlobStore, DurableBlobStore } from '../model/services.ts'

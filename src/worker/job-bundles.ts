@@ -1,6 +1,6 @@
 import { Value } from '@sinclair/typebox/value'
 import { blobInputs } from '../data/blocks/task-files.ts'
-import { Limiter } from '../limits/limiter.ts'
+import { Limiter } from '../util/limits/limiter.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { bundleKey, totalSize } from '../model/files.ts'
 import type { BlobRef, BlobStore } from '../model/services.ts'

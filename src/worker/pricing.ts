@@ -3,7 +3,7 @@ import { LIMITS } from '../model/limits.ts'
 import type { PriceRules } from '../model/owner-rules.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { Announce } from '../protocol/control.ts'
-import { RateLimiter } from '../limits/rate.ts'
+import { RateLimiter } from '../util/limits/rate.ts'
 
 /** An invocation of the owner's price script. */
 export interface PriceRequest {

@@ -1,22 +1,18 @@
-import type { EquivocationProof } from '../billing/ledger/payment-receipt.ts'
-import { recordOf } from '../billing/worker/accounts.ts'
+import type { EquivocationProof } from '../ledger/payment-receipt.ts'
+import { recordOf } from './billing/accounts.ts'
 import { formatByc } from '../model/bytechip.ts'
 import type { OwnerRules, PriceRules } from '../model/owner-rules.ts'
 import type { Reason } from '../model/reasons.ts'
-import {
-  type CoordinatorReputation,
-  decayedReputation,
-  unfairness
-} from '../verification/rules/coordinator-reputation.ts'
+import { type CoordinatorReputation, decayedReputation, unfairness } from '../verification/coordinator-reputation.ts'
 import { freeForMs } from './bidding.ts'
-import { earningsToday, creditFor } from '../billing/worker/credit.ts'
+import { earningsToday, creditFor } from './billing/credit.ts'
 import type { Allowance, Conditions } from './owner/allowance.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
 import type { Machine, WorkerState } from './state.ts'
 import { whyNoContainers, whyNoGpus } from './withheld.ts'
-import { Tally } from '../billing/worker/tally.ts'
+import { Tally } from './billing/tally.ts'
 
 interface RunningTask {
   readonly job: string

@@ -1,5 +1,5 @@
-import { EARNINGS, loadRecords } from '../billing/worker/coordinator-records.ts'
-import { DAYS } from '../billing/worker/credit.ts'
+import { EARNINGS, loadRecords } from './billing/coordinator-records.ts'
+import { DAYS } from './billing/credit.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { Signer, Store } from '../model/services.ts'
 import { ATTEMPTS, CHECKPOINTED_TASKS } from './attempts.ts'

@@ -1,4 +1,4 @@
-import { recordOf } from '../billing/worker/accounts.ts'
+import { recordOf } from './billing/accounts.ts'
 import { payFor, unpaidFor } from '../market/pricing.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
@@ -14,8 +14,8 @@ import type {
 } from '../protocol/control.ts'
 import { fromHex } from '../util/hex.ts'
 import { merkleRoot } from '../util/merkle-tree.ts'
-import { commitment, signAttestation } from '../verification/rules/commitment.ts'
-import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/rules/evidence.ts'
+import { commitment, signAttestation } from '../verification/commitment.ts'
+import { checkEvidence, type Evidence, evidenceFromWire } from '../verification/evidence.ts'
 import { cancelTask, deleteStoredCheckpoint, removeAttempt, storeResult } from './attempt-lifecycle.ts'
 import {
   type FinishedAttempt,
@@ -25,8 +25,8 @@ import {
   localKey,
   type StartedAttempt
 } from './attempts.ts'
-import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from '../billing/worker/credit.ts'
-import { expectDraw, recordConduct, noteFault, noteRecall } from '../verification/worker/coordinator-fairness.ts'
+import { addLoss, addWaste, countEarnings, countLoss, setOwedInSum, setPaid } from './billing/credit.ts'
+import { expectDraw, recordConduct, noteFault, noteRecall } from './verification/coordinator-fairness.ts'
 import { returnWaitingLeases, fileListFits } from './leases.ts'
 import { runShareOf } from './owner/restrictions.ts'
 import { endRun, slotsTakenBy } from './run-queue.ts'

@@ -1,4 +1,4 @@
-import { Limiter } from '../limits/limiter.ts'
+import { Limiter } from '../util/limits/limiter.ts'
 import type { ContentWait, LeasedTask, QueuedAttempt, StartedAttempt } from './attempts.ts'
 import { coordinatorPolicy } from './coordinator-policy.ts'
 import { resourceFractions } from './eligibility.ts'

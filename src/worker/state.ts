@@ -1,6 +1,6 @@
-import type { CoordinatorRecord, Earnings } from '../billing/worker/accounts.ts'
+import type { CoordinatorRecord, Earnings } from './billing/accounts.ts'
 import { DelayedMessages, type LogNote, NodeTurn } from '../kernel/turn.ts'
-import { RateLimiter, type TokenBucket } from '../limits/rate.ts'
+import { RateLimiter, type TokenBucket } from '../util/limits/rate.ts'
 import { FairQueue } from '../market/fair-share.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Hardware, Isolation } from '../model/machine.ts'
@@ -11,7 +11,7 @@ import type { BlobRef, Signer, Store } from '../model/services.ts'
 import type { FailureClass, FailureCode, Usage } from '../model/task.ts'
 import type { Announce, Message, Netting, Resume } from '../protocol/control.ts'
 import { BoundedMap } from '../util/bounded-map.ts'
-import type { BatchMember } from '../verification/rules/audit-draw.ts'
+import type { BatchMember } from '../verification/audit-draw.ts'
 import {
   Attempts,
   type ContentWait,
@@ -29,7 +29,7 @@ import {
   type OwnerState
 } from './owner/allowance.ts'
 import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
-import { Tally } from '../billing/worker/tally.ts'
+import { Tally } from './billing/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { Exposure } from '../model/task.ts'
 

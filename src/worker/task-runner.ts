@@ -1,5 +1,5 @@
 import { blobInputs, blockEnvironment } from '../data/blocks/task-files.ts'
-import { Limiter } from '../limits/limiter.ts'
+import { Limiter } from '../util/limits/limiter.ts'
 import type { UserCaches } from '../runtime/user-caches.ts'
 import { WarmPool } from '../runtime/warm/warm-pool.ts'
 import { asNightshiftError, NightshiftError } from '../model/errors.ts'

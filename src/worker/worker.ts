@@ -16,15 +16,10 @@ import {
   sendHeartbeats,
   watchCredit
 } from './coordinator-session.ts'
-import { countLoss } from '../billing/worker/credit.ts'
-import {
-  forgetMissedDraws,
-  noteNeverDecided,
-  noteRenewal,
-  onDraw
-} from '../verification/worker/coordinator-fairness.ts'
+import { countLoss } from './billing/credit.ts'
+import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './verification/coordinator-fairness.ts'
 import { onLease, unusedLeaseBucket } from './leases.ts'
-import { onReceipt } from '../billing/worker/payments.ts'
+import { onReceipt } from './billing/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
 import { noteContentWait, notePause, startQueued } from './run-queue.ts'
 import type { CoordinatorView, WorkerEvent, WorkerState, WorkerTurn } from './state.ts'

@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { JobFeed } from '../../src/server/api/job-feed.ts'
+import { JobFeed } from '../../src/api/job-feed.ts'
 import type { RunningTask } from '../../src/coordinator/access/jobs.ts'
-import type { User } from '../../src/server/service/records.ts'
-import type { Service } from '../../src/server/service/service.ts'
+import type { User } from '../../src/service/records.ts'
+import type { Service } from '../../src/service/service.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const USER = { id: 'ana', role: 'member' } as User

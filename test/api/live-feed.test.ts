@@ -1,8 +1,8 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { LiveFeed } from '../../src/server/api/live-feed.ts'
+import { LiveFeed } from '../../src/api/live-feed.ts'
 import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-access.ts'
-import type { User } from '../../src/server/service/records.ts'
-import type { Service } from '../../src/server/service/service.ts'
+import type { User } from '../../src/service/records.ts'
+import type { Service } from '../../src/service/service.ts'
 import { Bench } from '../coordinator/support.ts'
 
 /** A coordinator and an abort controller for its subscribers, both cleaned up after the test. */

@@ -1,6 +1,6 @@
 import { PerformanceObserver } from 'node:perf_hooks'
 import { expect, it, vi } from 'vitest'
-import { workerMetrics } from '../../src/server/api/metrics.ts'
+import { workerMetrics } from '../../src/api/metrics.ts'
 import type { WorkerNode } from '../../src/node/worker-handle.ts'
 
 it('collects process metrics once for all workers in a process', () => {

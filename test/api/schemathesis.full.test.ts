@@ -5,7 +5,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { readEndpoint } from '../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../src/api/endpoint.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 import { pushPython } from '../support/push.ts'
 

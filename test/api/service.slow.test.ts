@@ -5,7 +5,7 @@ import { pack } from 'tar-stream'
 import { toString } from 'uint8arrays/to-string'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { connect } from '../../src/sdk/client/connect.ts'
-import { readEndpoint } from '../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../src/api/endpoint.ts'
 import { CHUNK_STEPS } from '../../src/model/states.ts'
 import { type LocalNetwork, localNetwork } from '../support/network.ts'
 

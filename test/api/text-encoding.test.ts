@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import fastify from 'fastify'
 import { expect, it, onTestFinished } from 'vitest'
 import { readUserTextFile } from '../../src/fs/read-text.ts'
-import { addBodyParsers } from '../../src/server/api/request-body.ts'
+import { addBodyParsers } from '../../src/api/request-body.ts'
 import { folder } from '../support/folder.ts'
 
 const TEXT = '{"name":"Müller"}'

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { createWasmExecutor } from '../../src/runtime/wasm/wasm-executor.ts'
 import { readHardware } from '../../src/runtime/hardware/hardware.ts'
-import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
+import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
 import { loadIdentity } from '../../src/network/identity.ts'
 import { openTransport } from '../../src/network/transport.ts'
 import { systemClock, systemRandom } from '../../src/node/system-services.ts'

@@ -1,5 +1,5 @@
 import { MIB } from '../../src/model/units.ts'
-import { JoinedPool } from '../peer-content/joined-pool.ts'
+import { JoinedPool } from '../network/peer-content/joined-pool.ts'
 import buildWhenChanged from '../support/build.ts'
 import { whyNoNetworks } from '../support/netns.ts'
 import type { Measurement } from './measurement.ts'

@@ -6,7 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import { promisify } from 'node:util'
 import { createGzip } from 'node:zlib'
 import { isolatedPartitioner } from '../../src/data/engines/process/engine-process.ts'
-import { lightPartitioner } from '../engines/support.ts'
+import { lightPartitioner } from '../data/engines/support.ts'
 import type { Measurement } from './measurement.ts'
 
 /** The engine's process is killed above this, so a run that finishes has flat memory. */

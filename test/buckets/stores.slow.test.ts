@@ -10,7 +10,7 @@ import {
 } from '@azure/storage-blob'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { StorageCredentials, ResolvedLocation } from '../../src/data/sources/locations.ts'
-import { openConnections } from '../../src/data/sources/network-guard.ts'
+import { openConnections } from '../../src/network/network-guard.ts'
 import { openRemoteStore, readRemoteFile } from '../../src/data/sources/remote-stores.ts'
 import type { RemoteStore } from '../../src/data/sources/store-types.ts'
 import { bytesOf, streamOf, textOf } from '../support/bytes.ts'

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { MAX_AWAY_MS } from '../../src/coordinator/commands/absence.ts'
+import { MAX_AWAY_MS } from '../../src/commands/scheduler/absence.ts'
 import { SECOND, simulateCommandJob } from '../simulation/commands/command-job.ts'
 
 const specs = fc.record({ parallel: fc.integer({ min: 1, max: 6 }), inPlace: fc.boolean() }, { requiredKeys: [] })

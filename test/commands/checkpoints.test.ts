@@ -6,12 +6,12 @@ import {
   Checkpointer,
   type CheckpointOptions,
   TaskStopped
-} from '../../src/runtime/commands/checkpoints/checkpointer.ts'
-import { jobDirectories } from '../../src/runtime/commands/environment.ts'
-import { MemoryPool } from '../../src/runtime/commands/memory.ts'
-import { ResultContent } from '../../src/runtime/commands/result-content.ts'
-import { Slot } from '../../src/runtime/commands/slot.ts'
-import type { ViewKind } from '../../src/runtime/commands/slot-view.ts'
+} from '../../src/commands/runtime/checkpoints/checkpointer.ts'
+import { jobDirectories } from '../../src/commands/shared/environment.ts'
+import { MemoryPool } from '../../src/commands/runtime/memory.ts'
+import { ResultContent } from '../../src/commands/runtime/result-content.ts'
+import { Slot } from '../../src/commands/runtime/slot.ts'
+import type { ViewKind } from '../../src/commands/runtime/slot-view.ts'
 import { folder } from '../support/folder.ts'
 import { text } from './cluster.ts'
 

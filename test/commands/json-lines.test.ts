@@ -1,7 +1,7 @@
 import { PassThrough, Readable } from 'node:stream'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { readJsonLines } from '../../src/server/api/json-lines.ts'
+import { readJsonLines } from '../../src/api/json-lines.ts'
 
 it('reads the same values however the body is split', async () => {
   const texts = fc.array(fc.string({ unit: 'grapheme' }))

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
+import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
 import { commandDemand } from '../../src/coordinator/pools/demand.ts'
 
 const EMPTY = { size: 0, data: '' }

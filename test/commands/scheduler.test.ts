@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, it, vi } from 'vitest'
-import { JobMachine } from '../../src/coordinator/commands/task.ts'
-import { CommandScheduler } from '../../src/coordinator/commands/scheduler.ts'
+import { JobMachine } from '../../src/commands/scheduler/task.ts'
+import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 
 const OFFER = { slots: 2, memoryMiB: 1024, isSuspended: false }

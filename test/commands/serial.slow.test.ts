@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, it, vi } from 'vitest'
 import { findCoordinator } from '../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../src/sdk/client/nightshift.ts'
-import { expectSerialOutcomes } from '../sdk/commands/serial-outcomes.ts'
+import { expectSerialOutcomes } from './client/serial-outcomes.ts'
 import { type Cluster, startCluster } from './cluster.ts'
 
 let cluster: Cluster

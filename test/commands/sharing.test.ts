@@ -2,10 +2,10 @@ import { chmodSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, w
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, expect, it } from 'vitest'
-import { CommandTask, JobMachine } from '../../src/coordinator/commands/task.ts'
+import { CommandTask, JobMachine } from '../../src/commands/scheduler/task.ts'
 import { blockKey, type FileEntry, type FileQuery, formatStamp, refusalCode } from '../../src/protocol/caller-files.ts'
-import { ProjectFiles } from '../../src/server/service/commands/project-files.ts'
-import { SharedView } from '../../src/server/service/commands/sharing/shared-view.ts'
+import { ProjectFiles } from '../../src/commands/service/project-files.ts'
+import { SharedView } from '../../src/commands/service/sharing/shared-view.ts'
 
 const KEY = `-----BEGIN OPENSSH ${'PRIVATE'} KEY-----\nAAAA\n`
 const home = realpathSync(mkdtempSync(join(tmpdir(), 'nightshift-sharing-')))

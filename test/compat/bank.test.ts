@@ -10,8 +10,8 @@ import {
   signNetting
 } from '../../src/compat/bank/documents.ts'
 import { deposit, recordRedemption, redeem } from '../../src/compat/bank/redemption.ts'
-import { checkBalances } from '../../src/billing/ledger/accounts.ts'
-import { signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
+import { checkBalances } from '../../src/ledger/accounts.ts'
+import { signReceipt } from '../../src/ledger/payment-receipt.ts'
 import { formatByc } from '../../src/model/bytechip.ts'
 import { namedSigner } from '../support/signer.ts'
 import { type Coordinator, Operators } from './operators.ts'

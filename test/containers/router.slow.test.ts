@@ -1,7 +1,7 @@
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { RouterAddresses } from '../../src/data/sources/router-addresses.ts'
+import { RouterAddresses } from '../../src/network/router-addresses.ts'
 import { openRig, SOCKET, CONTAINER_SKIP_REASON } from './support/engine.ts'
 import { busyboxLayer, makeImage } from './support/image.ts'
 

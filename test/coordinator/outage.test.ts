@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { finishCoordinatorTurn, handleCoordinatorEvent } from '../../src/coordinator/coordinator.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
-import { newPayerChannel, owe } from '../../src/billing/ledger/payment-channel.ts'
+import { newPayerChannel, owe } from '../../src/ledger/payment-channel.ts'
 import { Bench } from './support.ts'
 
 describe('a coordinator after an outage', () => {

@@ -5,7 +5,7 @@ import { JobProfile, type ProfiledRun } from '../../src/coordinator/reports/prof
 import { taskTable } from '../../src/coordinator/reports/profile/task-table.ts'
 import { jobTimeline } from '../../src/coordinator/reports/profile/timeline.ts'
 import { newWorker } from '../../src/coordinator/workers.ts'
-import { ProfileCache } from '../../src/server/service/profile-cache.ts'
+import { ProfileCache } from '../../src/service/profile-cache.ts'
 
 const SLOWEST = { sortKey: 'durationMs', descending: true, offset: 0, limit: 3 } as const
 

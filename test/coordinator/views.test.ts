@@ -3,7 +3,7 @@ import { CoordinatorAccess } from '../../src/coordinator/access/coordinator-acce
 import { newJob } from '../../src/coordinator/jobs.ts'
 import { newChunk } from '../../src/coordinator/job-state.ts'
 import type { CoordinatorState, Incident } from '../../src/coordinator/state.ts'
-import { newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
+import { newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../simulation/jobs.ts'
 import { Bench } from './support.ts'
 

@@ -1,5 +1,5 @@
 import type { Prng } from '../../src/cluster/chaos/prng.ts'
-import { checkBalances } from '../../src/billing/ledger/accounts.ts'
+import { checkBalances } from '../../src/ledger/accounts.ts'
 import { encodeBody } from '../../src/protocol/codec.ts'
 import { Message } from '../../src/protocol/control.ts'
 import { validateMessage } from '../../src/protocol/validate.ts'

@@ -1,6 +1,6 @@
 import type { Prng } from '../../src/cluster/chaos/prng.ts'
 import { builtinEngines } from '../../src/data/engines/engines.ts'
-import { assemble, partition, sourceOf } from '../engines/support.ts'
+import { assemble, partition, sourceOf } from '../data/engines/support.ts'
 import { mutateBytes, mutateJson } from './mutate.ts'
 import type { Target } from './run.ts'
 import { acceptsAsync } from './verdicts.ts'

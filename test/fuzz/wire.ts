@@ -11,7 +11,7 @@ import {
   openReceipt,
   type SignedReceipt,
   signReceipt
-} from '../../src/billing/ledger/payment-receipt.ts'
+} from '../../src/ledger/payment-receipt.ts'
 import { NightshiftError } from '../../src/model/errors.ts'
 import { parseReply } from '../../src/network/blob-client.ts'
 import { parseRequest } from '../../src/network/blob-server.ts'

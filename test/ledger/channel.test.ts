@@ -16,7 +16,7 @@ import {
   restoreFromAck,
   type ReceiptOutcome,
   takeReceipt
-} from '../../src/billing/ledger/payment-channel.ts'
+} from '../../src/ledger/payment-channel.ts'
 import {
   channelId,
   MAX_COVERS,
@@ -25,7 +25,7 @@ import {
   signAck,
   type SignedReceipt,
   signReceipt
-} from '../../src/billing/ledger/payment-receipt.ts'
+} from '../../src/ledger/payment-receipt.ts'
 import { nodeSigner, verifySignature } from '../../src/protocol/signing.ts'
 import { namedSigner } from '../support/signer.ts'
 

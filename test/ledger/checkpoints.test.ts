@@ -2,18 +2,13 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { LedgerKeeper } from '../../src/coordinator/io/ledger-keeper.ts'
 import { freshState } from '../../src/coordinator/restore.ts'
-import { checkBalances, MINT, peerAccount } from '../../src/billing/ledger/accounts.ts'
-import { checkJournal } from '../../src/billing/ledger/check-journal.ts'
-import {
-  balancesHash,
-  CHECKPOINT_IDLE_MS,
-  checkpointIsDue,
-  openCheckpoint
-} from '../../src/billing/ledger/checkpoint.ts'
-import type { Entry, Transfer } from '../../src/billing/ledger/journal-entry.ts'
-import { balancesLine, journalLines, newestEntries, openBalancesLine } from '../../src/billing/ledger/journal-lines.ts'
-import { EMPTY_LEDGER, Ledger, LEDGER_KEYS } from '../../src/billing/ledger/ledger.ts'
-import { ledgerAt, loadLedger, Replay, sourceOf } from '../../src/billing/ledger/stored-ledger.ts'
+import { checkBalances, MINT, peerAccount } from '../../src/ledger/accounts.ts'
+import { checkJournal } from '../../src/ledger/check-journal.ts'
+import { balancesHash, CHECKPOINT_IDLE_MS, checkpointIsDue, openCheckpoint } from '../../src/ledger/checkpoint.ts'
+import type { Entry, Transfer } from '../../src/ledger/journal-entry.ts'
+import { balancesLine, journalLines, newestEntries, openBalancesLine } from '../../src/ledger/journal-lines.ts'
+import { EMPTY_LEDGER, Ledger, LEDGER_KEYS } from '../../src/ledger/ledger.ts'
+import { ledgerAt, loadLedger, Replay, sourceOf } from '../../src/ledger/stored-ledger.ts'
 import type { Write } from '../../src/model/services.ts'
 import { simulatedSigner } from '../simulation/world/signer.ts'
 import { MemoryArchive } from '../support/archive.ts'

@@ -6,7 +6,7 @@ import {
   exceedsCredit,
   creditLimit,
   mustDisconnect
-} from '../../src/billing/ledger/payment-channel.ts'
+} from '../../src/ledger/payment-channel.ts'
 
 const B = BASE_CREDIT
 

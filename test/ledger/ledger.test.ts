@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { available, balance, checkBalances, MINT } from '../../src/billing/ledger/accounts.ts'
-import { type Entry, entryIsIntact, type Transfer } from '../../src/billing/ledger/journal-entry.ts'
-import { EMPTY_LEDGER, Ledger } from '../../src/billing/ledger/ledger.ts'
-import { replay } from '../../src/billing/ledger/stored-ledger.ts'
+import { available, balance, checkBalances, MINT } from '../../src/ledger/accounts.ts'
+import { type Entry, entryIsIntact, type Transfer } from '../../src/ledger/journal-entry.ts'
+import { EMPTY_LEDGER, Ledger } from '../../src/ledger/ledger.ts'
+import { replay } from '../../src/ledger/stored-ledger.ts'
 import { SOAK } from '../support/full.ts'
 
 const RUNS = SOAK ? 10_000 : 500

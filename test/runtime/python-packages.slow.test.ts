@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest'
 import { sandboxFile } from '../../src/data/blocks/block-directory.ts'
 import { createPythonWasmExecutor } from '../../src/runtime/python/python-executor.ts'
-import { readBlockWithPackages } from '../../src/runtime/python/python-packages.ts'
+import { readBlockWithPackages } from '../../src/data/blocks/python-packages.ts'
 import { cacheDir, pythonTask, run, scratch } from './support/tasks.ts'
 
 const WHEEL = `

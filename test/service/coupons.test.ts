@@ -1,11 +1,11 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { LedgerAccess } from '../../src/coordinator/access/ledger.ts'
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { topUp } from '../../src/billing/coordinator/funds.ts'
+import { topUp } from '../../src/coordinator/billing/funds.ts'
 import { Turn } from '../../src/coordinator/turn.ts'
 import type { Store } from '../../src/model/services.ts'
 import { systemClock, systemRandom } from '../../src/node/system-services.ts'
-import { Coupons } from '../../src/server/service/coupons.ts'
+import { Coupons } from '../../src/service/coupons.ts'
 import { Bench } from '../coordinator/support.ts'
 
 it('pays a coupon once across a crash and journal pruning', async () => {

@@ -1,6 +1,6 @@
 import { PassThrough, Readable } from 'node:stream'
 import { expect, it } from 'vitest'
-import { Uploads } from '../../src/server/service/uploads.ts'
+import { Uploads } from '../../src/service/uploads.ts'
 import { folder } from '../support/folder.ts'
 
 it('keeps an upload for a deleted draft out of the next job with that id', async () => {

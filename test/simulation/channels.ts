@@ -1,7 +1,7 @@
-import { channelOf, postedTo, promised } from '../../src/billing/coordinator/receipts.ts'
-import { balance, checkBalances, escrowAccount } from '../../src/billing/ledger/accounts.ts'
+import { channelOf, postedTo, promised } from '../../src/coordinator/billing/receipts.ts'
+import { balance, checkBalances, escrowAccount } from '../../src/ledger/accounts.ts'
 import { jobEnded } from '../../src/model/states.ts'
-import { recordOf } from '../../src/billing/worker/accounts.ts'
+import { recordOf } from '../../src/worker/billing/accounts.ts'
 import type { CoordinatorState } from '../../src/coordinator/state.ts'
 import type { WorkerState } from '../../src/worker/state.ts'
 

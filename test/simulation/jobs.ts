@@ -6,7 +6,7 @@ import type { JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import { provenanceHashesOf } from '../../src/model/task.ts'
-import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import type { SimulatedNetwork } from './network.ts'
 
 const app: Block = {

@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import { CHUNKS } from '../../src/coordinator/tables.ts'
-import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
+import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
 import { jobEnded } from '../../src/model/states.ts'
 import { attemptKey } from '../../src/model/task.ts'
 import { simulatedJob } from './jobs.ts'

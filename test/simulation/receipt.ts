@@ -1,7 +1,7 @@
 import { jobReceipt, readJobRecipe } from '../../src/coordinator/io/job-receipt.ts'
 import type { Store } from '../../src/model/services.ts'
-import { ReceiptCheck, type RecipeApp } from '../../src/verification/rules/check-receipt.ts'
-import type { ChunkLine, JobStatement } from '../../src/verification/rules/job-receipt.ts'
+import { ReceiptCheck, type RecipeApp } from '../../src/verification/check-receipt.ts'
+import type { ChunkLine, JobStatement } from '../../src/verification/job-receipt.ts'
 import { namedSigner } from '../support/signer.ts'
 import type { SimulatedNetwork } from './network.ts'
 

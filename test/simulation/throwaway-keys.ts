@@ -2,7 +2,7 @@ import { openAttempts, revealedAttempts } from '../../src/coordinator/attempt.ts
 import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
 import type { Chunk } from '../../src/coordinator/job-state.ts'
 import type { AttemptId } from '../../src/model/task.ts'
-import { appClass, newWorkerReputation } from '../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import { declined } from './accomplices.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from './jobs.ts'
 import { SimulatedNetwork } from './network.ts'

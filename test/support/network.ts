@@ -1,11 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import {
-  serveCoordinator,
-  type ServedCoordinator,
-  type ServedCoordinatorOptions
-} from '../../src/server/api/coordinator.ts'
+import { serveCoordinator, type ServedCoordinator, type ServedCoordinatorOptions } from '../../src/api/coordinator.ts'
 import type { ContainerOptions } from '../../src/runtime/containers/owner-settings.ts'
 import { startWorker } from '../../src/node/worker-node.ts'
 import type { WorkerNode } from '../../src/node/worker-handle.ts'

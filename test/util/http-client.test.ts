@@ -7,7 +7,7 @@ import { gzipSync } from 'node:zlib'
 import { fetch } from 'undici'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { readAll, RegistryClient } from '../../src/runtime/images/registry.ts'
-import { openConnections } from '../../src/data/sources/network-guard.ts'
+import { openConnections } from '../../src/network/network-guard.ts'
 import { openRemoteStore } from '../../src/data/sources/remote-stores.ts'
 import { deadline } from '../../src/util/deadline.ts'
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type Attestation, attestationIsValid, signAttestation } from '../../src/verification/rules/commitment.ts'
+import { type Attestation, attestationIsValid, signAttestation } from '../../src/verification/commitment.ts'
 import { namedSigner } from '../support/signer.ts'
 
 const signer = namedSigner('w1')

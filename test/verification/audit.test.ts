@@ -7,7 +7,7 @@ import {
   drawProblem,
   lotHash,
   auditSecretOf
-} from '../../src/verification/rules/audit-draw.ts'
+} from '../../src/verification/audit-draw.ts'
 
 const JOB = 'j-aaaaaaaaaaaaaaaa'
 const RATES = { min: 0.05, max: 0.25 }

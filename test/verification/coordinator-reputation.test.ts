@@ -9,7 +9,7 @@ import {
   UNFAIR_SHARE,
   unfairness,
   withConduct
-} from '../../src/verification/rules/coordinator-reputation.ts'
+} from '../../src/verification/coordinator-reputation.ts'
 
 const WEEK = 7 * 24 * 3600 * 1000
 

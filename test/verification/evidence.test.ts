@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type Attestation, signAttestation } from '../../src/verification/rules/commitment.ts'
+import { type Attestation, signAttestation } from '../../src/verification/commitment.ts'
 import {
   checkEvidence,
   type Evidence,
@@ -7,7 +7,7 @@ import {
   evidenceOf,
   evidenceToWire,
   readEvidence
-} from '../../src/verification/rules/evidence.ts'
+} from '../../src/verification/evidence.ts'
 import { namedSigner } from '../support/signer.ts'
 
 const VERIFY = namedSigner('anybody')

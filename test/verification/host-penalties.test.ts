@@ -6,7 +6,7 @@ import {
   STRIKE_WINDOW_MS,
   withHostPenalty,
   withPass
-} from '../../src/verification/rules/worker-reputation.ts'
+} from '../../src/verification/worker-reputation.ts'
 
 const penalizedHost = withHostPenalty(newWorkerReputation(hostName('192.0.2.1')), 'one', 0, 'app one')
 

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { holdIdOf } from '../../src/billing/ledger/accounts.ts'
+import { holdIdOf } from '../../src/ledger/accounts.ts'
 import { merkleRoot } from '../../src/util/merkle-tree.ts'
-import { commitment, opensCommitment } from '../../src/verification/rules/commitment.ts'
-import { decideByMajority, decideByQuorum } from '../../src/verification/rules/credibility.ts'
+import { commitment, opensCommitment } from '../../src/verification/commitment.ts'
+import { decideByMajority, decideByQuorum } from '../../src/verification/credibility.ts'
 import {
   CIRCUIT_OPEN_MS,
   circuitOf,
@@ -14,7 +14,7 @@ import {
   withNodeFailure,
   withPass,
   withStrike
-} from '../../src/verification/rules/worker-reputation.ts'
+} from '../../src/verification/worker-reputation.ts'
 
 describe('voting on revealed results', () => {
   it('waits for the quorum', () => {

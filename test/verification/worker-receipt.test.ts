@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
-import { holdIdOf } from '../../src/billing/ledger/accounts.ts'
-import { channelId, NO_RECEIPT_HASH, signAck, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
+import { holdIdOf } from '../../src/ledger/accounts.ts'
+import { channelId, NO_RECEIPT_HASH, signAck, signReceipt } from '../../src/ledger/payment-receipt.ts'
 import { MerkleTree } from '../../src/util/merkle-tree.ts'
-import { ReceiptCheck } from '../../src/verification/rules/check-receipt.ts'
-import { signAttestation } from '../../src/verification/rules/commitment.ts'
-import { SEAL_END, sealHead, sealLine } from '../../src/verification/rules/sealed-file.ts'
+import { ReceiptCheck } from '../../src/verification/check-receipt.ts'
+import { signAttestation } from '../../src/verification/commitment.ts'
+import { SEAL_END, sealHead, sealLine } from '../../src/verification/sealed-file.ts'
 import { namedSigner } from '../support/signer.ts'
 
 it.each([

@@ -1,5 +1,5 @@
-import { signIncarnation } from '../../src/billing/ledger/incarnation.ts'
-import { incarnationToWire } from '../../src/billing/ledger/payment-receipt.ts'
+import { signIncarnation } from '../../src/ledger/incarnation.ts'
+import { incarnationToWire } from '../../src/ledger/payment-receipt.ts'
 import { UNITS_PER_BYC } from '../../src/model/bytechip.ts'
 import type { FileRef } from '../../src/model/files.ts'
 import type { Announce, Message } from '../../src/protocol/control.ts'

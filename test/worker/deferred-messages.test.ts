@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
-import { TokenBucket } from '../../src/limits/rate.ts'
+import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
+import { TokenBucket } from '../../src/util/limits/rate.ts'
 import type { AttemptId } from '../../src/model/task.ts'
 import type { Message } from '../../src/protocol/control.ts'
 import { BoundedMap } from '../../src/util/bounded-map.ts'

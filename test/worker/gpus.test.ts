@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { offerForJob, slotQuotas } from '../../src/coordinator/commands/placement.ts'
-import { JobMachine } from '../../src/coordinator/commands/task.ts'
+import { offerForJob, slotQuotas } from '../../src/commands/scheduler/placement.ts'
+import { JobMachine } from '../../src/commands/scheduler/task.ts'
 import type { Announce } from '../../src/protocol/control.ts'
 import { offeredResources, whyIneligible } from '../../src/worker/eligibility.ts'
 import { announceOf, Bench, JOB } from './bench.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { BASE_CREDIT } from '../../src/billing/ledger/payment-channel.ts'
-import { channelId, NO_RECEIPT_HASH, signReceipt } from '../../src/billing/ledger/payment-receipt.ts'
+import { BASE_CREDIT } from '../../src/ledger/payment-channel.ts'
+import { channelId, NO_RECEIPT_HASH, signReceipt } from '../../src/ledger/payment-receipt.ts'
 import type { Store } from '../../src/model/services.ts'
 import { ATTEMPTS } from '../../src/worker/attempts.ts'
 import { loadWorker } from '../../src/worker/restore.ts'

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { JoinTokenView } from '../../server/service/join-tokens.ts'
+import type { JoinTokenView } from '../../service/join-tokens.ts'
 import { timeText } from '../../util/format.ts'
 import { addCommand, parseDurationOption, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { KeyView } from '../../server/api/routes/accounts.ts'
+import type { KeyView } from '../../api/routes/accounts.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { createNetworkKey } from '../../network/network-key.ts'
 import { addCommand, type Run, parseDurationOption, withCoordinator } from '../options.ts'

@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { UserView } from '../../server/api/routes/accounts.ts'
+import type { UserView } from '../../api/routes/accounts.ts'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { WebhookView } from '../../server/api/routes/webhooks.ts'
+import type { WebhookView } from '../../api/routes/webhooks.ts'
 import { addCommand, repeatable, type Run, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'
 

@@ -1,6 +1,6 @@
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import { chunkFiles } from '../../data/blocks/task-files.ts'
-import { readBlockWithPackages } from '../../runtime/python/python-packages.ts'
+import { readBlockWithPackages } from '../../data/blocks/python-packages.ts'
 import { appMemoryMiB } from '../../coordinator/scheduling/task.ts'
 import { counted } from '../../model/labels.ts'
 import { importedImagesIfAvailable } from '../../sdk/imported-images.ts'

@@ -2,7 +2,7 @@ import { findCoordinator } from '../../sdk/client/connect.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { counted } from '../../model/labels.ts'
 import { type CommandOptions, printResult } from '../output.ts'
-import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
+import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { type EndedJobFilter, endedJobIds, removeEach } from '../../sdk/jobs/remove-jobs.ts'
 
 /** `nightshift job remove`: removes the given jobs, or all finished jobs that match the filters. */

@@ -37,7 +37,7 @@ import type { WaitCommand } from './job-wait.ts'
 import { endedMapJob, findMapJob, hasRecording } from './map-jobs.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { jobEnded } from '../../model/states.ts'
-import { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
+import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { TERMINAL } from '../terminal.ts'
 import { lostTimeText } from './lost-time.ts'
 

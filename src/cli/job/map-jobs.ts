@@ -1,7 +1,7 @@
 import { asNightshiftError } from '../../model/errors.ts'
 import type { JobView } from '../../model/job.ts'
 import { findCoordinator } from '../../sdk/client/connect.ts'
-import type { JobDirectory } from '../../sdk/commands/jobs/job-directory.ts'
+import type { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { EXIT } from '../output.ts'
 
 /** Whether the job's output goes to its directory, and not to the terminal or file that it was started with. */

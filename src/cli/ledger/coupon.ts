@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { findCoordinator, noteRemoteCoordinator } from '../../sdk/client/connect.ts'
-import type { CouponView } from '../../server/api/routes/wallet.ts'
+import type { CouponView } from '../../api/routes/wallet.ts'
 import { readSecret } from '../user-input.ts'
 import { addCommand, numberIn, type Run, parseDurationOption, withCoordinator } from '../options.ts'
 import { type CommandOptions, printResult, printRows } from '../output.ts'

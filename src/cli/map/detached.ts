@@ -1,9 +1,9 @@
 // Starts the process of a detached job, for `map --detach` and `job retry`.
 import { hostname } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
-import { startJobProcess, storeEnvironment } from '../../sdk/commands/jobs/background.ts'
-import type { JobDirectory, MapJobRecord } from '../../sdk/commands/jobs/job-directory.ts'
-import { changedVariables, loadRequest } from '../../sdk/commands/jobs/stored-request.ts'
+import { startJobProcess, storeEnvironment } from '../../commands/client/jobs/background.ts'
+import type { JobDirectory, MapJobRecord } from '../../commands/client/jobs/job-directory.ts'
+import { changedVariables, loadRequest } from '../../commands/client/jobs/stored-request.ts'
 import { EXIT, printResult, say } from '../output.ts'
 import { WaitController } from '../wait-controller.ts'
 import { stopMapProcess, followRecording } from './follow.ts'

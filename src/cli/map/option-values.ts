@@ -1,6 +1,6 @@
 import { InvalidArgumentError } from 'commander'
 import { LIMITS } from '../../model/limits.ts'
-import type { Halt } from '../../sdk/commands/types.ts'
+import type { Halt } from '../../commands/client/types.ts'
 import { say } from '../output.ts'
 
 /** The most commands that run at once. */

@@ -4,7 +4,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { numberIn, repeatable, integerInRange } from '../options.ts'
 import { byteChips } from '../job/job-options.ts'
 import type { CommandOptions } from '../output.ts'
-import type { Halt } from '../../sdk/commands/types.ts'
+import type { Halt } from '../../commands/client/types.ts'
 import {
   type JobCount,
   nonEmpty,

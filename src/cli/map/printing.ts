@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { CommandOutcome, LiveOutput } from '../../sdk/commands/types.ts'
-import type { MappedCommand } from '../../sdk/template/expand.ts'
-import { type Arguments, commandText, fillWord } from '../../sdk/template/replacement.ts'
+import type { CommandOutcome, LiveOutput } from '../../commands/client/types.ts'
+import type { MappedCommand } from '../../commands/client/template/expand.ts'
+import { type Arguments, commandText, fillWord } from '../../commands/client/template/replacement.ts'
 import { errorLine } from '../../util/error-line.ts'
 import { escapeControls } from '../output.ts'
 import type { StreamName } from './hangup.ts'
 import type { MapOptions } from './options.ts'
-import { ShownLines } from '../../sdk/commands/shown-lines.ts'
+import { ShownLines } from '../../commands/client/shown-lines.ts'
 
 type Outcome = CommandOutcome<MappedCommand>
 type OutputWriter = (stream: StreamName, data: Uint8Array | string, seq: number) => Promise<void>

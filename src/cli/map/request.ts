@@ -3,14 +3,19 @@ import { existsSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { isatty } from 'node:tty'
 import { NightshiftError } from '../../model/errors.ts'
-import type { CommandMode, CommandRequest } from '../../sdk/commands/types.ts'
-import { expandCommands, type ExpandRequest, type Expansion, type MappedCommand } from '../../sdk/template/expand.ts'
-import { notUtf8 } from '../../sdk/template/file-finder.ts'
-import { gridAxis, type InputSource, separated } from '../../sdk/template/inputs.ts'
-import type { Expansions, ReadAhead } from '../../sdk/template/open-input.ts'
-import { fillWord, type Syntax } from '../../sdk/template/replacement.ts'
-import { quoted } from '../../sdk/template/shell-line.ts'
-import { refuseUnsupported } from '../../sdk/template/syntax-check.ts'
+import type { CommandMode, CommandRequest } from '../../commands/client/types.ts'
+import {
+  expandCommands,
+  type ExpandRequest,
+  type Expansion,
+  type MappedCommand
+} from '../../commands/client/template/expand.ts'
+import { notUtf8 } from '../../commands/client/template/file-finder.ts'
+import { gridAxis, type InputSource, separated } from '../../commands/client/template/inputs.ts'
+import type { Expansions, ReadAhead } from '../../commands/client/template/open-input.ts'
+import { fillWord, type Syntax } from '../../commands/client/template/replacement.ts'
+import { quoted } from '../../util/shell-line.ts'
+import { refuseUnsupported } from '../../commands/client/template/syntax-check.ts'
 import { say } from '../output.ts'
 import type { MapOptions } from './options.ts'
 import { mayStream } from './streaming.ts'
@@ -112,7 +117,7 @@ async function expand(words: MapWords, options: MapOptions, context: Context): P
   }
   if (!mayStream(command, sources, options, mode))
     return isPiped ? await expandBlocks(request, options, context) : { expansion: await expandCommands(request) }
-  const { expandOpenLines, isPlainList, readAhead } = await import('../../sdk/template/open-input.ts')
+  const { expandOpenLines, isPlainList, readAhead } = await import('../../commands/client/template/open-input.ts')
   const stdin = await readAhead(process.stdin)
   if (isPiped) return await expandBlocks(request, options, context, stdin)
   const lines = { ...request, stdin: stdin.data }
@@ -224,7 +229,7 @@ async function expandBlocks(
   context: Context,
   open?: ReadAhead
 ): Promise<Expanded> {
-  const { splitFile, splitStream } = await import('../../sdk/template/blocks.ts')
+  const { splitFile, splitStream } = await import('../../commands/client/template/blocks.ts')
   const { sources } = request
   const files = sources.flatMap(source => (source.kind === 'lines' ? [source.file] : []))
   const records = options.maxReplaceArgs ?? options.maxArgs
@@ -232,7 +237,7 @@ async function expandBlocks(
   if (files.length < sources.length || records === 0)
     throw usage('--pipe and --pipepart split data, and take no values', 'name the file to split with -a FILE')
   if (open?.isOpen === true) {
-    const { expandOpenBlocks } = await import('../../sdk/template/open-input.ts')
+    const { expandOpenBlocks } = await import('../../commands/client/template/open-input.ts')
     return await firstOf(expandOpenBlocks(request, open.data, split, context.spoolDirectory))
   }
   const blocks =

@@ -1,6 +1,6 @@
 import { NightshiftError } from '../../model/errors.ts'
-import { readFailedCommands } from '../../sdk/commands/joblog.ts'
-import { expandCommands, type ExpandRequest, type Expansion } from '../../sdk/template/expand.ts'
+import { readFailedCommands } from '../../commands/client/joblog.ts'
+import { expandCommands, type ExpandRequest, type Expansion } from '../../commands/client/template/expand.ts'
 import type { MapOptions } from './options.ts'
 
 /** `--retry-failed`: as in GNU parallel, the commands come from the job log, and a command or input is ignored. */

@@ -1,7 +1,7 @@
 // Decides whether commands can start while standard input is still open.
 import { fstatSync } from 'node:fs'
-import type { CommandMode } from '../../sdk/commands/types.ts'
-import type { InputSource } from '../../sdk/template/inputs.ts'
+import type { CommandMode } from '../../commands/client/types.ts'
+import type { InputSource } from '../../commands/client/template/inputs.ts'
 import type { MapOptions } from './options.ts'
 
 /** The replacement strings of `--plus` that depend on the number of commands. */

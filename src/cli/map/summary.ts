@@ -1,11 +1,11 @@
 import { counted } from '../../model/labels.ts'
-import type { CommandOutcome, CommandSummary } from '../../sdk/commands/types.ts'
-import { commandText } from '../../sdk/template/replacement.ts'
-import { quoted } from '../../sdk/template/shell-line.ts'
+import type { CommandOutcome, CommandSummary } from '../../commands/client/types.ts'
+import { commandText } from '../../commands/client/template/replacement.ts'
+import { quoted } from '../../util/shell-line.ts'
 import { withoutControls } from '../../util/terminal-text.ts'
 import { type Format, say } from '../output.ts'
 import { formatDuration, formatShortDuration } from '../../util/format.ts'
-import { signalOf } from '../../sdk/commands/joblog.ts'
+import { signalOf } from '../../commands/client/joblog.ts'
 import { writeOutput } from './printing.ts'
 
 const MAX_LISTED_FAILURES = 10

@@ -1,10 +1,10 @@
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
-import type { serveCoordinator } from '../../server/api/coordinator.ts'
+import type { serveCoordinator } from '../../api/coordinator.ts'
 import { crashHook } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
-import { continueDetachedJobs } from '../../sdk/commands/jobs/background.ts'
+import { continueDetachedJobs } from '../../commands/client/jobs/background.ts'
 import { claimMachineRoot, dataDirectory } from '../../util/paths.ts'
 import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
@@ -136,8 +136,8 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
 }
 
 async function loadServer({ workerSlots }: CoordinatorCommand): Promise<typeof serveCoordinator> {
-  if (workerSlots === undefined) return (await import('../../server/api/coordinator.ts')).serveCoordinator
-  const { serveStandalone } = await import('../../server/api/standalone.ts')
+  if (workerSlots === undefined) return (await import('../../api/coordinator.ts')).serveCoordinator
+  const { serveStandalone } = await import('../../api/standalone.ts')
   return async options => await serveStandalone(options, workerSlots)
 }
 

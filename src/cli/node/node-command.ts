@@ -7,7 +7,7 @@ import { DEFAULT_IMAGE_RULES, type OwnerProfile } from '../../model/owner-rules.
 import { hostPortToMultiaddr } from '../../network/join-token.ts'
 import type { ReachOptions } from '../../network/transport.ts'
 import { type ColocatedNode, networkKeyFile, type OwnCluster, readOwnCluster } from '../../node/own-cluster.ts'
-import { continueDetachedJobs } from '../../sdk/commands/jobs/background.ts'
+import { continueDetachedJobs } from '../../commands/client/jobs/background.ts'
 import { createLogger, type Logger } from '../../util/logger.ts'
 import { unisolatedMark } from '../../util/paths.ts'
 import { logLineText } from '../../util/terminal-text.ts'

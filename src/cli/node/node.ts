@@ -4,7 +4,7 @@ import type { MachineRecord, MachineView } from '../../coordinator/reports/views
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { counted, shortPeer } from '../../model/labels.ts'
 import { verifySignature } from '../../protocol/signing.ts'
-import { checkEvidence, type Evidence, readEvidence } from '../../verification/rules/evidence.ts'
+import { checkEvidence, type Evidence, readEvidence } from '../../verification/evidence.ts'
 import { readUserTextFile } from '../../fs/read-text.ts'
 import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows } from '../output.ts'

@@ -3,7 +3,7 @@ import { isIP } from 'node:net'
 import { createSecureContext } from 'node:tls'
 import type { Command } from 'commander'
 import { InvalidArgumentError } from 'commander'
-import type { ServedCoordinatorOptions } from '../../server/api/coordinator.ts'
+import type { ServedCoordinatorOptions } from '../../api/coordinator.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 
 interface ApiAddress {

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
-import type { ServedWorkerOptions } from '../../server/api/worker.ts'
+import type { ServedWorkerOptions } from '../../api/worker.ts'
 import { faultyWorker, type WorkerFaults } from '../../cluster/chaos/faults.ts'
 import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
@@ -110,7 +110,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
   followParent(given)
   if (given.data === undefined) claimMachineRoot()
   // Imported lazily, so that --help and usage errors are instant.
-  const { serveWorker } = await import('../../server/api/worker.ts')
+  const { serveWorker } = await import('../../api/worker.ts')
   // The probe is cached, so run it while waiting.
   if (given.waitForParent === true) await Promise.all([waitForParent(), detectIsolation()])
   const dataDir = given.data ?? dataDirectory('worker')
@@ -147,7 +147,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
 }
 
 async function runWorkerPool(command: WorkerCommand, count: number): Promise<void> {
-  const { serveWorkerPool } = await import('../../server/api/worker-pool.ts')
+  const { serveWorkerPool } = await import('../../api/worker-pool.ts')
   const pool = await serveWorkerPool(count, withLegacyFlags(workerOptions(command), command))
   const members = pool.workers.map(({ node, dataDir }) => ({
     peerId: node.peerId,

@@ -3,7 +3,7 @@ import { access, constants, open, readdir } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { GIB } from '../../model/units.ts'
 import { runsUnsandboxed } from '../own-machine.ts'
-import { probeViews } from '../../runtime/commands/probe-views.ts'
+import { probeViews } from '../../commands/runtime/probe-views.ts'
 import { connectEngine, type EngineInfo, findSocket } from '../../runtime/containers/engine.ts'
 import {
   CONTAINERS_UNKILLABLE,

@@ -1,6 +1,6 @@
 import type { Codec } from '../../kernel/collection.ts'
 import { stored } from '../../kernel/stored.ts'
-import type { EquivocationProof } from '../../billing/ledger/payment-receipt.ts'
+import type { EquivocationProof } from '../../ledger/payment-receipt.ts'
 import type { Store } from '../../model/services.ts'
 import {
   decodeNetting,

@@ -1,6 +1,6 @@
 import type { CoordinatorEvent } from '../../coordinator/events.ts'
 import type { CoordinatorExtension } from '../../coordinator/extension.ts'
-import { channelOf, ledgerIsBehind } from '../../billing/coordinator/receipts.ts'
+import { channelOf, ledgerIsBehind } from '../../coordinator/billing/receipts.ts'
 import { viewWorkerAccounts } from '../../coordinator/reports/views.ts'
 import type { CoordinatorState } from '../../coordinator/state.ts'
 import type { Turn } from '../../coordinator/turn.ts'

@@ -1,7 +1,7 @@
 // The signed documents that operators exchange as files. Anyone can verify them offline.
 import { type Static, type TSchema, Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
-import { channelId } from '../../billing/ledger/payment-receipt.ts'
+import { channelId } from '../../ledger/payment-receipt.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { closed, PeerId, Sha256 } from '../../model/files.ts'
 import type { Signer } from '../../model/services.ts'

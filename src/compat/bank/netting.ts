@@ -1,8 +1,8 @@
 // Netting takes three steps: propose, answer, finish. Each is stored before its document leaves, and is idempotent.
-import { channelOf, ledgerIsBehind } from '../../billing/coordinator/receipts.ts'
+import { channelOf, ledgerIsBehind } from '../../coordinator/billing/receipts.ts'
 import type { Turn } from '../../coordinator/turn.ts'
-import { peerAccount } from '../../billing/ledger/accounts.ts'
-import { channelId, type SignedReceipt } from '../../billing/ledger/payment-receipt.ts'
+import { peerAccount } from '../../ledger/accounts.ts'
+import { channelId, type SignedReceipt } from '../../ledger/payment-receipt.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Books, type Chain, chainWith, max, min, offsetsOf, sum, totalOf } from './books.ts'

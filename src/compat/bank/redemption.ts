@@ -1,8 +1,8 @@
 // A bank is a coordinator whose ledger others trust: payers deposit there, and workers redeem their receipts.
 import type { Turn } from '../../coordinator/turn.ts'
-import { available, MINT, peerAccount, userAccount } from '../../billing/ledger/accounts.ts'
-import type { Transfer } from '../../billing/ledger/journal-entry.ts'
-import { channelId, type SignedReceipt } from '../../billing/ledger/payment-receipt.ts'
+import { available, MINT, peerAccount, userAccount } from '../../ledger/accounts.ts'
+import type { Transfer } from '../../ledger/journal-entry.ts'
+import { channelId, type SignedReceipt } from '../../ledger/payment-receipt.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { reason } from '../../model/reasons.ts'

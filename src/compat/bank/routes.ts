@@ -1,11 +1,11 @@
 import { Type } from '@sinclair/typebox'
-import type { Routes } from '../../server/api/routes/common-schemas.ts'
-import { openReceipt } from '../../billing/ledger/payment-receipt.ts'
+import type { Routes } from '../../api/routes/common-schemas.ts'
+import { openReceipt } from '../../ledger/payment-receipt.ts'
 import { formatByc, parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { closed, PeerId } from '../../model/files.ts'
 import { verifySignature } from '../../protocol/signing.ts'
-import type { Service } from '../../server/service/service.ts'
+import type { Service } from '../../service/service.ts'
 import { Bank } from './coordinator.ts'
 import {
   counterparty,

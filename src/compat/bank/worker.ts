@@ -1,6 +1,6 @@
-import { recordOf } from '../../billing/worker/accounts.ts'
+import { recordOf } from '../../worker/billing/accounts.ts'
 import { stored } from '../../kernel/stored.ts'
-import { highest } from '../../billing/ledger/payment-channel.ts'
+import { highest } from '../../ledger/payment-channel.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Store } from '../../model/services.ts'

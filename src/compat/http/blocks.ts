@@ -1,7 +1,7 @@
-import { PushedBlockSchema } from '../../server/api/routes/blocks.ts'
-import { ById, type Routes } from '../../server/api/routes/common-schemas.ts'
+import { PushedBlockSchema } from '../../api/routes/blocks.ts'
+import { ById, type Routes } from '../../api/routes/common-schemas.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
-import type { Service } from '../../server/service/service.ts'
+import type { Service } from '../../service/service.ts'
 
 export function legacyBlockRoutes(server: Routes, { catalog, people }: Service): void {
   server.post('/blocks', { schema: { body: PushedBlockSchema } }, async request => {

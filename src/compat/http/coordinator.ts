@@ -1,13 +1,13 @@
 // The coordinator's HTTP API of 7e27023.
 import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import { errorBody } from '../../server/api/errors.ts'
-import { ById, type Routes } from '../../server/api/routes/common-schemas.ts'
-import { contentRoutes } from '../../server/api/routes/content.ts'
-import { imageRoutes } from '../../server/api/routes/images.ts'
-import { allowLargeBodies } from '../../server/api/server.ts'
+import { errorBody } from '../../api/errors.ts'
+import { ById, type Routes } from '../../api/routes/common-schemas.ts'
+import { contentRoutes } from '../../api/routes/content.ts'
+import { imageRoutes } from '../../api/routes/images.ts'
+import { allowLargeBodies } from '../../api/server.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Service } from '../../server/service/service.ts'
+import type { Service } from '../../service/service.ts'
 import { bankRoutes } from '../bank/routes.ts'
 import {
   checkpointFields,

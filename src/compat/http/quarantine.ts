@@ -1,6 +1,6 @@
 import type { FastifyInstance } from 'fastify'
-import { errorBody } from '../../server/api/errors.ts'
-import { createServer, credentialOf, isSameToken } from '../../server/api/server.ts'
+import { errorBody } from '../../api/errors.ts'
+import { createServer, credentialOf, isSameToken } from '../../api/server.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { reason } from '../../model/reasons.ts'
 import type { Logger } from '../../util/logger.ts'

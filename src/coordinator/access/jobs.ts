@@ -1,5 +1,5 @@
-import { Limiter } from '../../limits/limiter.ts'
-import { createSemaphore } from '../../limits/semaphore.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
+import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'

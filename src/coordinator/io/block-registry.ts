@@ -1,7 +1,7 @@
 import { blockHash, BUNDLE_LIMITS, withoutCredentials } from '../../data/blocks/block-directory.ts'
 import { checkSchema } from '../../data/blocks/params.ts'
 import { resolveTag } from '../../data/blocks/tags.ts'
-import { createSemaphore } from '../../limits/semaphore.ts'
+import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { Credentials } from '../../runtime/images/registry.ts'
 import { type Block, checkResultChecker } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'

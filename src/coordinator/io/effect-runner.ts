@@ -1,4 +1,4 @@
-import { createSemaphore, type Semaphore } from '../../limits/semaphore.ts'
+import { createSemaphore, type Semaphore } from '../../util/limits/semaphore.ts'
 import { asNightshiftError, errorView, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { jobFinal } from '../../model/states.ts'

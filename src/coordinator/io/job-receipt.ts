@@ -10,26 +10,26 @@ import type { Signer, Store } from '../../model/services.ts'
 import { provenanceHashesOf } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { MerkleTree } from '../../util/merkle-tree.ts'
-import type { RecipeApp } from '../../verification/rules/check-receipt.ts'
-import { CERTAIN } from '../../verification/rules/credibility.ts'
+import type { RecipeApp } from '../../verification/check-receipt.ts'
+import { CERTAIN } from '../../verification/credibility.ts'
 import {
   type BatchLine,
   type ChunkLine,
   type JobStatement,
   LineSums,
   type VerificationMethod
-} from '../../verification/rules/job-receipt.ts'
-import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/rules/sealed-file.ts'
+} from '../../verification/job-receipt.ts'
+import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
 import { specOfApp, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
-import { hasUnverifiableResults } from '../../verification/pipeline/summary.ts'
+import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { readOutputs } from './content/output-list.ts'
 import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
 import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
-import { isAuthoritative } from '../../verification/attempt-policy.ts'
+import { isAuthoritative } from '../verification/attempt-policy.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -48,7 +48,7 @@ interface EndedJob {
 const MAX_CACHED_CHARS = 4 * 1024 * 1024
 
 /**
- * Streams a finished job's receipt (verification/rules/sealed-file.ts), deterministically. A large job's batches and
+ * Streams a finished job's receipt (verification/sealed-file.ts), deterministically. A large job's batches and
  * chunks are read twice: for the statement, then for the lines.
  */
 export async function* jobReceipt(job: EndedJob): AsyncGenerator<string> {

@@ -1,4 +1,4 @@
-import { createSemaphore } from '../../limits/semaphore.ts'
+import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { DataLocation } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'

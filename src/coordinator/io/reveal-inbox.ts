@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import { type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -18,12 +18,12 @@ import { hex } from '../../util/hex.ts'
 import { type Attempt, hostOf, listSize } from '../attempt.ts'
 import type { CoordinatorEvent } from '../events.ts'
 import { findAttempt } from '../scheduling/attempts.ts'
-import { isOwnOrAllowlisted } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { chunksAt } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { SHORT_LIST } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
-import { attemptPolicy, mayRevealDirectly } from '../../verification/attempt-policy.ts'
+import { attemptPolicy, mayRevealDirectly } from '../verification/attempt-policy.ts'
 
 /** Errors attributable to the sender. No other error justifies a strike. */
 const SENDER_ERRORS: readonly ErrorCode[] = ['NS_E_BLOB_CORRUPT', 'NS_E_PROTOCOL', 'NS_E_TOO_LARGE']

@@ -1,4 +1,4 @@
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 
 // Per-user concurrency limits for expensive work, so that one user cannot block the others.

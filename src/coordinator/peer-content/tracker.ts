@@ -1,4 +1,4 @@
-import { GRACE_TICKS, Pace, PACE_TICK_MS } from '../../limits/pace.ts'
+import { GRACE_TICKS, Pace, PACE_TICK_MS } from '../../util/limits/pace.ts'
 import { LIMITS } from '../../model/limits.ts'
 
 /** A failure may be either side's fault, so a worker is excluded only after failures with this many peers. */

@@ -1,4 +1,4 @@
-import { available, userAccount } from '../../billing/ledger/accounts.ts'
+import { available, userAccount } from '../../ledger/accounts.ts'
 import { UNITS_PER_BYC } from '../../model/bytechip.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import type { CoordinatorState } from '../state.ts'

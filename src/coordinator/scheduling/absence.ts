@@ -1,6 +1,6 @@
 import { attemptKey } from '../../model/task.ts'
 import { checkpointSettingsOf } from '../../model/block.ts'
-import { attemptPolicy } from '../../verification/attempt-policy.ts'
+import { attemptPolicy } from '../verification/attempt-policy.ts'
 import type { Attempt } from '../attempt.ts'
 import { type AttemptContext, idOf, type Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'

@@ -1,4 +1,4 @@
-import { priceCeiling, priceCeilingFor } from '../../billing/coordinator/prices.ts'
+import { priceCeiling, priceCeilingFor } from '../billing/prices.ts'
 import {
   closeRound,
   openRound,
@@ -16,7 +16,7 @@ import { type Reason, reason } from '../../model/reasons.ts'
 import { reasonFromWire } from '../../protocol/codec.ts'
 import type { Bid, NoBid, RoundResult } from '../../protocol/control.ts'
 import { signDocument } from '../../protocol/signed-document.ts'
-import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
+import { COALITION, independentAmong } from '../verification/collusion/hosts.ts'
 import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
@@ -24,7 +24,7 @@ import type { Turn } from '../turn.ts'
 import { wakeWorker } from '../workers.ts'
 import { estimatedMs, hostDurations, valuePerMs, workMs } from './estimates.ts'
 import { recordExclusionReason, truncatedWorkerReason } from './explanations.ts'
-import { countHosts } from '../../verification/collusion/missing-hosts.ts'
+import { countHosts } from '../verification/collusion/missing-hosts.ts'
 import { dropStaleInvitations, extendInvitations, takeInvitation } from './late-bids.ts'
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, pendingChunks } from './work-left.ts'

@@ -1,4 +1,4 @@
-import { reclaimFunds } from '../../billing/coordinator/agreements.ts'
+import { reclaimFunds } from '../billing/agreements.ts'
 import { SAMPLE_SIZE } from '../../market/auction.ts'
 import type { Award } from '../awards.ts'
 import type { Job } from '../job-state.ts'

@@ -2,8 +2,8 @@ import { attemptIsOpen } from '../../model/states.ts'
 import { type Attempt, isOfHost, isPaid, openAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { fitsClassOf } from '../../verification/comparability.ts'
-import { isAuthoritative } from '../../verification/attempt-policy.ts'
+import { fitsClassOf } from '../verification/comparability.ts'
+import { isAuthoritative } from '../verification/attempt-policy.ts'
 import { poolFact } from './pool-scans.ts'
 
 /**

@@ -8,13 +8,13 @@ import {
 } from '../../market/estimate.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { imageBytes } from '../../model/machine.ts'
-import { COALITION, independentAmong } from '../../verification/collusion/hosts.ts'
-import { plannedReplicas } from '../../verification/policy.ts'
+import { COALITION, independentAmong } from '../verification/collusion/hosts.ts'
+import { plannedReplicas } from '../verification/policy.ts'
 import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isOwnOrAllowlisted, reputationOf } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted, reputationOf } from '../verification/trust.ts'
 
 /** Samples needed before measurements replace the submitter's estimate. */
 export const MIN_DURATION_SAMPLES = 5

@@ -1,7 +1,7 @@
 import { type Reason, shortened } from '../../model/reasons.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
-import { isOwnOrAllowlisted } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
 import { invalidatePoolFacts } from './pool-scans.ts'
 
 /** A shared text budget: every untrusted key can send kilobytes to each of thousands of jobs. */

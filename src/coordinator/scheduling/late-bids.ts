@@ -1,4 +1,4 @@
-import { billingPolicy } from '../../billing/coordinator/policy.ts'
+import { billingPolicy } from '../billing/policy.ts'
 import type { Round } from '../../market/auction.ts'
 import type { BidInvitation, Job } from '../job-state.ts'
 import type { Turn } from '../turn.ts'

@@ -4,7 +4,7 @@ import { type Attempt, hostOf } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
-import { isOwnOrAllowlisted } from '../../verification/trust.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
 
 // Every lease to an untrusted worker grows the journal permanently, and wasting one costs a fresh key nothing. So
 // results earn leases, and unearned leases are rate-limited per host.

@@ -1,5 +1,5 @@
 import { awaitsIngest } from '../../model/pending-hash.ts'
-import { isOnProbation } from '../../verification/policy.ts'
+import { isOnProbation } from '../verification/policy.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { WorkerView } from '../state.ts'
 import type { Turn } from '../turn.ts'
@@ -9,9 +9,9 @@ import {
   provenAwards,
   isReservedForProven,
   waitingChunksFor
-} from '../../verification/collusion/verifiers.ts'
-import { chunkNumericClass } from '../../verification/comparability.ts'
-import { mayStartTimingRun, needsCreditForChecks } from '../../verification/collusion/credit.ts'
+} from '../verification/collusion/verifiers.ts'
+import { chunkNumericClass } from '../verification/comparability.ts'
+import { mayStartTimingRun, needsCreditForChecks } from '../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
 import { exceedsWastedAttempts } from './wasted-attempts.ts'
 import {
@@ -19,8 +19,8 @@ import {
   mayBeginAnother,
   isUnprovenShareUsed,
   wouldBegin
-} from '../../verification/collusion/unproven-workers.ts'
-import { factsOf, hasRunsLeft } from '../../verification/collusion/turn-facts.ts'
+} from '../verification/collusion/unproven-workers.ts'
+import { factsOf, hasRunsLeft } from '../verification/collusion/turn-facts.ts'
 import { outlastsWorker } from './lifetime.ts'
 import { hasFreshChunk, isAtParallelLimit } from './work-left.ts'
 

@@ -11,7 +11,7 @@ import {
   provenanceHashesOf,
   type TaskSpec
 } from '../../model/task.ts'
-import type { Attestation } from '../../verification/rules/commitment.ts'
+import type { Attestation } from '../../verification/commitment.ts'
 import { type AttemptContext, idOf } from '../job-state.ts'
 
 /** A block's container or host settings; empty for other platforms. */

@@ -2,8 +2,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { attemptsIn } from '../attempt.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
-import { isOwnOrAllowlisted } from '../../verification/trust.ts'
-import { attemptPolicy } from '../../verification/attempt-policy.ts'
+import { isOwnOrAllowlisted } from '../verification/trust.ts'
+import { attemptPolicy } from '../verification/attempt-policy.ts'
 
 // An unsuccessful attempt stays in memory, with kilobytes of worker-supplied text, until its chunk is decided. Failing
 // is free for an attacker, and the coordinator reruns such chunks one at a time, if at all.

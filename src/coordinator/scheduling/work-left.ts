@@ -1,7 +1,7 @@
 import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
-import { plannedReplicas } from '../../verification/policy.ts'
+import { plannedReplicas } from '../verification/policy.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'

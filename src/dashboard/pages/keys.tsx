@@ -1,7 +1,7 @@
 import { Button, Group, Modal, PasswordInput, Select, Stack, Text, TextInput } from '@mantine/core'
 import { KeyRound, Lock } from 'lucide-react'
 import { useState } from 'react'
-import type { KeyView, SecretView } from '../../server/api/routes/accounts.ts'
+import type { KeyView, SecretView } from '../../api/routes/accounts.ts'
 import { apiUrl } from '../connection.ts'
 import { useApiQuery, useMe } from '../data.ts'
 import { act } from '../parts/act.ts'

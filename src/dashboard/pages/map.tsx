@@ -1,7 +1,7 @@
 import { Button, Checkbox, Code, Group, Stack, Text, Textarea, TextInput } from '@mantine/core'
 import { Play } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
-import type { MapLine } from '../../server/api/routes/map.ts'
+import type { MapLine } from '../../api/routes/map.ts'
 import type { MapParameters } from '../../model/map.ts'
 import { counted } from '../../model/labels.ts'
 import { lines, ApiRequestError } from '../connection.ts'

@@ -1,7 +1,7 @@
 import { Button, Drawer, Group, NumberInput, Select, Stack, TextInput } from '@mantine/core'
 import { UserPlus } from 'lucide-react'
 import { useState } from 'react'
-import type { UserView } from '../../server/api/routes/accounts.ts'
+import type { UserView } from '../../api/routes/accounts.ts'
 import { useApiQuery } from '../data.ts'
 import { act } from '../parts/act.ts'
 import { Bars, lastMonths } from '../parts/bars.tsx'

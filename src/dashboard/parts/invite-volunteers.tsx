@@ -1,7 +1,7 @@
 import { Button, Group, Stack, Text, TextInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
-import type { InvitationView } from '../../server/service/invitations.ts'
+import type { InvitationView } from '../../service/invitations.ts'
 import { requestApi } from '../connection.ts'
 import { useApiQuery } from '../data.ts'
 import { Command } from './command.tsx'

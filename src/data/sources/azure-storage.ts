@@ -4,7 +4,7 @@ import { acquireParsePermit } from '../../util/time-slicing.ts'
 import { azureLogin } from './azure-login.ts'
 import { bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
-import { type Connections, checkCustomEndpoint } from './network-guard.ts'
+import { type Connections, checkCustomEndpoint } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 
 type AzureLocation = Extract<ResolvedLocation, { readonly kind: 'azure' }>

@@ -16,7 +16,7 @@ import { NightshiftError } from '../../model/errors.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { bucketStore, type BucketRefusal, type StoredObject } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
-import { type Connections, checkCustomEndpoint } from './network-guard.ts'
+import { type Connections, checkCustomEndpoint } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 

@@ -2,7 +2,7 @@ import { fetch, type Response } from 'undici'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
 import { remoteLocationName, type ResolvedLocation } from './locations.ts'
-import type { Connections } from './network-guard.ts'
+import type { Connections } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 

@@ -4,7 +4,7 @@ import { type Backoff, backoff } from '../../util/backoff.ts'
 import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { openHttp } from './http.ts'
 import type { ResolvedLocation } from './locations.ts'
-import type { Connections } from './network-guard.ts'
+import type { Connections } from '../../network/network-guard.ts'
 import type { RemoteFile, RemoteStore } from './store-types.ts'
 
 /** Opens a remote store, loading its SDK lazily. Add new services here. */

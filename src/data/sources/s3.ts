@@ -19,7 +19,7 @@ import { expectManyListeners } from '../../util/deadline.ts'
 import { skipBytes } from '../../util/skip-bytes.ts'
 import { type Bucket, bucketStore, type BucketRefusal } from './bucket.ts'
 import type { ResolvedLocation } from './locations.ts'
-import { type Connections, SOURCE_READ_TIMEOUT_MS } from './network-guard.ts'
+import { type Connections, SOURCE_READ_TIMEOUT_MS } from '../../network/network-guard.ts'
 import type { RemoteStore } from './store-types.ts'
 
 type S3Location = Extract<ResolvedLocation, { readonly kind: 's3' }>

@@ -7,7 +7,7 @@ import { WORKER_SCHEMAS } from './worker.ts'
 
 /**
  * The JSON of every database record, by the first segment of its key. The ledger is not listed: its text is written
- * field by field, hashed and signed (billing/ledger/journal-entry.ts).
+ * field by field, hashed and signed (ledger/journal-entry.ts).
  *
  * Adding a collection, an optional field or an enum value needs no migration. Any other change does: see
  * migrations/formats.ts.

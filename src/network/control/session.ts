@@ -1,6 +1,6 @@
 import type { Connection, Stream } from '@libp2p/interface'
-import { Limiter } from '../../limits/limiter.ts'
-import { TokenBucket } from '../../limits/rate.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
+import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock, Signer } from '../../model/services.ts'
 import type { Hello, Message } from '../../protocol/control.ts'

@@ -1,5 +1,5 @@
 import type { Upgrader } from '@libp2p/interface'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { widenIpv6Prefix } from '../addresses.ts'
 import { hostAt } from '../limits/host-rates.ts'

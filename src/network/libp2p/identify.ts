@@ -7,7 +7,7 @@ import {
   type IdentifyPushComponents
 } from '@libp2p/identify'
 import type { IdentifyResult, Peer, StreamHandler } from '@libp2p/interface'
-import { TokenBucket } from '../../limits/rate.ts'
+import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { hostAt, HostRates } from '../limits/host-rates.ts'
 

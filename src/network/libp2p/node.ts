@@ -1,4 +1,4 @@
-import { TokenBucket } from '../../limits/rate.ts'
+import { TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import './polyfill.ts'
 import type { Server } from 'node:net'

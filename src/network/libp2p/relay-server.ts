@@ -6,7 +6,7 @@ import {
 } from '@libp2p/circuit-relay-v2'
 import type { Connection, PeerId, Stream, StreamHandler, StreamMessageEvent } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { ByteQueue } from '../../util/byte-queue.ts'
 import { expectManyListeners, Watchdog } from '../../util/deadline.ts'

@@ -1,5 +1,5 @@
 import type { Connection, Libp2p } from '@libp2p/interface'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { Clock } from '../../model/services.ts'
 import type { Logger } from '../../util/logger.ts'

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { type RateLimit, RateLimiter, TokenBucket } from '../../limits/rate.ts'
+import { type RateLimit, RateLimiter, TokenBucket } from '../../util/limits/rate.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { TimeSlicer } from '../../util/time-slicing.ts'
 import { endpointOf, hostNetwork, isRelayed, memoizeByAddress, widenIpv6Prefix } from '../addresses.ts'

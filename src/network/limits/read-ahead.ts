@@ -1,5 +1,5 @@
 import type { Stream } from '@libp2p/interface'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { BLOB_STREAMS_PER_PEER } from '../blob-server.ts'
 import { grantedBytes, limitWindow } from '../libp2p/muxer.ts'

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { abortable } from '../../util/deadline.ts'
 import type { LocalImage } from '../images/library.ts'
 import { registryTraffic } from '../images/registry.ts'

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { roundedMib } from '../../model/units.ts'
 import { DocumentRates } from '../../util/document-rates.ts'
 import { tooLarge, verifiedLayer } from '../images/layers.ts'

@@ -1,5 +1,5 @@
 import type Docker from 'dockerode'
-import type { Limiter, ReleaseReservation } from '../../limits/limiter.ts'
+import type { Limiter, ReleaseReservation } from '../../util/limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { ContainerTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, collectorFailure, entrypointMissing, type Failure, withoutRun } from '../failures.ts'

@@ -1,7 +1,7 @@
 import { mkdir, readdir } from 'node:fs/promises'
 import { availableParallelism, hostname } from 'node:os'
 import { join } from 'node:path'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type MachineTools, missingTools } from '../../model/machine-tools.ts'
 import type { Executor, HostTask, Task, TaskIo, TaskOutcome } from '../../model/task.ts'

@@ -1,5 +1,5 @@
 import type { Writable } from 'node:stream'
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { HEAP_BYTES } from '../../util/heap.ts'

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
-import { createSemaphore, mapLimited } from '../../limits/semaphore.ts'
+import { createSemaphore, mapLimited } from '../../util/limits/semaphore.ts'
 import { orUndefined } from '../../util/fallible.ts'
 import { cpuMsOf } from '../hardware/usage.ts'
 import { freeBytes } from '../../fs/disk-reserve.ts'

@@ -1,4 +1,4 @@
-import { Limiter } from '../../limits/limiter.ts'
+import { Limiter } from '../../util/limits/limiter.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../../model/task.ts'
 import { cancelledFailure, memoryFailure, sandboxFailure, withoutRun } from '../failures.ts'

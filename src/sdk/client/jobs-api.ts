@@ -12,7 +12,7 @@ import type { PredecessorReport } from '../../model/pipeline.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
-import type { JobInput, PlanInput } from '../../server/api/routes/job-schemas.ts'
+import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 
 export const LIST_PAGE_SIZE = 500
 

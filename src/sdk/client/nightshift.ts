@@ -2,12 +2,12 @@ import type { RegisteredBlock } from '../../coordinator/io/block-registry.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import { ApiClient } from './api-client.ts'
-import type { Endpoint } from '../../server/api/endpoint.ts'
+import type { Endpoint } from '../../api/endpoint.ts'
 import { JobHandle } from './job.ts'
-import type { TransactionView } from '../../server/api/routes/transactions.ts'
-import type { BalanceView } from '../../server/api/routes/wallet.ts'
+import type { TransactionView } from '../../api/routes/transactions.ts'
+import type { BalanceView } from '../../api/routes/wallet.ts'
 import type { RunRequest } from '../jobs/run-request.ts'
-import type { MapRequest, MapSummary } from '../map.ts'
+import type { MapRequest, MapSummary } from '../../commands/client/map.ts'
 import { pushBlock } from './uploads.ts'
 import { LIST_PAGE_SIZE, Jobs } from './jobs-api.ts'
 
@@ -51,7 +51,7 @@ export class Nightshift extends ApiClient {
    * that fails is a result, not an error.
    */
   async map(request: MapRequest): Promise<MapSummary> {
-    return await (await import('../map.ts')).map(this, request)
+    return await (await import('../../commands/client/map.ts')).map(this, request)
   }
 
   /** Returns a handle to an existing job. */

@@ -2,7 +2,7 @@ import { mkdir } from 'node:fs/promises'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { AttemptView } from '../../coordinator/access/chunks.ts'
 import type { JobView, JobError } from '../../model/job.ts'
-import { quoted } from '../template/shell-line.ts'
+import { quoted } from '../../util/shell-line.ts'
 import { saveInput } from '../results/job-files.ts'
 import type { Frontend } from '../frontend.ts'
 

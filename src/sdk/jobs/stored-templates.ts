@@ -3,7 +3,7 @@ import { open } from 'node:fs/promises'
 import type { ApiClient } from '../client/api-client.ts'
 import { TemplateSchema } from '../../model/block.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
-import type { StoredTemplate } from '../../server/service/records.ts'
+import type { StoredTemplate } from '../../service/records.ts'
 import { resolveOutput } from '../../fs/ownership.ts'
 import { revokeApproval } from '../approval/store.ts'
 

@@ -1,6 +1,6 @@
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { isIP } from 'node:net'
-import { createSemaphore } from '../../limits/semaphore.ts'
+import { createSemaphore } from '../limits/semaphore.ts'
 
 /** libuv runs two getaddrinfo calls at a time. One slot stays free for names that the owner configured. */
 const serialize = createSemaphore(1)

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { readEndpoint } from '../../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { localNetwork } from '../../support/network.ts'
 
 it('does not pull from a private address when the owner plans an app of a member', async () => {

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { RouterAddresses } from '../../../src/data/sources/router-addresses.ts'
+import { RouterAddresses } from '../../../src/network/router-addresses.ts'
 import { localNetwork } from '../../support/network.ts'
 
 const ROUTER = '203.0.113.7'

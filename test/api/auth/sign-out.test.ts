@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { readEndpoint } from '../../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { deadline } from '../../../src/util/deadline.ts'
 import { localNetwork } from '../../support/network.ts'
 

@@ -1,7 +1,7 @@
 import { request as httpRequest } from 'node:http'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { readEndpoint } from '../../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { localNetwork } from '../../support/network.ts'
 import { compileWat, NOOP, pushWasm } from '../../support/wasm.ts'
 

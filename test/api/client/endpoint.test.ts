@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { findCoordinator } from '../../../src/sdk/client/connect.ts'
-import { hasStopped, readEndpoint, writeEndpoint } from '../../../src/server/api/endpoint.ts'
+import { hasStopped, readEndpoint, writeEndpoint } from '../../../src/api/endpoint.ts'
 import { folder } from '../../support/folder.ts'
 
 const NOBODY = 65_534

@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { connect, type Socket } from 'node:net'
 import tls from 'node:tls'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { createServer } from '../../../src/server/api/server.ts'
+import { createServer } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { selfSignedCertificate } from '../../support/certificate.ts'
 

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { connect, Server, Socket } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
-import { ConnectionLimit } from '../../../src/server/api/connection-limit.ts'
-import { createServer } from '../../../src/server/api/server.ts'
+import { ConnectionLimit } from '../../../src/api/connection-limit.ts'
+import { createServer } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 
 it('limits a user to half of the connections, even if all authenticate at once', () => {
@@ -69,7 +69,7 @@ it.runIf(process.platform === 'linux')(
   () => {
     const program = `
       import { Server, Socket } from 'node:net'
-      import { ConnectionLimit } from '${new URL('../../../src/server/api/connection-limit.ts', import.meta.url).href}'
+      import { ConnectionLimit } from '${new URL('../../../src/api/connection-limit.ts', import.meta.url).href}'
       const server = new Server()
       new ConnectionLimit(server)
       const sockets = Array.from({ length: 600 }, () => new Socket())

@@ -1,10 +1,10 @@
 import fastify from 'fastify'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { taggedRoutes } from '../../../src/server/api/routes/common-schemas.ts'
-import { dataRoutes } from '../../../src/server/api/routes/data.ts'
+import { taggedRoutes } from '../../../src/api/routes/common-schemas.ts'
+import { dataRoutes } from '../../../src/api/routes/data.ts'
 import { CoordinatorAccess } from '../../../src/coordinator/access/coordinator-access.ts'
-import { ServiceKey } from '../../../src/server/service/service-key.ts'
-import type { Service } from '../../../src/server/service/service.ts'
+import { ServiceKey } from '../../../src/service/service-key.ts'
+import type { Service } from '../../../src/service/service.ts'
 import { Bench } from '../../coordinator/support.ts'
 
 it('limits concurrent output listings per user', async () => {

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import type { FastifyInstance } from 'fastify'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { createServer } from '../../../src/server/api/server.ts'
+import { createServer } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 
 describe('HTTP pipelining', () => {

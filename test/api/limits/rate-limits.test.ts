@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { readEndpoint } from '../../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { type LocalNetwork, localNetwork } from '../../support/network.ts'
 
 let network: LocalNetwork

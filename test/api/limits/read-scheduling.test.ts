@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import tls from 'node:tls'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { createServer, streamRequestBodies } from '../../../src/server/api/server.ts'
+import { createServer, streamRequestBodies } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { selfSignedCertificate } from '../../support/certificate.ts'
 

@@ -4,7 +4,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { FastifyInstance } from 'fastify'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { createServer } from '../../../src/server/api/server.ts'
+import { createServer } from '../../../src/api/server.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { SLOW } from '../../support/full.ts'
 

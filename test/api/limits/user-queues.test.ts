@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import fastify from 'fastify'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { ReadQueues, queueRequests } from '../../../src/server/api/user-queues.ts'
+import { ReadQueues, queueRequests } from '../../../src/api/user-queues.ts'
 
 const IDLE_TIMEOUT_MS = 300
 

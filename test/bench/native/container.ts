@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { ApiClient } from '../../../src/sdk/client/api-client.ts'
-import { readEndpoint } from '../../../src/server/api/endpoint.ts'
+import { readEndpoint } from '../../../src/api/endpoint.ts'
 import { archiveOf, BUSYBOX, busyboxLayer, makeImage } from '../../containers/support/image.ts'
 import { SmallCluster } from '../small-chunks.ts'
 import { atMost, type Line, NotMeasured } from './lines.ts'

@@ -1,7 +1,7 @@
 import { symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { Journal } from '../../../src/sdk/commands/journal.ts'
+import { Journal } from '../../../src/commands/client/journal.ts'
 import { runCommand } from '../../../src/cli/program.ts'
 import { folder } from '../../support/folder.ts'
 import { captureStream } from '../../support/heard.ts'

@@ -8,7 +8,7 @@ import { loadIdentity } from '../../../src/network/identity.ts'
 import { openNodeStore } from '../../../src/node/data-dir.ts'
 import { nodeSigner } from '../../../src/protocol/signing.ts'
 import { createLogger } from '../../../src/util/logger.ts'
-import { newCoordinatorReputation } from '../../../src/verification/rules/coordinator-reputation.ts'
+import { newCoordinatorReputation } from '../../../src/verification/coordinator-reputation.ts'
 import { LAST_OFFER_SEQ } from '../../../src/worker/bidding.ts'
 import { captureStream } from '../../support/heard.ts'
 

@@ -6,8 +6,8 @@ import { verifyEvidence } from '../../../src/cli/node/node.ts'
 import type { Signer } from '../../../src/model/services.ts'
 import { loadIdentity } from '../../../src/network/identity.ts'
 import { nodeSigner } from '../../../src/protocol/signing.ts'
-import { signAttestation } from '../../../src/verification/rules/commitment.ts'
-import { type Evidence, evidenceOf } from '../../../src/verification/rules/evidence.ts'
+import { signAttestation } from '../../../src/verification/commitment.ts'
+import { type Evidence, evidenceOf } from '../../../src/verification/evidence.ts'
 
 describe('nightshift node verify', () => {
   let dir = ''

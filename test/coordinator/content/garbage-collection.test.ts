@@ -3,7 +3,7 @@ import { collectContentGarbage } from '../../../src/coordinator/io/content/job-c
 import { storeReceipt } from '../../../src/coordinator/io/job-receipt.ts'
 import { fetchResultFiles } from '../../../src/coordinator/io/result-files.ts'
 import { OUTPUTS } from '../../../src/coordinator/tables.ts'
-import { textHash } from '../../../src/verification/rules/sealed-file.ts'
+import { textHash } from '../../../src/verification/sealed-file.ts'
 import { Bench } from '../support.ts'
 
 const never = new AbortController().signal

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { checkSbatchOptions, slurmEnvironment } from '../../../src/server/service/pools/sbatch-options.ts'
+import { checkSbatchOptions, slurmEnvironment } from '../../../src/service/pools/sbatch-options.ts'
 
 it.each(['-J x', '-vJx', '--job=x', '--time 5', '-t5', '--arr=1-9', '-N2', '--nodes 1-4', '--wait', '-c1 : -c2'])(
   'rejects %s',

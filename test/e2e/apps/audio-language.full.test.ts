@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { installPart } from '../../../src/data/engines/optional-dependencies.ts'
 import { ImageBuilder } from '../../../src/runtime/images/recipes/image-builder.ts'
-import { Sandbox } from '../../engines/sandboxed.ts'
+import { Sandbox } from '../../data/engines/sandboxed.ts'
 import { folder } from '../../support/folder.ts'
 
 const { signal } = new AbortController()

@@ -3,7 +3,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { Sandbox } from '../../engines/sandboxed.ts'
+import { Sandbox } from '../../data/engines/sandboxed.ts'
 import { CommandFolder } from '../../support/command.ts'
 import { FULL } from '../../support/full.ts'
 

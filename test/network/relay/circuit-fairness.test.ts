@@ -1,6 +1,6 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it, vi } from 'vitest'
-import { TokenBucket } from '../../../src/limits/rate.ts'
+import { TokenBucket } from '../../../src/util/limits/rate.ts'
 import { until } from '../support/nodes.ts'
 import { type RawPeer, rawPeer } from '../support/raw-peer.ts'
 import { handleCircuits, behindRelay, circuit, CIRCUIT_ACCEPTED } from '../support/relayed.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { openAttempts } from '../../../src/coordinator/attempt.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
-import { appClass, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { userFunds } from '../../../src/billing/coordinator/funds.ts'
-import { available, userAccount } from '../../../src/billing/ledger/accounts.ts'
+import { userFunds } from '../../../src/coordinator/billing/funds.ts'
+import { available, userAccount } from '../../../src/ledger/accounts.ts'
 import { formatByc, UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { escrowAccount } from '../../../src/billing/ledger/accounts.ts'
+import { escrowAccount } from '../../../src/ledger/accounts.ts'
 import { attemptsIn } from '../../../src/coordinator/attempt.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
-import { failExhaustedChunk } from '../../../src/verification/pipeline/failures.ts'
+import { failExhaustedChunk } from '../../../src/coordinator/verification/pipeline/failures.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { reason, type ReasonCode } from '../../../src/model/reasons.ts'
-import { isHostName } from '../../../src/verification/rules/worker-reputation.ts'
+import { isHostName } from '../../../src/verification/worker-reputation.ts'
 import type { TaskResult } from '../../../src/worker/state.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'

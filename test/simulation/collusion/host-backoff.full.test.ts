@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { isHostName } from '../../../src/verification/rules/worker-reputation.ts'
+import { isHostName } from '../../../src/verification/worker-reputation.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
-import { newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
-import { drawVerifier } from '../../../src/verification/collusion/check-draws.ts'
+import { drawVerifier } from '../../../src/coordinator/verification/collusion/check-draws.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import type { AttemptId } from '../../../src/model/task.ts'
-import { appClass, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { fileOf, success, type WorkerBehaviour } from '../simulated-worker.ts'

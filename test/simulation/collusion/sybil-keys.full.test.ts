@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Chunk, Job } from '../../../src/coordinator/job-state.ts'
-import { UNPROVEN_SHARE } from '../../../src/verification/rules/worker-reputation.ts'
+import { UNPROVEN_SHARE } from '../../../src/verification/worker-reputation.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { attackUnprovenPool, throwawayKeys } from '../throwaway-keys.ts'

@@ -1,5 +1,5 @@
-import { CommandScheduler } from '../../../src/coordinator/commands/scheduler.ts'
-import type { JobMachine } from '../../../src/coordinator/commands/task.ts'
+import { CommandScheduler } from '../../../src/commands/scheduler/scheduler.ts'
+import type { JobMachine } from '../../../src/commands/scheduler/task.ts'
 import type { CommandJobSpec, CommandResult } from '../../../src/model/command.ts'
 import type { SchedulingMessage } from '../../../src/protocol/commands.ts'
 import { must } from '../world/violation.ts'

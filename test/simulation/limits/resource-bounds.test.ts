@@ -2,19 +2,19 @@ import { describe, expect, it, vi } from 'vitest'
 import { handleCoordinatorEvent } from '../../../src/coordinator/coordinator.ts'
 import { exclude } from '../../../src/coordinator/scheduling/attempts.ts'
 import { newJob } from '../../../src/coordinator/jobs.ts'
-import { mayCheck } from '../../../src/verification/collusion/verifiers.ts'
+import { mayCheck } from '../../../src/coordinator/verification/collusion/verifiers.ts'
 import { type Chunk, type Job, newChunk } from '../../../src/coordinator/job-state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
-import { MINT, peerAccount, userAccount } from '../../../src/billing/ledger/accounts.ts'
-import type { Transfer } from '../../../src/billing/ledger/journal-entry.ts'
-import { MAX_COVERS } from '../../../src/billing/ledger/payment-receipt.ts'
+import { MINT, peerAccount, userAccount } from '../../../src/ledger/accounts.ts'
+import type { Transfer } from '../../../src/ledger/journal-entry.ts'
+import { MAX_COVERS } from '../../../src/ledger/payment-receipt.ts'
 import type { BlobRef } from '../../../src/model/services.ts'
 import {
   hostName,
   newWorkerReputation,
   withHostPenalty,
   withStrike
-} from '../../../src/verification/rules/worker-reputation.ts'
+} from '../../../src/verification/worker-reputation.ts'
 import { inputsOf, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { FULL } from '../../support/full.ts'

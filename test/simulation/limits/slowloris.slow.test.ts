@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { revealedAttempts } from '../../../src/coordinator/attempt.ts'
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
-import { appClass, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

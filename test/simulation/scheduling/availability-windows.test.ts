@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { MINT, userAccount } from '../../../src/billing/ledger/accounts.ts'
+import { MINT, userAccount } from '../../../src/ledger/accounts.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { FULL } from '../../support/full.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
-import { BATCH_MS } from '../../../src/verification/rules/audit-draw.ts'
+import { BATCH_MS } from '../../../src/verification/audit-draw.ts'
 import { FULL } from '../../support/full.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'

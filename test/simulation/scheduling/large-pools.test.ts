@@ -6,7 +6,7 @@ import { participants } from '../../../src/coordinator/scheduling/eligibility.ts
 import type { WorkerView } from '../../../src/coordinator/state.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import { countsOf } from '../../../src/util/counts.ts'
-import { drawAmong } from '../../../src/verification/collusion/verifiers.ts'
+import { drawAmong } from '../../../src/coordinator/verification/collusion/verifiers.ts'
 import { memoryStore } from '../../support/memory-store.ts'
 import { checkBooks } from '../channels.ts'
 import { simulatedJob } from '../jobs.ts'

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { reason } from '../../../src/model/reasons.ts'
-import { appClass, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,6 +1,6 @@
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
-import { isBanned, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { isBanned, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../src/coordinator/state.ts'
 import { reason } from '../../../src/model/reasons.ts'
-import { appClass, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
-import { unfairTo } from '../../../src/verification/worker/coordinator-fairness.ts'
+import { appClass, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
+import { unfairTo } from '../../../src/worker/verification/coordinator-fairness.ts'
 import { disconnectWorkers, proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { isBanned } from '../../../src/verification/rules/worker-reputation.ts'
+import { isBanned } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'

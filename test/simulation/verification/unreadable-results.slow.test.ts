@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Job } from '../../../src/coordinator/job-state.ts'
-import { newWorkerReputation, passesOf } from '../../../src/verification/rules/worker-reputation.ts'
+import { newWorkerReputation, passesOf } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { type FileRef, resultHash } from '../../../src/model/files.ts'
-import { hostName, newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { hostName, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { fileOf, type SimulatedTask } from '../simulated-worker.ts'

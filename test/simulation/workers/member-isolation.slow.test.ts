@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest'
 import { appTerms } from '../../../src/coordinator/job-app.ts'
-import { isTrusted } from '../../../src/verification/trust.ts'
+import { isTrusted } from '../../../src/coordinator/verification/trust.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import {
   hostName,
   newWorkerReputation,
   passesOf,
   withHostPenalty
-} from '../../../src/verification/rules/worker-reputation.ts'
-import { unfairTo } from '../../../src/verification/worker/coordinator-fairness.ts'
+} from '../../../src/verification/worker-reputation.ts'
+import { unfairTo } from '../../../src/worker/verification/coordinator-fairness.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

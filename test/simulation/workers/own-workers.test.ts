@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
-import { strike } from '../../../src/verification/pipeline/strikes.ts'
-import { available, userAccount } from '../../../src/billing/ledger/accounts.ts'
+import { strike } from '../../../src/coordinator/verification/pipeline/strikes.ts'
+import { available, userAccount } from '../../../src/ledger/accounts.ts'
 import { reason } from '../../../src/model/reasons.ts'
-import { newWorkerReputation } from '../../../src/verification/rules/worker-reputation.ts'
+import { newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
 import { simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { coordinatorMetrics } from '../../../src/server/api/metrics.ts'
+import { coordinatorMetrics } from '../../../src/api/metrics.ts'
 import type { CoordinatorAccess } from '../../../src/coordinator/access/coordinator-access.ts'
 import { offlineMachines } from '../../../src/coordinator/reports/views.ts'
 import { coordinatorGauges } from '../../../src/coordinator/reports/metrics.ts'

@@ -1,9 +1,9 @@
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { UNACKED_RECEIPTS } from '../../../src/coordinator/tables.ts'
-import { checkBalances, encodeAccount } from '../../../src/billing/ledger/accounts.ts'
-import { type Entry, entryIsIntact, GENESIS_HASH } from '../../../src/billing/ledger/journal-entry.ts'
-import { type Ledger, LEDGER_KEYS } from '../../../src/billing/ledger/ledger.ts'
-import { NO_RECEIPT_HASH, openReceipt } from '../../../src/billing/ledger/payment-receipt.ts'
+import { checkBalances, encodeAccount } from '../../../src/ledger/accounts.ts'
+import { type Entry, entryIsIntact, GENESIS_HASH } from '../../../src/ledger/journal-entry.ts'
+import { type Ledger, LEDGER_KEYS } from '../../../src/ledger/ledger.ts'
+import { NO_RECEIPT_HASH, openReceipt } from '../../../src/ledger/payment-receipt.ts'
 import type { Write } from '../../../src/model/services.ts'
 import { must } from './violation.ts'
 

@@ -1,5 +1,5 @@
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
-import { unfairness } from '../../../src/verification/rules/coordinator-reputation.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
+import { unfairness } from '../../../src/verification/coordinator-reputation.ts'
 import { CHECKPOINTED_TASKS } from '../../../src/worker/attempts.ts'
 import type { WorkerState } from '../../../src/worker/state.ts'
 import { HONEST } from './behaviours.ts'

@@ -1,4 +1,4 @@
-import { BASE_CREDIT } from '../../../src/billing/ledger/payment-channel.ts'
+import { BASE_CREDIT } from '../../../src/ledger/payment-channel.ts'
 import { PROFILE_RULES } from '../../../src/model/owner-rules.ts'
 import type { Write } from '../../../src/model/services.ts'
 import { attemptKey } from '../../../src/model/task.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
-import { EXCUSED, unfairTo } from '../../../src/verification/worker/coordinator-fairness.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
+import { EXCUSED, unfairTo } from '../../../src/worker/verification/coordinator-fairness.ts'
 import { announceOf, Bench, JOB } from '../bench.ts'
 
 const TTL_MS = 10_000

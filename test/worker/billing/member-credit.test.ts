@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isFinished } from '../../../src/worker/attempts.ts'
 import { announceOf, Bench, JOB } from '../bench.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../../src/billing/ledger/payment-receipt.ts'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
+import { channelId, MAX_COVERS, receiptToWire, signReceipt } from '../../../src/ledger/payment-receipt.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { namedSigner } from '../../support/signer.ts'
 import { Bench, JOB } from '../bench.ts'

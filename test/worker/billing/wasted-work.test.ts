@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { reason } from '../../../src/model/reasons.ts'
 import type { TaskResult } from '../../../src/worker/state.ts'

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it, vi } from 'vitest'
-import * as accounts from '../../../src/billing/ledger/accounts.ts'
-import { signIncarnation } from '../../../src/billing/ledger/incarnation.ts'
+import * as accounts from '../../../src/ledger/accounts.ts'
+import { signIncarnation } from '../../../src/ledger/incarnation.ts'
 import {
   channelId,
   incarnationToWire,
@@ -9,16 +9,16 @@ import {
   signAck,
   type SignedReceipt,
   signReceipt
-} from '../../../src/billing/ledger/payment-receipt.ts'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
+} from '../../../src/ledger/payment-receipt.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { merkleRoot } from '../../../src/util/merkle-tree.ts'
 import { isFinished, type WorkerAttempt } from '../../../src/worker/attempts.ts'
-import { expectDraw } from '../../../src/verification/worker/coordinator-fairness.ts'
+import { expectDraw } from '../../../src/worker/verification/coordinator-fairness.ts'
 import { WorkerEffectRunner } from '../../../src/worker/effect-runner.ts'
 import { WorkerTurn } from '../../../src/worker/state.ts'
-import { Tally } from '../../../src/billing/worker/tally.ts'
+import { Tally } from '../../../src/worker/billing/tally.ts'
 import { handleWorkerEvent } from '../../../src/worker/worker.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { namedSigner } from '../../support/signer.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest'
-import { recordOf } from '../../../src/billing/worker/accounts.ts'
+import { recordOf } from '../../../src/worker/billing/accounts.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isFinished, type WorkerAttempt } from '../../../src/worker/attempts.ts'
 import { rulesOf } from '../../../src/worker/owner/settings.ts'

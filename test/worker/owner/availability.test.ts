@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { TokenBucket } from '../../../src/limits/rate.ts'
+import { TokenBucket } from '../../../src/util/limits/rate.ts'
 import type { Offer } from '../../../src/protocol/control.ts'
 import { offeredResources } from '../../../src/worker/eligibility.ts'
 import { rulesOf } from '../../../src/worker/owner/settings.ts'

@@ -2,7 +2,7 @@ import { secretsOf } from '../../../model/block.ts'
 import { NightshiftError } from '../../../model/errors.ts'
 import type { JobSpec } from '../../../model/job.ts'
 import { parseAttempt, type Variables } from '../../../model/task.ts'
-import { isTrusted } from '../../../verification/trust.ts'
+import { isTrusted } from '../../verification/trust.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 

@@ -1,7 +1,7 @@
 import { Button, Group, NumberInput, Stack, TextInput } from '@mantine/core'
 import { Ticket } from 'lucide-react'
 import { useState } from 'react'
-import type { CouponView } from '../../../server/api/routes/wallet.ts'
+import type { CouponView } from '../../../api/routes/wallet.ts'
 import { useApiQuery } from '../../data.ts'
 import { act } from '../../parts/act.ts'
 import { Command, quotedForPasting } from '../../parts/command.tsx'

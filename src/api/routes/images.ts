@@ -1,0 +1,138 @@
+import { Readable } from 'node:stream'
+import { type Static, Type } from '@sinclair/typebox'
+import type { ImageLibrary } from '../../runtime/images/library.ts'
+import { errorView } from '../../model/errors.ts'
+import { type Image, imageBytes } from '../../model/machine.ts'
+import type { Service } from '../../service/service.ts'
+import { sendStreaming } from '../streaming-response.ts'
+import { streamRequestBodies, clientDisconnectSignal, SHORT_BODY_BYTES } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
+import { streams, type Routes } from './common-schemas.ts'
+import { LIMITS } from '../../model/limits.ts'
+
+/** Minimum interval between progress lines of a pull. */
+const PROGRESS_MS = 500
+
+const ByName = Type.Object({ name: Type.String({ minLength: 1, maxLength: 512, examples: ['python:3.12-slim'] }) })
+const PullSchema = Type.Object({
+  ...ByName.properties,
+  onlyOwn: Type.Optional(Type.Boolean({ description: 'fail at once where it could only be a public one' }))
+})
+const ImageSchema = Type.Object({
+  name: Type.String(),
+  id: Type.String(),
+  bytes: Type.Integer(),
+  layers: Type.Integer(),
+  architecture: Type.String(),
+  isPublic: Type.Boolean({
+    description: 'it came from a registry that asked for no login; with "onlyOwn", from one of the internet'
+  })
+})
+
+export type ImageView = Static<typeof ImageSchema>
+
+/** Container images: imported from an archive or pulled from a registry, listed, exported, removed. */
+export function imageRoutes(server: Routes, { coordinator: { images } }: Service): void {
+  const admins = { isForAdmins: true }
+  // A slow registry can keep a pull in memory indefinitely.
+  const pulls = new ReadQueues(2)
+  server.get(
+    '/images',
+    { schema: { summary: 'Stored images', response: Type.Object({ images: Type.Array(ImageSchema) }) } },
+    async () => ({
+      images: (await images.list()).map(({ image, origin, usedAt }) => ({ ...viewOf(image), origin, usedAt }))
+    })
+  )
+  server.register(async (scope: Routes) => {
+    streamRequestBodies(scope)
+    scope.put(
+      '/images',
+      {
+        config: admins,
+        bodyLimit: LIMITS.inputBytes,
+        schema: {
+          summary: 'Import an image from the archive in the body',
+          consumes: ['application/octet-stream'],
+          querystring: ByName,
+          response: ImageSchema
+        }
+      },
+      // Layers are verified after the upload; revoking the key must abort that phase too.
+      async ({ raw, query }, reply) => viewOf(await images.import(raw, query.name, clientDisconnectSignal(reply)))
+    )
+  })
+  server.get(
+    '/images/archive',
+    {
+      config: admins,
+      schema: { summary: 'An image as an archive', querystring: ByName, response: streams('application/x-tar') }
+    },
+    async ({ query }, reply) => {
+      const archive = await images.export(query.name, clientDisconnectSignal(reply))
+      return await reply.header('content-type', 'application/x-tar').send(Readable.from(archive, { objectMode: false }))
+    }
+  )
+  server.post(
+    '/images/pull',
+    {
+      bodyLimit: SHORT_BODY_BYTES,
+      schema: {
+        summary: 'Pull an image; streams progress as NDJSON',
+        body: PullSchema,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async ({ body, user }, reply) => {
+      const lines = pulls.of(user.id, () => pull(images, body, user.role !== 'admin', clientDisconnectSignal(reply)))
+      return await sendStreaming(reply, 'lines', lines)
+    }
+  )
+  server.delete(
+    '/images',
+    { config: admins, schema: { summary: 'Remove an image', querystring: ByName } },
+    async ({ query }) => {
+      await images.remove(query.name)
+      return { removed: query.name }
+    }
+  )
+}
+
+/** Yields `{ bytes, total }` during the pull, then `{ image }` or `{ error }`. */
+function pull(
+  images: ImageLibrary,
+  { name, onlyOwn = false }: Static<typeof PullSchema>,
+  isForGuest: boolean,
+  signal: AbortSignal
+): AsyncIterable<object> {
+  const out = new Readable({ objectMode: true, read: () => undefined })
+  const emit = (line: object): boolean => out.push(line)
+  let reportedAt = 0
+  images
+    .ensure(name, {
+      isForGuest,
+      onlyOwn,
+      signal,
+      onProgress: (bytes, total) => {
+        if (Date.now() - reportedAt < PROGRESS_MS) return
+        reportedAt = Date.now()
+        emit({ bytes, total })
+      }
+    })
+    .then(
+      image => emit({ image: viewOf(image) }),
+      (error: unknown) => emit({ error: errorView(error) })
+    )
+    .finally(() => out.push(null))
+  return out
+}
+
+function viewOf(image: Image): ImageView {
+  return {
+    name: image.reference,
+    id: `sha256:${image.config.sha256}`,
+    bytes: imageBytes(image),
+    layers: image.layers.length,
+    architecture: image.architecture,
+    isPublic: image.registry === true
+  }
+}

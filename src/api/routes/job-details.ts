@@ -1,0 +1,158 @@
+import { Readable } from 'node:stream'
+import { type Static, Type } from '@sinclair/typebox'
+import type { FastifyReply } from 'fastify'
+import { NightshiftError } from '../../model/errors.ts'
+import type { User } from '../../service/records.ts'
+import type { Service } from '../../service/service.ts'
+import { sendStreaming } from '../streaming-response.ts'
+import { streamJsonList } from '../json-list.ts'
+import { clientDisconnectSignal } from '../server.ts'
+import { ReadQueues } from '../user-queues.ts'
+import { ById, streams, type Routes } from './common-schemas.ts'
+
+const ByChunk = Type.Object({ ...ById.properties, chunk: Type.Integer({ minimum: 0, maximum: 999_999_999 }) })
+const LogQuery = Type.Object({ chunk: Type.Optional(Type.Integer()), follow: Type.Optional(Type.Boolean()) })
+const TaskQuery = Type.Object({
+  offset: Type.Optional(Type.Integer({ minimum: 0 })),
+  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
+  state: Type.Optional(Type.String({ maxLength: 64 }))
+})
+
+/** Interval at which a stream checks that its job still exists. */
+const REMOVAL_POLL_MS = 2000
+
+/** Subresources of a started job: chunks, tasks, events, logs and receipt. */
+export function jobDetailRoutes(
+  server: Routes,
+  { jobList, pipelines, commands: { history }, coordinator: { jobs, content } }: Service
+): void {
+  const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
+  /** Resolves the full id of a started job that the user may see. */
+  const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
+    const { order, job } = jobList.get(user, params.id)
+    if (job !== undefined) return order.id
+    throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} was made, but not run yet`, {
+      remedy: `run it with POST /v1/computing/jobs/${order.id}/run`
+    })
+  }
+  const sourceOf = (id: string): typeof jobs | typeof history => (history.has(id) ? history : jobs)
+  /** Closes a stream when its job is removed; a stalled reader would otherwise retain the job. */
+  const endWithJob = (id: string, { raw }: FastifyReply): void => {
+    if (raw.destroyed) return
+    const timer = setInterval(() => {
+      if (!jobList.hasStarted(id)) raw.destroy()
+    }, REMOVAL_POLL_MS)
+    raw.once('close', () => clearInterval(timer))
+  }
+
+  server.get(
+    '/jobs/:id/explain',
+    { schema: { summary: 'Explain the state of a job', params: ById } },
+    async request => {
+      const id = startedJob(request)
+      const chain = pipelines.chain(request.user, id)
+      return { ...(await sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
+    }
+  )
+  server.get(
+    '/jobs/:id/chunks/:chunk',
+    { schema: { summary: 'Input, attempts and result of one chunk', params: ByChunk } },
+    async request => {
+      const id = startedJob(request)
+      return await sourceOf(id).chunk(id, request.params.chunk)
+    }
+  )
+  server.get(
+    '/jobs/:id/tasks',
+    { schema: { summary: 'Attempts at its chunks', params: ById, querystring: TaskQuery } },
+    async (request, reply) => {
+      const { limit = 1000, offset = 0, state } = request.query
+      const id = startedJob(request)
+      // Each attempt may include the tail of the app's output.
+      const text = lists.of(request.user.id, async function* () {
+        const { tasks, ...rest } = await sourceOf(id).attempts(
+          id,
+          { limit, offset, state },
+          clientDisconnectSignal(reply)
+        )
+        yield* streamJsonList(rest, 'tasks', tasks, task => JSON.stringify(task))
+      })
+      return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
+    }
+  )
+  server.get(
+    '/jobs/:id/receipt',
+    { schema: { summary: 'The signed record of an ended job', params: ById } },
+    async (request, reply) => {
+      const id = startedJob(request)
+      if (history.has(id))
+        return await reply
+          .type('application/json')
+          .send(Readable.from(await history.receipt(id), { objectMode: false }))
+      const { sha256, size } = await jobs.receipt(id)
+      return await reply
+        .headers({ 'content-type': 'application/json', 'content-length': size })
+        .send(Readable.from(content.read(sha256), { objectMode: false }))
+    }
+  )
+  server.get(
+    '/jobs/:id/events',
+    {
+      schema: {
+        summary: 'Server-sent events: the job after every change, until it has ended',
+        params: ById,
+        response: streams('text/event-stream')
+      }
+    },
+    async (request, reply) => {
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const changes = sourceOf(id).changes(id, clientDisconnectSignal(reply))
+      return await sendStreaming(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
+    }
+  )
+  server.get(
+    '/jobs/:id/chunk-results',
+    {
+      schema: {
+        summary:
+          'The result of each chunk as soon as it is accepted, as newline-delimited JSON, until the job has ended',
+        description: 'A chunk is repeated if its worker is penalized later: the last line of a chunk counts.',
+        params: ById,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async (request, reply) => {
+      const id = startedJob(request)
+      if (history.has(id)) await history.results.requireLog(id)
+      endWithJob(id, reply)
+      const signal = clientDisconnectSignal(reply)
+      const results = readings.of(request.user.id, () =>
+        history.has(id) ? history.results.follow(id, signal) : jobs.results(id, signal)
+      )
+      return await sendStreaming(reply, 'lines', results)
+    }
+  )
+  server.get(
+    '/jobs/:id/logs',
+    {
+      schema: {
+        summary: 'Log lines, as newline-delimited JSON',
+        params: ById,
+        querystring: LogQuery,
+        response: streams('application/x-ndjson')
+      }
+    },
+    async (request, reply) => {
+      const { chunk, follow = false } = request.query
+      const id = startedJob(request)
+      endWithJob(id, reply)
+      const lines = sourceOf(id).log(
+        id,
+        { ...(chunk === undefined ? {} : { chunk }), follow },
+        clientDisconnectSignal(reply)
+      )
+      return await sendStreaming(reply, 'lines', lines)
+    }
+  )
+}

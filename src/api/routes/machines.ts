@@ -1,0 +1,90 @@
+import { Type } from '@sinclair/typebox'
+import { NightshiftError } from '../../model/errors.ts'
+import type { User } from '../../service/records.ts'
+import type { Service } from '../../service/service.ts'
+import { ById, type Routes } from './common-schemas.ts'
+
+/** Default lifetime of a join code. */
+const JOIN_CODE_MS = 3_600_000
+
+const JoinCodeRequest = Type.Object(
+  { lifeMs: Type.Optional(Type.Integer({ minimum: 60_000, maximum: 30 * 86_400_000 })) },
+  { additionalProperties: false }
+)
+const Dismissal = Type.Object(
+  {
+    atOnce: Type.Optional(Type.Boolean({ description: 'what it runs goes to others, instead of being finished there' }))
+  },
+  { additionalProperties: false }
+)
+const JoinCodeResponse = Type.Object({
+  code: Type.String(),
+  /** milliseconds since the epoch */
+  endsAt: Type.Integer()
+})
+
+/** The coordinator itself and its workers. */
+export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnapshot }: Service): void {
+  const about = (summary: string) => ({ schema: { summary } })
+  const aboutOne = (summary: string) => ({ schema: { summary, params: ById } })
+  /** Evidence contains result hashes, which allow guessing attacks, so other members must not see it. */
+  const mayBeSeenBy =
+    ({ id, role }: User) =>
+    ({ jobId }: { readonly jobId: string }): boolean =>
+      role === 'admin' || (coordinator.jobs.has(jobId) && coordinator.jobs.submitted(jobId).user === id)
+  server.get('/status', about('The coordinator'), async () => coordinator.status())
+  server.get('/reachability', about('Whether other machines can reach it'), async () => coordinator.reachability())
+  server.post('/snapshots', { config: { isForAdmins: true }, schema: { hide: true } }, async ({ keyId, tokenId }) => {
+    // Only someone who can read the data directory can copy the snapshot, and remove it.
+    if ((keyId ?? tokenId) === undefined) return await takeSnapshot()
+    throw new NightshiftError('NS_E_FORBIDDEN', "a backup is taken on the coordinator's machine, without a key", {
+      remedy: 'run "nightshift backup DIR" there'
+    })
+  })
+  server.get('/peers', about('Advertised peers'), async () => ({ peers: coordinator.introductions() }))
+  server.get('/machines', about('Workers'), async () => ({ machines: coordinator.workers() }))
+  server.get('/machines/:id', aboutOne('One worker, with its incidents'), async ({ params, user }) => {
+    const found = coordinator.worker(params.id)
+    if (found === undefined || user.role === 'admin') return found
+    const { machine, incidents, evidence } = found
+    const isShown = mayBeSeenBy(user)
+    // Per-app counts would reveal other users' app names.
+    return { machine, passes: {}, incidents: incidents.filter(isShown), evidence: evidence.filter(isShown) }
+  })
+  for (const [method, isOwn] of [
+    ['PUT', true],
+    ['DELETE', false]
+  ] as const)
+    server.route({
+      method,
+      url: '/machines/:id/own',
+      config: { isForAdmins: true },
+      ...aboutOne(isOwn ? 'Mark a worker as your own' : 'Unmark a worker as your own'),
+      handler: async ({ params }) => await coordinator.setOwnMachine(params.id, isOwn)
+    })
+  server.put(
+    '/machines/:id/dismissed',
+    { config: { isForAdmins: true }, schema: { summary: 'Dismiss a worker', params: ById, body: Dismissal } },
+    async ({ params, body }) => await coordinator.dismiss(params.id, true, body.atOnce)
+  )
+  server.delete(
+    '/machines/:id/dismissed',
+    { config: { isForAdmins: true }, ...aboutOne('Reinstate a dismissed worker') },
+    async ({ params }) => await coordinator.dismiss(params.id, false)
+  )
+  server.post(
+    '/join-codes',
+    {
+      config: { isForAdmins: true },
+      schema: {
+        summary: 'Make a code with which machines join as yours: "nightshift join CODE"',
+        body: JoinCodeRequest,
+        response: JoinCodeResponse
+      }
+    },
+    async ({ body }) => joinCodes.create(body.lifeMs ?? JOIN_CODE_MS)
+  )
+  server.get('/incidents', about('Wrong results and what followed'), async ({ user }) => ({
+    incidents: coordinator.incidents().filter(mayBeSeenBy(user))
+  }))
+}

@@ -1,0 +1,129 @@
+import { Type } from '@sinclair/typebox'
+import { parseCookie, stringifySetCookie } from 'cookie'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { NightshiftError } from '../../model/errors.ts'
+import type { Sessions } from '../../service/sessions.ts'
+import type { Session } from '../../service/records.ts'
+import { DONE, GenericResponse, Time, timeOf, type Routes } from './common-schemas.ts'
+
+/** Carries the session's second secret, which only the dashboard's origin can read or send (CSRF protection). */
+const PROOF_HEADER = 'x-nightshift-page'
+
+/** Authentication hooks for a node's dashboard. */
+export interface DashboardAccess {
+  readonly sessions: Sessions
+  /** part of the cookie name, so that two nodes on one machine keep separate sessions */
+  readonly nodeId: string
+  /** the user who requests a sign-in link */
+  readonly whoAsks: (request: FastifyRequest) => { readonly userId: string; readonly keyId?: string }
+  /** false once the session's user has lost access */
+  readonly isStillAuthorized: (session: Session) => boolean
+  /** @throws NS_E_UNAUTHORIZED */
+  readonly userOfKey?: (apiKey: string) => { readonly userId: string; readonly keyId: string }
+}
+
+const cookieName = ({ nodeId }: DashboardAccess): string => `nightshift-${nodeId.slice(-12)}`
+
+/**
+ * Returns the request's session, if any.
+ * @throws NS_E_FORBIDDEN for a cross-origin request
+ */
+export function sessionOf(request: FastifyRequest, access: DashboardAccess): Session | undefined {
+  const proof = request.headers[PROOF_HEADER]
+  // Our cookie needs no decoding, and thousands of malformed ones would each cost an exception.
+  const cookie = parseCookie(request.headers.cookie ?? '', { decode: text => text })[cookieName(access)]
+  if (typeof proof !== 'string' || cookie === undefined) return undefined
+  requireSameOrigin(request)
+  return access.sessions.find(cookie, proof)
+}
+
+/** Rejects cross-origin browser requests. */
+function requireSameOrigin(request: FastifyRequest): void {
+  const { origin, 'sec-fetch-site': site } = request.headers
+  const own = `${request.protocol}://${request.host}`
+  if ((origin === undefined || origin === own) && (site === undefined || site === 'same-origin' || site === 'none'))
+    return
+  throw new NightshiftError('NS_E_FORBIDDEN', `the request comes from the page of ${origin ?? 'another site'}`, {
+    remedy: `open ${own} itself`
+  })
+}
+
+const SignIn = Type.Union([
+  Type.Object({ link: Type.String({ minLength: 1, maxLength: 256 }) }),
+  Type.Object({ apiKey: Type.String({ minLength: 1, maxLength: 256 }) })
+])
+const Signed = Type.Object({
+  proof: Type.String({ description: `to be sent as ${PROOF_HEADER} with each request, beside the cookie` }),
+  expiresAt: Time
+})
+const LinkReply = Type.Object({ url: Type.String({ description: 'signs one browser in, once' }), expiresAt: Time })
+
+/** Dashboard sign-in, with a one-time link or an API key. */
+export function dashboardSessionRoutes(server: Routes, access: DashboardAccess): void {
+  server.post(
+    '/page_link',
+    { schema: { summary: 'Create a one-time sign-in link for the dashboard', response: LinkReply } },
+    async request => {
+      const { code, endsAt } = access.sessions.link(access.whoAsks(request))
+      // URL fragments are not sent to servers, so the code stays out of logs.
+      return { url: `${request.protocol}://${request.host}/#link=${code}`, expiresAt: timeOf(endsAt) }
+    }
+  )
+  server.post(
+    '/session',
+    {
+      config: { isPublic: true, rateLimit: { max: 60 } },
+      schema: { summary: 'Sign a browser in, with a link or an API key', security: [], body: SignIn, response: Signed }
+    },
+    async (request, reply) => {
+      requireSameOrigin(request)
+      const { cookie, proof, endsAt } = await signIn(request, access)
+      return await withCookie(request, reply, cookieName(access), cookie, endsAt).send({
+        proof,
+        expiresAt: timeOf(endsAt)
+      })
+    }
+  )
+  server.delete(
+    '/session',
+    { schema: { summary: 'Sign this browser out', response: GenericResponse } },
+    async (request, reply) => {
+      const session = sessionOf(request, access)
+      if (session !== undefined) await access.sessions.end(session)
+      return await withCookie(request, reply, cookieName(access), '', 0).send(DONE)
+    }
+  )
+}
+
+async function signIn(request: FastifyRequest, access: DashboardAccess) {
+  const given = request.body as { readonly link?: unknown; readonly apiKey: string }
+  const { sessions, userOfKey } = access
+  const isSecure = request.protocol === 'https'
+  // If `apiKey` is present, the schema does not validate `link`.
+  if (typeof given.link === 'string') {
+    // Not by cookie: a page on any port of this host, or in the same domain, can overwrite it.
+    const present = sessions.withProof(String(request.headers[PROOF_HEADER]))
+    const isPresent = present !== undefined && access.isStillAuthorized(present)
+    return await sessions.openLink(given.link, isSecure, isPresent ? present.userId : undefined)
+  }
+  if (userOfKey === undefined)
+    throw new NightshiftError('NS_E_UNAUTHORIZED', 'a worker has no API keys', {
+      remedy: 'open its dashboard with "nightshift open --worker"'
+    })
+  return await sessions.begin(userOfKey(given.apiKey), isSecure)
+}
+
+function withCookie(
+  request: FastifyRequest,
+  reply: FastifyReply,
+  name: string,
+  value: string,
+  endsAt: number
+): FastifyReply {
+  const secure = request.protocol === 'https'
+  const expires = new Date(endsAt)
+  return reply.header(
+    'set-cookie',
+    stringifySetCookie({ name, value, httpOnly: true, sameSite: 'strict', path: '/v1/', secure, expires })
+  )
+}

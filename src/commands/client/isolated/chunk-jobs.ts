@@ -1,0 +1,380 @@
+import { randomBytes } from 'node:crypto'
+import { dirname } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { createSemaphore, mapLimited } from '../../../util/limits/semaphore.ts'
+import { requestWithReconnect, type ReconnectOptions, followLogs } from '../../../sdk/client/follow.ts'
+import type { JobClient } from '../../../sdk/client/jobs-api.ts'
+import { uploadBlock } from '../../../sdk/client/uploads.ts'
+import type { LogLine } from '../../../coordinator/io/job-logs.ts'
+import type { MachineView } from '../../../coordinator/reports/views.ts'
+import { tryStat } from '../../../fs/entries.ts'
+import { asNightshiftError, NightshiftError } from '../../../model/errors.ts'
+import type { FileRef } from '../../../model/files.ts'
+import type { JobView } from '../../../model/job.ts'
+import { newJobId } from '../../../model/ids.ts'
+import { sha256Of } from '../../../fs/file-hash.ts'
+import { UNATTENDED } from '../../../sdk/frontend.ts'
+import { imageTools } from '../../../sdk/images.ts'
+import type { RecordedJob } from '../journal.ts'
+import { allowsUntrustedWorkers } from '../exposure-checks.ts'
+import type { CommandSession } from '../session.ts'
+import type { PlannedTask } from '../tasks.ts'
+import type { FilledCommand, CommandRequest } from '../types.ts'
+import { type CommandChunk, batchIntoChunks, type IsolatedCommand, mapApp, readParts } from './chunks.ts'
+import { Collector, boundedReason } from './collector.ts'
+import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
+import { imageOf, mapManifest } from './manifest.ts'
+import { changedDefaults } from '../../../util/changed-defaults.ts'
+
+/** Commands per slot that run alone first, to measure how long one takes. */
+const TRIALS_PER_SLOT = 2
+const MAX_TRIAL_MS = 2000
+/** Long enough to amortize sandbox startup, short enough that losing a worker wastes little. */
+const [MIN_CHUNK_MS, MAX_CHUNK_MS] = [1000, 10_000]
+/** Without a trial, a chunk has about this share of the commands that are left for a slot. */
+const UNMEASURED_CHUNK_SHARE = 1 / 50
+const CHUNK_TIMEOUT_S = 86_400
+const CONCURRENT_UPLOADS = 4
+const DEFAULT_TRIES = 2
+
+type CountFor = (left: number) => number
+
+interface Cluster {
+  readonly slots: number
+  /** results may come from untrusted workers */
+  readonly byOthers: true | undefined
+}
+
+/** Runs isolated commands as ordinary jobs: usually one, after a short one that measures the commands. */
+export class ChunkJobs<C extends FilledCommand> {
+  readonly #request: CommandRequest<C>
+  readonly #session: CommandSession<C>
+  readonly #cluster: Cluster
+  readonly #following: ReconnectOptions<JobClient>
+  readonly #collector: Collector<C>
+  readonly #running = new Set<string>()
+
+  private constructor(client: JobClient, request: CommandRequest<C>, session: CommandSession<C>, cluster: Cluster) {
+    this.#request = request
+    this.#session = session
+    this.#cluster = cluster
+    this.#following = { connect: client.reconnect, signal: session.signal, onAway: session.events.onAway }
+    this.#collector = new Collector(request, session)
+  }
+
+  static async open<C extends FilledCommand>(
+    client: JobClient,
+    request: CommandRequest<C>,
+    session: CommandSession<C>
+  ) {
+    const { machines } = await requestWithReconnect(
+      { connect: client.reconnect, signal: session.signal, onAway: session.events.onAway },
+      async connected => await connected.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+    )
+    const wantsOthers = allowsUntrustedWorkers(request)
+    if (wantsOthers && request.image === undefined) explainMissingImage(machines, session.events.onNotice)
+    const usable = machines.filter(
+      ({ connected, trusted, platforms }) =>
+        connected && (trusted || (wantsOthers && request.image !== undefined && platforms.includes('docker')))
+    )
+    const slots = Math.min(request.jobs ?? Infinity, usable.reduce((sum, machine) => sum + machine.slots, 0) || 1)
+    // Only own machines run commands without an image; with one, allowlisted workers of other people do too.
+    const hasAllowlisted = async (): Promise<boolean> =>
+      request.image !== undefined &&
+      request.trust !== 'local' &&
+      (await client.get<{ readonly trustsOthers?: boolean }>('/v1/computing/status')).trustsOthers === true
+    const byOthers = wantsOthers || client.isElsewhere || (await hasAllowlisted()) || undefined
+    return new ChunkJobs(client, request, session, { slots, byOthers })
+  }
+
+  /**
+   * @param earlier jobs of a run that was killed; their results are taken first
+   * @param unchanged the commands for which those results still hold, by key
+   */
+  async run(
+    tasks: readonly PlannedTask<C>[],
+    earlier: readonly RecordedJob[],
+    unchanged: ReadonlyMap<string, PlannedTask<C>>
+  ): Promise<void> {
+    const session = this.#session
+    const stop = (): void => session.stop()
+    session.events.drain?.addEventListener('abort', stop)
+    try {
+      for (const job of earlier) await this.#adopt(job, unchanged)
+      const left = tasks.filter(task => !session.hasResult(task))
+      if (left.length === 0) return
+      await this.#provideImage()
+      await this.#runAll(left)
+    } catch (error) {
+      if (session.signal.aborted) await this.#abort()
+      else session.stop(error)
+      throw error
+    } finally {
+      session.events.drain?.removeEventListener('abort', stop)
+      await this.#collector.idle()
+    }
+  }
+
+  async #abort(): Promise<void> {
+    for (const id of this.#running)
+      await this.#following
+        .connect()
+        .then(async client => await client.jobs.abort(id))
+        .catch((error: unknown) => {
+          if (['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) return
+          this.#session.context.notices.line(`job ${id} may still run: "nightshift job abort ${id}" ends it`)
+        })
+  }
+
+  async #provideImage(): Promise<void> {
+    const image = imageOf(this.#request)
+    if (image === undefined) return
+    const { name, recipeDir } = image
+    const { events, signal } = this.#session
+    const client = await this.#following.connect()
+    await (events.provideImage?.(name, recipeDir, signal) ??
+      imageTools(UNATTENDED).provideImage(client, name, recipeDir, signal))
+  }
+
+  async #runAll(tasks: readonly PlannedTask<C>[]): Promise<void> {
+    const { name, delayS = 0 } = this.#request
+    if (delayS > 0)
+      throw new NightshiftError('NS_E_USAGE', '--delay does not work with --image, untrusted workers or after login', {
+        remedy: 'use -j1, and begin the command with "sleep"'
+      })
+    // The log of a chunk tells its commands apart only when it has one.
+    const chunk = this.#request.chunk ?? (this.#session.events.onLiveOutput === undefined ? undefined : 1)
+    const trials = TRIALS_PER_SLOT * this.#cluster.slots
+    const id = await this.#idOfMainJob()
+    if (chunk !== undefined || tasks.length <= 2 * trials) return await this.#runJob(id, tasks, () => chunk ?? 1, name)
+    // A detached job is one job on the coordinator too, which exists as soon as its id is printed. So is one with a
+    // budget, which two jobs could not share.
+    if (this.#session.context.journal.job.isDetached === true || this.#request.budget !== undefined) {
+      const countFor: CountFor = left => Math.ceil((left * UNMEASURED_CHUNK_SHARE) / this.#cluster.slots)
+      return await this.#runJob(id, tasks, countFor, name)
+    }
+    let begunAt = Infinity
+    let onBegin = (): void => undefined
+    const hasBegun = new Promise<void>(resolve => {
+      onBegin = () => {
+        begunAt = Math.min(begunAt, Date.now())
+        resolve()
+      }
+    })
+    const trial = this.#runJob(newId(), tasks.slice(0, trials), () => 1, `${name}, the first ${trials}`, onBegin)
+    await Promise.race([trial, hasBegun.then(async () => await delay(MAX_TRIAL_MS, undefined, { ref: false }))])
+    await Promise.all([trial, this.#runJob(id, tasks.slice(trials), this.#measuredCounts(Date.now() - begunAt), name)])
+  }
+
+  /** The id of the run's job, unless an earlier run has submitted other chunks under it. */
+  async #idOfMainJob(): Promise<string> {
+    const { job, isContinued } = this.#session.context.journal
+    if (!isContinued || (await this.#find(job.id)) === undefined) return job.id
+    const id = newId()
+    this.#session.events.onNotice?.(`the coordinator runs the commands that are left as job ${id}`)
+    return id
+  }
+
+  async #find(id: string): Promise<JobView | undefined> {
+    try {
+      return await requestWithReconnect(this.#following, async client => await client.jobs.get(id))
+    } catch (error) {
+      if (asNightshiftError(error).code === 'NS_E_JOB_UNKNOWN') return undefined
+      throw error
+    }
+  }
+
+  /** Large chunks first, because they cost least; small ones last, so that all workers end together. */
+  #measuredCounts(trialMs: number): CountFor {
+    const times = this.#collector.runMs.toSorted((a, b) => a - b)
+    const median = times[Math.floor(times.length / 2)]
+    if (median === undefined) return () => 1
+    const commandMs = Math.max(1, allowsUntrustedWorkers(this.#request) ? trialMs : median)
+    const within = (ms: number): number => Math.max(1, Math.floor(ms / commandMs))
+    const { slots } = this.#cluster
+    return left => Math.min(within(MAX_CHUNK_MS), Math.max(within(MIN_CHUNK_MS), Math.ceil(left / (2 * slots))))
+  }
+
+  async #runJob(
+    id: string,
+    tasks: readonly PlannedTask<C>[],
+    countFor: CountFor,
+    name: string,
+    onBegin?: () => void
+  ): Promise<void> {
+    const chunks = batchIntoChunks(
+      tasks.map(task => this.#isolated(task)),
+      countFor
+    )
+    let next = 0
+    const groups = chunks.map(({ commands }) => tasks.slice(next, (next += commands.length)))
+    const job: RecordedJob = {
+      job: id,
+      owner: this.#session.context.journal.job.id,
+      token: randomBytes(16).toString('hex'),
+      byOthers: this.#cluster.byOthers,
+      chunks: groups.map(group => group.map(({ key }) => key))
+    }
+    this.#running.add(job.job)
+    this.#session.context.journal.noteJob(job)
+    await this.#submit(job, name, chunks)
+    await this.#loseRest(await this.#follow(job, groups, onBegin), groups)
+  }
+
+  /** Fails the commands for which an ended job has no result. */
+  async #loseRest(end: JobView, groups: Groups<C>): Promise<void> {
+    for (const [chunk, group] of groups.entries()) {
+      let why: string | undefined
+      for (const task of group.filter(task => !this.#session.hasResult(task)))
+        this.#session.lose(task, this.#collector.problems.get(task) ?? (why ??= await this.#whyLost(end, chunk)))
+    }
+  }
+
+  #isolated({ command, named }: PlannedTask<C>): IsolatedCommand {
+    const { root } = this.#session.context.list
+    const directories = (changedDefaults.createsNamedDirectories ? named : [])
+      .map(({ type, typed }) => (type === 'directory' ? typed : dirname(typed)))
+      .filter(path => path !== root.path && root.contains(path) && tryStat(path)?.isDirectory() === true)
+    return { ...command, directories: [...new Set(directories)].map(path => root.display(path)) }
+  }
+
+  /** Uploads missing content and submits the job. Idempotent across reconnects. */
+  async #submit({ job: jobId, token }: RecordedJob, name: string, chunks: readonly CommandChunk[]): Promise<void> {
+    const { env = process.env, envNames = [], base = [], tries = DEFAULT_TRIES, ...request } = this.#request
+    const { signal } = this.#session
+    const manifest = mapManifest(request)
+    const names = envNames.map(given => (`BASH_FUNC_${given}%%` in env ? `BASH_FUNC_${given}%%` : given))
+    const app = await mapApp(manifest, chunks, base, {
+      token,
+      tries,
+      timeoutS: request.timeoutS,
+      clock: !allowsUntrustedWorkers(request),
+      env: Object.fromEntries(names.map(variable => [variable, env[variable] ?? '']))
+    })
+    const config: Readonly<Record<string, unknown>> = {
+      trust: request.trust ?? 'private',
+      allowPartial: true,
+      taskTimeout: CHUNK_TIMEOUT_S,
+      priority: request.priority,
+      budget: request.budget,
+      parallel: request.jobs
+    }
+    await requestWithReconnect(this.#following, async connected => {
+      const client = connected.within(signal)
+      const { hash } = await uploadBlock(client, app, false, signal)
+      const files = await mapLimited(
+        createSemaphore(CONCURRENT_UPLOADS),
+        chunks,
+        async ({ parts, bytes }, i): Promise<FileRef> => {
+          signal.throwIfAborted()
+          const path = `chunk-${String(i).padStart(7, '0')}`
+          const sha256 = await sha256Of(readParts(parts))
+          if (await client.hasContent(sha256)) return { path, size: bytes, sha256 }
+          return { path, ...(await client.upload(readParts(parts), signal)) }
+        }
+      )
+      return await client.jobs.submit({
+        jobId,
+        name,
+        description: manifest.description,
+        app: `sha256:${hash}`,
+        partitioner: 'passthrough',
+        assembler: 'passthrough',
+        params: { partitioner: {}, app: {}, assembler: {} },
+        files,
+        config
+      })
+    })
+  }
+
+  async #follow(job: RecordedJob, groups: Groups<C>, onBegin?: () => void): Promise<JobView> {
+    const { events, context } = this.#session
+    const logs = events.onLiveOutput === undefined ? undefined : this.#followLogs(job, groups)
+    // Its error is thrown below.
+    logs?.catch(() => undefined)
+    const take: OnChunk = async (result, before, isFromJobOutput) =>
+      await requestWithReconnect(this.#following, async client => {
+        const tasks = groups[result.chunk] ?? []
+        // The worker of another chunk may have written into this one's directory: only the accepted hash counts.
+        const needsHashCheck = isFromJobOutput && job.byOthers === true
+        const view = before !== undefined || needsHashCheck ? await client.jobs.chunk(job.job, result.chunk) : undefined
+        const accepted = view?.attempts[0]?.result
+        if (before !== undefined && !hasHash(before, accepted)) await this.#collector.revoke(tasks)
+        if (!needsHashCheck || hasHash(result, accepted)) await this.#collector.take(client, job, result, tasks)
+        else if (accepted !== undefined)
+          for (const task of tasks)
+            this.#collector.problems.set(task, 'the worker of another command wrote among its files')
+      })
+    const end = await followChunks(job, this.#following, take, view => {
+      if (view.chunks.active + view.chunks.done > 0) onBegin?.()
+      events.onStatus?.({ jobId: job.job, waiting: view.state === 'STALLED' ? view.reason?.text : undefined })
+    })
+    await logs
+    this.#session.lost = [...this.#session.lost, ...(end.lost ?? [])]
+    this.#running.delete(job.job)
+    context.journal.noteJob({ over: job.job })
+    return end
+  }
+
+  async #followLogs({ job, byOthers }: RecordedJob, groups: Groups<C>): Promise<void> {
+    // Logs are not verified, so an untrusted worker could add any lines.
+    const { verification } = await requestWithReconnect(this.#following, async client => await client.jobs.get(job))
+    if (allowsUntrustedWorkers(verification)) return
+    const lines = followLogs<LogLine>(`/v1/computing/jobs/${job}/logs?follow=true`, this.#following)
+    for await (const { chunk, epoch, stream, text } of lines) {
+      const [task, ...others] = groups[chunk] ?? []
+      if (task === undefined || others.length > 0 || this.#session.hasResult(task)) continue
+      this.#session.events.onLiveOutput?.({
+        command: task.command,
+        epoch,
+        stream,
+        text,
+        isUntrusted: byOthers === true
+      })
+    }
+  }
+
+  async #adopt(job: RecordedJob, unchanged: ReadonlyMap<string, PlannedTask<C>>): Promise<void> {
+    const { events, context } = this.#session
+    // Whole chunks only: older runners put the files of all commands in one directory.
+    const groups = job.chunks.map(keys =>
+      (keys.every(key => unchanged.has(key)) ? keys : []).flatMap(key => unchanged.get(key) ?? [])
+    )
+    try {
+      const state = (await this.#find(job.job))?.state
+      if (state !== undefined && groups.some(group => group.length > 0)) {
+        events.onNotice?.(`resuming job ${job.job}, which is ${state.toLowerCase()}`)
+        this.#running.add(job.job)
+        // The coordinator that answers now may be less trusted than the one that got the job.
+        const end = await this.#follow({ ...job, byOthers: job.byOthers ?? this.#cluster.byOthers }, groups)
+        // A job that continues by itself must not undo an abort.
+        const { id, round } = context.journal.job
+        if (end.state === 'CANCELLED' && job.owner === id && round === 1) await this.#loseRest(end, groups)
+        return
+      }
+      await (await this.#following.connect()).jobs.abort(job.job)
+    } catch (error) {
+      if (!['NS_E_JOB_STATE', 'NS_E_JOB_UNKNOWN'].includes(asNightshiftError(error).code)) throw error
+    }
+    context.journal.noteJob({ over: job.job })
+  }
+
+  async #whyLost({ id, error }: JobView, chunk: number): Promise<string> {
+    const view = await requestWithReconnect(this.#following, async client => await client.jobs.chunk(id, chunk))
+    return boundedReason(view.error?.message ?? error?.message ?? 'its job ended before it')
+  }
+}
+
+const newId = (): string => newJobId({ bytes: randomBytes })
+
+/** @throws NS_E_USAGE if all machines are other people's. With none at all, a pool may still start own ones. */
+function explainMissingImage(machines: readonly MachineView[], onNotice?: (text: string) => void): void {
+  const text = "other people's machines run commands only in a container image"
+  const remedy = 'add --image with one that has the programs, such as --image debian:12-slim'
+  const mayRun = machines.length === 0 || machines.some(({ own }) => own)
+  if (mayRun) return onNotice?.(`${text}, so only your own are used; ${remedy}`)
+  throw new NightshiftError('NS_E_USAGE', `${text}, and this coordinator has no machine of its own`, { remedy })
+}
+
+/** The commands of each chunk. */
+type Groups<C extends FilledCommand> = readonly (readonly PlannedTask<C>[])[]

@@ -1,0 +1,179 @@
+import { chmodSync, mkdirSync, mkdtempSync, symlinkSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import type { PathChange } from '../../../model/command.ts'
+import { errorMessage } from '../../../model/errors.ts'
+import type { EntryStamp } from '../../../protocol/caller-files.ts'
+import { isWithin } from '../../../runtime/host/machine-programs.ts'
+import type { ChangeSet } from '../change-set.ts'
+import { Launcher } from '../launcher.ts'
+import { type OverlayMount, MS_BIND, Overlays } from '../overlays.ts'
+import { sandboxArgs } from '../sandbox.ts'
+import { type FoundFile, listNames, removeEntry } from '../../shared/tree.ts'
+import { OPAQUE, parseXattrs } from '../upper-layer.ts'
+import type { CallerAccess, CommandInputs, View, ViewLayout } from '../view.ts'
+import { CallerLowerLayer } from './lower-layer.ts'
+import { type Obstacle, obstacleOf, SlotWatch } from './slot-watch.ts'
+
+const [MS_REMOUNT, MS_REC] = [32, 16384]
+const MACHINE_MOUNTS = ['/proc', '/sys', '/dev']
+
+/**
+ * A view whose root is the caller's file system, with the same overlays as on the caller's machine.
+ *
+ * The launcher keeps this machine's root. The caller's is mounted on top of that, where `/..` leads to it, and each
+ * command changes its root to there. Unlike a plain chroot, this leaves commands able to create user namespaces.
+ */
+export class CallerView implements View {
+  readonly launcher: Launcher
+  readonly cwd: string
+  readonly pathPrefix = '/..'
+  readonly #caller: CallerAccess
+  readonly #isPersistent: boolean
+  readonly #dir: string
+  readonly #overlays: Overlays
+  readonly #watch: SlotWatch
+
+  constructor(layout: ViewLayout, caller: CallerAccess, dir: string) {
+    const { root, uid, gid } = caller
+    this.cwd = layout.cwd
+    this.#caller = caller
+    this.#isPersistent = layout.isPersistent === true
+    this.#dir = dir
+    const mounts = (['recorded', 'temporary', 'caches'] as const)
+      .flatMap(role => layout[role].map(target => ({ role, target })))
+      .map((mount, id): OverlayMount => ({ ...mount, id, lower: ['real'], dirty: [] }))
+    this.#overlays = new Overlays(layout, dir, mounts, this.pathPrefix)
+    const overlaid = mounts.map(({ target }) => target)
+    this.#watch = new SlotWatch(overlaid, () => this.launcher.send(['signal', 'KILL']))
+    mkdirSync(join(dir, 'root'))
+    for (const { id, target } of mounts) symlinkSync(`../root${target}`, `${dir}/${id}/real`)
+    const writable = [...(layout.writableMounts ?? [])]
+    const sandbox = [
+      ...root.mount.enter,
+      ...sandboxArgs({ network: layout.network }, [dir, ...writable.map(([source]) => source)], []),
+      ...['--unshare-user', '--uid', String(uid), '--gid', String(gid), '--cap-add', 'ALL'],
+      ...['--bind', root.mount.path, join(dir, 'root'), '--chdir', dir]
+    ]
+    this.launcher = new Launcher(sandbox, dir, layout)
+    root.watches.set(this.launcher.pid, this.#watch)
+    void this.launcher.closed.then(() => root.watches.delete(this.launcher.pid))
+    this.launcher.send(['unshare'])
+    this.launcher.send(['mount', 'root', '/', MS_BIND, ''])
+    for (const [source, target] of [...MACHINE_MOUNTS.map(path => [path, path] as const), ...writable])
+      this.launcher.send(['mount', source, this.pathPrefix + target, MS_BIND | MS_REC, ''])
+    this.launcher.send(['chroot', this.pathPrefix])
+  }
+
+  /** Why the outcome of the last command or request cannot be used. */
+  get obstacle(): Obstacle | undefined {
+    return this.#watch.obstacle
+  }
+
+  async reset({ epoch = 1 }: CommandInputs): Promise<void> {
+    const { root } = this.#caller
+    await root.catchUp(epoch)
+    for (const mount of this.#overlays.mounts) {
+      if (mount.mountedAt !== undefined) continue
+      // with its listing, a command can create files there while the caller is unreachable
+      const directory = await (mount.role === 'recorded' ? root.tree.list(mount.target) : root.tree.find(mount.target))
+      const mode = directory?.attributes.mode ?? 0o755n
+      chmodSync(this.#overlays.upperOf(mount), Number(mode & 0o7777n) | 0o700)
+    }
+    const stale = this.#staleMounts()
+    // the parents of a bytecode cache would bring a removed directory back
+    if (this.#watch.hasRemovedDirectory)
+      for (const mount of stale) if (mount.role === 'recorded') mount.dirty = listNames(this.#overlays.upperOf(mount))
+    this.#watch.clear()
+    this.#overlays.remount(this.launcher, mount => stale.includes(mount))
+  }
+
+  /** The counterpart of `reset` for a process that goes on. Resolves with false if it has to be replaced. */
+  async catchUp({ epoch = 1 }: CommandInputs): Promise<boolean> {
+    await this.#caller.root.catchUp(epoch)
+    const stale = this.#staleMounts()
+    const { hasRemovedDirectory, obstacle } = this.#watch
+    const changed = [...this.#watch.changed].filter(path => this.#caller.root.tree.known(path)?.children === undefined)
+    this.#watch.clear()
+    if (hasRemovedDirectory || obstacle !== undefined || (await this.#holdsAny(changed))) return false
+    for (const mount of stale) await this.#dropCachedNames(mount)
+    return true
+  }
+
+  /**
+   * Takes collected files out of the upper layers, so that a process that goes on sees the caller's versions of them.
+   * Resolves with false if it has to be replaced.
+   */
+  async handOver(changes: readonly PathChange[]): Promise<boolean> {
+    const paths = changes.map(({ path }) => resolve(this.cwd, path))
+    if (changes.some(({ kind }) => kind !== 'file') || (await this.#holdsAny(paths))) return false
+    for (const mount of this.#overlays.mounts.filter(({ role }) => role === 'recorded')) {
+      const own = paths.filter(path => isWithin(path, [mount.target]))
+      for (const path of own) removeEntry(this.#overlays.upperOf(mount) + path.slice(mount.target.length))
+      if (own.length > 0) await this.#dropCachedNames(mount)
+    }
+    this.#caller.root.expire()
+    return true
+  }
+
+  written(): FoundFile[] {
+    return this.#overlays.written()
+  }
+
+  async collect(changes: ChangeSet): Promise<void> {
+    const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded')
+    let scratch: string | undefined
+    const scratchDirectory = (): string => (scratch ??= mkdtempSync(join(this.#dir, 'lower-')))
+    const lower = new CallerLowerLayer(this.#caller.root, scratchDirectory, !this.#isPersistent)
+    try {
+      for (const mount of recorded)
+        await lower
+          .load(this.#overlays.upperOf(mount), mount.target, this.#opacityIn(mount))
+          .catch((error: unknown) => {
+            this.#watch.obstacle ??= obstacleOf(lower.current, errorMessage(error))
+          })
+      // the version that the command saw is gone
+      const path = [...lower.dependencies].find(dependency => this.#watch.changed.has(dependency))
+      if (path !== undefined) this.#watch.obstacle ??= { kind: 'changed', path }
+      if (this.#watch.obstacle === undefined) await this.#overlays.collect(this.launcher, changes, () => lower)
+    } finally {
+      if (scratch !== undefined) removeEntry(scratch)
+    }
+  }
+
+  /** The stamps of the files that these changes replace, if no process here has read them. */
+  unreadVersions(changes: readonly PathChange[]): Record<string, EntryStamp> {
+    const found = changes.flatMap(({ path }) => {
+      const node = this.#caller.root.tree.known(resolve(this.cwd, path))
+      return node === undefined || node.wasRead || node.children !== undefined ? [] : [[path, node.entry[0]] as const]
+    })
+    return Object.fromEntries(found)
+  }
+
+  #opacityIn({ id, target }: OverlayMount): (path: string) => Promise<boolean> {
+    let xattrs: ReturnType<typeof parseXattrs> | undefined
+    return async path => {
+      xattrs ??= parseXattrs(await this.launcher.ask(['xattrs', `${id}/upper`]))
+      return xattrs.get(path.slice(target.length + 1))?.includes(OPAQUE) === true
+    }
+  }
+
+  /** An overlay remembers absent names, whatever its lower layer says. */
+  #staleMounts(): OverlayMount[] {
+    const changed = [...this.#watch.changed]
+    return this.#overlays.mounts.filter(({ target }) => changed.some(path => isWithin(path, [target])))
+  }
+
+  /** A remount empties the directory cache of a file system that is in use. */
+  async #dropCachedNames({ target }: OverlayMount): Promise<void> {
+    this.launcher.send(['mount', 'overlay', this.pathPrefix + target, MS_REMOUNT, ''])
+    await this.launcher.ask(['ping'])
+  }
+
+  /** Whether a process has one of these files open or mapped. */
+  async #holdsAny(paths: readonly string[]): Promise<boolean> {
+    if (paths.length === 0) return false
+    const held = (await this.launcher.ask(['held'])).split('\0').map(path => path.replace(/ \(deleted\)$/, ''))
+    const wanted = new Set(paths)
+    return held.some(path => wanted.has(path))
+  }
+}

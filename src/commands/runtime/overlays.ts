@@ -1,0 +1,147 @@
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { isWithin } from '../../runtime/host/machine-programs.ts'
+import type { ChangeSet } from './change-set.ts'
+import { reportDiscarded } from './discarded.ts'
+import type { Launcher } from './launcher.ts'
+import { type FoundFile, listNames, listTree } from '../shared/tree.ts'
+import { type DirectoryModes, type LowerLayer, readUpperLayer, type UpperLayerSummary } from './upper-layer.ts'
+import type { ViewLayout } from './view.ts'
+
+export const MS_RDONLY = 1
+export const MS_BIND = 4096
+
+/**
+ * A new mount costs more than a quick command. So the files of one that has only added some are removed through the
+ * overlay instead. That goes on for about as long as a commit takes, since an overlay may miss what is committed later.
+ */
+const MAX_REUSE_MS = 250
+const MAX_UNDONE_PATHS = 64
+
+export interface OverlayMount {
+  /** names its directory in the slot's, which is the launcher's working directory */
+  readonly id: number
+  readonly target: string
+  readonly role: 'recorded' | 'temporary' | 'caches' | 'imported' | 'hidden'
+  /** the names of its lower layers in that directory, top first */
+  readonly lower: readonly string[]
+  mountedAt?: number
+  /** names to remove from the upper layer */
+  dirty: readonly string[]
+  /** set while all that commands have written is undone: the directories that this has left in the upper layer */
+  leftovers?: DirectoryModes | undefined
+}
+
+const isYoung = ({ mountedAt = 0 }: OverlayMount): boolean => Math.abs(Date.now() - mountedAt) < MAX_REUSE_MS
+const isClean = (mount: OverlayMount): boolean =>
+  mount.dirty.length === 0 || (mount.leftovers !== undefined && isYoung(mount))
+
+/**
+ * The overlay mounts of one slot. Layers get short relative names: they need no escaping, and still resolve once the
+ * slot's directory is hidden.
+ */
+export class Overlays {
+  /** outermost first */
+  readonly mounts: readonly OverlayMount[]
+  readonly #dir: string
+  readonly #layout: ViewLayout
+  readonly #pathPrefix: string
+  #resetAt = 0
+  #hasReportedCaches = false
+
+  /** @param pathPrefix see `View` */
+  constructor(layout: ViewLayout, dir: string, mounts: readonly OverlayMount[], pathPrefix = '') {
+    this.#layout = layout
+    this.#dir = dir
+    this.#pathPrefix = pathPrefix
+    this.mounts = mounts.toSorted((a, b) => a.target.length - b.target.length)
+    for (const { id, role } of mounts)
+      if (role !== 'hidden')
+        for (const name of ['upper', 'work']) mkdirSync(`${dir}/${id}/${name}`, { recursive: true })
+  }
+
+  upperOf({ id }: OverlayMount): string {
+    return `${this.#dir}/${id}/upper`
+  }
+
+  /** Mounts those that are new, were written to or are stale, and returns them. */
+  remount(launcher: Launcher, isStale: (mount: OverlayMount) => boolean): OverlayMount[] {
+    this.#resetAt = Date.now()
+    const stale = this.mounts.filter(mount => mount.mountedAt === undefined || !isClean(mount) || isStale(mount))
+    const targets = stale.map(({ target }) => target)
+    const affected = this.mounts.filter(({ target }) => isWithin(target, targets))
+    for (const { target, mountedAt } of affected.toReversed())
+      if (mountedAt !== undefined) launcher.send(['umount', this.#pathPrefix + target])
+    for (const mount of affected) this.#mount(launcher, mount)
+    return affected
+  }
+
+  written(): FoundFile[] {
+    return this.mounts.flatMap(mount => (mount.role === 'recorded' ? listTree(this.upperOf(mount), mount.target) : []))
+  }
+
+  async collect(launcher: Launcher, changes: ChangeSet, lowerOf: (mount: OverlayMount) => LowerLayer): Promise<void> {
+    for (const mount of this.mounts) {
+      const { id, target, role } = mount
+      const upper = this.upperOf(mount)
+      if (role === 'temporary') {
+        mount.dirty = listNames(upper)
+        // for a project that is itself in /tmp, a write to "../results" is hardly meant to be temporary
+        for (const path of mount.dirty.map(name => join(target, name)))
+          if (isWithin(this.#layout.cwd, [path]))
+            changes.notes.push(`writes to ${path} outside the current directory were discarded; add --write DIR`)
+      } else if (role === 'recorded') {
+        const listXattrs = async (): Promise<string> => await launcher.ask(['xattrs', `${id}/upper`])
+        const { leftovers } = mount
+        const summary = await readUpperLayer({ target, upper, listXattrs, leftovers, lower: lowerOf(mount) }, changes)
+        mount.dirty = leftovers === undefined ? summary.dirty : [...new Set([...mount.dirty, ...summary.dirty])]
+        if (summary.dirty.length > 0) mount.leftovers = await this.#undo(launcher, mount, summary)
+      }
+    }
+    this.#collectDiscarded(changes)
+  }
+
+  /** Returns the mount's leftovers, or undefined if it has to be mounted again. */
+  async #undo(
+    launcher: Launcher,
+    mount: OverlayMount,
+    { added, parents }: UpperLayerSummary
+  ): Promise<DirectoryModes | undefined> {
+    const { seesCommits, isPersistent = false, snapshot, caller } = this.#layout
+    const isReusable = !seesCommits && !isPersistent && (snapshot ?? caller) === undefined && isYoung(mount)
+    if (!isReusable || added === undefined || added.length > MAX_UNDONE_PATHS) return undefined
+    const failedAt = await launcher.ask(['undo', mount.target, `${mount.id}/upper`, ...added.toReversed()])
+    return failedAt === '' ? new Map([...(mount.leftovers ?? []), ...parents]) : undefined
+  }
+
+  /** Caches grow during a job. After their first report, they are searched only for what a command may have moved. */
+  #collectDiscarded(changes: ChangeSet): void {
+    const checksCaches = this.#layout.isPersistent !== true && (!this.#hasReportedCaches || changes.hasRemovals)
+    for (const mount of this.mounts) {
+      const { target, role, dirty } = mount
+      const upper = this.upperOf(mount)
+      if (role === 'temporary' && dirty.length > 0) reportDiscarded(upper, target, changes)
+      if (role !== 'caches' || !checksCaches || listNames(upper).length === 0) continue
+      reportDiscarded(upper, target, changes, this.#resetAt)
+      this.#hasReportedCaches = true
+    }
+  }
+
+  #mount(launcher: Launcher, mount: OverlayMount): void {
+    const { id, role, lower, dirty } = mount
+    const target = this.#pathPrefix + mount.target
+    // An overlay mounts on a file system without user attributes, and fails only when it first needs one.
+    if (mount.mountedAt === undefined && role === 'recorded') launcher.send(['setxattr', `${id}/work`])
+    // file times have fractions of a millisecond
+    mount.mountedAt = Date.now() + 1
+    mount.dirty = []
+    mount.leftovers = undefined
+    if (role === 'hidden') return launcher.send(['mount', 'tmpfs', target, MS_RDONLY, 'mode=700'])
+    const options = `userxattr,lowerdir=${lower.map(name => `${id}/${name}`).join(':')}`
+    if (role === 'imported') return launcher.send(['mount', 'overlay', target, MS_RDONLY, options])
+    for (const name of dirty) launcher.send(['remove', `${id}/upper/${name}`])
+    // Without "volatile" each unmount would sync the disk. It leaves a marker that prevents the next mount.
+    launcher.send(['remove', `${id}/work/work`])
+    launcher.send(['mount', 'overlay', target, 0, `${options},upperdir=${id}/upper,workdir=${id}/work,volatile`])
+  }
+}

@@ -1,0 +1,199 @@
+import { writeFile } from 'node:fs/promises'
+import { join, relative } from 'node:path'
+import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
+import type { LogStream, RunGate, Variables } from '../../model/task.ts'
+import { CallerView } from './caller/caller-view.ts'
+import { CallerVerdicts, NEEDS_COPY } from './caller/verdict.ts'
+import { ChangeSet } from './change-set.ts'
+import type { Checkpointer } from './checkpoints/checkpointer.ts'
+import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
+import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
+import { sandboxHints, stagingFailure } from './sandbox-effects.ts'
+import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
+import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
+import { type FoundFile, permissions, readTarget } from '../shared/tree.ts'
+import type { CommandInputs } from './view.ts'
+
+const MAX_LISTED_FILES = 16
+/** Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. */
+const OVERLAY_LIMIT = /Invalid cross-device link|EXDEV|Value too large for defined data type|EOVERFLOW/i
+
+export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
+  readonly argv: readonly string[]
+  readonly env: Variables
+  readonly inputs: CommandInputs
+  readonly stdin: (() => AsyncIterable<Uint8Array>) | undefined
+  readonly content: ResultContent
+  readonly onOutput: (stream: LogStream, offset: number, bytes: Buffer) => void
+  readonly checkpoints?: AttemptCheckpoints | undefined
+}
+
+export interface AttemptCheckpoints {
+  readonly checkpointer: Checkpointer
+  readonly patterns: readonly string[]
+  /** asks for a planned stop, whereas the attempt's `signal` kills */
+  readonly stop: AbortSignal
+}
+
+/** Collects an attempt's output, and passes each piece on. */
+export function captureOutput({ content, onOutput }: CommandAttempt): {
+  readonly output: CapturedOutput
+  readonly print: (stream: LogStream, bytes: Buffer) => void
+} {
+  const output = { stdout: new OutputCapture(content), stderr: new OutputCapture(content) }
+  const print = (stream: LogStream, bytes: Buffer): void => {
+    onOutput(stream, output[stream].size, bytes)
+    output[stream].write(bytes)
+  }
+  return { output, print }
+}
+
+export type AttemptOutcome = Omit<CommandResult, 'seq' | 'machine' | 'slot' | 'attempts'>
+
+/** Runs commands one after the other, each as a transaction, in a sandbox that lasts as long as it can. */
+export class Slot {
+  readonly #context: SlotContext
+  readonly #view: SlotView
+  readonly #verdicts: CallerVerdicts | undefined
+
+  constructor(context: SlotContext) {
+    this.#context = context
+    this.#view = new SlotView(context)
+    this.#verdicts = context.layout.caller && new CallerVerdicts(context.layout.caller)
+  }
+
+  /**
+   * Resolves with `rerun` if the view or a checkpoint was at fault and the next attempt does without it. Rejects if the
+   * attempt is aborted or stopped, or the machine fails.
+   */
+  async run(attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
+    try {
+      const outcome = await this.#run(await this.#view.prepare(attempt.inputs), attempt)
+      if (outcome === 'rerun' || outcome.failure !== undefined) await this.close()
+      return outcome
+    } catch (error) {
+      await this.close()
+      throw error
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#view.close()
+  }
+
+  async #run(open: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
+    const { view, kind, dir } = open
+    const { spec } = this.#context
+    const { argv, content, signal, memory, pool, checkpoints } = attempt
+    if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
+    const { output, print } = captureOutput(attempt)
+    const command = {
+      cwd: view.cwd,
+      stdin: attempt.stdin === undefined ? '/dev/null' : 'stdin',
+      env: envAssignments(attempt.env),
+      argv
+    }
+    const start = async (gate: RunGate, spentMs = 0): Promise<Exit> =>
+      await supervise(view.launcher, command, {
+        signal,
+        gate,
+        memory,
+        pool,
+        timeoutMs: () => this.#context.timeoutMs ?? spec.timeoutMs ?? Infinity,
+        spentMs,
+        backgroundMs: kind === 'in-place' ? Infinity : BACKGROUND_GRACE_MS,
+        onOutput: print
+      })
+    await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files), print)
+    const ended = await (checkpoints === undefined
+      ? start(attempt.gate)
+      : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, start }))
+    const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
+    const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
+    const exit = failure === undefined ? ended : { ...ended, failure, exitCode: ended.exitCode || 1 }
+    if (kind === 'overlay' && OVERLAY_LIMIT.test(errors)) {
+      // better than a snapshot for all of this machine's commands
+      if (view instanceof CallerView && attempt.inputs.hasCaller === true) {
+        content.discard()
+        return voidOutcome(exit, NEEDS_COPY)
+      }
+      this.#view.fallBack('a command renames a directory, or changes files of another user or group')
+      return 'rerun'
+    }
+    const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
+    const isComplete = exit.failure === undefined && obstacle() === undefined
+    if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'rerun'
+    const changeSet = new ChangeSet(spec.cwd, argv, content)
+    if (isComplete) await view.collect(changeSet)
+    const complaint = isComplete && (exit.exitCode !== 0 || MISSING_FILE.test(errors)) ? errors : undefined
+    const verdict = this.#verdicts?.judge({ obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint })
+    if (verdict !== undefined) {
+      content.discard()
+      return verdict === 'rerun' ? verdict : voidOutcome(exit, verdict)
+    }
+    const { changes } = changeSet
+    const discarded = exit.failure === undefined ? changeSet.discarded : firstFiles(view.written(), spec.cwd)
+    const hints = await sandboxHints(open, this.#context.layout, exit, errors)
+    const notes = [...exit.notes, ...changeSet.notes, ...hints]
+    const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
+    const { stdout, stderr } = output
+    return { changes, ...exit, stdout: stdout.content, stderr: stderr.content, notes, discarded, uncarried }
+  }
+
+  /** A command that asks for a restart gets it in the same view, and its output continues. */
+  async #runWithRestarts(
+    { view, kind, dir }: OpenView,
+    { checkpointer, patterns, stop }: AttemptCheckpoints,
+    {
+      gate,
+      output,
+      start
+    }: { gate: RunGate; output: CapturedOutput; start: (gate: RunGate, spentMs: number) => Promise<Exit> }
+  ): Promise<Exit> {
+    const select = stateSelector(this.#context.spec.cwd, patterns)
+    const state = kind === 'in-place' ? undefined : () => select(view.written())
+    const total = { startedAt: Date.now(), wallMs: 0, cpuMs: 0 }
+    const startAndCount = async (inner: RunGate): Promise<Exit> => {
+      const exit = await start(inner, total.wallMs)
+      total.wallMs = exit.wallMs
+      total.cpuMs += exit.resources.cpuMs
+      return { ...exit, startedAt: total.startedAt, resources: { ...exit.resources, cpuMs: total.cpuMs } }
+    }
+    const run = { launcher: view.launcher, dir, gate, stop, output, state, keepsFiles: true, start: startAndCount }
+    for (;;) {
+      const exit = await checkpointer.run(run)
+      if (exit !== 'restart') return exit
+    }
+  }
+
+  /** The launcher writes a checkpoint's files through the view, so that they become part of the change set. */
+  async #place({ view, dir }: OpenView, files: readonly FoundFile[]): Promise<void> {
+    for (const { path, file, stats } of files) {
+      const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
+      const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
+      view.launcher.send([
+        'place',
+        kind,
+        source,
+        view.pathPrefix + path,
+        permissions(stats),
+        Math.floor(stats.mtimeMs / 1000)
+      ])
+    }
+    await view.launcher.ask(['ping'])
+  }
+}
+
+/** The outcome of an attempt of which nothing may be used. */
+export function voidOutcome(
+  { startedAt, wallMs }: Pick<Exit, 'startedAt' | 'wallMs'>,
+  failure: CommandFailure
+): AttemptOutcome {
+  return { startedAt, wallMs, exitCode: 1, failure, stdout: NO_CONTENT, stderr: NO_CONTENT, changes: [] }
+}
+
+/** Named as in a change set. */
+function firstFiles(written: readonly FoundFile[], cwd: string): string[] {
+  const files = written.filter(({ stats }) => !stats.isDirectory()).slice(0, MAX_LISTED_FILES)
+  return files.map(({ path }) => (path.startsWith(`${cwd}/`) ? path.slice(cwd.length + 1) : path))
+}

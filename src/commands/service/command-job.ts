@@ -1,0 +1,456 @@
+import type { SchedulerEffect } from '../scheduler/job-state.ts'
+import { offerForJob, whatReleaseLacks } from '../scheduler/placement.ts'
+import { CommandScheduler } from '../scheduler/scheduler.ts'
+import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
+import type { JobMachine } from '../scheduler/task.ts'
+import { commandDemand, type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
+import { removeEntry } from '../shared/tree.ts'
+import {
+  type CommandSpec,
+  type CommandEvent,
+  type CommandJobSpec,
+  type CommandResult,
+  isTrial,
+  type RunningOutput
+} from '../../model/command.ts'
+import { errorView, NightshiftError } from '../../model/errors.ts'
+import {
+  type ChannelToWorker,
+  type CoordinatorJobMessage,
+  forJob,
+  type JobOrigin,
+  type SchedulingMessage,
+  type WorkerJobMessage
+} from '../../protocol/commands.ts'
+import { blobsOf, EventQueue } from './event-queue.ts'
+import { type JobScratch, withDigest } from './job-directory.ts'
+import { JobMember } from './job-member.ts'
+import type { JobRecorder } from './job-recorder.ts'
+import type { PersistentJob } from './persistent/persistent-job.ts'
+import type { FileSource } from './project-files.ts'
+import { RemoteFiles } from './remote-files.ts'
+import type { WorkerLink, WorkerLinks } from './worker-links.ts'
+
+/** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
+const RECONNECTION_MS = 15_000
+const SAVE_INTERVAL_MS = 1000
+
+type EndEvent = Extract<CommandEvent, { type: 'end' }>
+
+interface JobParts {
+  readonly origin: JobOrigin
+  readonly directory: JobScratch
+  readonly links: WorkerLinks
+  readonly recorder: JobRecorder
+}
+
+/** One running command job: connects its scheduler to workers, the caller's files and the client. */
+export class RunningCommandJob {
+  readonly spec: CommandJobSpec
+  readonly origin: JobOrigin
+  readonly events = new EventQueue()
+  readonly persistent: PersistentJob | undefined
+  poolOutlook: () => PoolOutlook | undefined = () => undefined
+  readonly #scheduler: CommandScheduler
+  readonly #directory: JobScratch
+  readonly #recorder: JobRecorder
+  readonly #links: WorkerLinks
+  readonly #remote: RemoteFiles
+  readonly #members = new Map<ChannelToWorker, JobMember>()
+  readonly #memberOf = new Map<JobMachine, JobMember>()
+  readonly #createdAt = Date.now()
+  /** the commands whose current run is a trial, which the job's record leaves out */
+  readonly #trials = new Set<number>()
+  /** after a reopening: the worker on the caller's machine, until it is back */
+  #awaitedCaller: string | undefined
+  #savedAt = -Infinity
+  /** `ended`: workers still keep the unacknowledged results. `released`: they keep nothing */
+  #phase: 'open' | 'closed' | 'draining' | 'ended' | 'released' = 'open'
+  #planning: NodeJS.Immediate | undefined
+  #delay: NodeJS.Timeout | undefined
+
+  constructor(spec: CommandJobSpec, { origin, directory, links, recorder }: JobParts) {
+    this.spec = spec
+    this.origin = origin
+    this.#directory = directory
+    this.#links = links
+    this.#recorder = recorder
+    this.#scheduler = new CommandScheduler(spec)
+    this.#remote = new RemoteFiles(spec, origin.dataDir, directory, {
+      askForSnapshot: () => this.events.push({ type: 'snapshot-wanted' }),
+      refuse: (member, reason) => this.#refuse(member, reason),
+      notify: message => this.events.push({ type: 'notice', message }),
+      hasCaller: () => this.machines[0]?.isLocal === true
+    })
+    this.persistent = this.#remote.persistent
+    if (directory.isReopened) this.#restore()
+  }
+
+  get hasEnded(): boolean {
+    return this.#phase === 'ended' || this.#phase === 'released'
+  }
+
+  /** Whether workers should drop what they keep of it. */
+  get isReleased(): boolean {
+    return this.#phase === 'released'
+  }
+
+  get machines(): readonly JobMachine[] {
+    return this.#scheduler.machines
+  }
+
+  get demand(): JobDemand {
+    return commandDemand(this.#recorder.record.id, this.spec, this.#scheduler, this.events.isFull)
+  }
+
+  submit(given: readonly CommandSpec[], close: boolean): void {
+    const unknown = given.filter(({ seq }) => !this.#scheduler.has(seq))
+    if (this.#phase !== 'open' && unknown.length > 0)
+      throw new NightshiftError('NS_E_JOB_STATE', `job ${this.#recorder.record.id} takes no more commands`, {
+        remedy: 'create a new job'
+      })
+    const needsDigests = this.#directory.key !== undefined || this.spec.checkpoint !== undefined
+    const commands = needsDigests ? unknown.map(withDigest) : unknown
+    this.#remote.admit(commands)
+    this.#scheduler.submit(commands, Date.now())
+    if (this.persistent === undefined) this.#recorder.lines.add(commands)
+    this.#recorder.record.total = this.#scheduler.total
+    for (const command of given) if (command.rerun !== undefined) this.#rerun(command)
+    if (close && this.#phase === 'open') {
+      this.#phase = 'closed'
+      this.#scheduler.close()
+    }
+    this.#planSoon()
+  }
+
+  #rerun(command: CommandSpec): void {
+    if (this.#phase !== 'open' || !this.#scheduler.rerun(withDigest(command))) return
+    this.acknowledge([command.seq])
+    if (isTrial(command)) this.#trials.add(command.seq)
+    const replaces = command.rerun?.replaces
+    if (replaces === undefined) return
+    this.#recorder.record[replaces]--
+    this.#recorder.lines.add([command])
+  }
+
+  async *read(signal: AbortSignal): AsyncGenerator<string> {
+    this.#planSoon()
+    yield* this.events.read(signal)
+  }
+
+  acknowledge(seqs: readonly number[]): void {
+    if (this.spec.lockstep === true) this.#remote.expireViews()
+    for (const seq of seqs) {
+      this.#directory.removeBlobs(this.events.acknowledge(seq))
+      this.#scheduler.acknowledge(seq)
+    }
+    if (this.#phase === 'ended' && this.events.unacknowledged === 0) this.#release()
+    this.#planSoon()
+  }
+
+  setSnapshot(listing: Parameters<RemoteFiles['setSnapshot']>[0]): void {
+    this.#remote.setSnapshot(listing)
+  }
+
+  drain(): void {
+    if (this.hasEnded) return
+    this.#phase = 'draining'
+    this.#scheduler.drain()
+    this.#planSoon()
+  }
+
+  cancelTasks(seqs: readonly number[]): void {
+    this.#scheduler.cancel(seqs)
+    this.#planSoon()
+  }
+
+  cancel(error?: EndEvent['error']): void {
+    if (!this.hasEnded) {
+      for (const effect of this.#scheduler.plan(Date.now(), false)) this.#apply(effect)
+      this.#end('CANCELLED', error)
+    }
+    this.#release()
+  }
+
+  /** Stops without telling the workers or the client, so that a job of the same id can take over. */
+  suspend(): void {
+    if (!this.hasEnded) this.#saveProgress()
+    this.#stop()
+    this.#phase = 'released'
+    this.events.dropReader()
+  }
+
+  filesFor(peer: string): FileSource | undefined {
+    const machine = [...this.#memberOf.keys()].find(candidate => candidate.peer === peer)
+    return machine && this.#remote.sourceFor(machine)
+  }
+
+  blobPath(name: string): string {
+    return this.#directory.blobPath(name)
+  }
+
+  /** Asks the workers for what their commands have printed so far. */
+  async runningOutput(): Promise<RunningOutput[]> {
+    const answers = await Promise.all([...this.#members.values()].map(async member => await member.runningOutput()))
+    return answers.flat().sort((a, b) => a.seq - b.seq)
+  }
+
+  /** Follows the workers that have come, gone or changed their offer. */
+  syncWorkers(): void {
+    if (this.hasEnded) return
+    const usable = new Map(this.#links.usable.map(link => [link.channel, link]))
+    for (const channel of new Set([...this.#members.keys(), ...usable.keys()]))
+      this.syncWorker(channel, usable.get(channel))
+    this.#planSoon()
+  }
+
+  /** @param link undefined if the worker has gone */
+  syncWorker(channel: ChannelToWorker, link: WorkerLink | undefined): void {
+    if (this.hasEnded) return
+    const member = this.#members.get(channel)
+    if (member === undefined) {
+      if (link !== undefined) this.#join(link)
+    } else if (link !== undefined) member.machine.offer = offerForJob(link.offer, this.spec)
+    else {
+      this.#memberOf.delete(member.machine)
+      this.#members.delete(channel)
+      member.close()
+      this.#scheduler.leave(member.machine, Date.now())
+    }
+    this.#planSoon()
+  }
+
+  #restore(): void {
+    const { machines, lost } = this.#directory.loadProgress()
+    for (const machine of machines) this.#scheduler.restore(machine, this.#createdAt)
+    for (const { machine, cause, ms, attempts } of lost) this.#scheduler.losses.add(machine, cause, ms, attempts)
+    this.#awaitedCaller = machines.find(({ isLocal }) => isLocal)?.peer
+  }
+
+  #saveProgress(): void {
+    if (this.#directory.key === undefined) return
+    this.#savedAt = Date.now()
+    const machines = this.#scheduler.save(this.#savedAt)
+    this.#directory.saveProgress({ machines, lost: this.#scheduler.losses.totals ?? [] })
+  }
+
+  get #isReconnecting(): boolean {
+    return this.#directory.isReopened && Date.now() - this.#createdAt < RECONNECTION_MS
+  }
+
+  #join({ peer, channel, offer: general }: WorkerLink): void {
+    // A result that missed a file is repeated on the caller's machine, so that one has to be back first.
+    if (this.#isReconnecting && (this.#awaitedCaller ?? peer) !== peer) return
+    // a worker's new stream may open before the end of its old one is noticed
+    for (const [old, { machine }] of this.#members) if (machine.peer === peer) this.syncWorker(old, undefined)
+    const offer = offerForJob(general, this.spec)
+    const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
+    const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
+    this.#members.set(channel, member)
+    this.#memberOf.set(member.machine, member)
+    this.#remote.expect(member)
+    const lack = whatReleaseLacks(offer, this.spec)
+    if (lack !== undefined) return this.#refuse(member, `${lack}; upgrade Nightshift there`)
+    if (this.spec.checkpoint !== undefined && offer.resumes !== true)
+      this.#notify(member, 'its release saves no checkpoints; upgrade Nightshift there')
+    member.open({ spec: this.spec, origin: this.origin, view: this.#remote.viewFor(peer) }, this.#directory.key)
+  }
+
+  reportStatus(): void {
+    if (this.hasEnded) return
+    const machines = this.machines.filter(({ state }) => state !== 'gone')
+    const { slots, waiting } = slotStatus(machines, this.poolOutlook()?.text)
+    const running = machines.flatMap(machine => (machine.state === 'ready' ? runningOn(machine) : [])).length
+    this.#announceDropped()
+    this.#recorder.progress(machines, waiting)
+    this.events.push({ type: 'status', running, slots, waiting, lost: this.#scheduler.losses.totals })
+    if (Math.abs(Date.now() - this.#savedAt) >= SAVE_INTERVAL_MS) this.#saveProgress()
+  }
+
+  handle(channel: ChannelToWorker, message: WorkerJobMessage, payload: Uint8Array): void {
+    const member = this.#members.get(channel)
+    if (member?.accepts(message) !== true) return
+    const { machine } = member
+    switch (message.type) {
+      case 'opened':
+      case 'orphaned':
+        return
+      case 'remote':
+        if (!this.#remote.takeRequest(member, message.whyNoView)) this.syncWorker(channel, undefined)
+        break
+      case 'ready':
+        this.#admit(member, message)
+        break
+      case 'refused':
+        this.#refuse(member, message.reason)
+        break
+      case 'released':
+        machine.revoked.delete(message.slot)
+        break
+      case 'cut-off':
+        return machine.recordCutOff(message.seq, message.ranMs)
+      case 'returned':
+        this.#scheduler.returned(machine, message.seqs, message.wasAttempt)
+        break
+      case 'progress':
+        this.#scheduler.progress(machine, message.running, message.blocked, Date.now())
+        break
+      case 'lost':
+        return this.#scheduler.losses.add(machine.offer.name, message.cause, message.ms)
+      case 'result':
+        this.#takeResult(member, message.result, message.busyMs)
+        break
+      case 'file-query':
+      case 'fetch':
+      case 'blob':
+      case 'checkpoint':
+        return this.#notify(member, this.#remote.handle(member, message, payload))
+      case 'output-so-far':
+        return member.takeOutput(message.commands)
+      case 'notice':
+        return this.#notify(member, message.message)
+      case 'partial':
+        this.#scheduler.shorten(machine, message.seq, message.count + 1)
+        return this.events.push(message)
+      case 'output':
+        return this.events.push(message)
+    }
+    this.#planSoon()
+  }
+
+  #notify({ machine }: JobMember, text: string | undefined): void {
+    if (text !== undefined) this.events.push({ type: 'notice', message: `${machine.offer.name}: ${text}` })
+  }
+
+  #admit(member: JobMember, ready: Extract<WorkerJobMessage, { type: 'ready' }>): void {
+    member.endProbe()
+    if (ready.isLocal && this.spec.placement === 'remote') return this.#refuse(member, undefined)
+    member.hasView = ready.hasView === true
+    const obstacle = this.#remote.whyTooOld(ready)
+    if (obstacle !== undefined) return this.#refuse(member, obstacle)
+    for (const { seq } of ready.holdings?.commands ?? []) member.adopted.add(seq)
+    this.#scheduler.ready(member.machine, Date.now(), ready)
+    if (!ready.isLocal) return
+    // a reopening must know which worker is the caller's
+    this.#saveProgress()
+    // the next tick lets the other machines join
+    this.#awaitedCaller = undefined
+  }
+
+  /** A persistent job may stay open for days, so its client does not wait for the summary. */
+  #announceDropped(): void {
+    if (this.persistent === undefined) return
+    for (const { name, dropped } of machineSummaries(this.#scheduler.machines, this.#links.unsupported))
+      if (dropped !== undefined) this.events.push({ type: 'notice', message: `${name} was left out: ${dropped}` })
+  }
+
+  #refuse(member: JobMember, reason: string | undefined): void {
+    member.endProbe()
+    if (member.machine.peer === this.#awaitedCaller) this.#awaitedCaller = undefined
+    this.#scheduler.refuse(member.machine, reason, Date.now())
+    member.to.send({ type: 'close' })
+    this.#planSoon()
+  }
+
+  #takeResult(member: JobMember, sent: CommandResult, busyMs: number): void {
+    const { machine } = member
+    const result = this.#remote.settle(member, sent)
+    if (result === undefined) {
+      member.to.send({ type: 'forget', seqs: [sent.seq] })
+      return this.#scheduler.returned(machine, [sent.seq])
+    }
+    if (!this.#trials.has(result.seq)) this.#recorder.attempt(machine.peer, result)
+    this.#scheduler.result(machine, result, busyMs, Date.now())
+  }
+
+  #planSoon(): void {
+    this.#planning ??= setImmediate(() => {
+      this.#planning = undefined
+      try {
+        if (!this.hasEnded) this.#plan()
+      } catch (error) {
+        this.#end('FAILED', errorView(error))
+      }
+    })
+  }
+
+  #plan(): void {
+    const scheduler = this.#scheduler
+    const now = Date.now()
+    // in place, a result that no client records would be run again by --resume, and commands must not see a nonce
+    const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#remote.isProbing(now))
+    const effects = scheduler.plan(now, !this.events.isFull && !isUnsafe)
+    if (this.spec.inPlace === true) this.#directory.recordStarts(effects)
+    for (const effect of effects) this.#apply(effect)
+    clearTimeout(this.#delay)
+    if (scheduler.nextStartAt > now)
+      this.#delay = setTimeout(() => this.#planSoon(), Math.min(scheduler.nextStartAt - now, 1000))
+    if (this.#planning !== undefined) return
+    // the client of a persistent job has dealt with each failure
+    const hasFailed = this.#recorder.record.failed > 0 && this.persistent === undefined
+    if (this.#phase !== 'open' && scheduler.unfinished === 0)
+      this.#end(this.#phase === 'draining' ? 'CANCELLED' : hasFailed ? 'FAILED' : 'COMPLETED')
+    else if (scheduler.machines.length > 0 && scheduler.machines.every(({ state }) => state === 'refused')) {
+      if (this.#isReconnecting || (this.persistent !== undefined && process.uptime() * 1000 < RECONNECTION_MS)) return
+      if (this.poolOutlook()?.canHelp === true) return
+      this.#end('FAILED', notPlacedError(scheduler.machines))
+    }
+  }
+
+  #apply(effect: SchedulerEffect): void {
+    switch (effect.kind) {
+      case 'send':
+        return this.#send(effect.machine, effect.message)
+      case 'discard':
+        return this.#directory.removeBlobs(blobsOf(effect.result))
+      case 'done':
+        return removeEntry(this.#directory.checkpointPath(effect.command))
+      case 'deliver':
+        this.#remote.finished(effect.result.seq)
+        if (!this.#trials.delete(effect.result.seq)) this.#recorder.finished(effect.result)
+        return this.events.push({ type: 'result', result: effect.result })
+    }
+  }
+
+  #send(machine: JobMachine, message: SchedulingMessage): void {
+    const member = this.#memberOf.get(machine)
+    // a message that was planned for an earlier connection is void
+    if (member === undefined || machine.state !== 'ready') return
+    if (machine.isLocal) return member.to.send(message)
+    const failed = this.#remote.send(member, message)
+    if (failed === undefined) return
+    this.#takeResult(member, failed, machine.meanMs ?? 1000)
+    this.#planSoon()
+  }
+
+  #stop(): void {
+    this.#remote.close()
+    clearTimeout(this.#delay)
+    for (const member of this.#members.values()) member.close()
+    this.#members.clear()
+    this.#memberOf.clear()
+  }
+
+  #end(state: EndEvent['state'], error?: EndEvent['error']): void {
+    this.#phase = 'ended'
+    const keepsResults = this.#directory.key !== undefined && this.events.unacknowledged > 0
+    if (keepsResults) this.#saveProgress()
+    for (const { to } of this.#members.values()) to.send({ type: 'close', keepsResults })
+    this.#stop()
+    if (!keepsResults) this.#release()
+    this.#announceDropped()
+    const machines = machineSummaries(this.#scheduler.machines, this.#links.unsupported)
+    const lost = this.#scheduler.losses.totals
+    const end: EndEvent = { type: 'end', state, machines, ...(lost && { lost }), ...(error && { error }) }
+    this.#recorder.end(end)
+    this.events.push(end)
+  }
+
+  #release(): void {
+    if (this.#phase === 'released') return
+    this.#phase = 'released'
+    if (this.#directory.key === undefined) return
+    this.#directory.seal()
+    this.#links.closeJob(this.#recorder.record.id)
+  }
+}

@@ -1,0 +1,203 @@
+import { hash, randomUUID } from 'node:crypto'
+import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import type { SavedMachine } from '../scheduler/adoption.ts'
+import type { SchedulerEffect } from '../scheduler/job-state.ts'
+import { contentsOf } from '../scheduler/results.ts'
+import { tryStat } from '../../fs/entries.ts'
+import type { CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
+import { errorMessage } from '../../model/errors.ts'
+import type { LostTime } from '../../model/lost-time.ts'
+import { type BlobPart, checkpointName, type HeldCommand } from '../../protocol/commands.ts'
+import { removeEntry } from '../shared/tree.ts'
+import { tryReadJson } from '../../util/try-read.ts'
+import { blobsOf } from './event-queue.ts'
+
+const IDENTITY = 'identity.json'
+const PROGRESS = 'progress.json'
+const STARTS = 'starts.log'
+
+interface Identity {
+  readonly specDigest: string
+  readonly key: string
+}
+
+/** It may be a few seconds old, or missing: that costs a second copy of a command, never a second result. */
+export interface SavedProgress {
+  readonly machines: readonly SavedMachine[]
+  readonly lost: readonly LostTime[]
+}
+
+/** A command's files are left out, because a client that starts again may list them differently. */
+export function withDigest(command: CommandSpec): CommandSpec {
+  const { argv, env, stdin, request, checkpointPatterns } = command
+  const content = JSON.stringify([argv, env, stdin, request?.data, request?.values, checkpointPatterns])
+  return { ...command, digest: hash('sha256', content).slice(0, 32) }
+}
+
+/**
+ * A job's directory on the coordinator: the blobs of its results, its checkpoints, and for a resumable job what a
+ * restart needs. It never holds commands or the environment, only their hashes.
+ */
+export class JobScratch {
+  readonly path: string
+  /** only for a resumable job; the same for as long as the directory is reopened */
+  readonly key: string | undefined
+  readonly isReopened: boolean
+  /** why a blob is incomplete */
+  readonly #brokenBlobs = new Map<string, string>()
+  #savedProgress = ''
+
+  static canReopen(path: string): boolean {
+    return existsSync(join(path, IDENTITY))
+  }
+
+  /** Continues the directory of a resumable job with the same spec, and otherwise starts an empty one. */
+  constructor(path: string, spec: CommandJobSpec, isResumable: boolean) {
+    this.path = path
+    const specDigest = isResumable ? digestOfSpec(spec) : undefined
+    const earlier = this.read<Identity>(IDENTITY)
+    this.isReopened = earlier !== undefined && earlier.specDigest === specDigest
+    if (this.isReopened) {
+      this.key = earlier?.key
+      return
+    }
+    removeEntry(path)
+    mkdirSync(path, { recursive: true, mode: 0o700 })
+    if (!isResumable) return
+    this.key = randomUUID()
+    // checkpoints outlast a power cut only together with this file
+    const flush = spec.checkpoint !== undefined
+    writeFileSync(join(path, IDENTITY), JSON.stringify({ specDigest, key: this.key }), { flush })
+  }
+
+  /** The job cannot be reopened after this. */
+  seal(): void {
+    removeEntry(join(this.path, IDENTITY))
+  }
+
+  /** Undefined for a file that is missing or torn. */
+  read<T>(name: string): T | undefined {
+    return tryReadJson<T>(join(this.path, name))
+  }
+
+  /** Stores a value for a reopening; does nothing unless the job is resumable. Without it the job starts afresh. */
+  write(name: string, value: unknown): void {
+    if (this.key === undefined) return
+    try {
+      this.#replace(name, JSON.stringify(value))
+    } catch {
+      this.seal()
+    }
+  }
+
+  saveProgress(progress: SavedProgress): void {
+    const json = JSON.stringify(progress)
+    if (json === this.#savedProgress) return
+    try {
+      this.#replace(PROGRESS, json)
+      this.#savedProgress = json
+    } catch {
+      // the disk is full; the earlier version stays
+    }
+  }
+
+  /** In place a command must never run twice, so each start is recorded before it is sent. */
+  recordStarts(effects: readonly SchedulerEffect[]): void {
+    const lines = effects.flatMap(effect => {
+      if (effect.kind !== 'send' || effect.message.type !== 'run') return []
+      const { seq, digest } = effect.message.assignment.command
+      return `${seq} ${digest} ${effect.machine.peer}\n`
+    })
+    if (lines.length > 0 && this.key !== undefined) appendFileSync(join(this.path, STARTS), lines.join(''))
+  }
+
+  /** The saved progress, in which each machine also holds the commands that were started on it in place. */
+  loadProgress(): SavedProgress {
+    const { machines = [], lost = [] } = this.read<SavedProgress>(PROGRESS) ?? {}
+    const byPeer = new Map(machines.map(machine => [machine.peer, machine]))
+    const starts = [...this.#loadStarts()]
+    for (const peer of new Set(starts.map(start => start.peer))) {
+      const offer = { name: 'a machine', slots: 0, memoryMiB: 0, isSuspended: false }
+      const saved = byPeer.get(peer) ?? { peer, offer, isLocal: false, slots: [], commands: [] }
+      byPeer.set(peer, { ...saved, commands: [...starts.filter(start => start.peer === peer), ...saved.commands] })
+    }
+    return { machines: [...byPeer.values()], lost }
+  }
+
+  blobPath(name: string): string {
+    return join(this.path, basename(name))
+  }
+
+  writeBlob({ name, isFirst, error }: BlobPart, payload: Uint8Array): void {
+    try {
+      if (isFirst === true) this.removeBlobs([name])
+      if (error !== undefined) throw new Error(error)
+      if (!this.#brokenBlobs.has(name)) appendFileSync(this.blobPath(name), payload)
+    } catch (cause) {
+      this.#brokenBlobs.set(name, errorMessage(cause))
+    }
+  }
+
+  removeBlobs(names: readonly string[]): void {
+    for (const name of names) {
+      this.#brokenBlobs.delete(name)
+      removeEntry(this.blobPath(name))
+    }
+  }
+
+  /** Returns the error if one of a result's blobs did not arrive whole. */
+  transferError(result: CommandResult): string | undefined {
+    if (this.#brokenBlobs.size === 0) return undefined
+    return blobsOf(result).flatMap(name => this.#brokenBlobs.get(name) ?? [])[0]
+  }
+
+  /** An earlier client may have moved a blob away, and died before it committed the result. */
+  hasContentOf(result: CommandResult): boolean {
+    return contentsOf(result).every(
+      content =>
+        'data' in content || (tryStat(this.blobPath(content.blob))?.size ?? -1) >= content.offset + content.size
+    )
+  }
+
+  checkpointPath(command: CommandSpec): string {
+    return join(this.path, checkpointName(command))
+  }
+
+  /** Makes a blob the command's checkpoint. Returns the error if it did not arrive whole. */
+  storeCheckpoint(blob: string, command: CommandSpec): string | undefined {
+    try {
+      const error = this.#brokenBlobs.get(blob)
+      if (error === undefined) renameSync(this.blobPath(blob), this.checkpointPath(command))
+      return error
+    } catch (cause) {
+      return errorMessage(cause)
+    } finally {
+      this.removeBlobs([blob])
+    }
+  }
+
+  #replace(name: string, text: string): void {
+    const path = join(this.path, name)
+    writeFileSync(`${path}.new`, text)
+    renameSync(`${path}.new`, path)
+  }
+
+  /** The latest start of each command. */
+  #loadStarts(): Iterable<HeldCommand & { readonly peer: string }> {
+    const path = join(this.path, STARTS)
+    const starts = new Map<number, HeldCommand & { readonly peer: string }>()
+    const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
+    for (const [, number, digest = '', peer = ''] of text.matchAll(/^(\d+) (\S+) (\S+)\n/gm)) {
+      const seq = Number(number)
+      starts.set(seq, { seq, digest, peer, attempt: 1, ranMs: 0, unsavedMs: 0, isFinished: false })
+    }
+    return starts.values()
+  }
+}
+
+/** Covers what can change a command's result. */
+function digestOfSpec({ name: _name, priority: _priority, liveOutput: _live, env, ...rest }: CommandJobSpec): string {
+  const sorted = (object: object): unknown[] => Object.entries(object).sort(([a], [b]) => (a < b ? -1 : 1))
+  return hash('sha256', JSON.stringify([sorted(env), sorted(rest)]))
+}

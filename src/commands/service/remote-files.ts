@@ -1,0 +1,280 @@
+import { randomUUID } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { resultOfFailure, transferFailure, withRemoteHint } from '../scheduler/results.ts'
+import type { JobMachine } from '../scheduler/task.ts'
+import type { CommandFailure, CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
+import { errorMessage } from '../../model/errors.ts'
+import type {
+  Assignment,
+  SchedulingMessage,
+  SnapshotEntry,
+  ViewOffer,
+  WorkerJobMessage
+} from '../../protocol/commands.ts'
+import { hiddenDirectories } from '../shared/environment.ts'
+import { machineFailure } from '../runtime/supervise.ts'
+import { blobsOf } from './event-queue.ts'
+import type { JobScratch } from './job-directory.ts'
+import type { JobMember } from './job-member.ts'
+import { JobPython } from './job-python.ts'
+import { PersistentJob } from './persistent/persistent-job.ts'
+import { type FileSource, ProjectFiles } from './project-files.ts'
+import { SharedView, type SharingHooks } from './sharing/shared-view.ts'
+
+/** How long an in-place job waits for other machines to look for their nonce files. */
+const MAX_PROBE_MS = 1000
+const MAX_NOTICES_OF_FILES = 5
+
+type FileMessage = Extract<WorkerJobMessage, { type: 'file-query' | 'fetch' | 'blob' | 'checkpoint' }>
+
+interface Hooks {
+  readonly askForSnapshot: () => void
+  readonly refuse: (member: JobMember, reason: string | undefined) => void
+  readonly notify: (message: string) => void
+  readonly hasCaller: SharingHooks['hasCaller']
+}
+
+/**
+ * What a job exchanges with other machines. One that has mounted the caller's file system needs only standard input
+ * and checkpoints. The others get a snapshot of the project, and each command's files.
+ */
+export class RemoteFiles {
+  readonly persistent: PersistentJob | undefined
+  readonly #spec: CommandJobSpec
+  readonly #directory: JobScratch
+  readonly #files: ProjectFiles
+  readonly #python: JobPython
+  readonly #view: SharedView
+  readonly #hooks: Hooks
+  readonly #waiting = new Set<JobMember>()
+  /** by peer: why it has no view */
+  readonly #withoutView = new Map<string, string>()
+  readonly #announced = new Set<string>()
+  readonly #fileNotices = new Set<string>()
+  /** in place: those that have just joined */
+  #newcomers: readonly JobMember[] = []
+  /** the reason, if there can be none */
+  #snapshot: readonly SnapshotEntry[] | string | undefined
+
+  constructor(spec: CommandJobSpec, dataDir: string, directory: JobScratch, hooks: Hooks) {
+    const hidden = hiddenDirectories([dataDir], [spec.cwd])
+    this.#spec = spec
+    this.#hooks = hooks
+    this.#directory = directory
+    this.#files = new ProjectFiles(spec.cwd, hidden)
+    this.#python = new JobPython(spec, this.#files)
+    this.#view = new SharedView(spec, dataDir, {
+      hasCaller: hooks.hasCaller,
+      onCredential: path =>
+        this.#notifyOnce(`the credential ${path} is shared, because a command names it and this machine has no worker`)
+    })
+    this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
+  }
+
+  /** Call before new commands are scheduled. */
+  admit(commands: readonly CommandSpec[]): void {
+    this.persistent?.admit(commands)
+    this.#python.observe(commands)
+    if (commands.length > 0) this.expireViews()
+  }
+
+  /** Tasks that are sent from now on see what has been written so far. */
+  expireViews(): void {
+    this.#view.epoch++
+  }
+
+  finished(seq: number): void {
+    this.#files.finished(seq)
+  }
+
+  close(): void {
+    this.#python.close()
+  }
+
+  sourceFor(machine: JobMachine): FileSource {
+    return this.#view.sourceFor(machine, this.#files)
+  }
+
+  /** May return a notice. */
+  handle(member: JobMember, message: FileMessage, payload: Uint8Array): string | undefined {
+    if (message.type === 'checkpoint') return this.#takeCheckpoint(member, message)
+    if (message.type === 'blob') this.#directory.writeBlob(message, payload)
+    else if (message.type === 'fetch') member.upload(message.keys, this.sourceFor(member.machine))
+    else
+      void this.#view.answer(member.machine, message.id, message.query).then(answer => {
+        if (!member.isClosed) member.to.send(answer)
+      })
+    return undefined
+  }
+
+  setSnapshot({ paths = [], refused }: { readonly paths?: readonly string[]; readonly refused?: string }): void {
+    if (this.#snapshot === undefined && this.persistent === undefined)
+      this.#useSnapshot(refused ?? this.#files.offer([...paths, ...(this.#spec.writable ?? [])], false))
+  }
+
+  viewFor(peer: string): ViewOffer | undefined {
+    return this.#withoutView.has(peer) ? undefined : this.#view.offer
+  }
+
+  /** Takes a worker's request for files. Returns false if it had the view until now, and has to join again. */
+  takeRequest(member: JobMember, whyNoView = 'its release is older'): boolean {
+    const { machine, hasView, to } = member
+    if (this.viewFor(machine.peer) !== undefined) this.#withoutView.set(machine.peer, whyNoView)
+    if (hasView) to.send({ type: 'close' })
+    else this.#prepare(member)
+    return !hasView
+  }
+
+  /** Call when a worker joins. */
+  expect(member: JobMember): void {
+    if (this.#spec.inPlace === true) this.#newcomers = [...this.#newcomers, member]
+  }
+
+  /** Whether a machine may still be looking for its nonce file, which commands must not see. */
+  isProbing(now: number): boolean {
+    this.#newcomers = this.#newcomers.filter(
+      ({ machine }) => machine.state === 'preparing' && now - machine.joinedAt < MAX_PROBE_MS
+    )
+    return this.#newcomers.length > 0
+  }
+
+  #prepare(member: JobMember): void {
+    const { placement, inPlace, cwd } = this.#spec
+    const { refuse, askForSnapshot } = this.#hooks
+    const whyNoView = this.#withoutView.get(member.machine.peer) ?? 'NIGHTSHIFT_SHARE is "snapshot"'
+    if (placement === 'local') refuse(member, undefined)
+    else if (this.#spec.needsView === true) refuse(member, `it cannot see this machine's file system: ${whyNoView}`)
+    else if (inPlace === true) {
+      try {
+        member.probe(cwd)
+      } catch (error) {
+        refuse(member, `it could not be checked for a shared file system: ${errorMessage(error)}`)
+      }
+    } else if (typeof this.#snapshot === 'string') refuse(member, this.#snapshot)
+    else if (this.#snapshot !== undefined) void this.#sendSnapshot(member, this.#snapshot)
+    else {
+      this.#waiting.add(member)
+      if (this.persistent === undefined) askForSnapshot()
+      else void this.persistent.listSnapshot().then(snapshot => this.#useSnapshot(snapshot))
+    }
+  }
+
+  /** Returns the reason if a worker's release has ignored part of the job. */
+  whyTooOld({
+    isLocal,
+    gpus,
+    hasPython,
+    hasView = false
+  }: Extract<WorkerJobMessage, { type: 'ready' }>): string | undefined {
+    if ((this.#spec.gpus ?? 0) > 0 && gpus === undefined)
+      return 'its release cannot assign GPUs; upgrade Nightshift there'
+    if (isLocal || hasView || this.#python.request === undefined || hasPython === true) return undefined
+    return 'its release cannot match your Python environment; upgrade Nightshift there'
+  }
+
+  /** Sends an assignment with its files. Returns a failed result if they cannot be listed. */
+  send(member: JobMember, message: SchedulingMessage): CommandResult | undefined {
+    const { to, machine } = member
+    if (member.hasView && message.type === 'run') {
+      if (message.assignment.command.rerun !== undefined) this.#view.epoch++
+      const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
+      const hasCaller = this.#hooks.hasCaller()
+      const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
+      to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
+    } else if (this.persistent !== undefined && !member.hasView) {
+      const prepared = this.persistent.forRemote(
+        message.type === 'run' ? { type: 'run', assignment: this.#withCheckpoint(message.assignment) } : message
+      )
+      member.outbox = Promise.all([prepared, member.outbox]).then(([next]) => to.send(next))
+    } else if (message.type !== 'run') to.send(message)
+    else {
+      try {
+        const assignment = this.#files.attach(message.assignment, this.#spec.inPlace !== true)
+        to.send({ type: 'run', assignment: this.#withCheckpoint(assignment) })
+      } catch (error) {
+        const { seq } = message.assignment.command
+        return resultOfFailure(seq, machine.offer.name, transferFailure(errorMessage(error)), Date.now())
+      }
+    }
+    return undefined
+  }
+
+  /** Returns the result as it counts, or undefined if its content is gone and the command has to run again. */
+  settle(member: JobMember, sent: CommandResult): CommandResult | undefined {
+    const isIncomplete = member.adopted.delete(sent.seq) && !this.#directory.hasContentOf(sent)
+    const error = this.#directory.transferError(sent) ?? (isIncomplete ? 'its output is gone' : undefined)
+    if (error !== undefined) this.#directory.removeBlobs(blobsOf(sent))
+    if (isIncomplete && this.#spec.inPlace !== true) return undefined
+    const whole =
+      error === undefined ? sent : resultOfFailure(sent.seq, sent.machine, machineFailure(error), Date.now())
+    return member.machine.isLocal ? whole : this.#checkRemote(member, whole)
+  }
+
+  /** Checks a result against the caller's files, or explains what the machine has missed. */
+  #checkRemote({ machine, hasView }: JobMember, result: CommandResult): CommandResult {
+    if (this.#spec.inPlace === true) return result
+    const isWanted = (machine.assigned.get(result.seq)?.state ?? 'done') !== 'done'
+    if (!hasView)
+      return { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
+    if (result.failure?.code === 'NEEDS_CALLER') this.#announceMove(result.failure)
+    return { ...(this.persistent?.settle(result, isWanted, this.#view) ?? result), usedView: true }
+  }
+
+  /** Returns a notice if the checkpoint could not be stored. */
+  #takeCheckpoint({ machine, to }: JobMember, { seq, blob }: { seq: number; blob: string }): string | undefined {
+    const task = machine.assigned.get(seq)
+    to.send({ type: 'checkpoint-received', blob })
+    if (task === undefined || task.state === 'done') {
+      this.#directory.removeBlobs([blob])
+      return undefined
+    }
+    const error = this.#directory.storeCheckpoint(blob, task.command)
+    return error && `a checkpoint did not reach the coordinator: ${error}`
+  }
+
+  #announceMove({ message, remedy }: CommandFailure): void {
+    const task = this.#spec.persistent === undefined ? 'command' : 'call'
+    const advice = /^share .*(?=, or start)/.exec(remedy)?.[0]
+    this.#notifyOnce(`a ${task} moves to this machine: ${message}${advice === undefined ? '' : `; ${advice}`}`)
+  }
+
+  #notifyOnce(notice: string): void {
+    if (this.#fileNotices.has(notice) || this.#fileNotices.size === MAX_NOTICES_OF_FILES) return
+    this.#fileNotices.add(notice)
+    this.#hooks.notify(notice)
+  }
+
+  #announceSnapshot({ machine: { peer, offer } }: JobMember): void {
+    const why = this.#withoutView.get(peer)
+    if (why === undefined || this.#announced.has(peer)) return
+    this.#announced.add(peer)
+    this.#hooks.notify(
+      `${offer.name} gets only a snapshot of the project, without dotfiles, ignored files, your home directory ` +
+        `and your programs, so results may differ there: ${why}`
+    )
+  }
+
+  #useSnapshot(snapshot: readonly SnapshotEntry[] | string): void {
+    this.#snapshot = snapshot
+    for (const member of this.#waiting) if (!member.isClosed) this.#prepare(member)
+    this.#waiting.clear()
+  }
+
+  async #sendSnapshot(member: JobMember, entries: readonly SnapshotEntry[]): Promise<void> {
+    const refusal = await this.#python.describe(entries)
+    if (member.isClosed || member.machine.state !== 'preparing') return
+    if (refusal !== undefined) return this.#hooks.refuse(member, refusal)
+    this.#announceSnapshot(member)
+    member.to.send({ type: 'snapshot', entries, python: this.#python.request })
+  }
+
+  /** Lets another machine fetch the command's checkpoint, if it has one. */
+  #withCheckpoint(assignment: Assignment): Assignment {
+    const path = this.#spec.checkpoint && this.#directory.checkpointPath(assignment.command)
+    if (path === undefined || !existsSync(path)) return assignment
+    // workers cache files by key, and this file changes
+    const checkpointKey = randomUUID()
+    this.#files.share(checkpointKey, path)
+    return { ...assignment, checkpointKey }
+  }
+}

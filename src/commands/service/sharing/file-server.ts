@@ -1,0 +1,250 @@
+import { createHash, randomUUID } from 'node:crypto'
+import {
+  type BigIntStats,
+  closeSync,
+  constants,
+  type Dirent,
+  fdatasync,
+  fstatSync,
+  lstatSync,
+  openSync,
+  readdirSync,
+  readSync,
+  statfsSync
+} from 'node:fs'
+import { basename, dirname, join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import type { CommandJobSpec } from '../../../model/command.ts'
+import {
+  type FileBlock,
+  BLOCK_BYTES,
+  blockSize,
+  type Check,
+  type FileEntry,
+  type FileQueries,
+  type FileQuery,
+  formatStamp,
+  isInstalledPath,
+  type DirectoryListing,
+  type EntryStamp,
+  withoutMark
+} from '../../../protocol/caller-files.ts'
+import type { JobDirectories } from '../../../protocol/commands.ts'
+import { mountPoints } from '../../runtime/sandbox.ts'
+import { readTarget } from '../../shared/tree.ts'
+import { yieldIfBusy } from '../../../util/yield.ts'
+import { orUndefined } from '../../../util/fallible.ts'
+import { decodeOsString, osPath } from '../../../util/os-string.ts'
+import { hasCredentialContent, MAX_CREDENTIAL_BYTES } from './credentials.ts'
+import { SharingRules, type Standing } from './sharing-rules.ts'
+
+/** A larger directory is not listed for the sake of one lookup. Those of installed programs are rarely compared. */
+const MAX_LISTED = { installed: 5000, other: 1000 } as const
+/** The kernel's files, and sockets that the C library would use for this machine's users and names. */
+const OF_THE_MACHINE = /^\/(proc|sys)\/|^\/dev\/(?!shm(\/|$))|^\/run\/(nscd|systemd|dbus)\/|^\/var\/lib\/sss\/pipes\//
+const KERNEL_FILE_SYSTEMS = new Set([0x9fa0, 0x62656572])
+const TMPFS = 0x01021994
+/** Two writes within one tick of a file system's clock get the same time. Some count whole seconds. */
+const CLOCK_TICK_MS = { fine: 20, coarse: 2000 } as const
+/** By then the kernel has written a memory map's pages, and notices the next write to them. */
+const WRITEBACK_MS = 600_000
+const [DT_UNKNOWN, DT_DIR, DT_REG, DT_LNK] = [0, 4, 8, 10]
+
+/**
+ * Answers other machines' queries about this machine's files, within the job's sharing rules. Errors start with a
+ * refusal code. A worker's query is checked from the root down, so no symlink can lead it around a rule.
+ */
+export class FileServer {
+  readonly rules: SharingRules
+  /** the client is a live process, which may write through memory maps */
+  readonly #hasMemoryMaps: boolean
+  readonly #projectDevice: bigint
+  /** left out of listings, because a dead network mount would block this process */
+  readonly #mountPoints = new Set(mountPoints())
+  readonly #fileSystemTypes = new Map<bigint, number>()
+  readonly #onCredential: (path: string) => void
+
+  /** @param onCredential called when it serves a credential that a command requires */
+  constructor(spec: CommandJobSpec, directories: JobDirectories, onCredential: (path: string) => void) {
+    this.#onCredential = onCredential
+    this.rules = new SharingRules(spec, directories)
+    this.#hasMemoryMaps = spec.persistent !== undefined
+    this.#projectDevice = lstatSync(osPath(spec.cwd), { bigint: true }).dev
+  }
+
+  async answer(query: FileQuery): Promise<unknown> {
+    switch (query.op) {
+      case 'lookup':
+        return this.#lookup(query.path)
+      case 'list':
+        return this.#list(query.path)
+      case 'names':
+        return this.#readDirectory(this.#shared(query.path)).map(([name, type]) => [name, type])
+      case 'check':
+        return await this.#check(query)
+      case 'compare':
+        return (await this.#hash(query.path, query.stamp)) === query.sha256
+    }
+  }
+
+  mayRead(path: string): boolean {
+    return orUndefined(() => this.#shared(path)) !== undefined
+  }
+
+  /** Whether a path still has the version that a worker has seen. */
+  isCurrent(path: string, stamp: EntryStamp): boolean {
+    return withoutMark(orUndefined(() => this.#lookup(path))?.[0] ?? '') === withoutMark(stamp)
+  }
+
+  async read(block: FileBlock): Promise<Buffer> {
+    const { path, stamp, index } = block
+    // from another offset, a key would not be recognized
+    if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
+    const { isBasefile, isCredential, isRequired } = this.#shared(path)
+    const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
+    try {
+      const before = this.#verify(fd, block)
+      const mayBeMapped = this.#hasMemoryMaps && !isInstalledPath(path) && ageMs(before) < WRITEBACK_MS
+      // A write to a page that is already dirty changes no time. After this, each write does.
+      if (mayBeMapped) await promisify(fdatasync)(fd).catch(() => undefined)
+      const bytes = Buffer.allocUnsafe(blockSize(block))
+      const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
+      this.#verify(fd, { path, stamp })
+      const isExamined = !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
+      if (!isBasefile && (isCredential || (isExamined && hasCredentialContent(path, bytes)))) {
+        if (!isRequired) throw withheld(path)
+        this.#onCredential(path)
+      }
+      return bytes.subarray(0, count)
+    } finally {
+      closeSync(fd)
+    }
+  }
+
+  #verify(fd: number, { path, stamp }: Omit<FileBlock, 'index'>): BigIntStats {
+    const stats = fstatSync(fd, { bigint: true })
+    if (stats.isFile() && withoutMark(this.#stampOf(stats, '')) === withoutMark(stamp)) return stats
+    throw new Error(`ESTALE: ${path} has changed`)
+  }
+
+  async #hash(path: string, stamp: EntryStamp): Promise<string> {
+    const hash = createHash('sha256')
+    for (let index = 0; blockSize({ path, stamp, index }) > 0; index++) {
+      hash.update(await this.read({ path, stamp, index }))
+      await yieldIfBusy()
+    }
+    return hash.digest('hex')
+  }
+
+  #lookup(path: string): FileEntry | null {
+    if (!isCanonical(path)) throw withheld(path)
+    const parent = this.#standing(dirname(path), true)
+    const stats = OF_THE_MACHINE.test(path) ? undefined : lstat(path)
+    if (stats === undefined) return null
+    const standing = path === '/' ? parent : this.rules.standingOf(parent, basename(path), Number(stats.mode))
+    if (parent.isWithheld && standing.isWithheld && path !== '/' && !this.rules.isOnTheWay(path)) throw withheld(path)
+    return this.#entry(standing, stats)
+  }
+
+  #list(path: string): DirectoryListing | null {
+    const directory = this.#standing(path, true)
+    const found = directory.isWithheld ? undefined : orUndefined(() => this.#readDirectory(directory))
+    if (found === undefined || found.length > MAX_LISTED[isInstalledPath(path) ? 'installed' : 'other']) return null
+    const entryOf = (name: string): FileEntry | undefined => {
+      const stats = this.#mountPoints.has(join(path, name)) ? undefined : lstat(join(path, name))
+      return stats && this.#entry(this.rules.standingOf(directory, name, Number(stats.mode)), stats)
+    }
+    const names = found.map(([name, type]): DirectoryListing['names'][number] => {
+      const entry = orUndefined(() => entryOf(name))
+      return entry === undefined ? [name, type] : [name, type, entry]
+    })
+    return { digest: createHash('sha256').update(JSON.stringify(names)).digest('base64url').slice(0, 22), names }
+  }
+
+  async #check({ stamps, digests }: Check): Promise<ReturnType<FileQueries['check']>> {
+    const entries: [string, FileEntry | null][] = []
+    const listings: [string, DirectoryListing | null][] = []
+    for (const [path, stamp] of stamps) {
+      const entry = orUndefined(() => this.#lookup(path)) ?? null
+      if (entry?.[0] !== stamp) entries.push([path, entry])
+      await yieldIfBusy()
+    }
+    for (const [path, digest] of digests) {
+      const listing = orUndefined(() => this.#list(path)) ?? null
+      if (listing?.digest !== digest) listings.push([path, listing])
+      await yieldIfBusy()
+    }
+    return { entries, listings }
+  }
+
+  #readDirectory({ path }: Standing): [name: string, type: number][] {
+    const found = readdirSync(osPath(path), { encoding: 'buffer', withFileTypes: true })
+    return found
+      .map((entry): [string, number] => [decodeOsString(entry.name), typeOf(entry)])
+      .filter(([name]) => !OF_THE_MACHINE.test(join(path, name)))
+  }
+
+  #shared(path: string): Standing {
+    const standing = this.#standing(path, false)
+    if (standing.isWithheld) throw withheld(path)
+    return standing
+  }
+
+  #standing(path: string, isDirectory: boolean): Standing {
+    if (path === '/') return this.rules.root
+    if (!isCanonical(path) || OF_THE_MACHINE.test(path)) throw withheld(path)
+    const parent = this.#standing(dirname(path), true)
+    const stats = lstatSync(osPath(path), { bigint: true })
+    if (isDirectory ? !stats.isDirectory() : stats.isSymbolicLink()) throw new Error(`ESTALE: ${path} has changed`)
+    if (KERNEL_FILE_SYSTEMS.has(this.#fileSystemType(path, stats)) && parent.path !== '/') throw withheld(path)
+    return this.rules.standingOf(parent, basename(path), Number(stats.mode))
+  }
+
+  #entry({ path, isWithheld }: Standing, stats: BigIntStats): FileEntry {
+    const mark = this.#canChangeUnnoticed(path, stats) ? randomUUID().slice(0, 8) : isWithheld ? 'withheld' : ''
+    const stamp = this.#stampOf(stats, mark)
+    const hasTarget = stats.isSymbolicLink() && (!isWithheld || this.rules.isOnTheWay(path))
+    return hasTarget ? [stamp, readTarget(path)] : [stamp]
+  }
+
+  /** Other machines see one file system, in which inode numbers must not repeat. */
+  #stampOf({ dev, ino, mode, size, nlink, mtimeNs, ctimeNs }: BigIntStats, mark: string): EntryStamp {
+    const device = BigInt.asUintN(15, (dev ^ this.#projectDevice) % 32749n)
+    return formatStamp({ ino: ino ^ (device << 48n), mode, size, nlink, mtimeNs, ctimeNs }, mark)
+  }
+
+  #canChangeUnnoticed(path: string, stats: BigIntStats): boolean {
+    if (this.#hasMemoryMaps && stats.isFile() && this.#fileSystemType(path, stats) === TMPFS) return true
+    return Math.abs(ageMs(stats)) < CLOCK_TICK_MS[stats.ctimeNs % 1_000_000_000n === 0n ? 'coarse' : 'fine']
+  }
+
+  #fileSystemType(path: string, { dev }: BigIntStats): number {
+    const type = this.#fileSystemTypes.get(dev) ?? statfsSync(osPath(path)).type
+    this.#fileSystemTypes.set(dev, type)
+    return type
+  }
+}
+
+/** The rules compare names, so a path must have only one spelling. */
+function isCanonical(path: string): boolean {
+  const bytes = osPath(path)
+  return path === resolve('/', path) && (typeof bytes === 'string' || decodeOsString(bytes) === path)
+}
+
+function withheld(path: string): Error {
+  return new Error(`WITHHELD: ${path}`)
+}
+
+function lstat(path: string): BigIntStats | undefined {
+  return lstatSync(osPath(path), { bigint: true, throwIfNoEntry: false })
+}
+
+function ageMs({ ctimeMs }: BigIntStats): number {
+  return Date.now() - Number(ctimeMs)
+}
+
+function typeOf(entry: Dirent<Buffer>): number {
+  if (entry.isFile()) return DT_REG
+  if (entry.isDirectory()) return DT_DIR
+  return entry.isSymbolicLink() ? DT_LNK : DT_UNKNOWN
+}

@@ -1,0 +1,80 @@
+import { existsSync } from 'node:fs'
+import { isAbsolute, join } from 'node:path'
+import type { GpuAccess } from '../../model/gpu.ts'
+import { CallerRoot } from '../runtime/caller/root.ts'
+import { VIEW_DRIVER_DIRECTORY } from '../shared/environment.ts'
+import { SANDBOX_STATE_DIRECTORY } from '../runtime/persistent/persistent-slot.ts'
+import { lineage } from '../shared/tree.ts'
+
+const MAX_IDLE_MS = 600_000
+/** Name resolution is this machine's. */
+const OWN_FILES = ['/etc/resolv.conf', '/etc/hosts', '/etc/hostname']
+
+interface Idle {
+  readonly root: CallerRoot
+  readonly expiry: NodeJS.Timeout
+}
+
+export interface RootLease {
+  readonly root: CallerRoot
+  /** call once no process uses it */
+  readonly release: () => Promise<void>
+}
+
+/** A worker's mounts of its callers' file systems. The last one of each kind is kept for a while, for the next job. */
+export class CallerRoots {
+  readonly #dir: string
+  readonly #own: ReadonlyMap<string, string | null>
+  readonly #idle = new Map<string, Idle>()
+
+  constructor(dir: string, gpus: readonly GpuAccess[]) {
+    this.#dir = dir
+    this.#own = ownPaths(gpus)
+  }
+
+  /** Rejects with the reason if this machine cannot mount one. */
+  async lease(peer: string, isPersistent: boolean): Promise<RootLease> {
+    const key = `${peer} ${isPersistent}`
+    const kept = this.#take(key)
+    if (kept?.mount.isClosed === true) await kept.close()
+    const root =
+      kept?.mount.isClosed === false
+        ? kept
+        : await CallerRoot.open(this.#dir, { reportsWrites: isPersistent, own: this.#own })
+    const release = async (): Promise<void> => {
+      const older = this.#take(key)
+      root.use(undefined)
+      const expiry = setTimeout(() => void this.#close(key).catch(() => undefined), MAX_IDLE_MS).unref()
+      this.#idle.set(key, { root, expiry })
+      await older?.close()
+    }
+    return { root, release }
+  }
+
+  async close(): Promise<void> {
+    for (const key of this.#idle.keys()) await this.#close(key)
+  }
+
+  async #close(key: string): Promise<void> {
+    await this.#take(key)?.close()
+  }
+
+  #take(key: string): CallerRoot | undefined {
+    const idle = this.#idle.get(key)
+    this.#idle.delete(key)
+    clearTimeout(idle?.expiry)
+    return idle?.root
+  }
+}
+
+/** See `CallerTree`. A GPU's libraries must match this machine's kernel driver. */
+function ownPaths(gpus: readonly GpuAccess[]): Map<string, string | null> {
+  const own = new Map<string, string | null>([[SANDBOX_STATE_DIRECTORY, null]])
+  for (const path of OWN_FILES) if (existsSync(path)) own.set(path, path)
+  for (const [name, file] of gpus.flatMap(({ driverFiles }) => Object.entries(driverFiles))) {
+    const path = isAbsolute(name) ? name : join(VIEW_DRIVER_DIRECTORY, name)
+    if (!isAbsolute(name)) for (const directory of lineage(path)) own.set(directory, null)
+    own.set(path, file)
+  }
+  return own
+}

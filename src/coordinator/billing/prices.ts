@@ -1,0 +1,26 @@
+import type { Job } from '../job-state.ts'
+import { workMs } from '../scheduling/estimates.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { chunkPrice } from '../../market/pricing.ts'
+import { billingPolicy } from './policy.ts'
+
+/** Maximum chunk price: the submitter's limit, or four times the suggested tariff within the budget. */
+export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
+  const { spec, maxPrice } = job.record
+  if (spec.config.maxPrice !== undefined) return maxPrice
+  const fair = 4n * chunkPrice(job.needs, forMs, 1000)
+  return fair < maxPrice ? fair : maxPrice
+}
+
+/**
+ * Price ceiling for one worker; none for own workers, which are not paid. Uses the announced duration, on which bids
+ * are based, because the estimate can jump during a round.
+ */
+export function priceCeilingFor(state: CoordinatorState, job: Job, peer: string): bigint {
+  return billingPolicy(state, job, peer).priceLimit(priceCeiling(job, job.announcedMs))
+}
+
+/** A worker's expected chunk price in units, derived from its offer. */
+export function askedPrice(state: CoordinatorState, job: Job, { peer, offer }: WorkerView): bigint {
+  return billingPolicy(state, job, peer).cost(chunkPrice(job.needs, workMs(job), offer?.priceLevel ?? 1000))
+}

@@ -1,0 +1,76 @@
+import { classFor } from '../../model/machine.ts'
+import { attemptIsOpen } from '../../model/states.ts'
+import { openAttempts } from '../attempt.ts'
+import type { Chunk, Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+
+// Results of some apps are the same bit by bit only on machines of one numeric class.
+
+/** True if results are verified by byte equality. */
+export function comparesBytes({ record }: Job): boolean {
+  const { determinism } = record.spec.app.manifest
+  return determinism === 'bitwise' || determinism === 'class'
+}
+
+/** True once two reference runs of the job's current app have differed. */
+export function provedNondeterministic({ record: { nondeterministic } }: Job): boolean {
+  return nondeterministic !== undefined && nondeterministic.isReplaced !== true
+}
+
+/** False for a non-deterministic app, declared or detected. */
+export function isVerifiable(job: Job): boolean {
+  return job.record.spec.app.manifest.determinism !== 'none' && !provedNondeterministic(job)
+}
+
+export function comparesByClass({ record }: Job): boolean {
+  return record.spec.app.manifest.determinism === 'class'
+}
+
+/** A worker's numeric class for this job; empty if results are comparable across all machines. */
+export function workerClass(job: Job, worker: WorkerView): string {
+  return relevantPart(job, worker.offer?.numericClass)
+}
+
+/** The class of reference runs. */
+export function coordinatorClass({ config }: CoordinatorState, job: Job): string {
+  return relevantPart(job, config.numericClass)
+}
+
+function relevantPart(job: Job, advertised = ''): string {
+  return comparesByClass(job)
+    ? classFor(advertised, job.needs.platform, job.needs.gpus.length > 0 || job.needs.gpuCount > 0)
+    : ''
+}
+
+/** The class a chunk was begun in: that of its first open attempt. Undefined while it has none. */
+export function chunkNumericClass(chunk: Chunk): string | undefined {
+  const [first] = openAttempts(chunk)
+  return first === undefined ? undefined : (first.numericClass ?? '')
+}
+
+/** True when a result of this class compares with those the chunk has. */
+export function isComparable(chunk: Chunk, numericClass: string): boolean {
+  const begun = chunkNumericClass(chunk)
+  return begun === undefined || begun === numericClass
+}
+
+/** `isComparable` for a worker. One without an offer, as after rejecting the coordinator for debt, fits any class. */
+export function fitsClassOf(job: Job, chunk: Chunk, worker: WorkerView): boolean {
+  return worker.offer === undefined || isComparable(chunk, workerClass(job, worker))
+}
+
+/** The chunk as it would be if it began again in another class. */
+export function withoutOpen(chunk: Chunk): Chunk {
+  return { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }
+}
+
+export function byNumericClass(job: Job, workers: readonly WorkerView[]): ReadonlyMap<string, readonly WorkerView[]> {
+  const classes = new Map<string, WorkerView[]>()
+  for (const worker of workers) {
+    const numericClass = workerClass(job, worker)
+    const members = classes.get(numericClass)
+    if (members === undefined) classes.set(numericClass, [worker])
+    else members.push(worker)
+  }
+  return classes
+}

@@ -1,0 +1,109 @@
+import { resultCheckerOf, type Verdict } from '../../../model/block.ts'
+import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
+import type { Chunk, Job } from '../../job-state.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
+
+// An app may supply a result checker: a checker validates one result, a comparator compares two. Verdicts are cached
+// on the chunk.
+
+export function hasResultChecker({ record }: Job): boolean {
+  return resultCheckerOf(record.spec.app.manifest) !== undefined
+}
+
+/** True for apps whose checker validates a single result. */
+export function checksEachResult({ record }: Job): boolean {
+  return record.spec.app.manifest.determinism === 'self-checked'
+}
+
+/**
+ * The next values to check (two for a comparator, one for a checker), if any. All results are compared with one
+ * reference, preferably trusted, so the cost is linear and small differences cannot accumulate. If the script fails on
+ * an untrusted result, it is probed with the trusted one to assign blame.
+ */
+export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
+  const checks = requiredChecks(job, chunk)
+  const open = checks.find(values => verdictOn(chunk, values) === undefined)
+  if (open !== undefined || !checks.some(values => verdictOn(chunk, values) === 'failed')) return open
+  const probe = probeOf(job, chunk)
+  return probe === undefined || verdictOn(chunk, probe) !== undefined ? undefined : probe
+}
+
+/** True when the script gives no answer, or a wrong one, even about a trusted result. */
+export function resultCheckerIsBroken(job: Job, chunk: Chunk): boolean {
+  const probe = hasResultChecker(job) ? probeOf(job, chunk) : undefined
+  const verdict = probe === undefined ? undefined : verdictOn(chunk, probe)
+  return verdict !== undefined && verdict !== 'yes'
+}
+
+/** The other value that this result was judged equivalent to, if any. */
+export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): string | undefined {
+  const reference = referenceOf(job, chunk)
+  const isEqual =
+    reference !== undefined &&
+    needsCheck(job, attempt, reference) &&
+    verdictOn(chunk, checkInputs(job, attempt, reference)) === 'yes'
+  return isEqual ? reference.result.value : undefined
+}
+
+/** What the checker said of one result, or the comparator of it and the accepted one. */
+export function verdictAbout(
+  job: Job,
+  chunk: Chunk,
+  { result }: RevealedAttempt,
+  accepted: string
+): Verdict | undefined {
+  return verdictOn(chunk, checksEachResult(job) ? [result.value] : [accepted, result.value])
+}
+
+export function verdictKey(values: readonly string[]): string {
+  return [...values].sort().join(' ')
+}
+
+function verdictOn(chunk: Chunk, values: readonly string[]): Verdict | undefined {
+  return chunk.verdicts?.[verdictKey(values)]
+}
+
+function requiredChecks(job: Job, chunk: Chunk): readonly (readonly string[])[] {
+  if (!hasResultChecker(job)) return []
+  const all = revealedAttempts(chunk)
+  const reference = checksEachResult(job) ? all.find(isAuthoritative) : referenceOf(job, chunk)
+  const others = all.filter(attempt => needsCheck(job, attempt, reference))
+  if (checksEachResult(job)) return others.map(({ result }) => [result.value])
+  return reference === undefined ? [] : others.map(attempt => checkInputs(job, attempt, reference))
+}
+
+/** A trusted result is checked only against a reference run, where a mere byte difference would count as wrong. */
+function needsCheck(job: Job, attempt: RevealedAttempt, reference: RevealedAttempt | undefined): boolean {
+  if (attempt.result.value === reference?.result.value) return false
+  return !isAuthoritative(attempt) || (reference !== undefined && outranks(job, reference))
+}
+
+/** True for a reference run of an app with a comparator: it decides also where a trusted worker has a result. */
+function outranks(job: Job, attempt: RevealedAttempt): boolean {
+  return isReferenceRun(attempt) && !checksEachResult(job)
+}
+
+function checkInputs(job: Job, { result }: RevealedAttempt, reference: RevealedAttempt): readonly string[] {
+  return checksEachResult(job) ? [result.value] : [reference.result.value, result.value]
+}
+
+/**
+ * The baseline for comparisons: a trusted result, else the first (comparator) or the first valid one (checker). It
+ * must be the deciding result, since only a verdict against that blames a worker.
+ */
+function referenceOf(job: Job, chunk: Chunk): RevealedAttempt | undefined {
+  const all = revealedAttempts(chunk)
+  return (
+    all.find(attempt => outranks(job, attempt)) ??
+    all.find(isAuthoritative) ??
+    (checksEachResult(job) ? all.find(({ result }) => verdictOn(chunk, [result.value]) === 'yes') : all[0])
+  )
+}
+
+/** Shows whether the script works at all: the trusted result, by itself or compared with itself. */
+function probeOf(job: Job, chunk: Chunk): readonly string[] | undefined {
+  const reference = referenceOf(job, chunk)
+  if (reference === undefined || !isAuthoritative(reference)) return undefined
+  const { value } = reference.result
+  return checksEachResult(job) ? [value] : [value, value]
+}

@@ -1,0 +1,421 @@
+import { CHECKER_EXIT, resultCheckerOf } from '../../../model/block.ts'
+import type { ReasonCode } from '../../../model/reasons.ts'
+import { attemptIsLive } from '../../../model/states.ts'
+import { canRunReference, mayRunReference } from '../local-checks.ts'
+import { fixedReplicas, isAdaptive } from '../policy.ts'
+import {
+  decideByMajority,
+  decideByQuorum,
+  type Decision,
+  mostCredible,
+  riskOfBatch,
+  riskOfOne,
+  riskOfVotes
+} from '../../../verification/credibility.ts'
+import {
+  type Attempt,
+  attemptsIn,
+  countedValue,
+  holdersOf,
+  type RevealedAttempt,
+  revealedAttempts
+} from '../../attempt.ts'
+import { chunkNumericClass, comparesBytes, isVerifiable, provedNondeterministic } from '../comparability.ts'
+import { attemptsWanted } from '../../scheduling/eligibility.ts'
+import { passesFor, weighedVote } from '../trust.ts'
+import { type Chunk, isStored, type Job, type JobRecord } from '../../job-state.ts'
+import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
+import {
+  checksEachResult,
+  equalValue,
+  hasResultChecker,
+  nextResultCheck,
+  resultCheckerIsBroken,
+  verdictAbout
+} from './checker-verdicts.ts'
+import { contradictsReference, isRepeatDue, referenceResult, repeatOf } from './repeat-runs.ts'
+import { referenceFailures } from '../collusion/unable-hosts.ts'
+import {
+  hasIndependentQuorum,
+  isSignificant,
+  lacksChecks,
+  MAX_DIFFERING_RESULTS,
+  maxRunsOf,
+  UNPROVEN_QUORUM,
+  othersMayCome,
+  outvotes,
+  weighVotes
+} from '../collusion/votes.ts'
+import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
+
+/** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
+export type Plan =
+  /** for results that are about to come, or for a run that is under way or will be started */
+  | { readonly kind: 'wait'; readonly for: 'results' | 'run' }
+  /** run the app's result checker first */
+  | { readonly kind: 'check-results' }
+  /** equivalences changed: each result now counts as the paired value */
+  | { readonly kind: 'note-equal'; readonly results: readonly (readonly [RevealedAttempt, string | undefined])[] }
+  | { readonly kind: 'ask-for-reveals' }
+  /** the audit of the batch this result is in decides */
+  | { readonly kind: 'wait-for-batch'; readonly attempt: Attempt }
+  /** these runs were overtaken, or cannot be compared: they cannot check the results that are there */
+  | { readonly kind: 'recall'; readonly attempts: readonly Attempt[] }
+  /** one more worker runs the chunk */
+  | { readonly kind: 'run-again' }
+  /** the coordinator runs the chunk itself */
+  | { readonly kind: 'run-reference' }
+  /** its second run of the chunk is done; if that differs from the first, the app is non-deterministic */
+  | { readonly kind: 'end-repeat'; readonly repeat: Attempt; readonly differs: boolean }
+  /** the app's checker found these results wrong */
+  | { readonly kind: 'strike'; readonly attempts: readonly RevealedAttempt[] }
+  /** the value counts for the chunk; of the results that were compared, some may be wrong */
+  | {
+      readonly kind: 'accept'
+      readonly value: string
+      readonly risk: number
+      readonly wrong: readonly WrongResult[]
+      readonly comparisons: 0 | 1
+      readonly disagreements: 0 | 1
+    }
+  /** results revealed after the decision */
+  | { readonly kind: 'accept-late'; readonly risk: number | undefined; readonly wrong: readonly WrongResult[] }
+  /** results differ: a reference run decides where there can be one, else more votes */
+  | { readonly kind: 'dispute' }
+  /** a late result contradicts a value that only workers vouch for */
+  | { readonly kind: 'reopen' }
+  | { readonly kind: 'fail'; readonly code: ReasonCode; readonly text: string }
+
+interface WrongResult {
+  readonly attempt: RevealedAttempt
+  readonly fault: Blame
+}
+
+/** Who is to blame for a result that differs from the accepted one. */
+export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'unclear' | 'none'
+
+/** Compares a chunk's revealed results. */
+export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
+  if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
+  if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
+  const first = hasResultChecker(job) ? followResultChecker(state, job, chunk) : undefined
+  if (first !== undefined) return first
+  const decision = compareResults(state, job, chunk, now)
+  if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
+  if (decision.kind === 'dispute') return chunk.disputed ? { kind: 'wait', for: 'run' } : { kind: 'dispute' }
+  if (isAdaptive(job)) return seekCredibility(state, job, chunk, decision.missing)
+  if (!chunk.disputed || !needsAnotherRun(chunk, decision.missing)) return { kind: 'ask-for-reveals' }
+  if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
+  const shown = attemptsIn(chunk, 'REVEALED').length
+  return shown < MAX_DIFFERING_RESULTS
+    ? { kind: 'run-again' }
+    : { kind: 'fail', code: 'NO_AGREEMENT', text: `${shown} workers ran it, and no result has more votes than others` }
+}
+
+/** True while the decision must wait for a connected worker's requested reveal. */
+function revealIsDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  return (
+    awaitsReveals(state, job, chunk) &&
+    attemptsIn(chunk, 'COMMITTED').some(
+      ({ reveal, worker }) => reveal.askedAt !== undefined && state.workers.get(worker)?.connected === true
+    )
+  )
+}
+
+/**
+ * True where all results that were asked for are compared, and paid, together: after a reference run, and where a
+ * result checker decides, which is not called again for a late result.
+ */
+export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  const isChecked = hasResultChecker(job) && !acceptsUnchecked(state, job)
+  return attemptsIn(chunk, 'REVEALED').some(({ worker }) => worker === state.self) || isChecked
+}
+
+/**
+ * True if the job accepts any single result and the comparator cannot run here. A speculative copy's second result
+ * would otherwise wait forever to be compared.
+ */
+function acceptsUnchecked(state: CoordinatorState, job: Job): boolean {
+  return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
+}
+
+/** Requests or applies result checker verdicts, which precede voting. */
+function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
+  if (nextResultCheck(job, chunk) !== undefined) {
+    if (!acceptsUnchecked(state, job)) return { kind: 'check-results' }
+    const shown = revealedAttempts(chunk)
+    const kept = shown.find(isAuthoritative) ?? shown.at(-1)
+    return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
+  }
+  if (resultCheckerIsBroken(job, chunk)) {
+    const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
+    return {
+      kind: 'fail',
+      code: 'RESULT_CHECKER_FAILED',
+      text:
+        `the app's ${script} gives no answer, or a wrong one, even about the result of a reference run: ` +
+        `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
+    }
+  }
+  const equal = revealedAttempts(chunk)
+    .map(attempt => [attempt, equalValue(job, chunk, attempt)] as const)
+    .filter(([{ result }, value]) => result.sameAs !== value)
+  if (equal.length > 0) return { kind: 'note-equal', results: equal }
+  if (!checksEachResult(job)) return undefined
+  const wrong = attemptsIn(chunk, 'REVEALED').filter(
+    attempt => !isAuthoritative(attempt) && verdictAbout(job, chunk, attempt, '') === 'no'
+  )
+  return wrong.length > 0 ? { kind: 'strike', attempts: wrong } : undefined
+}
+
+function compareResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  if (checksEachResult(job)) return decideByChecker(job, chunk)
+  // a reference run overrides even a trusted worker
+  const reference = referenceResult(state, chunk)
+  if (reference !== undefined) return { kind: 'agreed', value: countedValue(reference) }
+  return isAdaptive(job) ? decideByCredibility(state, job, chunk, now) : decideByReplicas(state, job, chunk, now)
+}
+
+/** One result that the app's checker finds right is enough. */
+function decideByChecker(job: Job, chunk: Chunk): Decision {
+  const voters = revealedAttempts(chunk)
+  const right = voters.find(isAuthoritative) ?? voters.find(attempt => verdictAbout(job, chunk, attempt, '') === 'yes')
+  if (right !== undefined) return { kind: 'agreed', value: countedValue(right) }
+  return voters.length > 0 ? { kind: 'dispute', values: voters.length } : { kind: 'wait', missing: 1 }
+}
+
+/** A value counts once the workers that gave it are credible together. Results that differ are a dispute first. */
+function decideByCredibility(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  const voters = revealedAttempts(chunk)
+  const values = new Set(voters.map(countedValue)).size
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  const authority = voters.find(isAuthoritative)
+  if (authority !== undefined) {
+    if (isAuditedHere(chunk)) return { kind: 'wait', missing: 0 }
+    // a compromised trusted worker must not get others struck
+    const isOpen = values > 1 && isVerifiable(job) && hasReference
+    return isOpen ? { kind: 'dispute', values } : { kind: 'agreed', value: countedValue(authority) }
+  }
+  if (values > 1 && (!chunk.disputed || hasReference)) return { kind: 'dispute', values }
+  const best = mostCredible(weighVotes(state, job, voters, now))
+  if (best === undefined) return { kind: 'wait', missing: chunk.quorum }
+  return hasIndependentQuorum(state, job, chunk, best.value, now) && best.credibility >= 1 - job.policy.epsilon
+    ? { kind: 'agreed', value: best.value }
+    : { kind: 'wait', missing: 1 }
+}
+
+/** True while the result of a trusted peer is to be compared with the reference run. */
+export function isAuditedHere(chunk: Chunk): boolean {
+  return (
+    chunk.audit === 'trusted' &&
+    attemptsIn(chunk, 'REVEALED').some(
+      run => attemptPolicy(run).audit === 'single' && run.commitment?.auditBy !== undefined
+    )
+  )
+}
+
+/**
+ * Votes settle a dispute only if no reference run can. Two may collude, so more must agree if available, and never
+ * fewer than the requested replicas: attackers reveal first and need no credit, so honest workers may be absent.
+ */
+function decideByReplicas(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Decision {
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  const voters = revealedAttempts(chunk)
+  const authority = voters.find(isAuthoritative)
+  if (authority !== undefined) return { kind: 'agreed', value: countedValue(authority) }
+  const votes = voters.map(countedValue)
+  if (votes.length === 0) return { kind: 'wait', missing: chunk.quorum }
+  // others reported an app failure, so an untrusted result cannot decide
+  if (chunk.audit === 'trusted') return { kind: 'wait', missing: 0 }
+  if (!chunk.disputed || hasReference) return decideByQuorum(votes, chunk.quorum)
+  return decideByMajority(votes, othersMayCome(state, job, chunk, now) ? UNPROVEN_QUORUM : 1, fixedReplicas(job))
+}
+
+/** The results are not credible enough: one more run is needed, unless one is under way. */
+function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missing: number): Plan {
+  const revealed = attemptsIn(chunk, 'REVEALED')
+  const [only] = revealed
+  // its batch may have passed while another result of the chunk waited for the result checker
+  const isInBatch = revealed.length === 1 && only !== undefined && job.batches.has(only.commitment?.batch?.id ?? '')
+  if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
+  const isOvertaken = (run: Attempt): boolean =>
+    run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
+  const overtaken = attemptsIn(chunk, 'LEASED', 'RUNNING').filter(run => !isAuthoritative(run) && isOvertaken(run))
+  if (revealed.length >= Math.max(2, chunk.quorum) && overtaken.length > 0)
+    return { kind: 'recall', attempts: overtaken }
+  if (revealed.length === 0 || !needsAnotherRun(chunk, missing)) return { kind: 'ask-for-reveals' }
+  if (attemptsWanted(chunk) > 0) return { kind: 'wait', for: 'run' }
+  const isAtRunLimit = chunk.quorum >= maxRunsOf(state, job, chunk)
+  const hasReference = canRunReference(state, job, chunkNumericClass(chunk))
+  // otherwise each review of a queued reference run would raise the quorum, until the run limit waives checks
+  if (hasReference && chunk.audit === 'trusted') return { kind: 'wait', for: 'run' }
+  const isWorthTrying = mayRunReference(state, job) && referenceFailures(state, chunk) === 0
+  if (hasReference && (isAtRunLimit || isWorthTrying)) return { kind: 'run-reference' }
+  if (!isAtRunLimit) return { kind: 'run-again' }
+  return {
+    kind: 'fail',
+    code: 'NO_AGREEMENT',
+    text:
+      `${chunk.quorum} workers ran it, and no result is credible enough: ` +
+      'ask for less with --confidence, or trust a worker'
+  }
+}
+
+/** True when another result is needed, and none is on its way. */
+function needsAnotherRun(chunk: Chunk, missing: number): boolean {
+  return missing > 0 && !chunk.attempts.some(attempt => attemptIsLive(attempt.state))
+}
+
+/** A result of a batch that passed its audits counts, unless the chunk is decided or has others that differ. */
+export function decideAuditedResult(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  attempt: Attempt,
+  now: number
+): Plan {
+  const value = countedValue(attempt)
+  // `decideChunk` may not yet have seen the other results, or the removal of the one this is equivalent to
+  const allAgree = revealedAttempts(chunk).every(other => countedValue(other) === value)
+  const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
+  return isOpen && allAgree && holdersOf(chunk, value).length > 0
+    ? acceptValue(state, job, chunk, value, now)
+    : { kind: 'wait', for: 'results' }
+}
+
+/**
+ * A value is agreed, others may be wrong. When the reference run gave something that none of several differing workers
+ * gave, the app's results may depend on the machine.
+ */
+function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): Plan {
+  const compared = attemptsIn(chunk, 'REVEALED')
+  const reference = referenceResult(state, chunk)
+  const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
+  if (reference !== undefined && repeat?.state === 'REVEALED')
+    return { kind: 'end-repeat', repeat, differs: contradictsReference(job, chunk, repeat, reference) }
+  if (repeat?.state === 'RUNNING' || isRepeatDue(state, job, chunk)) return { kind: 'wait', for: 'run' }
+  const byWorkers = new Set(compared.filter(({ worker }) => worker !== state.self).map(countedValue))
+  const comparisons = compared.length < 2 ? 0 : 1
+  const disagreements = comparisons === 1 && byWorkers.size >= 2 && !byWorkers.has(value) ? 1 : 0
+  const { checks } = job.record
+  const isAppsFault =
+    disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
+  const differing = compared.filter(attempt => countedValue(attempt) !== value)
+  // with a second key, a trusted worker could shift blame to the app and keep its unaudited wrong results
+  const isConclusive = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
+  const suspects = isConclusive ? differing.filter(attempt => isAuthoritative(attempt) && attempt.own !== true) : []
+  const wrong = differing.map(attempt => ({
+    attempt,
+    fault: faultOf(state, job, chunk, attempt, value, isAppsFault && !suspects.includes(attempt), now)
+  }))
+  const risk = riskOf(state, job, without(revealedAttempts(chunk), wrong), value, now)
+  return { kind: 'accept', value, risk, wrong, comparisons, disagreements }
+}
+
+function faultOf(
+  state: CoordinatorState,
+  job: Job,
+  chunk: Chunk,
+  attempt: RevealedAttempt,
+  accepted: string,
+  isAppsFault: boolean,
+  now: number
+): Blame {
+  if (provedNondeterministic(job)) return 'nondeterminism'
+  if (hasResultChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
+  if (job.record.spec.app.manifest.determinism === 'none') return 'none'
+  if (isAppsFault) return 'app'
+  if (attempt.own === true) return 'own-machine'
+  return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
+}
+
+/** Credibility required for a strike, regardless of the job's confidence. */
+const MIN_STRIKE_CREDIBILITY = 0.989999
+
+/** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
+function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
+  const voters = revealedAttempts(chunk)
+  if (hasResultChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value))
+    return true
+  if (!outvotes(state, job, chunk, value, now) || !isSignificant(state, job, chunk, value)) return false
+  // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
+  if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
+  const best = mostCredible(weighVotes(state, job, voters, now))
+  return best?.value === value && best.credibility >= MIN_STRIKE_CREDIBILITY
+}
+
+function without(attempts: readonly RevealedAttempt[], wrong: readonly WrongResult[]): readonly RevealedAttempt[] {
+  return attempts.filter(attempt => !wrong.some(other => other.attempt === attempt))
+}
+
+/** Compares late reveals with the accepted value. */
+export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
+  const { value = '', risk } = chunk
+  const late = attemptsIn(chunk, 'REVEALED')
+  const differing = late.filter(attempt => countedValue(attempt) !== value)
+  const canReopen =
+    comparesBytes(job) &&
+    differing.some(({ worker }) => worker !== state.self) &&
+    (!attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self) || isRepeatDue(state, job, chunk))
+  if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
+  const wrong = differing.map(attempt => ({
+    attempt,
+    // where right results may differ, a late one cannot be checked any more
+    fault:
+      attempt.worker === state.self || !comparesBytes(job)
+        ? ('none' as const)
+        : faultOf(state, job, chunk, attempt, value, workersOftenDiffer(job.record), now)
+  }))
+  const votes = without(revealedAttempts(chunk), wrong)
+  const hasMoreSupport = risk !== undefined && late.length > wrong.length && votes.length > 1
+  return {
+    kind: 'accept-late',
+    risk: hasMoreSupport ? Math.min(risk, riskOf(state, job, votes, value, now)) : risk,
+    wrong
+  }
+}
+
+/** Arrival order must not decide: a forged result comes first and would discredit the honest worker. */
+function mayTurnOutWrong(state: CoordinatorState, job: Job, chunk: Chunk, against: Attempt[], now: number): boolean {
+  if (canRunReference(state, job, chunkNumericClass(chunk))) return true
+  if (attemptsIn(chunk, 'VERIFIED').some(isAuthoritative)) return false
+  if (against.some(isAuthoritative)) return true
+  return isAdaptive(job) && !isCertain(state, job, chunk, chunk.value ?? '', now)
+}
+
+/**
+ * The chance that an agreed value is wrong after all, millionths.
+ * @param votes results of the chunk that still count
+ */
+export function riskOf(
+  state: CoordinatorState,
+  job: Job,
+  votes: readonly RevealedAttempt[],
+  value: string,
+  now: number
+): number {
+  const winners = votes.filter(attempt => countedValue(attempt) === value)
+  if (checksEachResult(job) || winners.some(isAuthoritative)) return 0
+  if (votes.length > 1)
+    return riskOfVotes(
+      votes.map(attempt => weighedVote(state, job, attempt, now)),
+      value
+    )
+  const [only] = winners
+  const draw = job.batches.get(only?.commitment?.batch?.id ?? '')?.draw
+  if (draw !== undefined) return riskOfBatch({ passes: draw.passes, drawn: draw.drawn.length })
+  return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
+}
+
+/** Comparisons before disagreements say anything about the app. */
+const MIN_COMPARISONS = 20
+/** Share of comparisons that may disagree before the app is the likelier culprit. */
+const MAX_DISAGREEMENT_RATE = 0.05
+
+/**
+ * True when workers differ so often from each other and from the reference run that results may depend on the machine.
+ * They are not struck then. Malicious workers can cause this too, so it proves nothing about the app.
+ */
+export function workersOftenDiffer({ checks }: Pick<JobRecord, 'checks'>): boolean {
+  return checks.comparisons >= MIN_COMPARISONS && checks.disagreements > MAX_DISAGREEMENT_RATE * checks.comparisons
+}

@@ -1,0 +1,36 @@
+import { openAttempts, revealedAttempts } from '../../attempt.ts'
+import type { Chunk, Job } from '../../job-state.ts'
+import type { WorkerView } from '../../state.ts'
+import type { Turn } from '../../turn.ts'
+import { attemptIsOpen } from '../../../model/states.ts'
+import { recordExcludedShare } from '../collusion/excluded-hosts.ts'
+import { countBegun } from '../collusion/unproven-workers.ts'
+import { countRun } from '../collusion/turn-facts.ts'
+import { comparesByClass } from '../comparability.ts'
+import { isAdaptive, type VerificationPolicy } from '../policy.ts'
+import { hasResultChecker } from './checker-verdicts.ts'
+
+/** Sets the chunk's quorum and updates the collusion rules' counters. Call it before adding the new attempt. */
+export function prepareVerification(
+  turn: Turn,
+  job: Job,
+  chunk: Chunk,
+  worker: WorkerView,
+  policy: VerificationPolicy
+): void {
+  if (policy === 'probation') countBegun(turn, job, chunk, worker)
+  if (isAdaptive(job) && isUntouched(chunk)) chunk.quorum = policy === 'probation' ? 2 : 1
+  if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
+  if (comparesByClass(job) || revealedAttempts(chunk).length > 0) recordExcludedShare(turn.state, job, chunk)
+  job.drawnVerifiers.delete(chunk.index)
+  countRun(turn, job, worker)
+}
+
+/** True when a trusted worker's result will be the chunk's only one, so that there is nothing to copy. */
+export function canSkipCommitment(job: Job, chunk: Chunk): boolean {
+  return !hasResultChecker(job) && isUntouched(chunk)
+}
+
+function isUntouched({ disputed, audit, attempts }: Chunk): boolean {
+  return !disputed && audit === undefined && !attempts.some(attempt => attemptIsOpen(attempt.state))
+}

@@ -1,0 +1,47 @@
+import { type Attempt, countedValue, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
+import type { Chunk, Job } from '../../job-state.ts'
+import { isVerifiable } from '../comparability.ts'
+import type { CoordinatorState } from '../../state.ts'
+import { canRunReference } from '../local-checks.ts'
+import { checksEachResult, hasResultChecker, verdictAbout } from './checker-verdicts.ts'
+
+// A reference run that contradicts a worker is repeated before the worker is blamed. Only these two runs decide whether
+// the app is non-deterministic, so no worker can influence that verdict.
+
+/** The coordinator's first result that still counts. */
+export function referenceResult({ self }: CoordinatorState, chunk: Chunk): RevealedAttempt | undefined {
+  return revealedAttempts(chunk).find(({ worker }) => worker === self)
+}
+
+/** The run that repeats `reference`, in any state. One that a restart interrupted does not count. */
+export function repeatOf({ attempts }: Chunk, reference: Attempt): Attempt | undefined {
+  return attempts.find(
+    ({ worker, epoch, state, result }) =>
+      worker === reference.worker &&
+      epoch > reference.epoch &&
+      (result !== undefined || state === 'RUNNING' || state === 'FAILED')
+  )
+}
+
+/** Compares by the app's comparator if it has one, else by hash. */
+export function contradictsReference(
+  job: Job,
+  chunk: Chunk,
+  attempt: RevealedAttempt,
+  { result: { value } }: RevealedAttempt
+): boolean {
+  if (countedValue(attempt) === value) return false
+  return !hasResultChecker(job) || verdictAbout(job, chunk, attempt, value) === 'no'
+}
+
+/** True when the chunk needs a repeat run that has not started yet. */
+export function isRepeatDue(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
+  if (chunk.attempts.length < 2 || !isVerifiable(job) || checksEachResult(job)) return false
+  const reference = referenceResult(state, chunk)
+  return (
+    reference !== undefined &&
+    repeatOf(chunk, reference) === undefined &&
+    canRunReference(state, job, reference.numericClass) &&
+    revealedAttempts(chunk).some(attempt => contradictsReference(job, chunk, attempt, reference))
+  )
+}

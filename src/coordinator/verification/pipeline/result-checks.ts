@@ -1,0 +1,80 @@
+import type { ResultToCheck } from '../../effects.ts'
+import { reason } from '../../../model/reasons.ts'
+import { jobEnded } from '../../../model/states.ts'
+import { agreedFiles, holdersOf } from '../../attempt.ts'
+import type { ResultsChecked } from '../../events.ts'
+import { failChunk, fallBackToReferenceRun } from '../../scheduling/attempts.ts'
+import type { Chunk, Job } from '../../job-state.ts'
+import type { Turn } from '../../turn.ts'
+import { mayCheckResult } from '../local-checks.ts'
+import { dropUnchecked, reviewChunk } from './apply.ts'
+import { ensureResultFiles } from './awaited-files.ts'
+import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
+
+/** Retry delay if the result checker could not run. */
+const RETRY_MS = 5_000
+/** Maximum checks per chunk. */
+const MAX_VERDICTS = 64
+
+/** Starts pending result checks whose files are local, up to the concurrency limit. */
+export function startResultChecks(turn: Turn, job: Job): void {
+  const awaited = new Map<string, number>()
+  // disputes first: they identify a host with unreadable results, and would queue behind all its others
+  const isDisputed = ([index]: readonly [number, number]): number => Number(job.chunks[index]?.disputed === true)
+  for (const [index, notBefore] of [...job.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
+    const key = `${job.record.id}/${index}`
+    const chunk = job.chunks[index]
+    if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue
+    const values = chunk?.state === 'ACTIVE' ? nextResultCheck(job, chunk) : undefined
+    if (chunk === undefined || values === undefined) {
+      // the results to check are gone; the others may be enough
+      job.resultChecksDue.delete(index)
+      if (chunk !== undefined) reviewChunk(turn, job, chunk)
+      continue
+    }
+    const missing = values.filter(value => !ensureResultFiles(turn, job, chunk, value, awaited))
+    if (missing.length > 0 || !mayCheckResult(turn.state, job)) continue
+    turn.state.resultChecks.add(key)
+    const results = values.map(value => resultToCheck(chunk, value))
+    turn.effect({ kind: 'check-results', jobId: job.record.id, chunk: index, results })
+  }
+}
+
+function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
+  const holders = holdersOf(chunk, value)
+  return { value, files: agreedFiles(holders) ?? [], from: holders.map(({ worker }) => worker) }
+}
+
+/** Caches the verdict on the chunk and re-evaluates it. */
+export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked): void {
+  const { chunk: index, values, verdict, text = '', unavailableAt } = checked
+  turn.state.resultChecks.delete(`${job.record.id}/${index}`)
+  const chunk = job.chunks[index]
+  // finished chunks are only partly in memory, so their stored record must not be overwritten
+  if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
+  delete job.resultCheckFailure
+  const about = { job: job.record.id, chunk: index }
+  if (unavailableAt.length > 0) {
+    dropUnchecked(turn, job, chunk, checked)
+  } else if (verdict === undefined) {
+    job.resultChecksDue.set(index, turn.now + RETRY_MS)
+    job.resultCheckFailure = reason(
+      'SANDBOX_UNAVAILABLE',
+      `the app's result checker cannot be run on this coordinator: ` +
+        `${text}; it is tried again every ${RETRY_MS / 1000} s`
+    )
+    turn.warn(`results could not be checked: ${text}`, about)
+    return
+  } else {
+    chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
+    turn.saveChunk(job, chunk)
+    if (verdict === 'failed') turn.warn(`the app's result checker gave no answer: ${text}`, about)
+    // untrusted workers could otherwise cause unlimited checks
+    if (Object.keys(chunk.verdicts).length > MAX_VERDICTS && !fallBackToReferenceRun(turn, job, chunk)) {
+      const why = `its results were checked ${MAX_VERDICTS} times, and no more than that is done for one chunk`
+      failChunk(turn, job, chunk, 'NO_AGREEMENT', why)
+      return
+    }
+  }
+  reviewChunk(turn, job, chunk)
+}

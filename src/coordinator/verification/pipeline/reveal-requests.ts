@@ -1,0 +1,155 @@
+import { reason } from '../../../model/reasons.ts'
+import type { Commit } from '../../../protocol/control.ts'
+import { fromHex, hex } from '../../../util/hex.ts'
+import { merkleRoot } from '../../../util/merkle-tree.ts'
+import { type Attempt, attemptsIn, commitAttempt, type CommittedAttempt, hostOf } from '../../attempt.ts'
+import {
+  recallSuperseded,
+  findAttempt,
+  releaseAttemptSlot,
+  requeue,
+  notifyAccepted
+} from '../../scheduling/attempts.ts'
+import { comparesBytes } from '../comparability.ts'
+import { isAdaptive } from '../policy.ts'
+import { reputationLevelOf } from '../trust.ts'
+import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../../job-state.ts'
+import type { Turn } from '../../turn.ts'
+import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
+import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
+
+/** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
+const IN_FLIGHT_MS = 1000
+
+/** Handles a worker's commitment to a result. */
+export function onCommit(turn: Turn, worker: string, commit: Commit): void {
+  const found = findAttempt(turn.state, worker, commit.attempt)
+  if (found === undefined) {
+    if (commit.attempt !== undefined) {
+      const why = reason('STALE_EPOCH', 'this attempt is no longer wanted')
+      turn.send(worker, { recall: { attempt: commit.attempt, reason: why } })
+    }
+    return
+  }
+  const { job, chunk, attempt } = found
+  if (attempt.state === 'LEASED' || attempt.state === 'RUNNING') {
+    if (recallIfUnwanted(turn, found)) return
+    noteCommit(turn, found, hex(commit.commitment))
+    turn.saveChunk(job, chunk)
+  } else if (
+    attempt.state === 'COMMITTED' &&
+    attempt.reveal.askedAt !== undefined &&
+    turn.now - attempt.reveal.askedAt > IN_FLIGHT_MS &&
+    attempt.reveal.isComing !== true
+  ) {
+    // a repeated commit means that the reveal request was lost
+    askForReveal(turn, { job, chunk, attempt })
+  }
+  turn.send(worker, { commitAck: { attempt: idOf(found) } })
+  // the verdict was lost
+  if (attempt.state === 'VERIFIED' && isStored(chunk)) notifyAccepted(turn, found)
+  askForReveals(turn, job, chunk)
+}
+
+/** Recalls an attempt whose result comes after the decision, and could not be compared with it. */
+export function recallIfUnwanted(turn: Turn, found: AttemptContext): boolean {
+  const isUnwanted = found.chunk.state === 'VERIFIED' && !comparesBytes(found.job)
+  if (isUnwanted) recallSuperseded(turn, found)
+  return isUnwanted
+}
+
+/** Records the commitment and frees the worker's slot. */
+export function noteCommit(turn: Turn, found: AttemptContext, hash: string): CommittedAttempt {
+  const { job, attempt } = found
+  job.expiries.delete(attempt.worker)
+  const slotFreeAt = noteSlotFree(turn, attempt.worker)
+  const committed = commitAttempt(attempt, idOf(found), {
+    hash,
+    at: turn.now,
+    ...(slotFreeAt === undefined ? {} : { slotFreeAt })
+  })
+  releaseAttemptSlot(turn, found)
+  job.deliveredAt.set(hostOf(attempt), turn.now)
+  return committed
+}
+
+/** Estimates when this run's slot became free: N commits ago, for N slots. */
+function noteSlotFree(turn: Turn, peer: string): number | undefined {
+  const worker = turn.state.workers.get(peer)
+  if (worker === undefined) return undefined
+  const { commits } = worker
+  const slots = Math.max(1, worker.offer?.slotsTotal ?? 1)
+  const freeAt = commits[commits.length - slots] ?? 0
+  commits.push(turn.now)
+  if (commits.length > slots) commits.splice(0, commits.length - slots)
+  return freeAt
+}
+
+/** Requests reveals once enough workers have committed, so that none can copy another's result. */
+export function askForReveals(turn: Turn, job: Job, chunk: Chunk): void {
+  const bound = attemptsIn(chunk, 'COMMITTED', 'REVEALED')
+  const [first] = bound
+  if (bound.length === 1 && first !== undefined && waitsForBatch(job, chunk, first)) {
+    keepForBatch(turn, { job, chunk, attempt: first })
+    return
+  }
+  const areEnough = bound.some(isAuthoritative) || chunk.disputed || bound.length >= chunk.quorum
+  if (!areEnough) return
+  for (const attempt of bound) {
+    if (attempt.state !== 'COMMITTED' || attempt.reveal.askedAt !== undefined) continue
+    leaveOpenBatch({ job, chunk, attempt })
+    askForReveal(turn, { job, chunk, attempt })
+  }
+}
+
+/** True for the only result of a chunk that no other run is meant to check. */
+function waitsForBatch(job: Job, chunk: Chunk, attempt: Attempt): boolean {
+  return (
+    isAdaptive(job) &&
+    attemptPolicy(attempt).audit === 'batch' &&
+    !chunk.disputed &&
+    chunk.quorum === 1 &&
+    attempt.state === 'COMMITTED' &&
+    attempt.commitment.batch === undefined &&
+    attempt.reveal.askedAt === undefined
+  )
+}
+
+/** Adds the result to its worker's audit batch, or replicates it if the worker is no longer established. */
+function keepForBatch(turn: Turn, found: AttemptContext): void {
+  const { job, chunk, attempt } = found
+  if (reputationLevelOf(turn.state, job, attempt.worker, turn.now) === 'established') {
+    addToOpenBatch(turn, found)
+    return
+  }
+  chunk.quorum = 2
+  requeue(turn, job, chunk)
+}
+
+/** Sends or repeats a reveal request. */
+export function askForReveal(turn: Turn, found: AttemptContext<CommittedAttempt>): void {
+  const { worker, commitment, reveal } = found.attempt
+  reveal.since ??= reveal.askedAt ?? turn.now
+  reveal.askedAt = turn.now
+  turn.askReveal(worker, commitment.batch?.id ?? '', { commitment: commitment.hash, ...idOf(found) })
+}
+
+/** Maximum attempts per reveal request. */
+const MAX_REVEALS_PER_REQUEST = 1024
+
+/** Sends the reveal requests of this turn, one per worker and batch, bound to its commitments by their Merkle root. */
+export function sendRevealRequests(turn: Turn): void {
+  for (const { worker, drawFollows, items: all } of turn.reveals.values()) {
+    for (let from = 0; from < all.length; from += MAX_REVEALS_PER_REQUEST) {
+      const items = all.slice(from, from + MAX_REVEALS_PER_REQUEST)
+      turn.send(worker, {
+        revealRequest: {
+          merkleRoot: Uint8Array.from(merkleRoot(items.map(item => fromHex(item.commitment)))),
+          attempts: items.map(({ jobId, chunk, epoch }) => ({ jobId, chunk, epoch })),
+          drawFollows
+        }
+      })
+    }
+  }
+  turn.reveals.clear()
+}

@@ -1,0 +1,79 @@
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { comparesByClass } from './comparability.ts'
+import { TRUSTED_AUDIT_RATE } from '../../verification/audit-draw.ts'
+import { auditRate } from '../../verification/worker-reputation.ts'
+import { isProven, isTrusted, passesFor, reputationLevelOf } from './trust.ts'
+
+/**
+ * How one worker's results are verified in one job (docs/verification.md).
+ *
+ * - `trusted`: one result decides the chunk.
+ * - `fixed`: a fixed number of replicas, or the app's checker, decides regardless of reputation.
+ * - `audited`: chunks run once, and a random sample of each batch runs again.
+ * - `probation`: every chunk also runs on other hosts.
+ */
+export type VerificationPolicy = 'trusted' | 'fixed' | 'audited' | 'probation'
+
+/** Not cached: a verified result or a strike can change the policy in the middle of a job. */
+export function verificationPolicy(state: CoordinatorState, job: Job, worker: string, now: number): VerificationPolicy {
+  if (decidesAlone(state, job, worker, now)) return 'trusted'
+  if (!isAdaptive(job)) return 'fixed'
+  return isProven(state, job, worker, now) ? 'audited' : 'probation'
+}
+
+/**
+ * Results each chunk needs, where that is fixed: by the submitter, or because the app's own checker checks each alone.
+ */
+export function fixedReplicas({ record: { spec } }: Job): number | undefined {
+  return spec.app.manifest.determinism === 'self-checked' ? 1 : spec.config.replicas
+}
+
+/** True where one result of this worker is enough: it is trusted, and the submitter did not ask for several. */
+export function decidesAlone(state: CoordinatorState, job: Job, worker: string, now: number): boolean {
+  return isTrusted(state, worker, now, job.record.user) && (fixedReplicas(job) ?? 1) === 1
+}
+
+/** Whether the collusion rules restrict what this worker may verify. */
+export function mayCollude({ state, now }: Turn, job: Job, worker: string): boolean {
+  return !isTrusted(state, worker, now, job.record.user)
+}
+
+/** True when the reputation of a job's workers decides how its chunks are checked. */
+export function isAdaptive(job: Job): boolean {
+  return fixedReplicas(job) === undefined
+}
+
+/** Independent results a chunk is expected to need at most, before anything goes wrong. */
+export function plannedReplicas(job: Job): number {
+  return fixedReplicas(job) ?? 2
+}
+
+export function isOnProbation({ state, now }: Turn, job: Job, { peer }: WorkerView): boolean {
+  return verificationPolicy(state, job, peer, now) === 'probation'
+}
+
+/** True for a worker that makes its numeric class decisive by itself. */
+export function decidesItsClass({ state, now }: Turn, job: Job, worker: string): boolean {
+  const policy = verificationPolicy(state, job, worker, now)
+  return policy === 'trusted' || (policy === 'audited' && !comparesByClass(job))
+}
+
+/** Lease limit by reputation: an unproven worker gets one, plus one per pass. */
+export function leasesByReputation(turn: Turn, job: Job, worker: string): number {
+  if (verificationPolicy(turn.state, job, worker, turn.now) !== 'probation') return Infinity
+  return 1 + passesFor(turn.state, job, worker, turn.now)
+}
+
+/** Runs that an accepted chunk takes with this worker, checks included. */
+export function executionsOf(state: CoordinatorState, job: Job, worker: string, now: number): number {
+  switch (reputationLevelOf(state, job, worker, now)) {
+    case 'trusted':
+      return 1 + TRUSTED_AUDIT_RATE
+    case 'established':
+      return fixedReplicas(job) ?? 1 + auditRate(passesFor(state, job, worker, now), job.policy)
+    default:
+      return plannedReplicas(job)
+  }
+}

@@ -1,0 +1,180 @@
+import { join } from 'node:path'
+import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
+import type { Clock, Random, Store } from '../model/services.ts'
+import { type Connections, openConnections } from '../network/network-guard.ts'
+import { DiskReserve, requireDatabaseSpace } from '../fs/disk-reserve.ts'
+import type { Logger } from '../util/logger.ts'
+import { Catalog } from './catalog.ts'
+import type { CommandService } from '../commands/service/command-service.ts'
+import { ContentRights } from './content-rights.ts'
+import { Coupons } from './coupons.ts'
+import { Invitations } from './invitations.ts'
+import { JobList } from './job-list.ts'
+import { JoinCodes } from './join-codes.ts'
+import { JoinTokens } from './join-tokens.ts'
+import { Orders } from './orders.ts'
+import { Pipelines } from './pipelines.ts'
+import type { Pools } from './pools/pools.ts'
+import { UserRegistry } from './users.ts'
+import { LocationResolver } from './location-resolver.ts'
+import { Secrets } from './secrets.ts'
+import { Sessions } from './sessions.ts'
+import { loadServiceKey, type ServiceKey } from './service-key.ts'
+import { Templates } from './templates.ts'
+import { Uploads } from './uploads.ts'
+import { Webhooks } from './webhooks.ts'
+
+export interface ServiceOptions {
+  readonly dataDir: string
+  readonly store: Store
+  readonly clock: Clock
+  readonly random: Random
+  /** allows data sources at private addresses (disables the SSRF guard) */
+  readonly allowInnerSources: boolean
+  /** public addresses of the local network's routers, treated as private; default: none */
+  readonly routers?: () => readonly string[]
+  readonly log: Logger
+  /** key of the coordinator's private network */
+  readonly networkKey?: Uint8Array
+}
+
+/** Components that jobs depend on, opened before the coordinator starts. */
+export interface ServiceParts {
+  readonly key: ServiceKey
+  readonly secrets: Secrets
+  readonly uploads: Uploads
+  readonly places: LocationResolver
+  readonly connections: Connections
+  /** store for large or numerous records; respects the disk reserve */
+  readonly records: Store
+  /** @throws NS_E_DISK while a write would wait for space */
+  readonly requireSpace: () => Promise<void>
+}
+
+export async function openServiceParts({
+  dataDir,
+  store,
+  clock,
+  allowInnerSources,
+  routers
+}: ServiceOptions): Promise<ServiceParts> {
+  const key = await loadServiceKey(dataDir)
+  const records = withDiskReserve(store, new DiskReserve(dataDir))
+  const secrets = new Secrets(records, key, clock)
+  const uploads = new Uploads(join(dataDir, 'uploads'))
+  const connections = openConnections(allowInnerSources, routers)
+  const places = new LocationResolver({ secrets, key, uploads, connections })
+  const requireSpace = async (): Promise<void> => await requireDatabaseSpace(dataDir)
+  return { key, secrets, uploads, connections, records, places, requireSpace }
+}
+
+/** Keeps users' writes out of the disk reserve, since a full disk stalls the coordinator. Deletes always pass. */
+function withDiskReserve(store: Store, reserve: DiskReserve): Store {
+  return {
+    get: async key => await store.get(key),
+    range: bounds => store.range(bounds),
+    close: async () => await store.close(),
+    batch: async writes => {
+      const bytes = writes.reduce((sum, { value = '' }) => sum + value.length, 0)
+      if (bytes === 0) await store.batch(writes)
+      else await reserve.record(bytes, async () => await store.batch(writes))
+    }
+  }
+}
+
+/** The multi-user service layer behind the HTTP API. */
+export interface Service extends ServiceParts {
+  readonly coordinator: CoordinatorAccess
+  readonly commands: CommandService
+  readonly people: UserRegistry
+  readonly sessions: Sessions
+  readonly joinCodes: JoinCodes
+  readonly joinTokens: JoinTokens
+  readonly invitations: Invitations
+  readonly templates: Templates
+  readonly orders: Orders
+  readonly jobList: JobList
+  readonly pipelines: Pipelines
+  /** apps and engines */
+  readonly catalog: Catalog
+  readonly rights: ContentRights
+  readonly coupons: Coupons
+  readonly webhooks: Webhooks
+  readonly pools: Pools
+  /** Makes a consistent copy of the data directory inside it, for `nightshift backup`. */
+  readonly takeSnapshot: () => Promise<object>
+}
+
+export async function openService(
+  { store, clock, random, log, networkKey }: ServiceOptions,
+  parts: ServiceParts,
+  coordinator: CoordinatorAccess,
+  commands: CommandService
+): Promise<Omit<Service, 'pools' | 'takeSnapshot'>> {
+  const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
+  const joinCodes = new JoinCodes({
+    key: parts.key,
+    clock,
+    coordinator,
+    ...(networkKey === undefined ? {} : { networkKey })
+  })
+  const sessions = await Sessions.open({ store, clock, random })
+  const { key, uploads, places, connections, records } = parts
+  const joinTokens = await JoinTokens.open({
+    store,
+    key,
+    clock,
+    random,
+    codes: joinCodes,
+    workers: coordinator.ephemeral
+  })
+  const invitations = await Invitations.open({ store, clock, random, people, coordinator, joinCodes })
+  const templates = new Templates(records, clock, places)
+  const { jobs, blocks, ledger } = coordinator
+  const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
+  const catalog: Catalog = new Catalog(records, clock, blocks, rights)
+  const jobList = new JobList(jobs, commands.history)
+  const orders = await Orders.open({
+    store: records,
+    key,
+    people,
+    jobs,
+    list: jobList,
+    templates,
+    catalog,
+    rights,
+    uploads,
+    places,
+    clock,
+    random
+  })
+  const coupons = new Coupons(store, clock, random, ledger)
+  const webhooks = await Webhooks.open({
+    store: records,
+    key,
+    clock,
+    random,
+    jobs,
+    commands: commands.history,
+    connections,
+    log
+  })
+  return {
+    ...parts,
+    coordinator,
+    commands,
+    people,
+    sessions,
+    joinCodes,
+    joinTokens,
+    invitations,
+    templates,
+    orders,
+    jobList,
+    pipelines: new Pipelines({ jobs, history: commands.history, list: jobList, log }),
+    catalog,
+    rights,
+    coupons,
+    webhooks
+  }
+}

@@ -1,0 +1,296 @@
+import { createHash } from 'node:crypto'
+import type { Calibrations } from '../market/estimate.ts'
+import { type Block, resultCheckerOf } from '../model/block.ts'
+import { comparePaths } from '../model/paths.ts'
+
+/**
+ * A coordinator's record of one worker, keyed by peer ID. Not by operator name, which anyone could claim to get that
+ * operator banned or borrow its reputation.
+ */
+export interface WorkerReputation {
+  readonly peer: string
+  /** times of strikes, oldest first */
+  readonly strikes: readonly number[]
+  /** the latest accuser (see `accuserOf`) and its count */
+  readonly struckBy?: Accusation
+  /** other members that accused it since that strike */
+  readonly alsoBy?: readonly Accusation[]
+  /** verified results since the last strike */
+  readonly passes: number
+  readonly attempts: number
+  readonly successes: number
+  /** jobs on which its node failed since its last success, and members who had such jobs */
+  readonly failedJobs: readonly string[]
+  /** by class of app: verified results since the last strike, and the time of the last one */
+  readonly apps: Readonly<Record<string, { readonly passes: number; readonly at: number }>>
+  /** time of its node's last failure */
+  readonly nodeFailedAt?: number
+  /** how its times compare with their estimates */
+  readonly calibration?: Calibrations
+}
+
+interface Accusation {
+  readonly user: string
+  readonly times: number
+}
+
+/** Two strikes inside this window ban a worker. */
+export const STRIKE_WINDOW_MS = 30 * 24 * 3600 * 1000
+const STRIKES_TO_BAN = 2
+/** A worker whose node failed on this many jobs since its last success gets no leases for a while. */
+const CIRCUIT_JOBS = 3
+/** Cooldown before the circuit breaker half-opens. A verified result then closes it; a failure reopens it. */
+export const CIRCUIT_OPEN_MS = 10 * 60_000
+/** The success rate covers about this many attempts; older ones fade. */
+const REMEMBERED_ATTEMPTS = 200
+/** Passes for an app expire when no other followed within this time. */
+const DECAY_MS = 30 * 24 * 3600 * 1000
+/** Apps remembered per worker, the latest ones. */
+const REMEMBERED_APPS = 32
+/** Older apps kept by pass count, so that a member's tiny jobs cannot evict a worker's reputation. */
+const REMEMBERED_BEST_APPS = 16
+/** Members whose accusations are remembered per worker, the latest ones. */
+const REMEMBERED_MEMBERS = 16
+/** Verified results per pass on a penalized host. */
+const RESULTS_PER_PASS = 20
+
+export function newWorkerReputation(peer: string): WorkerReputation {
+  return { peer, strikes: [], passes: 0, attempts: 0, successes: 0, failedJobs: [], apps: {} }
+}
+
+/** Time of the last update, milliseconds; 0 if unknown. */
+export function lastChange({ strikes, apps, calibration, nodeFailedAt = 0 }: WorkerReputation): number {
+  return Math.max(nodeFailedAt, calibration?.all.at ?? 0, ...strikes, ...Object.values(apps).map(({ at }) => at))
+}
+
+/** Verified results of a worker for an app since its last strike. */
+export function passesOf(reputation: WorkerReputation, app: string, now: number): number {
+  const found = reputation.apps[app]
+  return found === undefined || now - found.at > DECAY_MS ? 0 : found.passes
+}
+
+/** Records an accepted but unverified result, which shows reliability but not correctness. */
+export function withSuccess(reputation: WorkerReputation): WorkerReputation {
+  return withOutcome({ ...reputation, passes: reputation.passes + 1, failedJobs: [] }, true)
+}
+
+/** A verified result for an app. */
+export function withPass(reputation: WorkerReputation, app: string, at: number): WorkerReputation {
+  return withSuccess(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
+}
+
+function withPasses(reputation: WorkerReputation, app: string, passes: number, at: number): WorkerReputation {
+  const latest = Object.entries({ ...reputation.apps, [app]: { passes, at } }).sort(([, a], [, b]) => b.at - a.at)
+  const best = latest
+    .splice(REMEMBERED_APPS)
+    .sort(([a], [b]) => passesOf(reputation, b, at) - passesOf(reputation, a, at))
+    .slice(0, REMEMBERED_BEST_APPS)
+  return { ...reputation, apps: Object.fromEntries([...latest, ...best]) }
+}
+
+/** The worker has to prove itself for this app again. */
+export function withoutPasses(reputation: WorkerReputation, app: string): WorkerReputation {
+  const { [app]: _, ...apps } = reputation.apps
+  return { ...reputation, apps }
+}
+
+const HOST = 'host '
+
+/** The reputation key of a penalized host. */
+export function hostName(network: string): string {
+  return `${HOST}${network}`
+}
+
+export function isHostName(name: string): boolean {
+  return name.startsWith(HOST)
+}
+
+/** Penalizes a host whose key failed an audit, resetting its passes for the app. */
+export function withHostPenalty(host: WorkerReputation, app: string, at: number, accuser: string): WorkerReputation {
+  // one batch may fail many audits
+  const isSameApp = hasRecordOf(host, app, at) && host.struckBy?.user === accuser && strikesInWindow(host, at) > 0
+  return withPasses(isSameApp ? host : { ...withStrike(host, at, accuser), apps: host.apps }, app, 0, at)
+}
+
+function hasRecordOf(host: WorkerReputation, app: string, now: number): boolean {
+  return now - (host.apps[app]?.at ?? -Infinity) <= DECAY_MS
+}
+
+/**
+ * True if a host's penalty covers this app. Like a ban, it covers all apps only after two accuse it, since one may be
+ * faulty. Two apps of one member cover all of theirs, and two versions of an owner's app cover that app; otherwise
+ * each would be a fresh start.
+ * @param accuser of the job in question
+ */
+export function isPenalizedFor(host: WorkerReputation, app: string, now: number, accuser?: string): boolean {
+  return hasRecordOf(host, app, now) || isBanned(host, now, accuser)
+}
+
+/**
+ * Cap on the passes of any key at a host. Between penalties an attacker lands up to one wrong result per four passes,
+ * and finished jobs keep them. So after a penalty, twenty results earn one pass.
+ */
+export function maxPassesAt(host: WorkerReputation | undefined, app: string, now: number, accuser?: string): number {
+  if (host === undefined || !isPenalizedFor(host, app, now, accuser)) return Infinity
+  return Math.floor(passesOf(host, app, now) / RESULTS_PER_PASS)
+}
+
+const OWNERS_APP = 'app '
+
+/**
+ * Identifies who accuses a worker: the member, whose apps may be malicious, or the owner's app, which may be flaky or
+ * have a faulty checker. All versions of an app are one accuser.
+ */
+export function accuserOf({ user, app }: { readonly user: string; readonly app: string }, owner: string): string {
+  return user === owner ? `${OWNERS_APP}${app}` : user
+}
+
+/** @param accuser undefined for the coordinator itself. Repeat accusations do not affect other accusers' jobs */
+export function withStrike(reputation: WorkerReputation, at: number, accuser?: string): WorkerReputation {
+  const { struckBy, alsoBy = [], ...rest } = reputation
+  const strikes = reputation.strikes.filter(time => time > at - STRIKE_WINDOW_MS)
+  const times = strikes.length === 0 ? 0 : timesStruckBy(reputation, accuser)
+  const by = accuser === undefined ? {} : { struckBy: { user: accuser, times: times + 1 } }
+  // members share one strike, or two could ban every worker for all users. Hosts are only audited more, not banned
+  const areMembers = isMember(accuser) && isMember(struckBy?.user) && !isHostName(reputation.peer)
+  if (struckBy === undefined || strikes.length === 0 || (times === 0 && !areMembers))
+    return withOutcome({ ...rest, ...by, passes: 0, apps: {}, strikes: [...strikes, at] }, false)
+  const others = [...alsoBy, struckBy].filter(({ user }) => user !== accuser).slice(-REMEMBERED_MEMBERS)
+  const unproven = times === 0 ? { passes: 0, apps: {} } : {}
+  return withOutcome({ ...rest, ...by, ...unproven, ...(others.length === 0 ? {} : { alsoBy: others }) }, false)
+}
+
+function isMember(accuser: string | undefined): boolean {
+  return accuser !== undefined && !accuser.startsWith(OWNERS_APP)
+}
+
+function timesStruckBy({ struckBy, alsoBy = [] }: WorkerReputation, accuser: string | undefined): number {
+  return [struckBy, ...alsoBy].find(by => by?.user === accuser)?.times ?? 0
+}
+
+/** An attempt that ended by the node's own fault: no strike, but it counts against its success rate and its circuit. */
+export function withNodeFailure(reputation: WorkerReputation, jobId: string, at: number): WorkerReputation {
+  const failedJobs = reputation.failedJobs.includes(jobId)
+    ? reputation.failedJobs
+    : [...reputation.failedJobs, jobId].slice(-CIRCUIT_JOBS)
+  return withOutcome({ ...reputation, failedJobs, nodeFailedAt: at }, false)
+}
+
+export function strikesInWindow(reputation: WorkerReputation, now: number): number {
+  return reputation.strikes.filter(time => time > now - STRIKE_WINDOW_MS).length
+}
+
+/** True while a strike applies to this user's jobs. Other members' accusations do not. */
+export function isStruckFor(reputation: WorkerReputation, now: number, user: string): boolean {
+  const strikes = strikesInWindow(reputation, now)
+  return strikes > 1 || (strikes === 1 && (!isMember(reputation.struckBy?.user) || timesStruckBy(reputation, user) > 0))
+}
+
+/** @param accuser include bans scoped to this accuser; omit for global bans only */
+export function isBanned(reputation: WorkerReputation, now: number, accuser?: string): boolean {
+  const strikes = strikesInWindow(reputation, now)
+  return strikes >= STRIKES_TO_BAN || (strikes > 0 && timesStruckBy(reputation, accuser) >= STRIKES_TO_BAN)
+}
+
+/** Circuit breaker state. closed: healthy. open: no leases. half-open: one probe lease at a time. */
+export function circuitOf(reputation: WorkerReputation, now: number): 'closed' | 'open' | 'half-open' {
+  if (reputation.failedJobs.length < CIRCUIT_JOBS) return 'closed'
+  return now < circuitReopensAt(reputation) ? 'open' : 'half-open'
+}
+
+/** When a worker whose circuit is open is tried again, milliseconds. */
+export function circuitReopensAt(reputation: WorkerReputation): number {
+  return (reputation.nodeFailedAt ?? 0) + CIRCUIT_OPEN_MS
+}
+
+/** Laplace estimate of the chance that an attempt fails: `1 − (successes+1)/(attempts+2)` over the last 200. */
+export function failureChance(reputation: WorkerReputation): number {
+  return 1 - (reputation.successes + 1) / (reputation.attempts + 2)
+}
+
+function withOutcome(reputation: WorkerReputation, success: boolean): WorkerReputation {
+  const fade = reputation.attempts >= REMEMBERED_ATTEMPTS ? 1 - 1 / REMEMBERED_ATTEMPTS : 1
+  return {
+    ...reputation,
+    attempts: reputation.attempts * fade + 1,
+    successes: reputation.successes * fade + (success ? 1 : 0)
+  }
+}
+
+/** Decides how a worker's chunks are checked; see `reputationLevel`. */
+export type ReputationLevel = 'trusted' | 'established' | 'probation' | 'banned'
+
+/** Assumed share of malicious workers among untrusted ones (F0). */
+export const BAD_SHARE = 0.2
+/** Maximum replicas of a chunk. Beyond that a reference run decides, or the chunk fails. */
+export const MAX_REPLICAS = 7
+/** Bounds of an established worker's audit rate. */
+export const MIN_AUDIT_RATE = 0.05
+export const MAX_AUDIT_RATE = 0.25
+/** Share of a job that workers on probation may have once half of the pool is established. */
+export const UNPROVEN_SHARE = 0.1
+
+/** Parameters derived from a job's confidence. */
+export interface Policy {
+  /** largest share of wrong results that the job accepts */
+  readonly epsilon: number
+  /** passes after which a worker's chunks run unreplicated: `K1 = ceil(F0 / ε)` */
+  readonly establishedAfter: number
+}
+
+/** @param confidence percent; default 99 */
+export function policyOf(confidence = 99): Policy {
+  const epsilon = Math.max(1e-6, 1 - confidence / 100)
+  return { epsilon, establishedAfter: Math.ceil(BAD_SHARE / epsilon - 1e-9) }
+}
+
+/**
+ * | level | who | how its chunks run |
+ * |---|---|---|
+ * | trusted | named by the coordinator's owner | once |
+ * | established | enough passes for this app | once, in batches of which some are audited |
+ * | probation | everyone else | with others, until they are credible together |
+ * | banned | two strikes | not at all |
+ */
+export function reputationLevel(
+  reputation: WorkerReputation,
+  passes: number,
+  policy: Policy,
+  now: number,
+  trusted: boolean
+): ReputationLevel {
+  if (trusted) return 'trusted'
+  if (isBanned(reputation, now)) return 'banned'
+  return passes >= policy.establishedAfter ? 'established' : 'probation'
+}
+
+/** Chance that a worker's unaudited result is wrong: `F0 / k` after k passes (Sarmenta 2001). */
+export function badChance(passes: number): number {
+  return BAD_SHARE / Math.max(1, passes)
+}
+
+/** Share of an established worker's results that is audited: `clamp(0.25·K1/k, 0.05, 0.25)` after k passes. */
+export function auditRate(passes: number, policy: Policy): number {
+  const rate = (MAX_AUDIT_RATE * policy.establishedAfter) / Math.max(1, passes)
+  return Math.min(MAX_AUDIT_RATE, Math.max(MIN_AUDIT_RATE, rate))
+}
+
+/**
+ * The key under which workers earn reputation for an app. It is content-based, or a submitter could build reputation
+ * for a hard app with an easy one of the same name.
+ * @param imageDigest of the container image, if any
+ */
+export function appClass({ manifest, files }: Pick<Block, 'manifest' | 'files'>, imageDigest?: string): string {
+  const content = [...files]
+    .sort((a, b) => comparePaths(a.path, b.path))
+    .map(({ path, size, sha256 }) => [path, size, sha256])
+  // include the checker: one that accepts everything would give free reputation
+  const checker = resultCheckerOf(manifest)
+  const checking = checker === undefined ? [] : [manifest.determinism, checker]
+  const hash = createHash('sha256')
+    .update('nightshift/app-class/1\0')
+    .update(JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking]))
+    .digest('hex')
+  // the name is for readability
+  return `${manifest.name}:${hash.slice(0, 32)}`
+}

@@ -1,0 +1,262 @@
+import { execFileSync } from 'node:child_process'
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { findCoordinator } from '../../../src/sdk/client/connect.ts'
+import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
+import type { MapRequest } from '../../../src/commands/client/map.ts'
+import { folder } from '../../support/folder.ts'
+import type { LocalNetwork } from '../../support/network.ts'
+import { ownNetwork } from '../../support/own-network.ts'
+import { treeOf } from '../../support/tree.ts'
+import { expectSerialOutcomes } from './serial-outcomes.ts'
+
+let network: LocalNetwork
+let client: Nightshift
+beforeAll(async () => {
+  network = await ownNetwork()
+  vi.stubEnv('NIGHTSHIFT_DATA', join(network.dir, 'data'))
+  client = await findCoordinator(join(network.dir, 'coordinator'))
+})
+afterAll(async () => {
+  vi.unstubAllEnvs()
+  await network.close()
+})
+
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1)
+const naming = (text: string): unknown => expect.stringContaining(text)
+
+async function project(files: Record<string, string>, request: MapRequest) {
+  const cwd = await folder(files)
+  return {
+    cwd,
+    map: async (more: Partial<MapRequest> = {}) => await client.map({ cwd, tries: 1, ...request, ...more }),
+    sh: (script: string) => execFileSync('bash', ['-ec', script], { cwd, encoding: 'utf8' }),
+    tree: () => treeOf(cwd)
+  }
+}
+
+/** A directory that commands cannot write to for good. /tmp is not private while other tests have mounts below it. */
+function scratch(): string {
+  const dir = mkdtempSync('/var/tmp/nightshift-test-')
+  onTestFinished(() => rmSync(dir, { recursive: true }))
+  return dir
+}
+
+/** Commands connect to it, and so wait for `onConnection`, which gets the count of connections so far. */
+async function rendezvous(onConnection: (count: number) => void = () => undefined) {
+  let count = 0
+  const server = createServer(socket => {
+    onConnection(++count)
+    socket.end()
+  })
+  await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve))
+  onTestFinished(() => void server.close())
+  const { port } = server.address() as { port: number }
+  return { visit: `bash -c 'cat </dev/tcp/127.0.0.1/${port}'`, count: () => count }
+}
+
+it('gives the files of some serial order', async () => {
+  await expectSerialOutcomes(client, folder, { seed: 74, numRuns: 12 })
+})
+
+describe('a file that several commands change', () => {
+  it.each([
+    ['keeps its header first', '[ -s rows ] || echo head >>rows; echo $1 >>rows', /^head\n(1\n2|2\n1)\n$/],
+    [
+      'keeps its header before a longer append',
+      '[ -f rows ] || echo head >>rows; seq $1 3 >>rows; [ $1 = 2 ] || seq 4 5 >>rows',
+      /^head\n[\d\n]{14}$/
+    ],
+    ['keeps a header of numbers first', '[ -s rows ] || echo 0 >>rows; echo $1 >>rows', /^0\n(1\n2|2\n1)\n$/],
+    ['keeps its opening bracket first', 'c=[; [ -s rows ] && c=,; echo $c$1 >>rows', /^\[\d\n,\d\n$/],
+    ['has plain appends in input order', 'echo $1 >>rows', /^1\n2\n$/],
+    ['has appends of different lengths in input order', 'yes $1 | head -$1 >>rows', /^1\n2\n2\n$/],
+    ['has timed appends in input order', 'date +$1.%N >>rows', /^1\.\d+\n2\.\d+\n$/]
+  ])('%s if a later command creates it', async (_, step, expected) => {
+    const files = { 'step.sh': `[ $1 = 2 ] || sleep 3; ${step}` }
+    const { map, sh } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2 })
+    await map()
+    expect(sh('cat rows')).toMatch(expected)
+  })
+
+  it('has one opening bracket if all commands found it missing', async () => {
+    const files = { 'step.sh': 'c=[; [ -s rows ] && c=,; sleep 1; echo $c$1 >>rows' }
+    const { map, sh } = await project(files, { command: 'sh step.sh', values: numbers(3), jobs: 3 })
+    await map()
+    expect(sh('cat rows')).toMatch(/^\[\d\n(,\d\n){2}$/)
+  })
+
+  it('is updated by each in turn, with one backup and one result for each command', async () => {
+    const command = 'flock lock sh -c "expr \\$(cat n) + 1 >t; cat t >n; rm t"; cat n; : {}'
+    const { map, tree } = await project({ n: '0\n' }, { command, values: numbers(12), jobs: 4 })
+    const { results, notices } = await map()
+    expect(tree()).toEqual({ n: '12\n', 'n.old': '0\n', lock: '' })
+    expect(results.map(({ stdout }) => Number(stdout)).sort((a, b) => a - b)).toEqual(numbers(12))
+    expect(notices).toContainEqual(naming('--in-place'))
+    const [job] = await client.jobs.list({ limit: 1 })
+    expect(job).toMatchObject({ state: 'COMPLETED', chunks: { total: 12, done: 12, failed: 0 } })
+  })
+
+  it('gets the appends of a script in input order, though it was missing', async () => {
+    const files = { 'go.sh': '[ $1 != 1 ] || sleep 0.3; echo $1 >>rows' }
+    const { map, tree } = await project(files, { command: 'sh go.sh {}', values: numbers(3), jobs: 3 })
+    await map()
+    expect(tree()).toEqual({ ...files, rows: '1\n2\n3\n' })
+  })
+
+  it.each(['date +%N$1 >log', 'echo $1 >log; cat log', 'echo $1 >new; mv new log'])(
+    'keeps each version if they only overwrite it, after at most one trial: %s',
+    async script => {
+      const { visit, count } = await rendezvous()
+      const request = { command: 'sh go.sh {}', values: numbers(4), network: true }
+      const { map, tree } = await project({ 'go.sh': `${visit}; ${script}` }, request)
+      await map()
+      expect([Object.keys(tree()).filter(name => name.startsWith('log')).length, count()]).toEqual([4, 5])
+    }
+  )
+
+  it('needs no trial if the line only redirects to it', async () => {
+    const { visit, count } = await rendezvous()
+    const command = `${visit}; echo {} >>all; echo {} >last`
+    await (await project({}, { command, values: numbers(3), network: true })).map()
+    expect(count()).toBe(3)
+  })
+
+  it('leaves no copies of a growing archive with one job at a time', async () => {
+    const request = { command: 'tar rf all.tar {}', files: ['?'], jobs: 1 }
+    const { map, sh } = await project({ a: 'a', b: 'b', c: 'c' }, request)
+    expect((await map()).notices).toEqual([])
+    expect(sh('echo * $(tar tf all.tar)')).toBe('a all.tar b c a b c\n')
+  })
+
+  it('is taken by only one of the commands that move it', async () => {
+    const files = { 'in/a': '', 'in/b': '', 'in/c': '', 'take.sh': 'f=$(ls in | head -1); mv in/$f $f.$1' }
+    const { map, sh } = await project(files, { command: 'sh take.sh {}', values: numbers(3), jobs: 3, overwrite: true })
+    await map()
+    expect(sh('ls in; echo ?.? | tr -d .123')).toBe('a b c\n')
+  })
+})
+
+describe('a file that the user edits while a command changes it', () => {
+  const edited = async (isEdited: (count: number) => boolean) => {
+    const cwd = await folder({ a: 'one\n' })
+    const { visit } = await rendezvous(count => isEdited(count) && appendFileSync(join(cwd, 'a'), 'mine\n'))
+    const request = { command: `sed -i s/one/two/ {}; ${visit}`, values: ['a'], network: true, overwrite: true }
+    const { failed } = await client.map({ cwd, ...request })
+    return { failed, tree: treeOf(cwd) }
+  }
+
+  it('gets both changes', async () => {
+    expect(await edited(count => count === 1)).toEqual({ failed: 0, tree: { a: 'two\nmine\n' } })
+  })
+
+  it('fails the command if that happens in every run', async () => {
+    expect(await edited(() => true)).toEqual({ failed: 1, tree: { a: 'one\nmine\nmine\nmine\n' } })
+  })
+})
+
+describe('what a commit cannot keep', () => {
+  it.each(['TMPDIR', 'XDG_CACHE_HOME'])('keeps a file that was moved to %s', async variable => {
+    const files = { a: 'data', 'go.sh': `gzip -c $1 >$${variable}/$1.gz && rm $1` }
+    const env = { [variable]: variable === 'TMPDIR' ? scratch() : cacheDirectory() }
+    const { map, tree } = await project(files, { command: 'sh go.sh {}', values: ['a'], overwrite: true, env })
+    expect((await map()).notices).toContainEqual(naming('a.gz'))
+    expect(tree()['a.old']).toBe('data')
+  })
+
+  /** Not below a temporary directory. */
+  function cacheDirectory(): string {
+    const dir = mkdtempSync('/dev/shm/nightshift-test-')
+    onTestFinished(() => rmSync(dir, { recursive: true }))
+    return dir
+  }
+
+  it.each([
+    ['true', 'ln {} b', 'hard links'],
+    ['ln a b', 'echo new >{}', 'hard links'],
+    ['true', `python3 -c 'import os; os.setxattr("a", "user.k", b"1")'; : {}`, 'extended attributes']
+  ])('reports it: %s; %s', async (setup, command, what) => {
+    const { map, sh } = await project({ a: 'a' }, { command, values: ['a'], overwrite: true })
+    sh(setup)
+    expect((await map()).notices).toEqual([naming(what)])
+  })
+
+  it.runIf(process.getuid?.() === 0)('gives a replaced file its old group', async () => {
+    const { map, sh } = await project({ a: 'a' }, { command: 'sed -i s/a/b/ {}', values: ['a'] })
+    sh('chgrp 4321 a')
+    await map()
+    expect(sh('stat -c %g a; cat a')).toBe('4321\nb')
+  })
+
+  it('names --network for a connection that fails silently', async () => {
+    const { map } = await project({}, { command: '{ : </dev/tcp/127.0.0.1/9; } 2>/dev/null; exit {}', values: [7] })
+    expect((await map()).notices).toEqual([naming('--network')])
+  })
+
+  it('reaches the SSH agent with the network', async () => {
+    const socket = join(scratch(), 'agent')
+    const server = createServer(client => client.end('hello'))
+    await new Promise<void>(resolve => server.listen(socket, resolve))
+    onTestFinished(() => void server.close())
+    const files = { 'ask.cjs': "require('net').connect(process.env.SSH_AUTH_SOCK).pipe(process.stdout)" }
+    const request = { command: [process.execPath, 'ask.cjs'], values: [1], env: { SSH_AUTH_SOCK: socket } }
+    const { results } = await (await project(files, { ...request, network: true })).map()
+    expect(results).toMatchObject([{ stdout: 'hello' }])
+  })
+})
+
+describe('backups', () => {
+  it("stay out of a repository's metadata", async () => {
+    const git = 'git -c user.name=a -c user.email=a@example.org -C'
+    const command = `${git} {} commit -qm {#} --allow-empty; git -C {} gc -q`
+    const { map, sh } = await project({}, { command, values: ['r', 'r'] })
+    sh(`git init -qb main r; ${git} r commit -qm 0 --allow-empty; git -C r branch topic`)
+    expect((await map()).failed).toBe(0)
+    const state =
+      "git branch --format='%(refname:short)'; git log --format=%s | sort; find . -name '*.old' -o -name '*_2*'"
+    expect(sh(`cd r; git fsck 2>/dev/null >&2; echo $(${state})`)).toBe('main topic 0 1 2\n')
+  })
+
+  it('are pointed out among the inputs', async () => {
+    const { map } = await project({ a: '1\n2\n' }, { command: 'sed -i 1d {}', files: ['*'] })
+    await map()
+    expect((await map({ command: 'wc -l {}' })).notices).toEqual([naming('a.old')])
+  })
+})
+
+describe('resuming', () => {
+  it.each(['wc -l {} >>counts', 'sh go.sh {}'])('replaces what a changed command appended: %s', async command => {
+    const files = { a: '\n', b: '\n', c: '\n', 'go.sh': 'wc -l $1 >>counts' }
+    const { cwd, map, sh } = await project(files, { command, files: ['?'] })
+    await map()
+    for (const name of ['a', 'c']) {
+      writeFileSync(join(cwd, name), '\n\n')
+      await map({ resume: 'ended' })
+    }
+    expect(sh('sort counts')).toBe('1 b\n2 a\n2 c\n')
+  })
+
+  it('says so if that is no longer where it was', async () => {
+    const { map, sh } = await project({ a: '\n', b: '\n' }, { command: 'wc -l {} >>counts', files: ['?'] })
+    await map()
+    sh('sort -ro counts counts; echo >>a')
+    expect((await map({ resume: 'ended' })).notices).toContainEqual(naming('counts'))
+  })
+
+  const usesQ = { 'BASH_FUNC_f%%': '() { echo $Q >$1.out; }' }
+  it.each<[string, Record<string, string>, Record<string, string>]>([
+    ['echo $Q >{}.out', { Q: '10' }, { Q: '90' }],
+    ['sh go.sh {}', { Q: '10' }, { Q: '90' }],
+    ['echo ${Q:-90} >{}.out', { Q: '10' }, {}],
+    ['f {}', { 'BASH_FUNC_f%%': '() { echo 10 >$1.out; }' }, { 'BASH_FUNC_f%%': '() { echo 90 >$1.out; }' }],
+    ['f {}', { ...usesQ, Q: '10' }, { ...usesQ, Q: '90' }]
+  ])('reruns %s for a changed variable or function, but not for an unused one', async (command, before, after) => {
+    const { cwd, map } = await project({ 'go.sh': 'echo $Q >$1.out' }, { command, values: ['a'] })
+    await map({ env: before })
+    expect((await map({ resume: 'ended', env: { ...before, UNUSED: '1' } })).skipped).toBe(1)
+    await map({ resume: 'ended', env: after })
+    expect(readFileSync(join(cwd, 'a.out'), 'utf8')).toBe('90\n')
+  })
+})
