@@ -234,7 +234,7 @@ function handleMessage(turn: Turn, peer: string, message: Message): void {
   if (message.offer !== undefined) onOffer(turn, worker, message.offer)
   else if (message.drain !== undefined) {
     worker.draining = true
-    for (const job of state.openJobs) job.awards.delete(peer)
+    for (const job of state.openJobs) job.live.awards.delete(peer)
   }
   // leases
   else if (message.bid !== undefined) onBid(turn, peer, message.bid)

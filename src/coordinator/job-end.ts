@@ -15,6 +15,7 @@ import { dropLateResults } from './verification/pipeline/apply.ts'
 import { discloseDraw, withheldResults } from './verification/pipeline/audits.ts'
 import { doubtUnaudited } from './verification/pipeline/failures.ts'
 import { demoteWorker } from './verification/pipeline/strikes.ts'
+import { newLiveState } from './live-state.ts'
 
 /** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
 export function onAssembled(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
@@ -71,33 +72,10 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   setState(turn, job, state)
   for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
   job.active.clear()
-  job.referenceQueue.clear()
-  job.resultChecksDue.clear()
   for (const key of turn.state.resultChecks)
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
-  job.awards.clear()
-  job.extraAwards.clear()
-  job.invitations.clear()
-  job.explanations.clear()
-  job.outcomes.clear()
-  job.expiries.clear()
-  job.drawnVerifiers.clear()
-  job.avoidedClasses.clear()
-  job.lacks.clear()
-  job.deliveredAt.clear()
-  job.hostMs.clear()
-  job.paidPaces.clear()
-  job.paidTimes.clear()
-  job.earnedLeases.clear()
-  job.unearnedLeases.clear()
-  job.logQuota.clear()
-  job.openBatches.clear()
-  for (const batch of job.batches.values()) discloseDraw(turn, job, batch)
-  job.batches.clear()
-  delete job.round
-  delete job.missingSince
-  delete job.isReadingDoubted
-  delete job.isTooLargeHere
+  for (const batch of job.live.batches.values()) discloseDraw(turn, job, batch)
+  job.live = newLiveState()
   if (state !== 'FAILED') job.paidChunks.clear()
   // a failed job keeps its intermediate data for a retry
   if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))

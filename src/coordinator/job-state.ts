@@ -259,8 +259,13 @@ export interface Expiries {
   readonly until: number
 }
 
+/**
+ * A job in memory has three lifetimes. `record` is stored. The chunks, their indexes and the estimates last while the
+ * job is loaded, so a retry starts from them. `live` is discarded whenever the job ends.
+ */
 export interface Job {
   readonly record: JobRecord
+  live: LiveState
   /** partitioning runs since startup */
   partitions: number
   /** task spec, once partitioned */
@@ -291,15 +296,44 @@ export interface Job {
   /** the sums that do not fit in `record.ownUncounted` */
   readonly ownOverflow: Map<string, bigint>
 
-  // market: auction rounds and awards, by worker
+  // market
   needs: RequirementsView
-  round?: Round
   roundNumber: number
   /** chunk duration announced in the last round */
   announcedMs: number
   nextRoundAt: number
   /** when the last round was opened */
   askedAt: number
+  readonly durations: Median
+  /** durations of earlier jobs of its app */
+  earlier?: { readonly jobs: number; readonly durations: Median }
+  /** recent completion times, for the throughput */
+  readonly recentDone: number[]
+
+  // verification
+  readonly policy: Policy
+  /** the class in which verified results earn reputation */
+  appClass: string
+  /** by chunk: its longest run that the end of a worker's lifetime cut off */
+  cutOffMs?: Map<number, number>
+  /** time of the last addition to `live.avoidedClasses`, number of fruitless resets, and verified chunks at that time */
+  readonly avoidance: { since: number; failedRounds: number; verified: number }
+  /** when the job last waited for missing hosts */
+  missedAt?: number
+  /** recent peak of participating or awaited untrusted hosts, and its time */
+  recentHosts?: { readonly hosts: number; readonly at: number }
+  /** paid chunks that depend on a worker or host and may need reverification, oldest first */
+  readonly paidChunks: Map<string, number[]>
+  /** paid chunks of `record.doubted` that await review */
+  readonly doubtedChunks: Set<number>
+  /** why the result checker last failed to run */
+  resultCheckFailure?: Reason
+}
+
+/** What a job knows about its workers and its checks in progress. It ends with the job. */
+export interface LiveState {
+  // market
+  round?: Round
   /** see scheduling/late-bids.ts */
   readonly invitations: Map<string, BidInvitation>
   readonly awards: Awards
@@ -315,48 +349,28 @@ export interface Job {
   readonly explanations: Map<string, readonly Reason[]>
   /** outcome of each worker's last bid */
   readonly outcomes: Map<string, BidOutcome>
-  readonly durations: Median
   /** latest duration, by host */
   readonly hostMs: Map<string, number>
   /** pace of accepted results by host, in pricing order */
   readonly paidPaces: Map<string, number>
   /** mean duration and count of those results, by host */
   readonly paidTimes: Map<string, { readonly meanMs: number; readonly count: number }>
-  /** durations of earlier jobs of its app */
-  earlier?: { readonly jobs: number; readonly durations: Median }
-  /** recent completion times, for the throughput */
-  readonly recentDone: number[]
 
   // verification
-  readonly policy: Policy
-  /** the class in which verified results earn reputation */
-  appClass: string
   /** the drawn verifier by chunk; the chunk is reserved for it meanwhile */
   readonly drawnVerifiers: Map<number, { readonly peer: string; readonly at: number; readonly ofProven: boolean }>
   /** numeric classes that failed to decide a chunk, oldest first */
   readonly avoidedClasses: Set<string>
-  /** by chunk: its longest run that the end of a worker's lifetime cut off */
-  cutOffMs?: Map<number, number>
-  /** time of the last addition, number of fruitless resets, and verified chunks at that time */
-  readonly avoidance: { since: number; failedRounds: number; verified: number }
   /** by active chunk, if results compare within a numeric class */
   readonly lacks: Map<number, ResultWait>
   /** time of the last result, by host */
   readonly deliveredAt: Map<string, number>
   /** since when half of `record.mostHosts` have been missing */
   missingSince?: number
-  /** when the job last waited for them */
-  missedAt?: number
-  /** recent peak of participating or awaited untrusted hosts, and its time */
-  recentHosts?: { readonly hosts: number; readonly at: number }
   /** results not yet batched, by worker, as epoch by chunk */
   readonly openBatches: Map<string, { readonly since: number; readonly members: Map<number, number> }>
   readonly batches: Map<string, Batch>
-  /** paid chunks that depend on a worker or host and may need reverification, oldest first */
-  readonly paidChunks: Map<string, number[]>
-  /** paid chunks of `record.doubted` that await review */
-  readonly doubtedChunks: Set<number>
-  /** some of them are being read from the store */
+  /** some of `doubtedChunks` are being read from the store */
   isReadingDoubted?: true
   /** a reference run confirmed that the app needs more memory than the coordinator has */
   isTooLargeHere?: true
@@ -364,8 +378,6 @@ export interface Job {
   readonly referenceQueue: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
-  /** why the result checker last failed to run */
-  resultCheckFailure?: Reason
 }
 
 /** An announcement that was unanswered when its round closed. */

@@ -1,15 +1,12 @@
-import { RateLimiter } from '../util/limits/rate.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
 import type { Assembly } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { predecessorPending, type Readiness } from '../model/pipeline.ts'
-import { BoundedMap } from '../util/bounded-map.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
 import { attemptsIn, isPaid } from './attempt.ts'
-import { Awards } from './awards.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { continueIngest } from './ingest.ts'
 import { adoptApp, appTerms, type ReplacementApp, specWithReplacementApp } from './job-app.ts'
@@ -25,6 +22,7 @@ import type { CoordinatorState } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { RunningHolds } from './running-holds.ts'
+import { newLiveState } from './live-state.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -220,54 +218,30 @@ export function findJob(state: CoordinatorState, id: string): Job {
   return job
 }
 
-/** Bounds per-worker lease counters, since untrusted peers can rotate keys freely. */
-const MAX_TRACKED_WORKERS = 1000
-/** Bounds per-host statistics. Exceeds the connection limit. */
-const MAX_TRACKED_HOSTS = 1000
-
 export function newJob(record: JobRecord): Job {
   return {
     record,
+    live: newLiveState(),
     ...appTerms(record),
     policy: policyOf(record.spec.config.confidence),
-    openBatches: new Map(),
-    batches: new Map(),
     chunks: [],
     partitions: 0,
     freshFrom: 0,
     needsAttempt: new Set(),
     active: new Set(),
-    resultChecksDue: new Map(),
     unpaid: new Set(),
     late: new Set(),
     owed: 0n,
     runningHolds: new RunningHolds(),
     ownOverflow: new Map(),
-    referenceQueue: new Set(),
     paidChunks: new Map(),
     doubtedChunks: new Set(),
     roundNumber: 0,
     announcedMs: 0,
     nextRoundAt: 0,
     askedAt: -Infinity,
-    awards: new Awards(),
-    drawnVerifiers: new Map(),
-    avoidedClasses: new Set(),
-    lacks: new Map(),
     avoidance: { since: 0, failedRounds: 0, verified: 0 },
-    deliveredAt: new BoundedMap(MAX_TRACKED_HOSTS),
-    expiries: new BoundedMap(MAX_TRACKED_WORKERS),
-    earnedLeases: new BoundedMap(MAX_TRACKED_WORKERS),
-    unearnedLeases: new RateLimiter(LIMITS.unearnedLeaseRate, MAX_TRACKED_HOSTS),
-    logQuota: new BoundedMap(MAX_TRACKED_HOSTS),
-    invitations: new Map(),
-    extraAwards: new Map(),
-    explanations: new Map(),
-    outcomes: new Map(),
     durations: new Median(31, record.runMs),
-    hostMs: new BoundedMap(MAX_TRACKED_HOSTS),
-    paidPaces: new BoundedMap(MAX_TRACKED_HOSTS),
-    paidTimes: new BoundedMap(MAX_TRACKED_HOSTS),
     recentDone: []
   }
 }

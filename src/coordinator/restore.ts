@@ -187,7 +187,7 @@ async function loadChunks(store: Store, state: CoordinatorState, job: Job, now: 
   }
   for await (const [id, stored] of BATCHES.entries(store, job.record.id)) {
     const batch = undisclosedBatch(id, stored)
-    if (batch !== undefined) job.batches.set(id, batch)
+    if (batch !== undefined) job.live.batches.set(id, batch)
   }
   for await (const { worker, units } of OWN_WORK.values(store, job.record.id))
     job.ownOverflow.set(worker, BigInt(units))

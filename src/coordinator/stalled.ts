@@ -67,7 +67,7 @@ function resume(turn: Turn, job: Job): void {
 }
 
 function hasAttemptInProgress(state: CoordinatorState, job: Job): boolean {
-  if (job.resultChecksDue.size > 0 && canRunReference(state, job) && whyNotChecked(state, job) === undefined)
+  if (job.live.resultChecksDue.size > 0 && canRunReference(state, job) && whyNotChecked(state, job) === undefined)
     return true
   return chunksAt(job, job.active).some(
     chunk =>
@@ -84,7 +84,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 /** The main reason why a job is blocked; undefined if it is merely between steps. */
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
-  if (job.resultChecksDue.size > 0 && !canRunReference(state, job)) {
+  if (job.live.resultChecksDue.size > 0 && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
       `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} ` +
@@ -126,13 +126,13 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   }
   const tooFew = tooFewToAgree(state, job, fitting, now)
   if (tooFew !== undefined) return tooFew
-  const extra = job.awards.size === 0 ? [...job.extraAwards.values()] : []
+  const extra = job.live.awards.size === 0 ? [...job.live.extraAwards.values()] : []
   if (extra.length > 0 && !extra.some(award => canAfford(turn, job, award)))
     return noFundsReason(turn, job, cheapestOf(extra))
-  if (job.awards.size > 0 && decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
-  if (job.awards.size > 0 && hostsAreMissing(job)) return HOSTS_MISSING
+  if (job.live.awards.size > 0 && decisiveClasses(turn, job).size > 0) return noChunkToLease(turn, job)
+  if (job.live.awards.size > 0 && hostsAreMissing(job)) return HOSTS_MISSING
   const awarded = awardedWorkers(state, job)
-  const spansClasses = job.round === undefined && byNumericClass(job, awarded).size > 1
+  const spansClasses = job.live.round === undefined && byNumericClass(job, awarded).size > 1
   return noBidFits(job) ?? (spansClasses ? classesDiffer(job, awarded) : undefined)
 }
 
@@ -165,7 +165,7 @@ function tooFewToAgree(
 /** Workers have awards, but the job lacks funds or a chunk that they may take. */
 function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
-  const awards = [...job.awards.values()]
+  const awards = [...job.live.awards.values()]
   const unaffordable = awards.filter(award => !canAfford(turn, job, award))
   if (unaffordable.length === awards.length) return noFundsReason(turn, job, cheapestOf(awards))
   const afforded = awards.flatMap(award =>
@@ -330,8 +330,8 @@ const RESERVED_CODES: readonly ReasonCode[] = [
 ]
 
 function noBidFits(job: Job): Reason | undefined {
-  if (job.round !== undefined && job.record.state !== 'STALLED') return undefined
-  const why = [...job.explanations.values()].flat()
+  if (job.live.round !== undefined && job.record.state !== 'STALLED') return undefined
+  const why = [...job.live.explanations.values()].flat()
   const code = why[0]?.code ?? 'NO_MATCHING_WORKER'
   return why.length === 0
     ? undefined

@@ -32,7 +32,7 @@ export function earnLogQuota(found: AttemptContext): void {
 
 /** Adjusts the quota of the attempt's host, and returns the remaining bytes. */
 function adjustQuota({ job, attempt }: AttemptContext, bytes: number): number {
-  const left = (job.logQuota.get(hostOf(attempt)) ?? UNEARNED_BYTES) + bytes
-  job.logQuota.set(hostOf(attempt), left)
+  const left = (job.live.logQuota.get(hostOf(attempt)) ?? UNEARNED_BYTES) + bytes
+  job.live.logQuota.set(hostOf(attempt), left)
   return left
 }

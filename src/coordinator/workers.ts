@@ -36,7 +36,7 @@ export function hasFreeSlot(worker: WorkerView | undefined): worker is WorkerVie
 export function wakeWorker({ state, woken }: Turn, worker: WorkerView): void {
   woken.push(worker.peer)
   if (!hasFreeSlot(worker)) return
-  for (const { awards } of state.openJobs) if (awards.has(worker.peer)) awards.free.add(worker.peer)
+  for (const { live } of state.openJobs) if (live.awards.has(worker.peer)) live.awards.free.add(worker.peer)
 }
 
 /** @param network its host network, if that is known */
@@ -72,10 +72,10 @@ export function onWorkerDown(turn: Turn, peer: string): void {
   delete worker.offer
   delete worker.rejection
   for (const job of state.jobs.values()) {
-    job.awards.delete(peer)
-    job.extraAwards.delete(peer)
-    job.explanations.delete(peer)
-    job.outcomes.delete(peer)
+    job.live.awards.delete(peer)
+    job.live.extraAwards.delete(peer)
+    job.live.explanations.delete(peer)
+    job.live.outcomes.delete(peer)
   }
 }
 
@@ -95,9 +95,9 @@ export function setOwnMachine(turn: Turn, peer: string, isOwn: boolean, name?: s
 export function endAwards(state: CoordinatorState, peer: string): void {
   invalidatePoolFacts(state)
   for (const job of state.jobs.values()) {
-    job.awards.delete(peer)
-    job.extraAwards.delete(peer)
-    if (job.round !== undefined) removeBidder(job.round, peer)
+    job.live.awards.delete(peer)
+    job.live.extraAwards.delete(peer)
+    if (job.live.round !== undefined) removeBidder(job.live.round, peer)
     job.nextRoundAt = 0
   }
 }

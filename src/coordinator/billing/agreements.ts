@@ -37,9 +37,9 @@ export function cannotAffordMajority(turn: Turn, job: Job): boolean {
 /** The worker's award, or the one that its bid or offer would get. */
 function expectedAward({ state, now }: Turn, job: Job, worker: WorkerView): Award {
   const { peer } = worker
-  const award = job.awards.get(peer) ?? job.extraAwards.get(peer)
+  const award = job.live.awards.get(peer) ?? job.live.extraAwards.get(peer)
   if (award !== undefined) return award
-  const price = job.round?.bids.get(peer)?.price ?? askedPrice(state, job, worker)
+  const price = job.live.round?.bids.get(peer)?.price ?? askedPrice(state, job, worker)
   return { worker: peer, price, estimatedMs: workMs(job), slots: 1, validUntil: now }
 }
 
@@ -58,7 +58,7 @@ function isUnrationed(turn: Turn, job: Job, hold: bigint, funds = fundsOf(turn, 
 
 /** Releases surplus holds if a worker is waiting for funds. Returns true if any were released. */
 export function reclaimFunds(turn: Turn, job: Job): boolean {
-  return [...job.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
+  return [...job.live.awards.values()].some(award => !canAfford(turn, job, award)) && releaseUnused(turn, job)
 }
 
 interface Agreement {

@@ -125,7 +125,7 @@ function usualMs(state: CoordinatorState, job: Job, attempt: Attempt): number {
 }
 
 function paceAt(state: CoordinatorState, job: Job, worker: string, host: string): number {
-  return Math.max(calibrationOf(state, job, worker).pace, job.paidPaces.get(host) ?? 0)
+  return Math.max(calibrationOf(state, job, worker).pace, job.live.paidPaces.get(host) ?? 0)
 }
 
 /** Takes one sample per host, not per key. */
@@ -148,7 +148,7 @@ function vouchedMs(state: CoordinatorState, job: Job, attempt: Attempt): number 
   return observedMs(attempt) * Math.min(1, (medianMeanMs(state, job) ?? mean) / mean)
 }
 
-function meanMsAt({ paidTimes, durations }: Job, host: string): number {
+function meanMsAt({ durations, live: { paidTimes } }: Job, host: string): number {
   return paidTimes.get(host)?.meanMs ?? durations.value
 }
 
@@ -164,7 +164,7 @@ function observedMs(attempt: Attempt): number {
 }
 
 /** Tracks pace in payment order: a worker could delay uploads so that fast results mask slow ones. */
-function notePace({ paidPaces, paidTimes, durations }: Job, attempt: Attempt): void {
+function notePace({ durations, live: { paidPaces, paidTimes } }: Job, attempt: Attempt): void {
   const before = paidPaces.get(hostOf(attempt)) ?? 1
   paidPaces.set(hostOf(attempt), smoothedPace(before, { ranMs: ranMs(attempt), medianMs: durations.value }))
   const { meanMs = 0, count = 0 } = paidTimes.get(hostOf(attempt)) ?? {}

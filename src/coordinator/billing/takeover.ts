@@ -85,8 +85,8 @@ export function onRejected(turn: Turn, worker: string, refusal: Refusal): void {
   invalidatePoolFacts(turn.state)
   for (const job of turn.state.openJobs) {
     // other jobs may not suit this worker at all; their next round explains
-    if (job.awards.has(worker)) recordExclusionReason(turn.state, job, worker, [view.rejection])
-    job.awards.delete(worker)
+    if (job.live.awards.has(worker)) recordExclusionReason(turn.state, job, worker, [view.rejection])
+    job.live.awards.delete(worker)
   }
   turn.warn(`a worker rejected this coordinator: ${view.rejection.text}`, { worker, code: view.rejection.code })
   if (refusal.seen !== undefined && admitHandshake(turn, worker)) onLaterIncarnation(turn, worker, refusal.seen)
@@ -224,7 +224,7 @@ function noteUnknown(turn: Turn, worker: string, receipt: SignedReceipt): boolea
 
 function stopWork(turn: Turn, worker: string): void {
   const { state } = turn
-  for (const job of state.jobs.values()) job.awards.clear()
+  for (const job of state.jobs.values()) job.live.awards.clear()
   turn.warn(behindReason(state)?.text ?? '', { worker, code: 'COORDINATOR_BEHIND' })
 }
 

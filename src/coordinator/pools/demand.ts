@@ -51,8 +51,8 @@ export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] 
     const fits = (peer: string): boolean | undefined => {
       const worker = state.workers.get(peer)
       if (worker === undefined || state.dismissed.has(peer)) return undefined
-      if (job.awards.has(peer)) return true
-      const hasDeclined = job.explanations.get(peer)?.some(({ code }) => LASTING_REFUSALS.includes(code)) === true
+      if (job.live.awards.has(peer)) return true
+      const hasDeclined = job.live.explanations.get(peer)?.some(({ code }) => LASTING_REFUSALS.includes(code)) === true
       return hasDeclined || !reportedObstacles(state, job, worker, now).every(isTransient) ? false : undefined
     }
     const waiting = Math.min(pendingChunks(job), allowed)

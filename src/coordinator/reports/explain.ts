@@ -88,7 +88,7 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
     ended || record.isWaiting === true
       ? unsuitedWorkers(state, job)
       : [...state.workers.values()]
-          .filter(worker => !job.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
+          .filter(worker => !job.live.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
           .flatMap(worker => refusedView(state, job, worker, now))
   return {
     state: record.state,
@@ -110,24 +110,24 @@ function unsuitedWorkers({ workers }: CoordinatorState, job: Job): Explanation['
 
 function refusedView(state: CoordinatorState, job: Job, worker: WorkerView, now: number): Explanation['refused'] {
   const { peer, offer } = worker
-  const hasAward = job.awards.has(peer)
+  const hasAward = job.live.awards.has(peer)
   const why = hasAward ? numericClassObstacles(job, worker) : reportedObstacles(state, job, worker, now)
-  const reasons = why.length > 0 ? why : (job.explanations.get(peer) ?? [])
+  const reasons = why.length > 0 ? why : (job.live.explanations.get(peer) ?? [])
   if (hasAward && reasons.length === 0) return []
   const price = offer === undefined ? undefined : formatByc(askedPrice(state, job, worker))
   return [{ worker: peer, ...(price === undefined ? {} : { price }), reasons }]
 }
 
 function awardedViews(turn: Turn, job: Job): readonly AwardedView[] {
-  const value = valuePerMs(job, job.awards.slots, turn.now)
-  return [...job.awards.values()].flatMap(award => {
+  const value = valuePerMs(job, job.live.awards.slots, turn.now)
+  return [...job.live.awards.values()].flatMap(award => {
     const worker = turn.state.workers.get(award.worker)
     return worker === undefined ? [] : [awardedView(turn, job, award, worker, value)]
   })
 }
 
 function awardedView(turn: Turn, job: Job, award: Award, worker: WorkerView, value: number): AwardedView {
-  const outcome = job.outcomes.get(award.worker)
+  const outcome = job.live.outcomes.get(award.worker)
   return {
     worker: award.worker,
     price: formatByc(award.price),
@@ -166,7 +166,7 @@ export function toHundredths(value: number): number {
 
 /** Why an awarded worker starts no chunk: no other node in its numeric class could verify its results. */
 function numericClassObstacles(job: Job, worker: WorkerView): readonly Reason[] {
-  if (job.avoidedClasses.has(workerClass(job, worker)))
+  if (job.live.avoidedClasses.has(workerClass(job, worker)))
     return [reason('NUMERIC_CLASS_DIFFERS', 'its numeric class has left a chunk of this job undecided')]
   return comparesByClass(job)
     ? [

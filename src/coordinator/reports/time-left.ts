@@ -28,7 +28,7 @@ function poolSpeed(state: CoordinatorState, job: Job, now: number): number {
   return poolFact(state, job, poolSpeed, () => {
     let speed = 0
     for (const worker of state.workers.values()) {
-      if (!job.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0)
+      if (!job.live.explanations.has(worker.peer) && obstacles(state, job, worker, now).length === 0)
         speed += slotsOf(worker) / paceOf(state, job, worker)
     }
     return speed

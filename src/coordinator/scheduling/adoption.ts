@@ -91,7 +91,7 @@ function keepsStanding(turn: Turn, { job, attempt }: Lapsed): boolean {
 function fitsChunk(turn: Turn, { job, chunk, attempt }: Lapsed, worker: WorkerView): boolean {
   const { numericClass = '', network, commitment, isCheck } = attempt
   const couldCopy = revealedAttempts(chunk).length > 0 && commitment === undefined && isCheck !== true
-  if (couldCopy || !isComparable(chunk, numericClass) || job.avoidedClasses.has(numericClass)) return false
+  if (couldCopy || !isComparable(chunk, numericClass) || job.live.avoidedClasses.has(numericClass)) return false
   if (![worker, { ...worker, network }].every(host => mayRun(job, chunk, host, Infinity))) return false
   return !wouldBegin(chunk) || !isOnProbation(turn, job, worker) || mayBeginAnother(turn, job, worker)
 }
@@ -101,7 +101,7 @@ function leaveBatch({ job, chunk, attempt: { commitment } }: Lapsed): void {
   if (commitment === undefined) return
   delete commitment.auditBy
   if (commitment.batch === undefined) return
-  job.batches.get(commitment.batch.id)?.members.delete(chunk.index)
+  job.live.batches.get(commitment.batch.id)?.members.delete(chunk.index)
   delete commitment.batch
   chunk.quorum = Math.max(2, chunk.quorum)
 }

@@ -104,7 +104,7 @@ export function endAttempt(
   // refund the lease: the app or other workers may be at fault, and this is bounded per chunk
   if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
     earnLeases(job, attempt.worker, 1)
-  const batch = job.batches.get(attempt.commitment?.batch?.id ?? '')
+  const batch = job.live.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
   if ((to === 'EXPIRED' && !lapses) || to === 'RECALLED')
     turn.send(attempt.worker, { recall: { attempt: id, reason: recallReason(why) } })

@@ -35,8 +35,8 @@ const MAX_BID_MS = 60_000
 
 /** Closes the job's auction round when it is due, and opens another while chunks need workers. */
 export function runAuction(turn: Turn, job: Job): void {
-  if (job.round !== undefined && roundIsOver(job.round, turn.now)) endRound(turn, job)
-  if (job.round !== undefined || turn.now < job.nextRoundAt) return
+  if (job.live.round !== undefined && roundIsOver(job.live.round, turn.now)) endRound(turn, job)
+  if (job.live.round !== undefined || turn.now < job.nextRoundAt) return
   if (isLargePool(turn.state)) job.nextRoundAt = turn.now + scanIntervalMs(turn.state)
   dropStaleAwards(turn, job)
   dropStaleInvitations(turn, job)
@@ -45,16 +45,16 @@ export function runAuction(turn: Turn, job: Job): void {
   if (pending === 0 && job.active.size === 0) return
   const asked: string[] = []
   for (const worker of turn.state.workers.values()) {
-    if (!worker.connected || job.awards.has(worker.peer)) continue
+    if (!worker.connected || job.live.awards.has(worker.peer)) continue
     const why = obstacles(turn.state, job, worker, turn.now)
     if (why.length > 0) exclude(turn, job, worker, why)
-    else if (!job.invitations.has(worker.peer)) asked.push(worker.peer)
+    else if (!job.live.invitations.has(worker.peer)) asked.push(worker.peer)
   }
   if (asked.length === 0) return
   job.roundNumber++
   job.askedAt = turn.now
   job.announcedMs = timeToAnnounce(turn.state, job, asked)
-  job.round = openRound(job.roundNumber, turn.now, asked)
+  job.live.round = openRound(job.roundNumber, turn.now, asked)
   invalidatePoolFacts(turn.state, job)
   const whose = submitterFields(turn.state, job)
   for (const peer of asked) turn.send(peer, { announce: { ...announcement(turn.state, job, peer, pending), ...whose } })
@@ -63,7 +63,7 @@ export function runAuction(turn: Turn, job: Job): void {
 /** Records why a worker is not asked. One that lacks hardware or a platform is told, once, for its owner to see. */
 function exclude(turn: Turn, job: Job, { peer, offer }: WorkerView, reasons: readonly Reason[]): void {
   const [why] = reasons
-  const isNews = why !== undefined && why.code !== job.explanations.get(peer)?.[0]?.code
+  const isNews = why !== undefined && why.code !== job.live.explanations.get(peer)?.[0]?.code
   recordExclusionReason(turn.state, job, peer, reasons)
   if (!isNews || offer === undefined || why.code !== mismatches(job.needs, offer)[0]?.code) return
   turn.send(peer, { roundResult: { ...roundResultOf(job, { kind: 'won' }), outcome: 'excluded', reason: why } })
@@ -81,7 +81,7 @@ function submitterFields({ config, signer }: CoordinatorState, { record: { user,
  */
 function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly string[]): number {
   if (priceCeiling(job) < job.record.maxPrice) return workMs(job)
-  const workers = [...job.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? [])
+  const workers = [...job.live.awards.keys(), ...asked].flatMap(peer => state.workers.get(peer) ?? [])
   const honestMs =
     hostDurations(job, workers).at(-1 - Math.floor(COALITION * independentAmong(workers))) ?? estimatedMs(job)
   return Math.min(workMs(job), Math.max(1, Math.ceil(honestMs)))
@@ -108,18 +108,18 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
 }
 
 function dropStaleAwards(turn: Turn, job: Job): void {
-  for (const [peer, award] of job.awards) {
+  for (const [peer, award] of job.live.awards) {
     const worker = turn.state.workers.get(peer)
     if (award.validUntil < turn.now || worker === undefined || obstacles(turn.state, job, worker, turn.now).length > 0)
-      job.awards.delete(peer)
+      job.live.awards.delete(peer)
   }
 }
 
 export function onBid(turn: Turn, worker: string, bid: Bid): void {
   const job = turn.state.jobs.get(bid.jobId)
   if (job === undefined) return
-  if (job.round?.number !== bid.round) return onLateBid(turn, job, worker, bid)
-  addBid(job.round, cappedBid(turn, worker, bid), priceCeilingFor(turn.state, job, worker))
+  if (job.live.round?.number !== bid.round) return onLateBid(turn, job, worker, bid)
+  addBid(job.live.round, cappedBid(turn, worker, bid), priceCeilingFor(turn.state, job, worker))
   explainRefusal(turn, job, worker)
 }
 
@@ -147,20 +147,20 @@ function onLateBid(turn: Turn, job: Job, peer: string, bid: Bid): void {
   }
   grantAward(job, { ...cappedBid(turn, peer, bid), estimatedMs: invitation.announcedMs })
   const outcome: BidOutcome = { kind: pendingChunks(job) > 0 ? 'won' : 'unneeded' }
-  job.outcomes.set(peer, outcome)
+  job.live.outcomes.set(peer, outcome)
   turn.send(peer, { roundResult: { ...roundResultOf(job, outcome), round: bid.round } })
   wakeWorker(turn, worker)
 }
 
 function grantAward(job: Job, award: Award): void {
-  job.awards.set(award.worker, award)
-  job.extraAwards.delete(award.worker)
-  job.explanations.delete(award.worker)
+  job.live.awards.set(award.worker, award)
+  job.live.extraAwards.delete(award.worker)
+  job.live.explanations.delete(award.worker)
 }
 
 /** Records a refusal immediately: excluded workers count as hosts, and any bidder can delay the end of the round. */
 function explainRefusal({ state }: Turn, job: Job, worker: string): void {
-  const why = job.round?.refusals.get(worker)
+  const why = job.live.round?.refusals.get(worker)
   if (why === undefined) return
   recordExclusionReason(state, job, worker, [why])
   invalidatePoolFacts(state, job)
@@ -170,13 +170,13 @@ export function onNoBid(turn: Turn, worker: string, refusal: NoBid): void {
   const job = turn.state.jobs.get(refusal.jobId)
   if (job !== undefined && takeInvitation(turn, job, worker, refusal.round) !== undefined)
     recordExclusionReason(turn.state, job, worker, [reasonFromWire(refusal.reason)])
-  if (job?.round?.number !== refusal.round || !job.round.waiting.has(worker)) return
-  addRefusal(job.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
+  if (job?.live.round?.number !== refusal.round || !job.live.round.waiting.has(worker)) return
+  addRefusal(job.live.round, worker, truncatedWorkerReason(turn.state, worker, reasonFromWire(refusal.reason)))
   explainRefusal(turn, job, worker)
   const price = refusal.extraPrice
-  if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.extraAwards.delete(worker)
+  if (price === undefined || price > priceCeilingFor(turn.state, job, worker)) job.live.extraAwards.delete(worker)
   else
-    job.extraAwards.set(worker, {
+    job.live.extraAwards.set(worker, {
       worker,
       price,
       estimatedMs: job.announcedMs,
@@ -192,12 +192,12 @@ function slotsBid(round: Round): number {
 }
 
 function endRound(turn: Turn, job: Job): void {
-  if (job.round === undefined) return
+  if (job.live.round === undefined) return
   // do not recreate state for workers that left during the round
   const isConnected = (worker: string): boolean => turn.state.workers.get(worker)?.connected === true
-  const value = valuePerMs(job, job.awards.slots + slotsBid(job.round), turn.now)
+  const value = valuePerMs(job, job.live.awards.slots + slotsBid(job.live.round), turn.now)
   const { ranking, refusals, outcomes } = closeRound(
-    job.round,
+    job.live.round,
     bid => costTerms(turn, job, turn.state.workers.get(bid.worker), bid, value),
     executionsWanted(job)
   )
@@ -211,13 +211,13 @@ function endRound(turn: Turn, job: Job): void {
   for (const [worker, why] of refusals) if (isConnected(worker)) recordExclusionReason(turn.state, job, worker, [why])
   for (const [worker, outcome] of outcomes) {
     if (!isConnected(worker)) continue
-    job.outcomes.set(worker, outcome)
+    job.live.outcomes.set(worker, outcome)
     turn.send(worker, { roundResult: roundResultOf(job, outcome) })
   }
   // first round only, or workers that never respond would be awaited repeatedly
-  const silent = job.roundNumber === 1 ? job.round.waiting : []
-  extendInvitations(turn, job, job.round)
-  delete job.round
+  const silent = job.roundNumber === 1 ? job.live.round.waiting : []
+  extendInvitations(turn, job, job.live.round)
+  delete job.live.round
   invalidatePoolFacts(turn.state, job)
   countHosts(turn, job, silent)
   job.nextRoundAt = turn.now + (ranking.length > 0 && refusals.size === 0 ? 0 : REOPEN_MS)

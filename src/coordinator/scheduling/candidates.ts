@@ -40,7 +40,7 @@ export class LeaseCandidates {
   sample(): void {
     if (scansPool(this.#turn)) return
     const { workers, chance } = this.#turn.state
-    const { free } = this.#job.awards
+    const { free } = this.#job.live.awards
     for (let sampled = 0; sampled < SAMPLE_SIZE;) {
       const peer = free.sample(chance)
       if (peer === undefined) return
@@ -59,11 +59,11 @@ export class LeaseCandidates {
   }
 
   #scan(): void {
-    for (const peer of this.#job.awards.keys()) this.#add(peer)
+    for (const peer of this.#job.live.awards.keys()) this.#add(peer)
   }
 
   #add(peer: string): void {
-    const award = this.#job.awards.get(peer)
+    const award = this.#job.live.awards.get(peer)
     if (award === undefined || this.#workers.has(peer) || !canTakeLease(this.#turn, this.#job, award)) return
     this.#awards.push(award)
     this.#workers.add(peer)

@@ -25,7 +25,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
   if (leaseQuotaObstacle(turn.state, job, worker, turn.now) !== undefined) return 0
   if (lifetimeObstacle(turn.state, job, worker, turn.now).length > 0) return 0
   if (circuitOf(reputationOf(turn.state, worker.peer), turn.now) === 'half-open') return 1 - inFlight.size
-  if (isOnTrial(job.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
+  if (isOnTrial(job.live.expiries.get(worker.peer))) return 1 - inFlight.ofJob(job.record.id)
   const slots = Math.min(award.slots, worker.offer?.slotsTotal ?? 0)
   const left = job.record.chunkCount - job.record.verified - job.record.failed
   const { resultBatchMs } = billingPolicy(turn.state, job, worker.peer)
@@ -33,7 +33,7 @@ export function leasesLeft(turn: Turn, job: Job, award: Award, worker: WorkerVie
     roundTripMs: Math.max(worker.overheadMs, worker.roundTripMs, resultBatchMs),
     chunkMs: (job.durations.count > 0 ? job.durations.value : workMs(job)) * paceOf(turn.state, job, worker),
     chunksLeft: left * plannedReplicas(job),
-    workers: job.awards.slots
+    workers: job.live.awards.slots
   })
   const ahead = Math.min(depth, leasesByReputation(turn, job, worker.peer)) * slots
   const capacity = Math.min(ahead, leasesByDisk(turn, job, worker)) - inFlight.ofJob(job.record.id)

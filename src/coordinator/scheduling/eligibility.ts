@@ -40,7 +40,7 @@ function blocks(attempt: Attempt, now: number): boolean {
 
 export function awardedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return poolFact(state, job, awardedWorkers, () =>
-    [...job.awards.keys()].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
+    [...job.live.awards.keys()].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
   )
 }
 
@@ -50,9 +50,9 @@ export function awardedWorkers(state: CoordinatorState, job: Job): readonly Work
  */
 export function participants(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return poolFact(state, job, participants, () => {
-    const { round } = job
+    const { round } = job.live
     if (round === undefined) return awardedWorkers(state, job)
-    const peers = new Set([...job.awards.keys(), ...round.waiting, ...round.bids.keys()])
+    const peers = new Set([...job.live.awards.keys(), ...round.waiting, ...round.bids.keys()])
     return [...peers].map(peer => state.workers.get(peer)).filter(worker => worker !== undefined)
   })
 }

@@ -47,7 +47,7 @@ export function longRunMs(job: Job): number {
  * The latest chunk duration of each of these workers' hosts, ascending. Departed hosts are ignored, or attackers could
  * gain a majority by changing address.
  */
-export function hostDurations({ hostMs }: Job, workers: readonly WorkerView[]): readonly number[] {
+export function hostDurations({ live: { hostMs } }: Job, workers: readonly WorkerView[]): readonly number[] {
   const hosts = new Set(workers.map(hostOf))
   return [...hosts].flatMap(host => hostMs.get(host) ?? []).sort((a, b) => a - b)
 }

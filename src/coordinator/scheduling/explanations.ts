@@ -24,6 +24,6 @@ export function recordExclusionReason(
 ): void {
   // decisions use only the first reason; reports recompute the rest
   const kept = reasons.slice(0, 1).map(why => truncatedWorkerReason(state, worker, why))
-  if (job.explanations.get(worker)?.[0]?.code !== kept[0]?.code) invalidatePoolFacts(state, job)
-  job.explanations.set(worker, kept)
+  if (job.live.explanations.get(worker)?.[0]?.code !== kept[0]?.code) invalidatePoolFacts(state, job)
+  job.live.explanations.set(worker, kept)
 }

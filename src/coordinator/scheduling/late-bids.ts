@@ -16,19 +16,19 @@ export function extendInvitations({ state }: Turn, job: Job, round: Round): void
   if (!isLargePool(state)) return
   const invitation = { round: round.number, sentAt: job.askedAt, announcedMs: job.announcedMs }
   for (const peer of round.waiting)
-    if (!billingPolicy(state, job, peer).usesEscrow) job.invitations.set(peer, invitation)
+    if (!billingPolicy(state, job, peer).usesEscrow) job.live.invitations.set(peer, invitation)
 }
 
 export function dropStaleInvitations(turn: Turn, job: Job): void {
-  for (const [peer, invitation] of job.invitations)
-    if (!isValid(turn, job, peer, invitation)) job.invitations.delete(peer)
+  for (const [peer, invitation] of job.live.invitations)
+    if (!isValid(turn, job, peer, invitation)) job.live.invitations.delete(peer)
 }
 
 /** Removes and returns a worker's invitation to a closed round, if it may still answer. */
 export function takeInvitation(turn: Turn, job: Job, peer: string, round: number): BidInvitation | undefined {
-  const invitation = job.invitations.get(peer)
+  const invitation = job.live.invitations.get(peer)
   if (invitation?.round !== round) return undefined
-  job.invitations.delete(peer)
+  job.live.invitations.delete(peer)
   return isValid(turn, job, peer, invitation) ? invitation : undefined
 }
 

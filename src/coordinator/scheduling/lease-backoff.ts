@@ -12,13 +12,13 @@ const EXPIRY_BACKOFF: Backoff = { firstMs: 60_000, maxMs: 3_600_000 }
  * Records an expired or lost lease. All in one turn count as one, since a disconnect or restart loses them together.
  */
 export function recordLeaseExpiry(turn: Turn, job: Job, worker: string, pauses = EXPIRY_BACKOFF): void {
-  const before = job.expiries.get(worker)
+  const before = job.live.expiries.get(worker)
   if (before?.lastAt === turn.now) return
   const inARow = (before?.inARow ?? 0) + 1
   const pause = inARow < MAX_CONSECUTIVE_EXPIRIES ? 0 : backoff(pauses, inARow - MAX_CONSECUTIVE_EXPIRIES + 1, 0.5)
-  job.expiries.set(worker, { inARow, lastAt: turn.now, until: turn.now + pause })
+  job.live.expiries.set(worker, { inARow, lastAt: turn.now, until: turn.now + pause })
   invalidatePoolFacts(turn.state, job)
-  if (pause > 0) job.awards.delete(worker)
+  if (pause > 0) job.live.awards.delete(worker)
 }
 
 /** Shorter backoff for declined leases: the worker may just be busy elsewhere. */
@@ -28,12 +28,12 @@ const DECLINE_WINDOW_MS = 1000
 
 /** Records a declined lease. Taking and declining leases is free for an attacker, and fills the journal. */
 export function recordLeaseDecline(turn: Turn, job: Job, worker: string): void {
-  if (turn.now - (job.expiries.get(worker)?.lastAt ?? -Infinity) >= DECLINE_WINDOW_MS)
+  if (turn.now - (job.live.expiries.get(worker)?.lastAt ?? -Infinity) >= DECLINE_WINDOW_MS)
     recordLeaseExpiry(turn, job, worker, DECLINE_BACKOFF)
 }
 
 /** The reason, if the worker is in backoff for this job. */
-export function leaseBackoffReason({ expiries }: Job, worker: string, now: number): Reason | undefined {
+export function leaseBackoffReason({ live: { expiries } }: Job, worker: string, now: number): Reason | undefined {
   const found = expiries.get(worker)
   if (!isOnTrial(found) || found.until <= now) return undefined
   return reason(

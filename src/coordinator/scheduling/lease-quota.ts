@@ -14,11 +14,11 @@ const UNEARNED = LIMITS.unearnedLeaseRate
 /** Leases earned per accepted result. */
 export const LEASES_PER_RESULT = 4
 
-export function earnLeases({ earnedLeases }: Job, worker: string, count: number): void {
+export function earnLeases({ live: { earnedLeases } }: Job, worker: string, count: number): void {
   earnedLeases.set(worker, (earnedLeases.get(worker) ?? 0) + count)
 }
 
-function hasEarnedLeases({ earnedLeases }: Job, worker: string): boolean {
+function hasEarnedLeases({ live: { earnedLeases } }: Job, worker: string): boolean {
   return (earnedLeases.get(worker) ?? 0) > 0
 }
 
@@ -27,8 +27,8 @@ export function spendLease({ state, now }: Turn, job: Job, worker: WorkerView): 
   const { peer } = worker
   if (isOwnOrAllowlisted(state, peer)) return
   if (hasEarnedLeases(job, peer)) earnLeases(job, peer, -1)
-  else job.unearnedLeases.of(hostOf(worker), now).take(1, now)
-  if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.awards.delete(peer)
+  else job.live.unearnedLeases.of(hostOf(worker), now).take(1, now)
+  if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.live.awards.delete(peer)
 }
 
 /** Penalty for a wrong or unreadable result, which may have taken minutes to check. */
@@ -45,9 +45,11 @@ export function chargeRejectedResult(
 ): boolean {
   const { worker } = attempt
   if (isOwnOrAllowlisted(state, worker)) return true
-  const earned = job.earnedLeases.get(worker) ?? 0
+  const earned = job.live.earnedLeases.get(worker) ?? 0
   earnLeases(job, worker, -Math.min(earned, WORKER_PENALTY))
-  return earned >= WORKER_PENALTY || job.unearnedLeases.of(hostOf(attempt), now).take(HOST_PENALTY[verdict], now) === 0
+  return (
+    earned >= WORKER_PENALTY || job.live.unearnedLeases.of(hostOf(attempt), now).take(HOST_PENALTY[verdict], now) === 0
+  )
 }
 
 const QUOTA_EXHAUSTED = reason(
@@ -64,6 +66,6 @@ export function leaseQuotaObstacle(
   now: number
 ): Reason | undefined {
   const { peer } = worker
-  const isUsedUp = job.unearnedLeases.isExceeded(hostOf(worker), now)
+  const isUsedUp = job.live.unearnedLeases.isExceeded(hostOf(worker), now)
   return isUsedUp && !hasEarnedLeases(job, peer) && !isOwnOrAllowlisted(state, peer) ? QUOTA_EXHAUSTED : undefined
 }

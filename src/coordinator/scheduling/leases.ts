@@ -74,7 +74,7 @@ export function leaseChunks(turn: Turn): void {
 
 /** Awards of workers that have capacity and were drawn to verify a chunk. */
 function drawnAwards({ job, candidates }: SchedulableJob): readonly Award[] {
-  const drawn = new Set([...job.drawnVerifiers.values()].map(({ peer }) => peer))
+  const drawn = new Set([...job.live.drawnVerifiers.values()].map(({ peer }) => peer))
   return candidates.current().filter(({ worker }) => drawn.has(worker))
 }
 
@@ -98,7 +98,7 @@ function schedulableJob(turn: Turn, job: Job): SchedulableJob | undefined {
   if (job.record.mostHosts !== undefined) countHosts(turn, job)
   const classes = once(() => poolFact(turn.state, job, decisiveClasses, () => decisiveClasses(turn, job)))
   if (!open.some(({ worker }) => decidesItsClass(turn, job, worker)) && classes().size === 0) return undefined
-  const value = valuePerMs(job, job.awards.slots, turn.now)
+  const value = valuePerMs(job, job.live.awards.slots, turn.now)
   return {
     jobId: job.record.id,
     user: job.record.user,

@@ -71,7 +71,7 @@ export function onDecline(turn: Turn, worker: string, id: AttemptId | undefined,
   const { job, chunk } = found
   if (TRANSIENT_DECLINES.includes(why.code)) {
     if (workerPolicy(turn.state, worker).backsOffOnDecline) recordLeaseDecline(turn, job, worker)
-    job.awards.delete(worker)
+    job.live.awards.delete(worker)
     // it still counts as a potential verifier
     if (why.code === 'CREDIT_LIMIT') recordExclusionReason(turn.state, job, worker, [why])
     // bound the delay, or all other bids would expire and leave the job to colluders
@@ -240,7 +240,7 @@ export function expireAttempts(turn: Turn, job: Job): void {
       }
       recordLeaseExpiry(turn, job, attempt.worker)
       // require a new bid: a dead connection looks alive for a while, and further leases would expire too
-      job.awards.delete(attempt.worker)
+      job.live.awards.delete(attempt.worker)
       endAttempt(turn, found, 'EXPIRED', expiryReason(turn, attempt), { lapses })
       failExhaustedChunk(turn, job, chunk, 'LEASE_EXPIRED')
     }

@@ -40,8 +40,8 @@ export function scansPool(turn: Turn): boolean {
 export function poolFact<T>(state: CoordinatorState, job: Job, key: (...args: never[]) => T, compute: () => T): T {
   if (!isLargePool(state)) return compute()
   let facts = state.poolFacts.get(job)
-  if (facts?.awardsVersion !== job.awards.version) {
-    facts = { awardsVersion: job.awards.version, values: new Map() }
+  if (facts?.awardsVersion !== job.live.awards.version) {
+    facts = { awardsVersion: job.live.awards.version, values: new Map() }
     state.poolFacts.set(job, facts)
   }
   if (!facts.values.has(key)) facts.values.set(key, compute())

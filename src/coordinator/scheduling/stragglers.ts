@@ -34,7 +34,7 @@ import { isLargePool } from './pool-scans.ts'
 export function copyStragglers(turn: Turn, job: Job): void {
   const hasMore = job.needsAttempt.size > 0 || (job.freshFrom < job.chunks.length && !isAtParallelLimit(job))
   if (job.active.size === 0 || (hasMore && !areMostIdle(turn, job))) return
-  const free = [...job.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
+  const free = [...job.live.awards.values()].filter(({ worker }) => hasFreeSlot(turn.state.workers.get(worker)))
   // the common case; scanning all chunks on every tick would dominate CPU time
   if (free.length === 0) return
   const expectedMs = expectedDurations(job)
@@ -127,7 +127,7 @@ const OVERLOADED_MIN_AGE_MS = 60_000
 /** If late own workers make up most of a large pool, they share a bottleneck, and copies would add to its load. */
 function isOwnPoolOverloaded({ state }: Turn, job: Job, late: ReadonlySet<string>): boolean {
   if (!isLargePool(state)) return false
-  return 2 * [...late].filter(peer => state.ownMachines.has(peer)).length > job.awards.size
+  return 2 * [...late].filter(peer => state.ownMachines.has(peer)).length > job.live.awards.size
 }
 
 const CERTAIN_DRAWS = 8
@@ -160,7 +160,7 @@ function copyOnCoordinator(turn: Turn, job: Job, chunk: Chunk, idle: readonly Aw
  */
 function areMostIdle({ state }: Turn, job: Job): boolean {
   const workers = participants(state, job)
-  const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.awards.has(peer))
+  const idle = workers.filter(({ peer, inFlight }) => inFlight.size === 0 && job.live.awards.has(peer))
   return 2 * independentAmong(idle) > presentHostCount(state, job)
 }
 
@@ -203,7 +203,7 @@ function drawCopyWorker(
   const proven = eligible.filter(worker => verifiers.has(worker))
   const [all, ready] = proven.length > 0 ? [[...verifiers], proven] : [participants(turn.state, job), eligible]
   const drawn = isCheck ? drawVerifier(turn, job, chunk, all, ready) : drawByHost(ready, turn.state.chance)
-  return drawn === undefined ? undefined : job.awards.get(drawn.peer)
+  return drawn === undefined ? undefined : job.live.awards.get(drawn.peer)
 }
 
 /** Like `drawCopyWorker` for a copy that is no check, by rejection sampling. It may miss a rare eligible worker. */
@@ -218,12 +218,12 @@ function copySampler(turn: Turn, job: Job, idle: readonly Award[]): (chunk: Chun
     const isEligible = (worker: WorkerView): boolean =>
       (preferred.size === 0 || preferred.has(worker)) && mayCopy(turn, job, chunk, worker, allProven)
     const drawn = hosts.sample(group => group.filter(isEligible), turn.state.chance)
-    return drawn === undefined ? undefined : job.awards.get(drawn.peer)
+    return drawn === undefined ? undefined : job.live.awards.get(drawn.peer)
   }
 }
 
 function mayCopy(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView, proven: () => readonly WorkerView[]): boolean {
-  const award = job.awards.get(worker.peer)
+  const award = job.live.awards.get(worker.peer)
   // it may have got a copy just now
   if (award === undefined || !hasFreeSlot(worker) || !mayRun(job, chunk, worker, turn.now)) return false
   return mayCheck(turn, job, chunk, worker) && mayBegin(turn, job, chunk, worker, proven) && canAfford(turn, job, award)

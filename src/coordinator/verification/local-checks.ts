@@ -37,7 +37,7 @@ export function canRunReference(state: CoordinatorState, job: Job, numericClass?
     (job.needs.platform !== 'host' || hasTools(state, job)) &&
     (job.needs.platform !== 'docker' || hasContainers(state, job)) &&
     hasGpus(state, job) &&
-    job.isTooLargeHere !== true &&
+    job.live.isTooLargeHere !== true &&
     (numericClass === undefined || numericClass === coordinatorClass(state, job))
   )
 }

@@ -144,7 +144,7 @@ describe('per-host disk quota for unchecked results', () => {
     const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [AttemptContext]
     Object.assign(state.config, { platforms: [job.needs.platform] })
     job.active.add(chunk.index)
-    job.resultChecksDue.set(chunk.index, 0)
+    job.live.resultChecksDue.set(chunk.index, 0)
     const stateLater = (): unknown => {
       for (const ms of [0, 2000]) reviewStalled(new Turn(state, bench.now + ms), job)
       return [job.record.state, job.record.reason?.code]

@@ -71,7 +71,7 @@ describe('a coordinator that does not pay', () => {
       expect(net.coordinator.workers.get(name)?.settleAsked).toBe(true)
     }
     const job = net.coordinator.jobs.get(JOB)
-    expect([...(job?.explanations.values() ?? [])].flat().map(why => why.code)).toContain('CREDIT_LIMIT')
+    expect([...(job?.live.explanations.values() ?? [])].flat().map(why => why.code)).toContain('CREDIT_LIMIT')
     expect(job?.record.decided).toBeLessThan(22)
     net.withholdReceipts = false
     for (const name of ['w1', 'w2']) net.reconnect(name)

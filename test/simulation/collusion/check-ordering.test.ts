@@ -68,8 +68,8 @@ it('a verifier drawn before the reveal does not count as a check', () => {
   const accomplice = second?.worker === 'x0' ? 'x1' : 'x0'
   // The accomplice is drawn while it has no free slot. The end of a round tells the attackers that the chunk is still
   // waiting.
-  const award = Object.assign(job.awards.get(accomplice) ?? {}, { slots: 0 })
-  job.drawnVerifiers.set(0, { peer: accomplice, at: net.now, ofProven: true })
+  const award = Object.assign(job.live.awards.get(accomplice) ?? {}, { slots: 0 })
+  job.live.drawnVerifiers.set(0, { peer: accomplice, at: net.now, ofProven: true })
   net.onCoordinator(declined('new', { jobId: ID, chunk: 0, epoch: 1 }))
   expect(openAttempts(chunk())).toHaveLength(1)
   show()

@@ -47,8 +47,8 @@ it('false failures do not end a dispute in a failing job while other hosts rebid
   net.run(10_000, () => chunk.attempts.length > 2)
   job.record.failed = 1
   chunk.appFailures = ['earlier']
-  job.round = openRound(9, net.now, [...job.awards.keys()])
-  job.awards.clear()
+  job.live.round = openRound(9, net.now, [...job.live.awards.keys()])
+  job.live.awards.clear()
   const failure = { failureClass: 'app', reason: reason('EXIT_NONZERO', ''), exitCode: 1, stderrTail: '' }
   for (const attempt of chunk.attempts.slice(2))
     onFailed(new Turn(net.coordinator, net.now), { job, chunk, attempt }, failure)

@@ -70,7 +70,7 @@ it('colluders gain nothing while another coordinator keeps honest hosts busy', (
   const record = submit(60)
   net.quiet(1000)
   // As in mid-job, every host has a known chunk duration.
-  for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.hostMs.set(host, 1000)
+  for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.live.hostMs.set(host, 1000)
   liars.haveBegun = true
   net.quiet(75_000)
   // The first draw still selects the accomplice at the usual rate.

@@ -26,7 +26,7 @@ function pool(proven: readonly string[], trusted: readonly string[] = []): Simul
 }
 
 /** The workers that have an audit, or are drawn for one. */
-function auditors({ chunks, drawnVerifiers }: Job): readonly (string | undefined)[] {
+function auditors({ chunks, live: { drawnVerifiers } }: Job): readonly (string | undefined)[] {
   return chunks
     .filter(({ audit }) => audit !== undefined)
     .map(({ index, attempts }) => attempts[1]?.worker ?? drawnVerifiers.get(index)?.peer)
@@ -79,7 +79,7 @@ it('expensive proven hosts do not count towards the proven half while rebidding'
   net.submit(simulatedJob(ID, CONFIG, BUDGET), 150)
   net.quiet(2000)
   const job = net.coordinator.jobs.get(ID) as Job
-  net.run(60_000, ({ round }) => expensive.every(name => round?.waiting.has(name) === true))
+  net.run(60_000, ({ live }) => expensive.every(name => live.round?.waiting.has(name) === true))
   const turn = new Turn(net.coordinator, net.now)
   expect(provenAwards(turn, job)).toHaveLength(8)
   expect(provenVerifiers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
@@ -124,7 +124,7 @@ it.each(['are too dear', 'have to pause'])('a few proven hosts do not count as h
     for (let i = 0; i < 3; i++)
       for (const name of away) recordLeaseExpiry(new Turn(net.coordinator, net.now + i), job, name)
   const turn = new Turn(net.coordinator, net.now)
-  expect(job.awards.size).toBe(4)
+  expect(job.live.awards.size).toBe(4)
   expect(provenVerifiers(turn, job, job.chunks[0] as Chunk, () => provenAwards(turn, job))).toEqual([])
 })
 

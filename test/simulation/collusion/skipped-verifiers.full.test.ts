@@ -27,7 +27,7 @@ function attacked(seed: number, free: number) {
   const record = simulatedJob(ID, CONFIG, BUDGET)
   net.submit(record, 1)
   // As in mid-job, every host has a known chunk duration.
-  for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.hostMs.set(host, 100)
+  for (const host of net.workers.keys()) net.coordinator.jobs.get(ID)?.live.hostMs.set(host, 100)
   return { net, record }
 }
 
@@ -174,7 +174,7 @@ it('finishing only a run that predates the check does not count as delivering', 
   const job = net.coordinator.jobs.get(ID) as Job
   const all = [...net.coordinator.workers.values()]
   const isAmongFew = (deliveredAfterMs: number): boolean => {
-    for (const { peer } of all) job.deliveredAt.set(peer, net.now + deliveredAfterMs)
+    for (const { peer } of all) job.live.deliveredAt.set(peer, net.now + deliveredAfterMs)
     const chunk = { ...(job.chunks[0] as Chunk) }
     const ready = all.filter(({ peer }) => !chunk.attempts.some(({ worker }) => worker === peer)).slice(0, 1)
     for (let draw = 0; draw < 5; draw++) {

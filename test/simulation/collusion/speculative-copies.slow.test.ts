@@ -119,7 +119,7 @@ it('decides a result whose batch passed while the result checker awaited the fil
   }
   net.addWorker('w', { taskMs: 100, slots: 4 })
   net.run(30_000)
-  expect([held.length, job?.batches.size]).toEqual([1, 0])
+  expect([held.length, job?.live.batches.size]).toEqual([1, 0])
   net.onCoordinator = handle
   for (const event of held) handle(event)
   net.run(120_000)

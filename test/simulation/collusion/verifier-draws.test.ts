@@ -48,20 +48,20 @@ it('a drawn verifier keeps its check while its bid is pending', () => {
   net.quiet(100)
   const config = Object.assign(record.spec.config, { parallel: 0 })
   net.submit(record, 8)
-  net.run(9000, ({ awards }) => awards.size > 0)
+  net.run(9000, ({ live }) => live.awards.size > 0)
   // As after a minute of work: awards granted together expire together.
   const job = net.coordinator.jobs.get(ID) as Job
-  for (const [peer, award] of job.awards) {
-    job.hostMs.set(peer, 10)
-    if (peer.startsWith('w')) job.awards.set(peer, { ...award, validUntil: 0 })
+  for (const [peer, award] of job.live.awards) {
+    job.live.hostMs.set(peer, 10)
+    if (peer.startsWith('w')) job.live.awards.set(peer, { ...award, validUntil: 0 })
   }
-  net.run(9000, ({ round }) => round !== undefined)
+  net.run(9000, ({ live }) => live.round !== undefined)
   config.parallel = 8
   net.quiet(100)
-  const drawn = [...job.drawnVerifiers].filter(([, { peer }]) => peer.startsWith('w'))
+  const drawn = [...job.live.drawnVerifiers].filter(([, { peer }]) => peer.startsWith('w'))
   expect(drawn.length).toBeGreaterThan(0)
   net.quiet(1700)
-  expect([...job.drawnVerifiers]).toEqual(drawn)
+  expect([...job.live.drawnVerifiers]).toEqual(drawn)
 })
 
 it('colluders cannot price honest workers out by inflating run times', () => {
@@ -72,7 +72,7 @@ it('colluders cannot price honest workers out by inflating run times', () => {
   record.runMs.push(100, 100, 100, 160, 160, 160, 160)
   net.submit(record, 100)
   net.quiet(50)
-  expect(net.coordinator.jobs.get(ID)?.awards.size).toBe(7)
+  expect(net.coordinator.jobs.get(ID)?.live.awards.size).toBe(7)
 })
 
 it.each([

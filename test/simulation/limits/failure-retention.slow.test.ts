@@ -93,7 +93,7 @@ it('truncates a long offer in explanations, which are rebuilt every turn', () =>
   net.onCoordinator({ kind: 'peer-up', peer: 'x', role: 'worker' })
   net.onCoordinator({ kind: 'message', peer: 'x', message: { offer: { ...OFFER, platforms } } })
   net.submit(simulatedJob(ID), 1)
-  expect(net.coordinator.jobs.get(ID)?.explanations.get('x')?.[0]?.text.length).toBeLessThan(400)
+  expect(net.coordinator.jobs.get(ID)?.live.explanations.get('x')?.[0]?.text.length).toBeLessThan(400)
 })
 
 it('bounds the refusal text kept for untrusted workers, but not for trusted ones', () => {
@@ -107,10 +107,10 @@ it('bounds the refusal text kept for untrusted workers, but not for trusted ones
     handleCoordinatorEvent(turn, { kind: 'message', peer: `x${i}`, message })
   }
   net.onCoordinator({ kind: 'tick' })
-  const kept = [...jobs.values()].flatMap(({ explanations }) => [...explanations.values()].flat())
+  const kept = [...jobs.values()].flatMap(({ live }) => [...live.explanations.values()].flat())
   expect(kept.filter(({ code }) => code === 'BUSY')).toHaveLength(60 * 200)
   expect(kept.reduce((sum, { text }) => sum + text.length, 0)).toBeLessThan(5_000_000)
-  expect(jobs.get('j-0')?.explanations.get('x0')?.[0]?.text).toBe(LONG)
+  expect(jobs.get('j-0')?.live.explanations.get('x0')?.[0]?.text).toBe(LONG)
 })
 
 it('an ended job drops per-bidder state', () => {
@@ -118,7 +118,7 @@ it('an ended job drops per-bidder state', () => {
   net.addWorker('x', { taskMs: 100_000, isSilent: () => true })
   net.submit(simulatedJob(ID, { replicas: 1 }), 1)
   net.run(15_000)
-  const { outcomes, expiries } = net.coordinator.jobs.get(ID) as Job
+  const { outcomes, expiries } = (net.coordinator.jobs.get(ID) as Job).live
   expect([outcomes.size, expiries.size]).toEqual([1, 1])
   net.onCoordinator({ kind: 'abort', jobId: ID })
   expect([outcomes.size, expiries.size]).toEqual([0, 0])

@@ -35,7 +35,7 @@ describe('per-host quota for unacknowledged receipts', () => {
     leaveReceipts(net, 400)
     runJob(net, HOST)
     expect(net.coordinator.jobs.get(ID)?.record.executions).toBe(0)
-    expect(net.coordinator.jobs.get(ID)?.explanations.get('w')?.[0]?.text).toContain('receipts')
+    expect(net.coordinator.jobs.get(ID)?.live.explanations.get('w')?.[0]?.text).toContain('receipts')
   })
 
   it.each([

@@ -205,8 +205,8 @@ it('verifier selection for an often reassigned chunk is not quadratic in workers
   const job = jobs.get(ID) as Job
   const lender = 'lender'
   network.onCoordinator({ kind: 'peer-up', peer: lender, role: 'worker' })
-  job.explanations.set(lender, [{ code: 'CREDIT_LIMIT', text: '' }])
-  job.extraAwards.set(lender, { worker: lender, price: 1n, estimatedMs: 1, slots: 1, validUntil: Infinity })
+  job.live.explanations.set(lender, [{ code: 'CREDIT_LIMIT', text: '' }])
+  job.live.extraAwards.set(lender, { worker: lender, price: 1n, estimatedMs: 1, slots: 1, validUntil: Infinity })
   const chunk = { ...(job.chunks[0] as Chunk), epoch: 10 }
   const turn = new Turn(network.coordinator, network.now)
   const lookups = vi.spyOn(workers, 'get')
@@ -221,7 +221,7 @@ it('an ended job drops refusal reasons, which can take kilobytes per worker', ()
   network.onCoordinator({ kind: 'message', peer: 'stranger', message: { refusal: { reason } } })
   network.submit(simulatedJob(ID, { replicas: 1 }), 1)
   network.run(1000)
-  const { explanations } = network.coordinator.jobs.get(ID) as Job
+  const { explanations } = (network.coordinator.jobs.get(ID) as Job).live
   expect(explanations.get('stranger')).toEqual([reason])
   network.onCoordinator({ kind: 'abort', jobId: ID })
   expect(explanations.size).toBe(0)

@@ -62,7 +62,7 @@ it('judges a bid by the announced duration even if the estimate grows during the
   for (let i = 0; i < 5; i++) job.durations.add(60_000)
   const price = chunkPrice(job.needs, 60_000, 4000)
   tell({ bid: { jobId: ID, round: job.roundNumber, price, slots: 1, validForMs: 60_000 } })
-  expect(job.outcomes.get('usurer')?.kind).toBe('too-dear')
+  expect(job.live.outcomes.get('usurer')?.kind).toBe('too-dear')
 })
 
 it('drops the state of workers that leave during an auction', () => {
@@ -74,7 +74,7 @@ it('drops the state of workers that leave during an auction', () => {
     network.addWorker(`gone${i}`, { taskMs: 100, diesAt: network.now + 5 + i })
     network.quiet(3000)
   }
-  const { explanations, outcomes } = network.coordinator.jobs.get(ID) ?? expect.fail()
+  const { explanations, outcomes } = (network.coordinator.jobs.get(ID) ?? expect.fail()).live
   expect([...explanations.keys(), ...outcomes.keys()].filter(name => name !== 'stays')).toEqual([])
 })
 

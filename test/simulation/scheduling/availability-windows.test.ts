@@ -48,6 +48,6 @@ it.each([[['friend']], [['s0', 's1']]])(
     net.submit(simulatedJob(ID, { replicas: 1 }, 100_000_000_000n), 100)
     net.quiet(60_000)
     withLaptops(50_000, net).quiet(5000)
-    expect(net.coordinator.jobs.get(ID)?.explanations.get('w0')).toMatchObject([{ code: 'FREE_TIME_TOO_SHORT' }])
+    expect(net.coordinator.jobs.get(ID)?.live.explanations.get('w0')).toMatchObject([{ code: 'FREE_TIME_TOO_SHORT' }])
   }
 )

@@ -133,7 +133,7 @@ describe('failure handling', () => {
     silent = false
     network.run(1_000_000)
     expect(job.record).toMatchObject({ state: 'COMPLETED', verified: 5 })
-    expect(job.expiries.size).toBe(0)
+    expect(job.live.expiries.size).toBe(0)
   })
 
   it('uses capped exponential backoff with jitter', () => {
@@ -306,8 +306,8 @@ describe('denial of service by untrusted workers', () => {
     network.submit(simulatedJob(ID), 1)
     const job = network.coordinator.jobs.get(ID) ?? expect.fail()
     for (let i = 0; i < 2000; i++) recordLeaseExpiry(new Turn(network.coordinator, network.now), job, `x${i}`)
-    expect(job.expiries.size).toBeLessThan(1500)
-    expect(job.expiries.has('x1999')).toBe(true)
+    expect(job.live.expiries.size).toBeLessThan(1500)
+    expect(job.live.expiries.has('x1999')).toBe(true)
   })
 
   it('file lists of wrong results are not stored in the chunk record', () => {

@@ -71,11 +71,11 @@ describe('the draw of verifiers in a large pool', () => {
     for (let i = 0; i < 20; i++) net.addWorker(`sybil${i}`, { taskMs: TASK_MS, network: 'host0' })
     addPool(net, HOSTS, 'untrusted', TASK_MS)
     net.submit(simulatedJob(ID, { replicas: undefined, parallel: 0 }), 1)
-    net.run(9000, ({ awards }) => awards.size > 0)
+    net.run(9000, ({ live }) => live.awards.size > 0)
     const job = net.coordinator.jobs.get(ID) as Job
     for (const peer of paused) {
-      job.expiries.set(peer, { inARow: 3, lastAt: net.now, until: Infinity })
-      job.awards.delete(peer)
+      job.live.expiries.set(peer, { inARow: 3, lastAt: net.now, until: Infinity })
+      job.live.awards.delete(peer)
     }
     const turn = new Turn(net.coordinator, net.now)
     const attempts = [{ worker: 'first', state: 'REVEALED', result: { value: '' } } as RevealedAttempt]

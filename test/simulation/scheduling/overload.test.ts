@@ -50,7 +50,7 @@ describe('late bids', () => {
     const { net, job, release } = start(isBid, kind, size)
     net.quiet(3000)
     release()
-    expect(job.awards.size).toBe(0)
+    expect(job.live.awards.size).toBe(0)
   })
 
   it('are rejected from workers that were dismissed or disowned meanwhile', () => {
@@ -59,7 +59,7 @@ describe('late bids', () => {
     net.onCoordinator({ kind: 'dismiss', peer: 'w0', isDismissed: true })
     net.onCoordinator({ kind: 'own-machine', peer: 'w1', isOwn: false })
     release()
-    expect([...net.workers.keys()].filter(peer => !job.awards.has(peer))).toEqual(['w0', 'w1'])
+    expect([...net.workers.keys()].filter(peer => !job.live.awards.has(peer))).toEqual(['w0', 'w1'])
   })
 
   it('are requested again after a reconnect or a timeout', () => {
@@ -96,7 +96,7 @@ describe('heartbeats during a job', () => {
     net.submit(simulatedJob(ID, { replicas: 1, estimate: 50 }), size)
     net.quiet(32_000)
     expect(new Set(intervals.values())).toEqual(new Set([intervalMs]))
-    expect(net.coordinator.jobs.get(ID)?.expiries.size).toBe(0)
+    expect(net.coordinator.jobs.get(ID)?.live.expiries.size).toBe(0)
   })
 })
 
@@ -120,8 +120,8 @@ describe('silent own workers in a large pool', () => {
     net.quiet(1000)
     net.onCoordinator({ kind: 'peer-down', peer: 'w0' })
     net.quiet(11_000)
-    expect([...job.expiries.keys()]).toEqual(['w0'])
+    expect([...job.live.expiries.keys()]).toEqual(['w0'])
     net.quiet(20_000)
-    expect(job.expiries.size).toBe(WORKERS)
+    expect(job.live.expiries.size).toBe(WORKERS)
   })
 })

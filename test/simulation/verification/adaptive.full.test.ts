@@ -101,7 +101,7 @@ describe('adaptive verification', () => {
       for (let ms = 0; ms < 600_000 && !isPlot(); ms++) network.run(1)
       expect(isPlot()).toBe(true)
       if (moment.startsWith('all')) {
-        for (const award of job.awards.values()) job.awards.set(award.worker, { ...award, validUntil: 0 })
+        for (const award of job.live.awards.values()) job.live.awards.set(award.worker, { ...award, validUntil: 0 })
         job.nextRoundAt = 0
       } else {
         network.now += 60_000

@@ -17,7 +17,7 @@ function pool() {
     const record = simulatedJob(id, { replicas: undefined }, 90_000_000_000n, { name: app })
     net.submit(record, 250)
     let isProven = false
-    net.run(600_000, ({ openBatches, record: { endedAt } }) => {
+    net.run(600_000, ({ live: { openBatches }, record: { endedAt } }) => {
       isProven ||= openBatches.has(key)
       return endedAt !== undefined
     })

@@ -109,7 +109,7 @@ function runWithUnprovenHost(
   net.quiet(500)
   net.submit(record, 10)
   const job = net.coordinator.jobs.get(ID) as Job
-  for (const numericClass of avoided) job.avoidedClasses.add(numericClass)
+  for (const numericClass of avoided) job.live.avoidedClasses.add(numericClass)
   job.avoidance.since = net.now
   net.run(avoided.length > 0 ? 400_000 : 100_000)
   return [record.state, net.wrong(ID).length]
@@ -177,7 +177,7 @@ it('audits in an avoided class are not cancelled, which would leave them to acco
   net.submit(record, 8)
   net.run(1000)
   const job = net.coordinator.jobs.get(ID) as Job
-  job.avoidedClasses.add('rare')
+  job.live.avoidedClasses.add('rare')
   job.avoidance.since = net.now
   net.run(100_000)
   expect([record.state, net.coordinator.reputations.get('x')?.apps]).toEqual(['COMPLETED', {}])
@@ -189,7 +189,7 @@ it('an avoided class gets a chunk that excludes all other workers', () => {
   net.quiet(500)
   net.submit(record, 1)
   const job = net.coordinator.jobs.get(ID) as Job
-  job.avoidedClasses.add('rare')
+  job.live.avoidedClasses.add('rare')
   job.avoidance.since = net.now
   job.needsAttempt.add(job.freshFrom++)
   for (const chunk of job.chunks) chunk.excluded = ['a', 'b', 'c']

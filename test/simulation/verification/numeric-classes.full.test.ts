@@ -100,7 +100,7 @@ it('audits in one class do not validate unverifiable results of another', () => 
   net.quiet(1000)
   const bringBack = disconnectWorkers(net, honest)
   claim('made up')
-  net.run(60_000, job => job.openBatches.get('x') !== undefined && job.freshFrom >= 25)
+  net.run(60_000, job => job.live.openBatches.get('x') !== undefined && job.freshFrom >= 25)
   claim('usual')
   bringBack(honest)
   net.run(600_000)
@@ -134,7 +134,7 @@ it('withdrawing an offer while its bid stands moves no straggler into another cl
     if (bidder === 'x') handle({ kind: 'message', peer: 'x', message: { refusal: { reason: reason('BUSY', '') } } })
     const job = net.coordinator.jobs.get(ID)
     for (const { numericClass } of job?.chunks.flatMap(({ attempts }) => attempts) ?? []) classes.add(numericClass)
-    const isOut = job?.awards.has('x') === false && job.round?.bids.has('x') !== true
+    const isOut = job?.live.awards.has('x') === false && job.live.round?.bids.has('x') !== true
     if (event.kind === 'tick' && isOut) net.onWorker('x', { kind: 'offered', offered: net.worker('x').offered })
   }
   proveAll(net, record)

@@ -275,7 +275,7 @@ it.runIf(FULL)(
       if (name !== 'silent' || event.kind !== 'message' || event.message.announce === undefined) deliver(name, event)
     }
     const areAlone = (): boolean => {
-      const awards = [...(net.coordinator.jobs.get(ID)?.awards.keys() ?? [])]
+      const awards = [...(net.coordinator.jobs.get(ID)?.live.awards.keys() ?? [])]
       return awards.length > 0 && awards.every(name => name.startsWith('x'))
     }
     for (let i = 0; i < 9; i++) net.addWorker(`w${i}`, { taskMs: 1000, slots: 1, network: `192.0.2.${i}` })

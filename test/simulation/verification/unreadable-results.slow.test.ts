@@ -72,9 +72,9 @@ it('a worker that evades audits through an unreadable result loses its passes', 
   const passes = (): number =>
     passesOf(net.coordinator.reputations.get('liar') ?? newWorkerReputation('liar'), job.appClass, net.now)
   net.quiet(40_000)
-  expect([job.batches.size, passes()]).toEqual([1, 20])
+  expect([job.live.batches.size, passes()]).toEqual([1, 20])
   net.quiet(20_000)
-  expect([job.batches.size, passes()]).toEqual([0, 0])
+  expect([job.live.batches.size, passes()]).toEqual([0, 0])
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
 })
 
@@ -95,11 +95,11 @@ it('a worker without passes cannot evade audits through a sibling key', () => {
   prove(net, job, 'liar')
   net.addWorker('liar', attacker)
   net.quiet(40_000)
-  expect(job.batches.size).toBe(1)
+  expect(job.live.batches.size).toBe(1)
   // As after an unreadable result in another job of the app.
   net.coordinator.reputations.set('liar', newWorkerReputation('liar'))
   net.quiet(20_000)
-  expect(job.batches.size).toBe(0)
+  expect(job.live.batches.size).toBe(0)
   expect(net.coordinator.reputations.get('host one')?.strikes).toHaveLength(1)
 })
 

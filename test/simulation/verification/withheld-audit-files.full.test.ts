@@ -87,7 +87,7 @@ it.each([
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 300 }, undefined, FUZZY)
   proveAll(net, record)
   net.submit(record, 16)
-  net.run(60_000, ({ resultChecksDue }) => resultChecksDue.size > 0)
+  net.run(60_000, ({ live }) => live.resultChecksDue.size > 0)
   net.quiet(ms)
   net.onCoordinator({ kind: 'abort', jobId: record.id })
   expect(['one', 'honest'].map(host => net.coordinator.reputations.has(hostName(host)))).toEqual([isCaught, false])
@@ -103,9 +103,9 @@ function penalizedAfterAbort(size: number, wait: (net: SimulatedNetwork) => void
   const record = simulatedJob('j-aaaaaaaaaaaaaaaa', { replicas: undefined, taskTimeout: 3600 }, undefined, FUZZY)
   proveAll(net, record)
   net.submit(record, 16)
-  net.run(60_000, ({ resultChecksDue }) => resultChecksDue.size > 0)
+  net.run(60_000, ({ live }) => live.resultChecksDue.size > 0)
   wait(net)
-  expect(net.coordinator.jobs.get(record.id)?.resultChecksDue.size).toBeGreaterThan(0)
+  expect(net.coordinator.jobs.get(record.id)?.live.resultChecksDue.size).toBeGreaterThan(0)
   net.onCoordinator({ kind: 'abort', jobId: record.id })
   return hosts.filter(host => net.coordinator.reputations.has(hostName(host)))
 }
@@ -166,8 +166,8 @@ it('a verifier that disagrees and withholds its files blocks no batch of the aud
   net.submit(record, 200)
   net.quiet(140_000)
   const job = net.coordinator.jobs.get(record.id)
-  expect(job?.resultChecksDue.size).toEqual(1)
-  expect([...(job?.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
+  expect(job?.live.resultChecksDue.size).toEqual(1)
+  expect([...(job?.live.batches.values() ?? [])].filter(({ heldSince }) => heldSince !== undefined).length).toEqual(0)
 })
 
 it('an accomplice withholding a third result does not release the batches of the attacker', () => {
@@ -215,7 +215,7 @@ it('chunk scans per tick do not grow with the blocked batches of other jobs', ()
   // Until then they wait for the earlier audits, whatever the outcome.
   net.quiet(120_000)
   const jobs = [...net.coordinator.openJobs]
-  const waiting = jobs.filter(({ batches }) => [...batches.values()].some(({ heldSince }) => heldSince !== undefined))
+  const waiting = jobs.filter(({ live }) => [...live.batches.values()].some(({ heldSince }) => heldSince !== undefined))
   const scans = vi.spyOn(jobs[0]?.active ?? new Set(), Symbol.iterator)
   net.onCoordinator({ kind: 'tick' })
   expect(waiting.length).toBeGreaterThan(6)

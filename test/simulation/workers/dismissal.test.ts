@@ -39,11 +39,11 @@ it('a worker dismissed while its bid is pending gets no award', () => {
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
   const bid = { worker: 'laptop', price: 1n, slots: 1, validUntil: Infinity }
-  job.round = openRound(++job.roundNumber, net.now, ['laptop', 'silent'])
-  addBid(job.round, bid, 1n)
+  job.live.round = openRound(++job.roundNumber, net.now, ['laptop', 'silent'])
+  addBid(job.live.round, bid, 1n)
   net.onCoordinator({ kind: 'dismiss', peer: 'laptop', isDismissed: true })
-  while (job.round !== undefined) net.quiet(100)
-  expect(job.awards.has('laptop')).toBe(false)
+  while (job.live.round !== undefined) net.quiet(100)
+  expect(job.live.awards.has('laptop')).toBe(false)
 })
 
 it('immediate dismissal reassigns running tasks', () => {
@@ -74,8 +74,8 @@ it('a worker banned while its bid is pending gets no award', () => {
   const job = net.coordinator.jobs.get(ID)
   if (job === undefined) throw new Error('the job is gone')
   const bid = { worker: 'liar', price: 1n, slots: 1, validUntil: Infinity }
-  job.round = openRound(++job.roundNumber, net.now, ['liar', 'silent'])
-  addBid(job.round, bid, 1n)
-  net.run(10_000, ({ round }) => round === undefined)
-  expect([job.record.strikes, job.awards.has('liar')]).toEqual([2, false])
+  job.live.round = openRound(++job.roundNumber, net.now, ['liar', 'silent'])
+  addBid(job.live.round, bid, 1n)
+  net.run(10_000, ({ live }) => live.round === undefined)
+  expect([job.record.strikes, job.live.awards.has('liar')]).toEqual([2, false])
 })

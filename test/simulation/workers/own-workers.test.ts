@@ -266,8 +266,8 @@ describe('own workers', () => {
     net.submit(simulatedJob(ID, config, 0n, { determinism: 'fuzzy', comparator: 'like.wasm' }), 10)
     net.quiet(1000)
     for (const name of ['laptop', 'desktop']) net.addWorker(name, FAST)
-    net.run(60_000, job => job.resultChecksDue.size > 0)
-    expect(net.coordinator.jobs.get(ID)?.resultChecksDue.size).toBeGreaterThan(0)
+    net.run(60_000, job => job.live.resultChecksDue.size > 0)
+    expect(net.coordinator.jobs.get(ID)?.live.resultChecksDue.size).toBeGreaterThan(0)
     net.onCoordinator({ kind: 'own-machine', peer: 'thief', isOwn: false })
     net.run(60_000)
     expect([net.coordinator.jobs.get(ID)?.record.state, net.wrong(ID)]).toEqual(['COMPLETED', []])
@@ -298,7 +298,7 @@ describe('own workers', () => {
     }
     net.submit(simulatedJob(ID, { ...ADAPTIVE, trust: 'private' }), 5)
     net.quiet(100)
-    expect([...(net.coordinator.jobs.get(ID)?.extraAwards.keys() ?? [])]).toEqual(['laptop'])
+    expect([...(net.coordinator.jobs.get(ID)?.live.extraAwards.keys() ?? [])]).toEqual(['laptop'])
   })
 
   it('lose their uncapped extra-run award on removal', () => {
@@ -312,7 +312,7 @@ describe('own workers', () => {
     }
     net.submit(simulatedJob(ID, ADAPTIVE), 5)
     net.quiet(100)
-    const lenders = () => [...(net.coordinator.jobs.get(ID)?.extraAwards.keys() ?? [])]
+    const lenders = () => [...(net.coordinator.jobs.get(ID)?.live.extraAwards.keys() ?? [])]
     expect(lenders()).toEqual(['laptop'])
     net.onCoordinator({ kind: 'own-machine', peer: 'laptop', isOwn: false })
     expect(lenders()).toEqual([])

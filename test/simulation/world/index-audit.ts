@@ -9,7 +9,8 @@ import { must } from './violation.ts'
 export function auditIndexes(state: CoordinatorState): void {
   const scanning = { ...state, config: { ...state.config, maxSmallPool: Infinity } }
   for (const job of state.openJobs) {
-    const { awards, record } = job
+    const { record } = job
+    const { awards } = job.live
     for (const [peer, worker] of state.workers)
       must(
         awards.has(peer) ? awards.free.has(peer) || !hasFreeSlot(worker) : !awards.free.has(peer),

@@ -297,11 +297,11 @@ function describe(state: CoordinatorState, job: Job): string {
     `wanting ${[...job.needsAttempt].join()}, active ${[...job.active].join()}, fresh from ${job.freshFrom}, ` +
       `runs here ${state.config.platforms.join()} ${[...state.referenceRuns].join()}`,
     `escrow ${available(state.ledger.account(escrowAccount(record.id)))}, ` +
-      `awards ${[...job.awards.values()].map(award => `${award.worker} at ${award.price}`).join(', ')}`,
+      `awards ${[...job.live.awards.values()].map(award => `${award.worker} at ${award.price}`).join(', ')}`,
     ...[...state.workers.values()].map(
       worker =>
         `${worker.peer}: ${worker.connected ? 'connected' : 'gone'}, in flight ${[...worker.inFlight].join()}, strikes ${state.reputations.get(worker.peer)?.strikes.length ?? 0}, ${
-          job.explanations
+          job.live.explanations
             .get(worker.peer)
             ?.map(why => why.text)
             .join('; ') ?? ''

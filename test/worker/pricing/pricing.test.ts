@@ -173,10 +173,10 @@ describe('a price script', () => {
       trouble: { reason: { code: 'PRICE_SCRIPT_FAILED', text: expect.stringContaining('my secret') } }
     })
     network.quiet(100)
-    expect(JSON.stringify([...(network.coordinator.jobs.get(ID)?.explanations.values() ?? [])])).toContain(
+    expect(JSON.stringify([...(network.coordinator.jobs.get(ID)?.live.explanations.values() ?? [])])).toContain(
       'PRICE_SCRIPT_FAILED'
     )
-    expect(JSON.stringify([...(network.coordinator.jobs.get(ID)?.explanations.values() ?? [])])).not.toContain(
+    expect(JSON.stringify([...(network.coordinator.jobs.get(ID)?.live.explanations.values() ?? [])])).not.toContain(
       'my secret'
     )
     network.quiet(4000)

@@ -100,13 +100,13 @@ function freeSkipsOf(
   const hosts = new Set([...voters, ...able, ...candidates, ...late].map(hostOf)).size
   const shareOf = (workers: readonly WorkerView[]): number => new Set([...voters, ...workers].map(hostOf)).size / hosts
   const delivering = (since: number): readonly WorkerView[] =>
-    candidates.filter(worker => (job.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
+    candidates.filter(worker => (job.live.deliveredAt.get(hostOf(worker)) ?? -Infinity) > since)
   if (late.length > 0) {
     // ignore the first two thirds of the wait: earlier runs finish then, even on hosts that become busy
     const since = Math.max(...late.map(({ leasedAt }) => now - (now - leasedAt) / 3))
     return shareOf(delivering(since)) < 0.5 ? FREE_SKIPS : Infinity
   }
-  const drawnAt = job.drawnVerifiers.get(chunk.index)?.at
+  const drawnAt = job.live.drawnVerifiers.get(chunk.index)?.at
   if (drawnAt === undefined) return shareOf(ready) < 0.5 ? FREE_SKIPS : Infinity
   const since = Math.min(drawnAt, now - MIN_LOOKBACK_CHUNKS * (robustDurationMs(job, present) ?? 0))
   const delivered = delivering(since)
@@ -150,15 +150,17 @@ export function presentOrPaused(state: CoordinatorState, job: Job): readonly Wor
 
 /** Workers in lease backoff: they lost their award and will bid again. */
 export function pausedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return workersOf(state, job.expiries.keys()).filter(worker => !job.awards.has(worker.peer) && mayDeliver(job, worker))
+  return workersOf(state, job.live.expiries.keys()).filter(
+    worker => !job.live.awards.has(worker.peer) && mayDeliver(job, worker)
+  )
 }
 
 /** False if the worker left or will get no lease: it does not bid, is too expensive, or is about to be reclaimed. */
 function mayDeliver(job: Job, { peer, offer, inFlight }: WorkerView): boolean {
   if (offer === undefined || offer.suspended !== undefined) return false
-  const whyNot = job.explanations.get(peer) ?? []
+  const whyNot = job.live.explanations.get(peer) ?? []
   // a link too congested for heartbeats also delays the next bid
-  const mayReturn = job.askedAt < (job.expiries.get(peer)?.until ?? -Infinity) + RECONNECT_GRACE_MS
+  const mayReturn = job.askedAt < (job.live.expiries.get(peer)?.until ?? -Infinity) + RECONNECT_GRACE_MS
   const pauses = whyNot.every(({ code }) => code === 'LEASES_EXPIRED' || (code === 'NO_ANSWER' && mayReturn))
   return inFlight.ofJob(job.record.id) > 0 || pauses
 }

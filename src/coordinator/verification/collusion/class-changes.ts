@@ -25,7 +25,7 @@ export function changeClass(turn: Turn, job: Job, chunk: Chunk, classes = decisi
   if (!hasOtherClass(classesFor(turn, job, chunk, classes), chunk)) return false
   // do not avoid a class that merely vanished: it may return
   if (classes.has(begun)) {
-    job.avoidedClasses.add(begun)
+    job.live.avoidedClasses.add(begun)
     job.avoidance.since = turn.now
   }
   doubtContradicted(turn, job, chunk)
@@ -97,19 +97,20 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
   })
   endAvoidance(job, now)
   // the classes that are avoided may be all that can run a chunk
-  const first = chunksAt(job, job.avoidedClasses.size > 0 ? job.needsAttempt : []).find(
+  const first = chunksAt(job, job.live.avoidedClasses.size > 0 ? job.needsAttempt : []).find(
     ({ state }) => state === 'PENDING'
   )
   if (first !== undefined && classes().size > 0 && classesFor(turn, job, first, classes()).length === 0)
-    job.avoidedClasses.clear()
-  for (const index of job.lacks.keys()) if (!job.active.has(index)) job.lacks.delete(index)
+    job.live.avoidedClasses.clear()
+  for (const index of job.live.lacks.keys()) if (!job.active.has(index)) job.live.lacks.delete(index)
   for (const chunk of chunksAt(job, job.active)) {
-    const lack = lackOf(turn, chunk, job.lacks.get(chunk.index))
-    job.lacks.set(chunk.index, lack)
+    const lack = lackOf(turn, chunk, job.live.lacks.get(chunk.index))
+    job.live.lacks.set(chunk.index, lack)
     if (chunk.state !== 'ACTIVE' || !lacksResult(chunk)) continue
     const begun = chunkNumericClass(chunk) ?? ''
     const isOverdue = lack.ms > classTimeoutMs(job)
-    const isAvoided = job.avoidedClasses.has(begun) && !classes().has(begun) && mayMoveImmediately(turn, job, chunk)
+    const isAvoided =
+      job.live.avoidedClasses.has(begun) && !classes().has(begun) && mayMoveImmediately(turn, job, chunk)
     const isExhaustingAttempts = lostRuns(chunk) - lack.lostBefore >= MAX_LOST_RUNS
     if (!(isOverdue || isAvoided || isExhaustingAttempts) || !isLeftToFew(turn, job, chunk)) continue
     const hasMoved =
@@ -123,7 +124,8 @@ export function leaveSlowClasses(turn: Turn, job: Job): void {
  * limit unpaid runs of an undecidable chunk.
  */
 function endAvoidance(job: Job, now: number): void {
-  const { avoidance, avoidedClasses, record } = job
+  const { avoidance, record } = job
+  const { avoidedClasses } = job.live
   if (record.verified > avoidance.verified) avoidance.failedRounds = 0
   if (avoidedClasses.size === 0 || now - avoidance.since <= classTimeoutMs(job) * 2 ** avoidance.failedRounds) return
   avoidedClasses.clear()

@@ -58,7 +58,8 @@ const STALLED_RUN_FACTOR = 8
  * @param beyond chunks already over the limit
  */
 export function mayStartTimingRun({ state, now }: Turn, job: Job, worker: WorkerView, beyond: number): boolean {
-  const { durations, hostMs, active } = job
+  const { durations, active } = job
+  const { hostMs } = job.live
   if (durations.count === 0 || hostMs.has(hostOf(worker)) || worker.inFlight.ofJob(job.record.id) > 0) return false
   const all = presentWorkers(state, job)
   if (beyond > COALITION * independentAmong(all) + 1 || robustDurationMs(job, all) !== undefined) return false
@@ -99,7 +100,7 @@ function unprovenQuorum({ policy: { epsilon } }: Job): number {
 /** Workers that stopped bidding until they are paid. They still count as present. */
 export function outOfCredit(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return poolFact(state, job, outOfCredit, () =>
-    [...job.explanations].flatMap(([peer, [why]]) =>
+    [...job.live.explanations].flatMap(([peer, [why]]) =>
       why?.code === 'CREDIT_LIMIT' && hasPendingPay(state, peer) ? (state.workers.get(peer) ?? []) : []
     )
   )
@@ -134,7 +135,7 @@ export function waitingVoters(state: CoordinatorState, job: Job, chunks: Iterabl
 
 /** Connected workers that wait for their pay, and have no award. */
 export function workersAwaitingPay(state: CoordinatorState, job: Job): readonly WorkerView[] {
-  return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.awards.has(peer))
+  return outOfCredit(state, job).filter(({ peer, connected }) => connected && !job.live.awards.has(peer))
 }
 
 /** Workers that take part, or will once they are paid. */
@@ -202,7 +203,8 @@ export function handedAroundOf(state: CoordinatorState, job: Job): (chunk: Chunk
 
 function areLendersLeftOut(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const mayTake = (worker: WorkerView): boolean => mayRun(job, chunk, worker, Infinity)
-  if (!workersAwaitingPay(state, job).some(worker => job.extraAwards.has(worker.peer) && mayTake(worker))) return false
+  if (!workersAwaitingPay(state, job).some(worker => job.live.extraAwards.has(worker.peer) && mayTake(worker)))
+    return false
   return independentAmong(awardedWorkers(state, job).filter(mayTake)) <= COALITION * presentHostCount(state, job)
 }
 

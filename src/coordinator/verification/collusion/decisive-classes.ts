@@ -39,10 +39,10 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
 /** The `ableClasses` in which chunks may start. Avoided classes are a last resort. */
 export function decisiveClasses(turn: Pick<Turn, 'state' | 'now'>, job: Job): ReadonlySet<string> {
   const all = ableClasses(turn, job)
-  const untried = all.filter(numericClass => !job.avoidedClasses.has(numericClass))
+  const untried = all.filter(numericClass => !job.live.avoidedClasses.has(numericClass))
   if (untried.length > 0) return new Set(untried)
   // only one, or an undecidable chunk would bounce between classes forever, unpaid
-  return new Set([...job.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
+  return new Set([...job.live.avoidedClasses].filter(numericClass => all.includes(numericClass)).slice(0, 1))
 }
 
 function maxColluders(state: CoordinatorState, job: Job, hosts = 0): number {

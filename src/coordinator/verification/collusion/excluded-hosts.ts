@@ -26,7 +26,7 @@ const TEMPORARY_FAILURES: readonly (ReasonCode | undefined)[] = [
 /** Capable workers that are excluded by reputation, price, credit, quota or a temporary failure. */
 export function excludedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
   return poolFact(state, job, excludedWorkers, () =>
-    [...job.explanations].flatMap(([peer, [why]]) => {
+    [...job.live.explanations].flatMap(([peer, [why]]) => {
       const worker = state.workers.get(peer)
       // one that has rejected the coordinator for its debts makes no offer
       if (why?.code === 'CREDIT_LIMIT') return worker === undefined || hasPendingPay(state, peer) ? [] : [worker]
@@ -106,7 +106,7 @@ function hostIndexes(state: CoordinatorState, job: Job): Readonly<Record<'includ
 }
 
 /** After an outage, excluded hosts may not have returned, and none counts as missing before a round ends. */
-function hostsExpected({ record, round, missingSince }: Job): number {
+function hostsExpected({ record, live: { round, missingSince } }: Job): number {
   const { trust, maxPrice } = record.spec.config
   const choosesWorkers = trust === 'verified' || maxPrice !== undefined || record.leftManyOut === true
   return choosesWorkers && (round !== undefined || missingSince !== undefined) ? (record.mostHosts ?? 0) : 0

@@ -36,19 +36,19 @@ export function leaseExtraRun(turn: Turn, jobs: readonly Job[]): void {
   if (job === undefined || chunk === undefined || !isStuck(turn, job, chunk)) return
   const worker = drawn(turn, job, chunk)
   if (worker === undefined || obstacles(turn.state, job, worker, turn.now).length > 0) return
-  const award = job.awards.get(worker.peer) ?? job.extraAwards.get(worker.peer)
+  const award = job.live.awards.get(worker.peer) ?? job.live.extraAwards.get(worker.peer)
   if (award === undefined || award.validUntil < turn.now || !canAfford(turn, job, award)) return
-  job.extraAwards.delete(worker.peer)
+  job.live.extraAwards.delete(worker.peer)
   lease(turn, job, chunk, award, worker, { isExtra: true })
 }
 
 /** Can be true without extra-run offers: bidders are capped at typical credit once any worker awaits payment. */
 function mayNeedExtraRuns({ state }: Turn, job: Job): boolean {
-  return job.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
+  return job.live.extraAwards.size > 0 || (needsCreditForChecks(state, job) && outOfCredit(state, job).length > 0)
 }
 
 function hasFunds(turn: Turn, job: Job): boolean {
-  const awards = [...job.extraAwards.values(), ...job.awards.values()]
+  const awards = [...job.live.extraAwards.values(), ...job.live.awards.values()]
   const isEnough = (): boolean =>
     awards.some(award => canAfford(turn, job, award)) && !(isAdaptive(job) && cannotAffordMajority(turn, job))
   return isEnough() || (releaseUnused(turn, job) && isEnough())
@@ -91,10 +91,10 @@ function isStuck(turn: Turn, job: Job, chunk: Chunk): boolean {
 function drawn(turn: Turn, job: Job, chunk: Chunk): WorkerView | undefined {
   const { state, now } = turn
   const able = presentWorkers(state, job).filter(worker => mayRun(job, chunk, worker, now))
-  const before = job.drawnVerifiers.get(chunk.index)
+  const before = job.live.drawnVerifiers.get(chunk.index)
   const waitedFor = able.find(({ peer }) => peer === before?.peer && now - before.at < verifierTimeoutFor(turn, job))
   if (waitedFor !== undefined) return waitedFor
   const worker = drawByHost(able, state.chance)
-  if (worker !== undefined) job.drawnVerifiers.set(chunk.index, { peer: worker.peer, at: now, ofProven: false })
+  if (worker !== undefined) job.live.drawnVerifiers.set(chunk.index, { peer: worker.peer, at: now, ofProven: false })
   return worker
 }

@@ -25,9 +25,9 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const { present, hosts, out } = censusOf(state, job)
   const awaited = [...silent].flatMap(peer => state.workers.get(peer) ?? [])
   const expected = awaited.length === 0 ? hosts : untrustedHostCount(state, [...present, ...awaited])
-  if (job.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
+  if (job.live.round !== undefined && (hostsAreMissing(job) || 2 * expected > (record.mostHosts ?? 0))) return
   // the grace period starts when the first host reconnects
-  const since = hosts === 0 ? now : Math.max(job.missingSince ?? now, state.responsiveSince)
+  const since = hosts === 0 ? now : Math.max(job.live.missingSince ?? now, state.responsiveSince)
   const isTimeUp = Math.abs(now - since) >= RECONNECT_GRACE_MS
   const peak = isTimeUp ? hosts : Math.max(expected, record.mostHosts ?? 0)
   if (peak !== (record.mostHosts ?? 0)) {
@@ -43,9 +43,9 @@ export function countHosts(turn: Turn, job: Job, silent: Iterable<string> = []):
   const isTooSoon = !hostsAreMissing(job) && Math.abs(now - (job.missedAt ?? -Infinity)) < PAUSE_COOLDOWN_MS
   // no pause in pools too small for two hosts to collude
   if (hosts <= (isTooSoon ? COALITION : 1 / 2) * peak && COALITION * peak >= 2 && !areOwnAlone) {
-    job.missingSince = since
+    job.live.missingSince = since
     job.missedAt = now
-  } else delete job.missingSince
+  } else delete job.live.missingSince
   // excluded hosts cannot verify any numeric class
   const counted = (hostsAreMissing(job) ? peak : expected) - out
   const { recentHosts } = job
@@ -100,7 +100,7 @@ export function expectHosts({ state, now }: Turn, { record, needs }: Job): void 
   if (last?.mostHosts !== undefined) record.mostHosts = last.mostHosts
 }
 
-export function hostsAreMissing({ missingSince }: Job): boolean {
+export function hostsAreMissing({ live: { missingSince } }: Job): boolean {
   return missingSince !== undefined
 }
 

@@ -26,7 +26,7 @@ export function mayBegin(
   if (!wouldBegin(chunk) || !isOnProbation(turn, job, worker)) return true
   if (!mayBeginAnother(turn, job, worker)) return false
   const couldTake = (other: WorkerView): boolean => {
-    const award = job.awards.get(other.peer)
+    const award = job.live.awards.get(other.peer)
     return mayRun(job, chunk, other, Infinity) && (award === undefined || canAfford(turn, job, award))
   }
   return !isUnprovenShareUsed(turn, job, proven()) || !eligibleStarters(turn, job, proven()).some(couldTake)

@@ -60,7 +60,7 @@ function provenOfClass(turn: Turn, job: Job, chunk: Chunk, proven: () => readonl
   if (known !== undefined) return known
   const fits = (worker: WorkerView): boolean => fitsClassOf(job, chunk, worker)
   // nor do excluded hosts: each round polls them again, and attackers can time their reveals to that
-  const isThere = ({ peer }: WorkerView): boolean => takesPart(turn, job, peer) && !job.explanations.has(peer)
+  const isThere = ({ peer }: WorkerView): boolean => takesPart(turn, job, peer) && !job.live.explanations.has(peer)
   const there = proven().filter(worker => fits(worker) && isThere(worker))
   // excluded and paused hosts count in the total: a coalition may be half of the rest
   const all = [
@@ -79,7 +79,7 @@ export function mayCheck(turn: Turn, job: Job, chunk: Chunk, worker: WorkerView)
   if (!mayCollude(turn, job, worker.peer)) return true
   if (hostsAreMissing(job) && openAttempts(chunk).length > 0) return false
   const isFair = !isAdaptive(job) || (hasRunsLeft(turn, job, worker) && factsOf(turn, job).isFairDraw(chunk))
-  return isFair && (job.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
+  return isFair && (job.live.extraAwards.size === 0 || !factsOf(turn, job).isHandedAround(chunk))
 }
 
 /** True while untrusted workers may not verify at any price. See `cannotAffordMajority`. */
@@ -122,7 +122,7 @@ export function winsDraw(
       mayBegin(turn, job, chunk, candidate, proven)
   )
   if (drawn === undefined) return true
-  job.drawnVerifiers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
+  job.live.drawnVerifiers.set(chunk.index, { peer: drawn.peer, at: waitedFrom(turn, job, drawn), ofProven })
   turn.woken.push(drawn.peer)
   return drawn.peer === worker.peer
 }
@@ -161,7 +161,8 @@ function drawPoolOf(turn: Turn, job: Job, candidates: readonly WorkerView[]): Dr
 
 /** Chunks that need an attempt. A large pool omits those known since the last scan to await another worker. */
 export function waitingChunksFor(turn: Turn, job: Job, { peer }: WorkerView): Iterable<number> {
-  const { needsAttempt, drawnVerifiers } = job
+  const { needsAttempt } = job
+  const { drawnVerifiers } = job.live
   if (!isLargePool(turn.state) || drawnVerifiers.size === 0) return needsAttempt
   const { pendingDraws } = factsOf(turn, job)
   return (function* () {
@@ -174,7 +175,7 @@ export function waitingChunksFor(turn: Turn, job: Job, { peer }: WorkerView): It
 
 /** The chunk's latest draw, while its worker is still awaited. */
 function pendingDraw(turn: Turn, job: Job, { index }: Chunk) {
-  const draw = job.drawnVerifiers.get(index)
+  const draw = job.live.drawnVerifiers.get(index)
   const stands =
     draw !== undefined && turn.now - draw.at < verifierTimeoutFor(turn, job) && takesPart(turn, job, draw.peer)
   if (stands) factsOf(turn, job).pendingDraws.add(draw)
@@ -182,13 +183,13 @@ function pendingDraw(turn: Turn, job: Job, { index }: Chunk) {
 }
 
 /** For a worker that is still bidding, the wait starts when the round ends, which any peer can delay. */
-function waitedFrom({ now }: Turn, { awards, round }: Job, { peer }: WorkerView): number {
+function waitedFrom({ now }: Turn, { live: { awards, round } }: Job, { peer }: WorkerView): number {
   return awards.has(peer) || round === undefined ? now : round.endsAt
 }
 
 /** True if the worker has an award or is bidding, and can take a chunk soon. */
 function takesPart(turn: Turn, job: Job, peer: string): boolean {
-  const { awards, round } = job
+  const { awards, round } = job.live
   if (!awards.has(peer) && round?.waiting.has(peer) !== true && round?.bids.has(peer) !== true) return false
   const worker = turn.state.workers.get(peer)
   if (worker !== undefined && !hasRunsLeft(turn, job, worker)) return false

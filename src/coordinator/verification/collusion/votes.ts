@@ -95,7 +95,7 @@ function areFewLeft(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
 function maxColluders(state: CoordinatorState, job: Job, takingPart: readonly (WorkerView | Attempt)[]): number {
   const all = [...takingPart, ...excludedWorkers(state, job)]
   // fixed-replica jobs keep no host count, and attackers can get outvoted hosts suspended
-  const earlier = isAdaptive(job) ? [] : job.hostMs.keys()
+  const earlier = isAdaptive(job) ? [] : job.live.hostMs.keys()
   return COALITION * Math.max(new Set([...all.map(hostOf), ...earlier]).size, job.record.mostHosts ?? 0)
 }
 
@@ -148,7 +148,9 @@ function skippedFor(state: CoordinatorState, job: Job, chunk: Chunk, value: stri
   const begunAt = Math.min(...voters.map(({ leasedAt }) => leasedAt))
   // hosts in lease backoff cannot be drawn, whatever they delivered
   const away = new Set(paused.map(hostOf))
-  const delivering = [...hosts].filter(host => !away.has(host) && (job.deliveredAt.get(host) ?? -Infinity) >= begunAt)
+  const delivering = [...hosts].filter(
+    host => !away.has(host) && (job.live.deliveredAt.get(host) ?? -Infinity) >= begunAt
+  )
   const doHalfDeliver = 2 * delivering.length >= hosts.size && chunk.wasDrawnAmongFew !== true
   return agreeing.size > COALITION * hosts.size || doHalfDeliver ? [] : peers
 }
@@ -221,7 +223,7 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
   // An open round alone is not enough: a voter can keep one open forever. A polled worker that left counts as missing
   // only when the round ends.
   const mayTake = (worker: WorkerView): boolean =>
-    (worker.connected || job.round !== undefined) && mayRun(job, chunk, worker, Infinity)
+    (worker.connected || job.live.round !== undefined) && mayRun(job, chunk, worker, Infinity)
   return participants(state, job).some(mayTake) || awaitsPaused(state, job, chunk)
 }
 
@@ -232,7 +234,7 @@ export function othersMayCome(state: CoordinatorState, job: Job, chunk: Chunk, n
 function awaitsPaused(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
   const paused = isAdaptive(job) ? [...pausedWorkers(state, job), ...workersAwaitingPay(state, job)] : []
   if (!paused.some(worker => mayStillRespond(job, chunk, worker))) return false
-  if (paused.some(worker => job.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
+  if (paused.some(worker => job.live.extraAwards.has(worker.peer) && mayRun(job, chunk, worker, Infinity))) return true
   const voters = revealedAttempts(chunk)
   const hosts = new Set([...presentWorkers(state, job), ...voters, ...paused].map(hostOf))
   return largestAgreement(chunk) <= COALITION * Math.max(hosts.size, job.record.mostHosts ?? 0)

@@ -56,11 +56,11 @@ export function reviewChunk(turn: Turn, job: Job, chunk: Chunk): void {
 function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
   if (plan.kind === 'wait' && plan.for === 'results') return false
   if (plan.kind === 'check-results') {
-    if (!job.resultChecksDue.has(chunk.index)) job.resultChecksDue.set(chunk.index, turn.now)
+    if (!job.live.resultChecksDue.has(chunk.index)) job.live.resultChecksDue.set(chunk.index, turn.now)
     return false
   }
   // no result check is pending
-  job.resultChecksDue.delete(chunk.index)
+  job.live.resultChecksDue.delete(chunk.index)
   switch (plan.kind) {
     case 'wait':
       return false

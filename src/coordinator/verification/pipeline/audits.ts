@@ -40,24 +40,24 @@ import { scansPool } from '../../scheduling/pool-scans.ts'
 type Member = AttemptContext<CommittedAttempt | RevealedAttempt>
 
 export function addToOpenBatch(turn: Turn, { job, chunk, attempt }: AttemptContext): void {
-  const batch = job.openBatches.get(attempt.worker) ?? { since: turn.now, members: new Map<number, number>() }
+  const batch = job.live.openBatches.get(attempt.worker) ?? { since: turn.now, members: new Map<number, number>() }
   batch.members.set(chunk.index, attempt.epoch)
-  job.openBatches.set(attempt.worker, batch)
+  job.live.openBatches.set(attempt.worker, batch)
 }
 
 /** A replicated result is compared directly, so it leaves its batch. */
 export function leaveOpenBatch({ job, chunk, attempt }: AttemptContext): void {
-  const batch = job.openBatches.get(attempt.worker)
+  const batch = job.live.openBatches.get(attempt.worker)
   if (batch?.members.get(chunk.index) !== attempt.epoch) return
   batch.members.delete(chunk.index)
-  if (batch.members.size === 0) job.openBatches.delete(attempt.worker)
+  if (batch.members.size === 0) job.live.openBatches.delete(attempt.worker)
 }
 
 /** Dissolves the open batch of a worker that is no longer established; its results are verified individually. */
 export function emptyOpenBatch(turn: Turn, job: Job, worker: string): void {
-  const batch = job.openBatches.get(worker)
+  const batch = job.live.openBatches.get(worker)
   if (batch === undefined || reputationLevelOf(turn.state, job, worker, turn.now) === 'established') return
-  job.openBatches.delete(worker)
+  job.live.openBatches.delete(worker)
   for (const { chunk } of membersOf(job, batch.members)) {
     chunk.quorum = Math.max(2, chunk.quorum)
     requeue(turn, job, chunk)
@@ -69,16 +69,16 @@ export function closeBatches(turn: Turn, job: Job): void {
   // with `parallel`, batched results block further chunks. Close only when idle: each batch costs an audit
   const isAtRest =
     scansPool(turn) &&
-    job.openBatches.size > 0 &&
+    job.live.openBatches.size > 0 &&
     isAtParallelLimit(job) &&
     chunksAt(job, job.active).every(chunk => attemptsIn(chunk, 'LEASED', 'RUNNING').length === 0)
-  for (const worker of scansPool(turn) ? job.openBatches.keys() : turn.woken) {
-    const batch = job.openBatches.get(worker)
+  for (const worker of scansPool(turn) ? job.live.openBatches.keys() : turn.woken) {
+    const batch = job.live.openBatches.get(worker)
     if (batch === undefined) continue
     const { since, members } = batch
     const isLast = isAtRest || (pendingChunks(job) === 0 && !worksOn(turn, job, worker))
     if (members.size < BATCH_SIZE && turn.now - since < BATCH_MS && !isLast) continue
-    job.openBatches.delete(worker)
+    job.live.openBatches.delete(worker)
     // audits in one numeric class say nothing of results in another, which may be one that no other worker has
     const all = membersOf(job, members)
     for (const numericClass of new Set(all.map(({ attempt }) => attempt.numericClass))) {
@@ -125,7 +125,7 @@ function closeBatch(turn: Turn, job: Job, worker: string, members: readonly Memb
     turn.saveChunk(job, chunk)
   }
   const draw = { results, drawn: [...drawn], passes: passed }
-  job.batches.set(id, {
+  job.live.batches.set(id, {
     id,
     worker,
     draw,
@@ -147,7 +147,7 @@ function hashOf({ commitment }: Attempt): Uint8Array {
  * @yields the members of each batch that passed
  */
 export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[]> {
-  for (const batch of job.batches.values()) {
+  for (const batch of job.live.batches.values()) {
     if (!batch.dirty) continue
     batch.dirty = false
     const members = membersOf(job, batch.members).filter(({ attempt }) => isUndecided(attempt))
@@ -193,7 +193,7 @@ function awaitsEarlierAudits({ state, now }: Turn, job: Job, { line }: Batch, re
   const earlier: NonNullable<Batch['line']>[] = []
   for (const other of state.openJobs) {
     if (other === job || other.appClass !== job.appClass || other.record.user !== job.record.user) continue
-    for (const { line: its } of other.record.state === 'RUNNING' ? other.batches.values() : []) {
+    for (const { line: its } of other.record.state === 'RUNNING' ? other.live.batches.values() : []) {
       if (its?.host !== line.host || its.place > line.place || its.passedAt !== undefined) continue
       if (its.overtakenBy + results > MAX_OVERTAKING_RESULTS) return true
       earlier.push(its)
@@ -245,7 +245,7 @@ const HELD_UP = reason(
 
 export function whyBatchesWait({ now }: Turn, job: Job): Reason | undefined {
   const hasWaited = ({ line, heldSince }: Batch): boolean => now - (line?.passedAt ?? heldSince ?? now) >= GRACE_MS
-  return [...job.batches.values()].some(hasWaited) ? HELD_UP : undefined
+  return [...job.live.batches.values()].some(hasWaited) ? HELD_UP : undefined
 }
 
 /** Per-file throughput of a slow home uplink with four parallel transfers. */
@@ -254,7 +254,7 @@ const SLOW_BYTES_PER_MS = 100
 /** One audited result per worker whose files are overdue for the result checker. */
 export function withheldResults({ state, now }: Turn, job: Job): readonly AttemptContext[] {
   const withheld = new Map<string, AttemptContext>()
-  for (const chunk of chunksAt(job, job.resultChecksDue.keys())) {
+  for (const chunk of chunksAt(job, job.live.resultChecksDue.keys())) {
     const results = revealedAttempts(chunk)
     // use the smallest result, since sizes are self-reported
     const bytes = Math.min(...results.map(({ result }) => result.files?.reduce((sum, { size }) => sum + size, 0) ?? 0))
@@ -280,7 +280,7 @@ function drawAll(members: readonly Member[]): readonly Member[] {
  * Audits the whole batch when an audit is abandoned: it might have found fraud, and each replacement could stall too.
  */
 export function auditWholeBatch(job: Job, { commitment }: Attempt): void {
-  const batch = job.batches.get(commitment?.batch?.id ?? '')
+  const batch = job.live.batches.get(commitment?.batch?.id ?? '')
   if (batch !== undefined && commitment?.auditBy !== undefined) drawAll(membersOf(job, batch.members))
 }
 
@@ -308,7 +308,7 @@ function startAudit(turn: Turn, { job, chunk, attempt }: Member): void {
 
 /** A chunk with a result of a batch was decided. @param passed by an audit that agreed */
 export function noteBatchMoved(job: Job, { commitment }: Attempt, passed: boolean): void {
-  const batch = job.batches.get(commitment?.batch?.id ?? '')
+  const batch = job.live.batches.get(commitment?.batch?.id ?? '')
   if (batch === undefined) return
   batch.dirty = true
   if (passed) batch.passed++
@@ -317,7 +317,7 @@ export function noteBatchMoved(job: Job, { commitment }: Attempt, passed: boolea
 /** Results in pending batches that no other worker has run. */
 export function uncheckedResults(job: Job, worker: string): readonly Member[] {
   const members: Member[] = []
-  for (const batch of job.batches.values()) {
+  for (const batch of job.live.batches.values()) {
     if (batch.worker !== worker) continue
     batch.dirty = true
     members.push(
@@ -362,13 +362,13 @@ export function restoreBatches(job: Job): void {
   for (const { index, attempts } of chunksAt(job, job.active)) {
     for (const attempt of attempts) {
       const id = attempt.commitment?.batch?.id
-      if (id !== undefined && isUndecided(attempt)) job.batches.get(id)?.members.set(index, attempt.epoch)
+      if (id !== undefined && isUndecided(attempt)) job.live.batches.get(id)?.members.set(index, attempt.epoch)
     }
   }
 }
 
 function endBatch(turn: Turn, job: Job, batch: Batch): void {
-  job.batches.delete(batch.id)
+  job.live.batches.delete(batch.id)
   discloseDraw(turn, job, batch)
 }
 

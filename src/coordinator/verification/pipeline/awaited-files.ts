@@ -109,7 +109,7 @@ const NO_DISK_SPACE = reason(
 
 /** The stall reason if all of a job's requested files are waiting for disk space. */
 export function whyFilesAreHeld(state: CoordinatorState, job: Job): Reason | undefined {
-  const asked = chunksAt(job, job.resultChecksDue.keys())
+  const asked = chunksAt(job, job.live.resultChecksDue.keys())
     .flatMap(revealedAttempts)
     .filter(attempt => isAsked(state, attempt))
   return asked.length > 0 && asked.every(({ result }) => state.awaitedFiles.get(result)?.isHeld)

@@ -236,7 +236,8 @@ function seekCredibility(state: CoordinatorState, job: Job, chunk: Chunk, missin
   const revealed = attemptsIn(chunk, 'REVEALED')
   const [only] = revealed
   // its batch may have passed while another result of the chunk waited for the result checker
-  const isInBatch = revealed.length === 1 && only !== undefined && job.batches.has(only.commitment?.batch?.id ?? '')
+  const isInBatch =
+    revealed.length === 1 && only !== undefined && job.live.batches.has(only.commitment?.batch?.id ?? '')
   if (isInBatch && chunk.audit === undefined && !chunk.disputed) return { kind: 'wait-for-batch', attempt: only }
   const isOvertaken = (run: Attempt): boolean =>
     run.isCheck !== true || (revealed.some(({ epoch }) => epoch > run.epoch) && lacksChecks(state, job, chunk))
@@ -402,7 +403,7 @@ export function riskOf(
       value
     )
   const [only] = winners
-  const draw = job.batches.get(only?.commitment?.batch?.id ?? '')?.draw
+  const draw = job.live.batches.get(only?.commitment?.batch?.id ?? '')?.draw
   if (draw !== undefined) return riskOfBatch({ passes: draw.passes, drawn: draw.drawn.length })
   return riskOfOne(only === undefined ? 0 : passesFor(state, job, only.worker, now))
 }

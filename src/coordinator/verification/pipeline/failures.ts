@@ -231,7 +231,7 @@ function blame(turn: Turn, { job, chunk, attempt }: AttemptContext, { failureCla
   const { worker } = attempt
   if (reason.code === 'IMAGE_UNAVAILABLE' || reason.code === 'IMAGE_REFUSED') {
     // it gets no more chunks of the job until it bids again
-    job.awards.delete(worker)
+    job.live.awards.delete(worker)
     recordExclusionReason(turn.state, job, worker, [reason])
   }
   if (failureClass !== 'transport') exclude(chunk, worker)

@@ -22,7 +22,7 @@ export function prepareVerification(
   if (isAdaptive(job) && isUntouched(chunk)) chunk.quorum = policy === 'probation' ? 2 : 1
   if (openAttempts(chunk).length === 0) delete chunk.leftOutShare
   if (comparesByClass(job) || revealedAttempts(chunk).length > 0) recordExcludedShare(turn.state, job, chunk)
-  job.drawnVerifiers.delete(chunk.index)
+  job.live.drawnVerifiers.delete(chunk.index)
   countRun(turn, job, worker)
 }
 

@@ -12,13 +12,13 @@ export function markNondeterministic(turn: Turn, job: Job, chunk: Chunk): void {
   record.nondeterministic = { chunk: chunk.index }
   turn.saveJob(job)
   turn.warn(UNVERIFIABLE.text, { job: record.id, chunk: chunk.index, app: record.spec.app.manifest.name })
-  for (const worker of job.awards.keys())
-    if (!decidesAlone(turn.state, job, worker, turn.now)) job.awards.delete(worker)
-  job.extraAwards.clear()
-  job.invitations.clear()
-  job.drawnVerifiers.clear()
+  for (const worker of job.live.awards.keys())
+    if (!decidesAlone(turn.state, job, worker, turn.now)) job.live.awards.delete(worker)
+  job.live.extraAwards.clear()
+  job.live.invitations.clear()
+  job.live.drawnVerifiers.clear()
   // its bids would become awards
-  delete job.round
+  delete job.live.round
 }
 
 /**

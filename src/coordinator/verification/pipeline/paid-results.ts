@@ -40,21 +40,21 @@ function reviewWindow({ policy }: Job): number {
 
 /** Loads the next chunks to review, unless a read is in flight. */
 export function readDoubtedChunks(turn: Turn, job: Job): void {
-  if (job.record.doubted === undefined || job.isReadingDoubted === true) return
+  if (job.record.doubted === undefined || job.live.isReadingDoubted === true) return
   if (job.doubtedChunks.size === 0) {
     delete job.record.doubted
     turn.saveJob(job)
     return
   }
-  job.isReadingDoubted = true
+  job.live.isReadingDoubted = true
   turn.effect({ kind: 'read-paid', jobId: job.record.id, chunks: [...job.doubtedChunks].slice(0, READ_BATCH_SIZE) })
 }
 
 /** Keeps paid results that `weighSupport` still accepts, and restarts the other chunks. */
 export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
   const { record } = job
-  if (job.isReadingDoubted !== true) return
-  delete job.isReadingDoubted
+  if (job.live.isReadingDoubted !== true) return
+  delete job.live.isReadingDoubted
   for (const chunk of read) {
     job.doubtedChunks.delete(chunk.index)
     const known = job.chunks[chunk.index]

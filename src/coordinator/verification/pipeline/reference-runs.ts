@@ -63,13 +63,14 @@ function needsRepeat(state: CoordinatorState, job: Job, chunk: Chunk): boolean {
 function queueReferenceRuns(turn: Turn, job: Job): void {
   for (const chunk of scansPool(turn) ? chunksAt(job, job.active) : turn.changedChunks(job)) {
     if (needsRepeat(turn.state, job, chunk)) startReferenceRun(turn, job, chunk)
-    if (!job.referenceQueue.has(chunk.index) && needsReferenceRun(turn, job, chunk)) job.referenceQueue.add(chunk.index)
+    if (!job.live.referenceQueue.has(chunk.index) && needsReferenceRun(turn, job, chunk))
+      job.live.referenceQueue.add(chunk.index)
   }
 }
 
 function startQueuedRun(turn: Turn, job: Job): void {
-  for (const index of job.referenceQueue) {
-    job.referenceQueue.delete(index)
+  for (const index of job.live.referenceQueue) {
+    job.live.referenceQueue.delete(index)
     const chunk = job.chunks[index]
     if (chunk !== undefined && needsReferenceRun(turn, job, chunk)) startReferenceRun(turn, job, chunk)
     if (!mayRunReference(turn.state, job)) return
@@ -97,7 +98,7 @@ const LOOK_AHEAD = 16
 
 /** Where no other worker is left to check a result, the coordinator runs the chunk itself. */
 function runMissingChecks(turn: Turn, job: Job): void {
-  if (job.round !== undefined || (job.awards.size === 0 && outOfCredit(turn.state, job).length === 0)) return
+  if (job.live.round !== undefined || (job.live.awards.size === 0 && outOfCredit(turn.state, job).length === 0)) return
   const workers = awardedWorkers(turn.state, job)
   let looked = 0
   for (const index of job.needsAttempt) {
@@ -237,7 +238,7 @@ function dropDispute(turn: Turn, { job, chunk }: AttemptContext): void {
 /** Disables reference runs for the job. Otherwise each wrong result would fail a chunk and penalize nobody. */
 function leaveToWorkers(turn: Turn, found: AttemptContext, why: Reason): void {
   const { job } = found
-  job.isTooLargeHere = true
+  job.live.isTooLargeHere = true
   endAttempt(turn, found, 'RECALLED', why)
   turn.warn('the app needs more memory than there is here, so workers check each other', { job: job.record.id })
   for (const chunk of chunksAt(job, job.active)) {

@@ -21,14 +21,14 @@ export function startResultChecks(turn: Turn, job: Job): void {
   const awaited = new Map<string, number>()
   // disputes first: they identify a host with unreadable results, and would queue behind all its others
   const isDisputed = ([index]: readonly [number, number]): number => Number(job.chunks[index]?.disputed === true)
-  for (const [index, notBefore] of [...job.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
+  for (const [index, notBefore] of [...job.live.resultChecksDue].sort((a, b) => isDisputed(b) - isDisputed(a))) {
     const key = `${job.record.id}/${index}`
     const chunk = job.chunks[index]
     if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue
     const values = chunk?.state === 'ACTIVE' ? nextResultCheck(job, chunk) : undefined
     if (chunk === undefined || values === undefined) {
       // the results to check are gone; the others may be enough
-      job.resultChecksDue.delete(index)
+      job.live.resultChecksDue.delete(index)
       if (chunk !== undefined) reviewChunk(turn, job, chunk)
       continue
     }
@@ -57,7 +57,7 @@ export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked):
   if (unavailableAt.length > 0) {
     dropUnchecked(turn, job, chunk, checked)
   } else if (verdict === undefined) {
-    job.resultChecksDue.set(index, turn.now + RETRY_MS)
+    job.live.resultChecksDue.set(index, turn.now + RETRY_MS)
     job.resultCheckFailure = reason(
       'SANDBOX_UNAVAILABLE',
       `the app's result checker cannot be run on this coordinator: ` +

@@ -61,7 +61,7 @@ export function recallIfUnwanted(turn: Turn, found: AttemptContext): boolean {
 /** Records the commitment and frees the worker's slot. */
 export function noteCommit(turn: Turn, found: AttemptContext, hash: string): CommittedAttempt {
   const { job, attempt } = found
-  job.expiries.delete(attempt.worker)
+  job.live.expiries.delete(attempt.worker)
   const slotFreeAt = noteSlotFree(turn, attempt.worker)
   const committed = commitAttempt(attempt, idOf(found), {
     hash,
@@ -69,7 +69,7 @@ export function noteCommit(turn: Turn, found: AttemptContext, hash: string): Com
     ...(slotFreeAt === undefined ? {} : { slotFreeAt })
   })
   releaseAttemptSlot(turn, found)
-  job.deliveredAt.set(hostOf(attempt), turn.now)
+  job.live.deliveredAt.set(hostOf(attempt), turn.now)
   return committed
 }
 

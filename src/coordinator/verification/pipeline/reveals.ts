@@ -50,7 +50,7 @@ export function onReveal(turn: Turn, worker: string, reveal: Reveal): void {
   }
   if (reveal.usage !== undefined) attempt.usage = reveal.usage
   // redraw: an attacker could learn whether an accomplice was drawn, and reveal a forgery only then
-  if (revealedAttempts(chunk).length === 0) job.drawnVerifiers.delete(chunk.index)
+  if (revealedAttempts(chunk).length === 0) job.live.drawnVerifiers.delete(chunk.index)
   // it could also collect checks with a decoy result that it later withdraws
   if (attempt.isCheck !== true && !firstResults(chunk).some(({ result }) => result.value === value)) demoteChecks(chunk)
   revealAttempt(attempt, idOf(found), { value, files, attestation: hex(reveal.attestation) })
@@ -114,7 +114,7 @@ function measure(turn: Turn, { job, attempt }: AttemptContext<CommittedAttempt>,
   const ranMs = Math.min(took, reportedMs)
   const totalMs = ranMs + (attempt.resumedMs ?? 0)
   job.durations.add(totalMs, hostOf(attempt))
-  job.hostMs.set(hostOf(attempt), totalMs)
+  job.live.hostMs.set(hostOf(attempt), totalMs)
   if (attempt.resumedMs === undefined) calibrate(turn, job, attempt, took, ranMs)
   const worker = turn.state.workers.get(attempt.worker)
   if (worker === undefined) return

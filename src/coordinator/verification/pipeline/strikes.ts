@@ -97,7 +97,7 @@ export function chargeHost(
   const others = chunksAt(job, job.active).filter(chunk => chunk !== decided)
   savePenalty(turn, withoutPasses(reputationOf(state, attempt.worker), job.appClass))
   for (const worker of awardedWorkers(state, job))
-    if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.awards.delete(worker.peer)
+    if (leaseQuotaObstacle(state, job, worker, now) !== undefined) job.live.awards.delete(worker.peer)
   // spare keys with accepted results: they may be honest neighbors
   const shouldRecall = (other: Attempt): boolean =>
     hostOf(other) === hostOf(attempt) && passesOf(reputationOf(state, other.worker), job.appClass, now) === 0
@@ -298,8 +298,8 @@ function recallWhereBanned(turn: Turn, reputation: WorkerReputation): void {
   const worker = reputation.peer
   for (const job of turn.state.jobs.values()) {
     if (!isBanned(reputation, turn.now, accuserIn(turn.state, job))) continue
-    job.awards.delete(worker)
-    if (job.round !== undefined) removeBidder(job.round, worker)
+    job.live.awards.delete(worker)
+    if (job.live.round !== undefined) removeBidder(job.live.round, worker)
     invalidatePoolFacts(turn.state, job)
     const why = reason('BANNED', 'this worker is banned here for wrong results')
     recallUndecided(turn, job, chunksAt(job, [...job.active, ...job.late]), attempt => attempt.worker === worker, why)
