@@ -142,6 +142,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'No worker offers the platform, or the coordinator lacks it for `--trust local` or a result checker.',
     "See `PLATFORM_MISSING`, or install the platform's prerequisites on the coordinator."
   ],
+  JOB_PAUSED: ['The job was paused. What was running finishes, and nothing new starts.', 'Run `job resume`.'],
   PREDECESSOR_PENDING: ['A job that this one follows has not finished.', '`job explain` shows the chain.'],
   PREDECESSOR_FAILED: ['An earlier job of its chain has failed.', 'Run `job retry` on that job.'],
 

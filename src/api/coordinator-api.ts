@@ -9,7 +9,7 @@ import { legacyCoordinatorRoutes } from '../compat/http/coordinator.ts'
 import { NightshiftError } from '../model/errors.ts'
 import { OWNER, accessRevokedError } from '../service/users.ts'
 import type { User, Session } from '../service/records.ts'
-import type { Service } from '../service/service.ts'
+import type { NodeService } from '../node/node-service.ts'
 import type { Logger } from '../util/logger.ts'
 import { PACKAGE_ROOT } from '../util/program-files.ts'
 import { apiDocsRoutes, baseDocsRoutes, OPENAPI_DOCUMENT } from './openapi.ts'
@@ -72,7 +72,7 @@ declare module 'fastify' {
 }
 
 /** An OpenAPI tag and the functions that register its routes. */
-type Group = readonly [tag: string, ...((server: Routes, service: Service) => void)[]]
+type Group = readonly [tag: string, ...((server: Routes, service: NodeService) => void)[]]
 const COMPUTING: readonly Group[] = [
   // ByteNite clients also read the balance here.
   ['wallet', (server, service) => balanceRoute(server, service, '/wallet/balance')],
@@ -106,7 +106,7 @@ interface ApiOptions {
 }
 
 /** Builds the coordinator's HTTP API, not yet listening. */
-export function createCoordinatorApi(service: Service, options: ApiOptions): FastifyInstance {
+export function createCoordinatorApi(service: NodeService, options: ApiOptions): FastifyInstance {
   const { log, localToken, remote: given } = options
   const remote = given ?? {}
   const server = createServer('coordinator', log, remote)
@@ -169,7 +169,7 @@ function addPages(server: FastifyInstance): void {
 }
 
 /** @param ownToken the local token, where the server listens on loopback */
-function addRoutes(server: FastifyInstance, service: Service, page: DashboardAccess, ownToken?: string): void {
+function addRoutes(server: FastifyInstance, service: NodeService, page: DashboardAccess, ownToken?: string): void {
   legacyCoordinatorRoutes(server, service)
   server.register(async routes => {
     for (const [base, groups] of Object.entries(ROUTES)) {
@@ -193,7 +193,7 @@ function usesResources({ method, routeOptions: { url = '' } }: FastifyRequest): 
 }
 
 /** Serves a liveness probe, and metrics at Prometheus's default path. */
-function monitoringRoutes(server: FastifyInstance, { coordinator, commands }: Service): void {
+function monitoringRoutes(server: FastifyInstance, { coordinator, commands }: NodeService): void {
   server.get('/healthz', { config: { isPublic: true, rateLimit: false }, schema: { hide: true } }, async () => 'ok')
   const config = { isForAdmins: true, isForMonitoring: true }
   server.get('/metrics', { config, schema: { hide: true } }, async (_, reply) => {
@@ -202,7 +202,7 @@ function monitoringRoutes(server: FastifyInstance, { coordinator, commands }: Se
   })
 }
 
-function dashboardAccess({ sessions, people, coordinator }: Service): DashboardAccess {
+function dashboardAccess({ sessions, people, coordinator }: NodeService): DashboardAccess {
   return {
     sessions,
     nodeId: coordinator.status().peerId,
@@ -222,7 +222,7 @@ const REAUTHORIZE_MS = 2000
  * Aborts open requests, including those to signed URLs, once their user loses access. Even an idle request holds a
  * slot in the user's queues, so a stolen key could block them long after its revocation.
  */
-function abortRevokedRequests(server: FastifyInstance, service: Service, page: DashboardAccess): void {
+function abortRevokedRequests(server: FastifyInstance, service: NodeService, page: DashboardAccess): void {
   const { people } = service
   const links = signedFileUrls(service)
   const watch = (request: FastifyRequest, reply: FastifyReply, { user, keyId, tokenId }: Principal): void => {
@@ -254,7 +254,7 @@ interface Principal {
 }
 
 /** A session is valid only as long as the key that created it. */
-function principalOfSession({ userId, keyId }: Session, { people }: Service): Principal {
+function principalOfSession({ userId, keyId }: Session, { people }: NodeService): Principal {
   const user = keyId === undefined ? people.user(userId) : people.userOfKey({ keyId }).user
   if (user.disabled !== true) return { user, keyId }
   throw new NightshiftError('NS_E_UNAUTHORIZED', `${user.id} is disabled`, {
@@ -274,7 +274,7 @@ function requireProxy(server: FastifyInstance, proxy: string): void {
 
 async function principalOfCredential(
   request: FastifyRequest,
-  { people }: Service,
+  { people }: NodeService,
   localToken: string
 ): Promise<Principal> {
   const credential = credentialOf(request)

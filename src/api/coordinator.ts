@@ -3,7 +3,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { startCoordinator } from '../node/coordinator-node.ts'
 import type { CoordinatorOptions } from '../node/coordinator-options.ts'
 import { listenOnStablePort } from '../node/listen-port.ts'
-import type { Service } from '../service/service.ts'
+import type { NodeService } from '../node/node-service.ts'
 import { coordinatorMetrics, type MetricsAddress, serveMetrics } from './metrics.ts'
 import { PeerApi } from './peer-api.ts'
 import { listen, listenAtHost, newLocalToken, type RemoteAccess, type RunningServer } from './server.ts'
@@ -83,7 +83,7 @@ export async function serveCoordinator(options: ServedCoordinatorOptions): Promi
 
 /** Serves the API to other machines, which need an API key. */
 async function listenRemotely(
-  service: Service,
+  service: NodeService,
   { remoteApi, log }: ServedCoordinatorOptions
 ): Promise<RunningServer | undefined> {
   if (remoteApi === undefined) return undefined

@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import type { FastifyInstance } from 'fastify'
 import type { ApiHandler } from '../network/api-stream.ts'
 import type { Logger } from '../util/logger.ts'
-import type { Service } from '../service/service.ts'
+import type { NodeService } from '../node/node-service.ts'
 import { createCoordinatorApi } from './coordinator-api.ts'
 import { newLocalToken } from './server.ts'
 
@@ -12,14 +12,14 @@ import { newLocalToken } from './server.ts'
  */
 export class PeerApi implements ApiHandler {
   readonly #log: Logger
-  #service: Service | undefined
+  #service: NodeService | undefined
   #api: Promise<FastifyInstance> | undefined
 
   constructor(log: Logger) {
     this.#log = log
   }
 
-  start(service: Service): void {
+  start(service: NodeService): void {
     this.#service = service
   }
 
@@ -46,7 +46,7 @@ export class PeerApi implements ApiHandler {
     await api?.close()
   }
 
-  async #build(service: Service): Promise<FastifyInstance> {
+  async #build(service: NodeService): Promise<FastifyInstance> {
     // The local token must not work remotely, so this server gets a throwaway one.
     const api = createCoordinatorApi(service, { log: this.#log, localToken: newLocalToken(), remote: {} })
     await api.ready()

@@ -8,6 +8,7 @@ import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
+import type { HistoryEntry } from './job-history.ts'
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -185,6 +186,10 @@ export interface JobView {
   readonly state: JobState
   /** why the job is stalled, or is still SUBMITTED */
   readonly reason?: Reason
+  /** it starts nothing until it is resumed, and is STALLED where it would be RUNNING */
+  readonly isPaused?: true
+  /** what users have done to it since it was submitted, oldest first */
+  readonly history?: readonly HistoryEntry[]
   /** ids of the jobs that it follows */
   readonly after?: readonly string[]
   /** the one of them whose output is its input */
@@ -228,4 +233,11 @@ export interface JobView {
   readonly outputs: number
   /** once the job has ended and the receipt is written */
   readonly receipt?: BlobRef
+}
+
+/** The little that lists and pipelines need of a job, which is cheaper than a view. */
+export interface JobSummary extends Pick<JobView, 'user' | 'state' | 'createdAt'> {
+  readonly reason?: Reason | undefined
+  readonly endedAt?: number | undefined
+  readonly after?: readonly string[] | undefined
 }

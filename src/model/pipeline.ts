@@ -32,3 +32,12 @@ export function predecessorFailed(id: string, what: string): Reason {
 export function mainReason(reasons: readonly (Reason | undefined)[]): Reason | undefined {
   return reasons.find(it => it?.code === 'PREDECESSOR_FAILED') ?? reasons.find(it => it !== undefined)
 }
+
+/** The error of a job whose predecessor can never complete. */
+export function predecessorGone(id: string, what: string): JobError {
+  return {
+    code: 'NS_E_ABORTED',
+    message: `job ${id}, which this one follows, ${what}`,
+    remedy: 'submit the chain again from that job on'
+  }
+}

@@ -59,6 +59,7 @@ export const REASON_CODES = [
   'PURSE_EMPTY',
   'MONTHLY_LIMIT',
   'PLATFORM_NOT_OFFERED',
+  'JOB_PAUSED',
   'PREDECESSOR_PENDING',
   'PREDECESSOR_FAILED',
   // a lease was declined or an attempt ended without a result

@@ -27,7 +27,7 @@ import { NO_CONTAINERS } from '../runtime/containers/owner-settings.ts'
 import { ImageLibrary } from '../runtime/images/library.ts'
 import { CommandService } from '../commands/service/command-service.ts'
 import { Pools } from '../service/pools/pools.ts'
-import { openService, openServiceParts, type Service } from '../service/service.ts'
+import { openService, openServiceParts } from '../service/service.ts'
 import { archiveDirs, openJournalArchive } from '../storage/journal-archive.ts'
 import { lentDirectory } from '../util/paths.ts'
 import { isOwnOrAllowlisted } from '../coordinator/verification/trust.ts'
@@ -43,6 +43,8 @@ import { baseTransportOptions } from './node-options.ts'
 import { TrackerService } from './tracker-service.ts'
 import { buildNode } from './resource-stack.ts'
 import { systemClock, systemRandom } from './system-services.ts'
+import { commandJobSource } from '../commands/service/job-source.ts'
+import type { NodeService } from './node-service.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -52,7 +54,7 @@ const ROUTER_POLL_MS = 2000
 interface CoordinatorNode {
   readonly peerId: string
   readonly addresses: readonly string[]
-  readonly service: Service
+  readonly service: NodeService
   /** Resolves with the cause of a fatal error. */
   readonly failed: Promise<Error>
   readonly close: () => Promise<void>
@@ -106,7 +108,7 @@ interface Later {
   /** jobs resume before the command service is open */
   readonly commands: PromiseWithResolvers<CommandService>
   /** unset until everything has started */
-  service?: Service
+  service?: NodeService
 }
 
 /** Opens the content, the journal archive, and the service's secrets and data sources. */
@@ -296,16 +298,16 @@ async function openServices(
   { serviceOptions, parts }: Storage,
   io: CoordinatorIo,
   later: Later
-): Promise<Service> {
+): Promise<NodeService> {
   const { dataDir } = options
   later.commands.resolve(CommandService.open(io, dataDir, later.transport().dialCommands))
   const commands = opened.add('commands', await later.commands.promise)
   const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
-  const service = await openService(serviceOptions, parts, access, commands)
+  const service = await openService(serviceOptions, parts, access, commandJobSource(commands))
   opened.add('webhooks', service.webhooks)
   opened.add('pipelines', service.pipelines)
   // before joins are served, since a worker exits if its token is unknown
   if (options.joinSecret !== undefined) await service.joinTokens.register('deployment', options.joinSecret)
   const pools = opened.add('pools', await Pools.open(io, dataDir, commands, service.joinTokens))
-  return { ...service, pools, takeSnapshot: async () => await snapshots.take() }
+  return { ...service, commands, pools, takeSnapshot: async () => await snapshots.take() }
 }

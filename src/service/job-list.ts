@@ -3,25 +3,24 @@ import { requireMemoryShare, SHARED_BYTES } from '../coordinator/io/memory-quota
 import type { JobRecord } from '../coordinator/job-state.ts'
 import type { Block } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { JobView } from '../model/job.ts'
+import type { JobSummary } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import { memoryOf } from '../util/json-memory.ts'
 import { type Order, type OrderedJob, orderOf, orderOfCommands } from './stored-order.ts'
 import { OWNER } from './users.ts'
 import type { User } from './records.ts'
 import { orderingOf, type Orderings } from './sorting.ts'
+import type { JobSource } from './job-source.ts'
 
 /** Memory quota for one user's jobs. The owner is exempt from all of these limits. */
 const MAX_BYTES = LIMITS.memberJobBytes
 /** Per user, including ended jobs: listing, fair-share scheduling and cleanup iterate over all of them. */
 const MAX_JOBS = LIMITS.memberJobs
 
-type CommandJobs = Pick<JobAccess, 'ids' | 'has' | 'get' | 'running'>
-
 /** Index of all drafts and jobs with their orders. Members see only their own. */
 export class JobList {
   readonly #jobs: JobAccess
-  readonly #commands: CommandJobs | undefined
+  readonly #commands: JobSource | undefined
   readonly #orders = new Map<string, Order>()
   readonly #sizes = new WeakMap<Order, number>()
   /** cached until an order is added or removed */
@@ -31,7 +30,7 @@ export class JobList {
   readonly #orderings: Orderings<Order>
   readonly #listeners = new Set<(id: string) => void>()
 
-  constructor(jobs: JobAccess, commands?: CommandJobs) {
+  constructor(jobs: JobAccess, commands?: JobSource) {
     this.#commands = commands
     if (commands !== undefined)
       jobs.onChange(id => {
@@ -65,14 +64,23 @@ export class JobList {
     return this.#withJob(order)
   }
 
+  /** Where the job with exactly this id is kept. An unknown id counts as that of a partitioned job. */
+  sourceOf(id: string): JobSource {
+    return this.#commands?.has(id) === true ? this.#commands : this.#jobs
+  }
+
+  startedIds(): readonly string[] {
+    return [...this.#jobs.ids(), ...(this.#commands?.ids() ?? [])]
+  }
+
   /** Whether a job of either kind has exactly this id. */
   hasStarted(id: string): boolean {
-    return this.#jobs.has(id) || this.#commands?.has(id) === true
+    return this.sourceOf(id).has(id)
   }
 
   /** For a retry, which needs commands and an environment that only the client has. */
   refuseCommandJob(id: string): void {
-    if (this.#commands?.has(id) === true)
+    if (this.sourceOf(id) === this.#commands)
       throw new NightshiftError('NS_E_JOB_STATE', `the coordinator does not store the commands of job ${id}`, {
         remedy:
           'if a "nightshift map" has left commands undone, use "nightshift job retry" where it ran; ' +
@@ -86,7 +94,7 @@ export class JobList {
   }
 
   runningTasks(id: string): readonly RunningTask[] {
-    return (this.#commands?.has(id) === true ? this.#commands : this.#jobs).running(id)
+    return this.sourceOf(id).running(id)
   }
 
   isVisible(user: User, id: string): boolean {
@@ -194,12 +202,8 @@ export class JobList {
     })
   }
 
-  #commandJob(id: string): JobView | undefined {
-    return this.#commands?.has(id) === true ? this.#commands.get(id) : undefined
-  }
-
-  #summary(id: string): Pick<JobRecord, 'state' | 'createdAt' | 'endedAt'> | undefined {
-    return this.#jobs.record(id) ?? this.#commandJob(id)
+  #summary(id: string): JobSummary | undefined {
+    return this.sourceOf(id).summary(id)
   }
 
   #sizeOf(order: Order): number {
@@ -212,10 +216,8 @@ export class JobList {
   #reconcile(): void {
     if (this.#reconciledCount === this.#jobs.count) return
     for (const id of this.#jobs.ids()) if (!this.#orders.has(id)) this.put(orderOf(id, this.#jobs.submitted(id)))
-    for (const id of this.#commands?.ids() ?? []) {
-      const job = this.#orders.has(id) ? undefined : this.#commandJob(id)
-      if (job !== undefined) this.put(orderOfCommands(job))
-    }
+    for (const id of this.#commands?.ids() ?? [])
+      if (!this.#orders.has(id)) this.put(orderOfCommands(this.sourceOf(id).get(id)))
     for (const order of this.#orders.values()) if (!this.#exists(order)) this.remove(order.id)
     this.#reconciledCount = this.#jobs.count
   }
@@ -233,9 +235,8 @@ export class JobList {
 
   #withJob(order: Order): OrderedJob {
     const { id } = order
-    const job = this.#commandJob(id)
-    if (job !== undefined) return { order, job, entered: { RUNNING: job.createdAt } }
-    return this.#jobs.has(id) ? { order, job: this.#jobs.get(id), entered: this.#jobs.entered(id) } : { order }
+    const source = this.sourceOf(id)
+    return source.has(id) ? { order, job: source.get(id), entered: source.entered(id) } : { order }
   }
 
   #resolvePrefix(user: User, start: string): string {

@@ -315,7 +315,7 @@ export class Orders {
   /** Removes a job that has ended, or forgets one that never started. */
   async remove(user: User, id: string): Promise<void> {
     const { order, job } = this.#list.get(user, id)
-    if (job !== undefined) await this.#context.jobs.remove(order.id)
+    if (job !== undefined) await this.#list.sourceOf(order.id).remove(order.id)
     await this.#forget(order.id)
   }
 
@@ -323,7 +323,7 @@ export class Orders {
   async abort(user: User, id: string): Promise<void> {
     const { order, job } = this.#list.get(user, id)
     if (job === undefined) await this.#forget(order.id)
-    else await this.#context.jobs.abort(order.id)
+    else await this.#list.sourceOf(order.id).abort(order.id, user.id)
   }
 
   /** Whether the job's input file has yet to be uploaded or copied into the job. */

@@ -6,23 +6,20 @@ import {
   type ChainLink,
   mainReason,
   predecessorFailed,
+  predecessorGone,
   predecessorPending,
   type PredecessorReport,
   type Readiness
 } from '../model/pipeline.ts'
-import { BoundedMap } from '../util/bounded-map.ts'
 import type { Logger } from '../util/logger.ts'
-import type { CommandHistory } from '../commands/service/history.ts'
 import type { JobList } from './job-list.ts'
-import { predecessorGone, resolvePredecessor } from './predecessors.ts'
+import { resolvePredecessor } from './predecessors.ts'
 import type { User } from './records.ts'
 
 const POLL_MS = 250
-const MAX_CACHED_JOBS = 10_000
 
 interface PipelineContext {
   readonly jobs: JobAccess
-  readonly history: CommandHistory
   readonly list: JobList
   readonly log: Logger
 }
@@ -34,8 +31,6 @@ interface PipelineContext {
  */
 export class Pipelines {
   readonly #context: PipelineContext
-  /** command jobs that are known to be committed, by id and end time: a commit log may have millions of lines */
-  readonly #committed = new BoundedMap<string, true>(MAX_CACHED_JOBS)
   readonly #timer = setInterval(() => this.#poll(), POLL_MS).unref()
   #pass: Promise<void> | undefined
 
@@ -59,11 +54,10 @@ export class Pipelines {
 
   /** A job with its nearest direct and indirect predecessors and successors, oldest first. Empty if it has none. */
   chain(user: User, id: string): readonly ChainLink[] {
-    const { jobs, history, list } = this.#context
-    const afterOf = (of: string): readonly string[] =>
-      (history.has(of) ? history.record(of) : jobs.record(of)?.spec)?.after ?? []
+    const { list } = this.#context
+    const afterOf = (of: string): readonly string[] => list.sourceOf(of).summary(of)?.after ?? []
     const successors = new Map<string, string[]>()
-    for (const other of [...jobs.ids(), ...history.ids()])
+    for (const other of list.startedIds())
       for (const predecessor of afterOf(other)) {
         const known = successors.get(predecessor) ?? []
         successors.set(predecessor, known)
@@ -109,37 +103,19 @@ export class Pipelines {
 
   /** Whether a job that follows only this one can start. */
   async #readinessAfter(id: string): Promise<Readiness> {
-    const { jobs, history } = this.#context
-    const isCommandJob = history.has(id)
-    const record = isCommandJob ? history.record(id) : jobs.record(id)
+    const source = this.#context.list.sourceOf(id)
+    const record = source.summary(id)
     if (record === undefined) return { error: predecessorGone(id, 'was removed') }
     switch (record.state) {
       case 'COMPLETED':
-        return isCommandJob ? await this.#readinessAfterCommits(id) : {}
+      case 'CANCELLED':
+        return await source.readinessAfter(id)
       case 'FAILED':
         return { waiting: predecessorFailed(id, 'has failed') }
-      case 'CANCELLED':
-        // Only a `map` can be retried after an abort.
-        return isCommandJob
-          ? { waiting: predecessorFailed(id, 'was aborted') }
-          : { error: predecessorGone(id, 'was aborted') }
       default:
         // A failure further up is passed down the chain.
         return { waiting: record.reason?.code === 'PREDECESSOR_FAILED' ? record.reason : predecessorPending(id) }
     }
-  }
-
-  /** The commands of this job have succeeded, but its client may yet fail to write their files. */
-  async #readinessAfterCommits(id: string): Promise<Readiness> {
-    const { history } = this.#context
-    const { commitsFiles, endedAt, total } = history.record(id)
-    const key = `${id} ${endedAt}`
-    if (commitsFiles !== true || this.#committed.has(key)) return {}
-    const committed = await history.results.committedCount(id)
-    if (committed === undefined) return { waiting: predecessorPending(id) }
-    if (committed < total) return { waiting: predecessorFailed(id, 'could not write all of its files') }
-    this.#committed.set(key, true)
-    return {}
   }
 }
 

@@ -1,6 +1,6 @@
 import type { Block } from '../model/block.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { JobError } from '../model/job.ts'
+import { predecessorGone } from '../model/pipeline.ts'
 import type { JobList } from './job-list.ts'
 import type { User } from './records.ts'
 
@@ -29,15 +29,6 @@ export function resolvePredecessor(list: JobList, user: User, name: string): str
       { remedy: 'start it with --detach and follow it with "map --after" on the same machine, or use "job wait"' }
     )
   return id
-}
-
-/** The error of a job whose predecessor can never complete. */
-export function predecessorGone(id: string, what: string): JobError {
-  return {
-    code: 'NS_E_ABORTED',
-    message: `job ${id}, which this one follows, ${what}`,
-    remedy: 'submit the chain again from that job on'
-  }
 }
 
 /** Recognizes the app that commands/client/isolated/ generates. Its job completes even if commands fail. */

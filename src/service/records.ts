@@ -1,6 +1,7 @@
 import type { Template } from '../model/block.ts'
 import type { JobError } from '../model/job.ts'
 import type { Reason } from '../model/reasons.ts'
+import type { HistoryEntry } from '../model/job-history.ts'
 
 // Types of the records stored in tables.ts.
 
@@ -187,6 +188,8 @@ export interface CommandJobRecord {
   isResumable?: boolean
   /** its client keeps a commit log, without which the job is not complete */
   commitsFiles?: true
+  isPaused?: true
+  history?: readonly HistoryEntry[]
   /** ids of the jobs that it follows */
   after?: readonly string[]
   /** set while its client waits for those, and has submitted nothing */

@@ -5,11 +5,11 @@ import { type Connections, openConnections } from '../network/network-guard.ts'
 import { DiskReserve, requireDatabaseSpace } from '../fs/disk-reserve.ts'
 import type { Logger } from '../util/logger.ts'
 import { Catalog } from './catalog.ts'
-import type { CommandService } from '../commands/service/command-service.ts'
 import { ContentRights } from './content-rights.ts'
 import { Coupons } from './coupons.ts'
 import { Invitations } from './invitations.ts'
 import { JobList } from './job-list.ts'
+import type { JobSource } from './job-source.ts'
 import { JoinCodes } from './join-codes.ts'
 import { JoinTokens } from './join-tokens.ts'
 import { Orders } from './orders.ts'
@@ -85,7 +85,6 @@ function withDiskReserve(store: Store, reserve: DiskReserve): Store {
 /** The multi-user service layer behind the HTTP API. */
 export interface Service extends ServiceParts {
   readonly coordinator: CoordinatorAccess
-  readonly commands: CommandService
   readonly people: UserRegistry
   readonly sessions: Sessions
   readonly joinCodes: JoinCodes
@@ -109,7 +108,7 @@ export async function openService(
   { store, clock, random, log, networkKey }: ServiceOptions,
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
-  commands: CommandService
+  commands: JobSource
 ): Promise<Omit<Service, 'pools' | 'takeSnapshot'>> {
   const people = await UserRegistry.open({ store: parts.records, urgentStore: store, key: parts.key, clock, random })
   const joinCodes = new JoinCodes({
@@ -133,7 +132,7 @@ export async function openService(
   const { jobs, blocks, ledger } = coordinator
   const rights = new ContentRights(coordinator.content, async user => await catalog.list(user))
   const catalog: Catalog = new Catalog(records, clock, blocks, rights)
-  const jobList = new JobList(jobs, commands.history)
+  const jobList = new JobList(jobs, commands)
   const orders = await Orders.open({
     store: records,
     key,
@@ -149,20 +148,10 @@ export async function openService(
     random
   })
   const coupons = new Coupons(store, clock, random, ledger)
-  const webhooks = await Webhooks.open({
-    store: records,
-    key,
-    clock,
-    random,
-    jobs,
-    commands: commands.history,
-    connections,
-    log
-  })
+  const webhooks = await Webhooks.open({ store: records, key, clock, random, jobs, list: jobList, connections, log })
   return {
     ...parts,
     coordinator,
-    commands,
     people,
     sessions,
     joinCodes,
@@ -171,7 +160,7 @@ export async function openService(
     templates,
     orders,
     jobList,
-    pipelines: new Pipelines({ jobs, history: commands.history, list: jobList, log }),
+    pipelines: new Pipelines({ jobs, list: jobList, log }),
     catalog,
     rights,
     coupons,

@@ -14,6 +14,7 @@ import { backoff } from '../util/backoff.ts'
 import type { ServiceKey } from './service-key.ts'
 import { DELIVERIES, NOTIFIED_STATES, WEBHOOKS } from './tables.ts'
 import type { WebhookEvent, Webhook, StoredWebhook, Delivery } from './records.ts'
+import type { JobList } from './job-list.ts'
 
 /** Queue limits per webhook. Size is limited too, since a user can make a job's error long. */
 const MAX_WAITING = 1000
@@ -29,7 +30,7 @@ interface WebhooksContext {
   readonly clock: Clock
   readonly random: Random
   readonly jobs: JobAccess
-  readonly commands?: Pick<JobAccess, 'ids' | 'has' | 'get'>
+  readonly list: JobList
   readonly connections: Connections
   readonly log: Logger
 }
@@ -57,7 +58,7 @@ export class Webhooks {
 
   static async open(context: WebhooksContext): Promise<Webhooks> {
     const webhooks = new Webhooks(context)
-    const { store, jobs } = context
+    const { store, list } = context
     for await (const hook of WEBHOOKS.values(store)) webhooks.#hooks.set(hook.id, hook)
     for await (const delivery of DELIVERIES.values(store)) {
       webhooks.#waiting.set(delivery.id, delivery)
@@ -65,7 +66,7 @@ export class Webhooks {
     }
     const gone: string[] = []
     for await (const [id, event] of NOTIFIED_STATES.entries(store)) {
-      if (jobs.has(id) || context.commands?.has(id) === true) webhooks.#lastEvents.set(id, event)
+      if (list.hasStarted(id)) webhooks.#lastEvents.set(id, event)
       else gone.push(id)
     }
     if (gone.length > 0) await store.batch(gone.map(id => NOTIFIED_STATES.delete(id)))
@@ -150,26 +151,24 @@ export class Webhooks {
         // The disk may be full; other jobs' events may still fit.
         if (!signal.aborted) this.#context.log.error({ err, job: id }, 'failed to queue webhook deliveries')
       })
-    for (const id of [...jobs.ids(), ...(this.#context.commands?.ids() ?? [])]) await note(id)
+    for (const id of this.#context.list.startedIds()) await note(id)
     for await (const id of jobs.changedJobs(signal)) await note(id)
   }
 
   async #noteChange(id: string): Promise<void> {
-    const { jobs, commands, store } = this.#context
-    const commandJob = commands?.has(id) === true ? commands.get(id) : undefined
-    const exists = commandJob !== undefined || jobs.has(id)
+    const { list, store } = this.#context
+    const summary = list.sourceOf(id).summary(id)
     // Otherwise the map would grow without bound.
-    if (!exists) this.#lastEvents.delete(id)
-    if (this.#hooks.size === 0 || !exists) return
-    const { user, createdAt } = commandJob ?? jobs.submitted(id)
-    const { state, reason } = commandJob ?? jobs.record(id) ?? {}
+    if (summary === undefined) this.#lastEvents.delete(id)
+    if (this.#hooks.size === 0 || summary === undefined) return
+    const { user, createdAt, state, reason } = summary
     // A job that waits for its turn has no news, unless an earlier one has failed.
     if (reason?.code === 'PREDECESSOR_PENDING') return
     const event = eventOf(reason?.code === 'PREDECESSOR_FAILED' ? 'STALLED' : state)
     const lastEvent = this.#lastEvents.get(id)
     const hooks = [...this.#hooks.values()].filter(hook => hook.userId === user)
     if (event === lastEvent || hooks.length === 0) return
-    const job = commandJob ?? jobs.get(id)
+    const job = list.sourceOf(id).get(id)
     const body = JSON.stringify({ type: event, timestamp: this.#timestamp(), data: dataOf(job) })
     const deliveries = hooks
       // Skip jobs that ended before the webhook was created.

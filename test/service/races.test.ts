@@ -186,7 +186,7 @@ it('deletes an orphaned delivery of a removed webhook', async () => {
   const { store, jobs, parts, log } = await openParts()
   const left = { id: 'msg_1', webhookId: 'wh_1', seq: 1, body: '{}', madeAt: clock.now(), failures: 0, nextAt: 0 }
   await store.batch([DELIVERIES.put(['wh_1', 1], left)])
-  const webhooks = await Webhooks.open({ ...parts, store, jobs, clock, random, log })
+  const webhooks = await Webhooks.open({ ...parts, store, jobs, clock, random, log, list: new JobList(jobs) })
   onTestFinished(async () => {
     await webhooks.close()
   })

@@ -11,6 +11,7 @@ import { startService } from '../data/sources/service.ts'
 import { folder } from '../support/folder.ts'
 import { heapBytes } from '../support/memory.ts'
 import { openPlainStore } from '../support/plain-store.ts'
+import { JobList } from '../../src/service/job-list.ts'
 
 const MIB = 2 ** 20
 
@@ -29,7 +30,16 @@ it('frees the deliveries of a removed webhook while another is blocked', async (
   await addHook('a', 6, 1)
   await addHook('b', 40, MIB / 2)
   const jobs = { ids: () => [], changedJobs: () => [] } as unknown as JobAccess
-  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  const webhooks = await Webhooks.open({
+    store,
+    key,
+    clock,
+    random,
+    jobs,
+    list: new JobList(jobs),
+    connections,
+    log: createLogger('silent')
+  })
   onTestFinished(async () => {
     await webhooks.close()
     await store.close()
@@ -55,7 +65,16 @@ it('schedules the next attempt after Retry-After', async () => {
     DELIVERIES.put(['a', 0], { id: 'm', seq: 0, webhookId: 'a', body: '', madeAt, failures: 0, nextAt: 0 })
   ])
   const jobs = { ids: () => [], changedJobs: () => [] } as unknown as JobAccess
-  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  const webhooks = await Webhooks.open({
+    store,
+    key,
+    clock,
+    random,
+    jobs,
+    list: new JobList(jobs),
+    connections,
+    log: createLogger('silent')
+  })
   onTestFinished(async () => {
     await webhooks.close()
     await store.close()
@@ -75,10 +94,20 @@ it('bounds the bytes queued per webhook', async () => {
   const jobs = {
     ids: () => ['1', '2', '3', '4', '5'],
     has: () => true,
-    ...{ submitted: () => job, record: () => job, get: () => job },
+    summary: () => job,
+    get: () => job,
     changedJobs: allNoted
   } as unknown as JobAccess
-  const webhooks = await Webhooks.open({ store, key, clock, random, jobs, connections, log: createLogger('silent') })
+  const webhooks = await Webhooks.open({
+    store,
+    key,
+    clock,
+    random,
+    jobs,
+    list: new JobList(jobs),
+    connections,
+    log: createLogger('silent')
+  })
   onTestFinished(async () => {
     await webhooks.close()
     await store.close()

@@ -17,7 +17,7 @@ import { LIMITS } from '../../model/limits.ts'
 import type { RunningCommandJob } from '../../commands/service/command-job.ts'
 import type { SharedValues } from '../../commands/service/persistent/shared-values.ts'
 import { OWNER } from '../../service/users.ts'
-import type { Service } from '../../service/service.ts'
+import type { NodeService } from '../../node/node-service.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { sendStreaming } from '../streaming-response.ts'
 import { clientDisconnectSignal, streamRequestBodies } from '../server.ts'
@@ -70,7 +70,7 @@ const ByValue = Type.Object({ ...ById.properties, hash: ValueHash })
 const ByBlob = Type.Object({ ...ById.properties, blob: Type.String({ pattern: '^[0-9a-f-]{36}$' }) })
 
 /** Command jobs. They reach the owner's real files, so they need the token from the coordinator's data directory. */
-export function commandRoutes(server: Routes, { commands, pools }: Service): void {
+export function commandRoutes(server: Routes, { commands, pools }: NodeService): void {
   const bodyLimit = LIMITS.commandRequestBytes
   server.addHook('onRequest', async ({ user, keyId, tokenId }) => {
     // an API key lets a program elsewhere run jobs; it must not open the owner's home directory

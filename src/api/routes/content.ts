@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Service } from '../../service/service.ts'
+import type { NodeService } from '../../node/node-service.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { uploadAbortSignal, streamRequestBodies } from '../server.ts'
 import { LIMITS } from '../../model/limits.ts'
@@ -19,7 +19,7 @@ const Lent = Type.Object({
 const Stored = Type.Object({ sha256: Type.String(), size: Type.Integer() })
 
 /** Content-addressed files of jobs and blocks, so that clients upload each only once. */
-export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands }: Service): void {
+export function contentRoutes(server: Routes, { coordinator: { content }, rights, commands }: NodeService): void {
   server.register(async (scope: Routes) => {
     streamRequestBodies(scope)
     scope.put(

@@ -1,11 +1,9 @@
 import { Readable } from 'node:stream'
 import { Type } from '@sinclair/typebox'
-import type { ContentAccess } from '../../coordinator/access/content.ts'
-import { type ArchiveEntry, zipArchive } from '../../data/engines/archives.ts'
+import { zipArchive } from '../../data/engines/archives.ts'
 import { DataLocationSchema, type JobOutputFile } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import { type ResultFileRef, Sha256 } from '../../model/files.ts'
-import { defuseGitPath } from '../../model/paths.ts'
 import { jobEnded } from '../../model/states.ts'
 import type { RemoteFile } from '../../data/sources/store-types.ts'
 import type { User } from '../../service/records.ts'
@@ -50,8 +48,7 @@ const TestInput = Type.Object({ dataSource: DataLocationSchema, listFiles: Type.
 
 /** Job results, uploads and data source inspection. */
 export function dataRoutes(server: Routes, service: Service): void {
-  const { orders, jobList, uploads, places, coordinator } = service
-  const { history } = service.commands
+  const { orders, jobList, uploads, places } = service
   const links = signedFileUrls(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
   /** Returns only the id, so that a queued response does not retain a removed job. */
@@ -78,7 +75,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       const id = endedJob(request.user, request.params.id)
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
       // Listed before the response starts, because the job may have no results.
-      const committed = history.has(id) ? await history.results.outputs(id) : undefined
+      const list = await jobList.sourceOf(id).files.list(id)
       const shown = (file: ResultFileRef & JobOutputFile): string => {
         const link = request.query.links === false ? undefined : links.download(request, id, file)
         const { path: name, size, sha256, changed, isExecutable } = file
@@ -86,12 +83,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* streamJsonList(
-          { state, errorMessage, archive },
-          'results',
-          committed ?? (await coordinator.jobs.grantOutputs(id)),
-          shown
-        )
+        yield* streamJsonList({ state, errorMessage, archive }, 'results', await list(), shown)
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
@@ -103,9 +95,7 @@ export function dataRoutes(server: Routes, service: Service): void {
       links.check(request, request.query)
       const { id, '*': path } = request.params
       const { sha256 } = request.query
-      const committed = history.has(id) ? await history.results.byName(id, path, sha256) : undefined
-      const size = coordinator.jobs.has(id) ? await coordinator.content.size(sha256) : committed?.size
-      if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
+      const { size, read } = await jobList.sourceOf(id).files.open(id, path, sha256)
       const name = path.slice(path.lastIndexOf('/') + 1)
       return await reply
         .headers({
@@ -113,7 +103,7 @@ export function dataRoutes(server: Routes, service: Service): void {
           'content-length': size,
           'content-disposition': `attachment; filename*=UTF-8''${encodeURIComponent(name)}`
         })
-        .send(Readable.from(committed?.read() ?? coordinator.content.read(sha256), { objectMode: false }))
+        .send(Readable.from(read(), { objectMode: false }))
     }
   )
 
@@ -124,9 +114,9 @@ export function dataRoutes(server: Routes, service: Service): void {
       links.check(request, request.query)
       const { id } = request.params
       const options = { compress: true, signal: clientDisconnectSignal(reply) }
-      const committed = history.has(id) ? await history.results.archiveEntries(id) : undefined
+      const entries = await jobList.sourceOf(id).files.archive(id)
       const archive = archives.of(jobList.order(id)?.user ?? '', async function* () {
-        yield* zipArchive(committed ?? entriesOf(await coordinator.jobs.outputs(id), coordinator.content), options)
+        yield* zipArchive(await entries(), options)
       })
       return await reply
         .headers({ 'content-type': 'application/zip', 'content-disposition': `attachment; filename="${id}.zip"` })
@@ -201,11 +191,6 @@ export function dataRoutes(server: Routes, service: Service): void {
         }
       }
     )
-}
-
-function* entriesOf(files: readonly JobOutputFile[], content: Pick<ContentAccess, 'read'>): Generator<ArchiveEntry> {
-  for (const { path, size, sha256, isExecutable } of files)
-    yield { path: defuseGitPath(path), size, isExecutable, open: () => content.read(sha256) }
 }
 
 interface DirectoryNode {

@@ -22,10 +22,7 @@ const TaskQuery = Type.Object({
 const REMOVAL_POLL_MS = 2000
 
 /** Subresources of a started job: chunks, tasks, events, logs and receipt. */
-export function jobDetailRoutes(
-  server: Routes,
-  { jobList, pipelines, commands: { history }, coordinator: { jobs, content } }: Service
-): void {
+export function jobDetailRoutes(server: Routes, { jobList, pipelines }: Service): void {
   const [readings, lists] = [new ReadQueues(8), new ReadQueues(4)]
   /** Resolves the full id of a started job that the user may see. */
   const startedJob = ({ user, params }: { readonly user: User; readonly params: Static<typeof ById> }): string => {
@@ -35,7 +32,6 @@ export function jobDetailRoutes(
       remedy: `run it with POST /v1/computing/jobs/${order.id}/run`
     })
   }
-  const sourceOf = (id: string): typeof jobs | typeof history => (history.has(id) ? history : jobs)
   /** Closes a stream when its job is removed; a stalled reader would otherwise retain the job. */
   const endWithJob = (id: string, { raw }: FastifyReply): void => {
     if (raw.destroyed) return
@@ -51,7 +47,7 @@ export function jobDetailRoutes(
     async request => {
       const id = startedJob(request)
       const chain = pipelines.chain(request.user, id)
-      return { ...(await sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
+      return { ...(await jobList.sourceOf(id).explain(id)), ...(chain.length === 0 ? {} : { chain }) }
     }
   )
   server.get(
@@ -59,7 +55,7 @@ export function jobDetailRoutes(
     { schema: { summary: 'Input, attempts and result of one chunk', params: ByChunk } },
     async request => {
       const id = startedJob(request)
-      return await sourceOf(id).chunk(id, request.params.chunk)
+      return await jobList.sourceOf(id).chunk(id, request.params.chunk)
     }
   )
   server.get(
@@ -70,11 +66,9 @@ export function jobDetailRoutes(
       const id = startedJob(request)
       // Each attempt may include the tail of the app's output.
       const text = lists.of(request.user.id, async function* () {
-        const { tasks, ...rest } = await sourceOf(id).attempts(
-          id,
-          { limit, offset, state },
-          clientDisconnectSignal(reply)
-        )
+        const { tasks, ...rest } = await jobList
+          .sourceOf(id)
+          .attempts(id, { limit, offset, state }, clientDisconnectSignal(reply))
         yield* streamJsonList(rest, 'tasks', tasks, task => JSON.stringify(task))
       })
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
@@ -85,14 +79,9 @@ export function jobDetailRoutes(
     { schema: { summary: 'The signed record of an ended job', params: ById } },
     async (request, reply) => {
       const id = startedJob(request)
-      if (history.has(id))
-        return await reply
-          .type('application/json')
-          .send(Readable.from(await history.receipt(id), { objectMode: false }))
-      const { sha256, size } = await jobs.receipt(id)
-      return await reply
-        .headers({ 'content-type': 'application/json', 'content-length': size })
-        .send(Readable.from(content.read(sha256), { objectMode: false }))
+      const { size, read } = await jobList.sourceOf(id).files.receipt(id)
+      if (size !== undefined) reply.header('content-length', size)
+      return await reply.type('application/json').send(Readable.from(read(), { objectMode: false }))
     }
   )
   server.get(
@@ -107,7 +96,7 @@ export function jobDetailRoutes(
     async (request, reply) => {
       const id = startedJob(request)
       endWithJob(id, reply)
-      const changes = sourceOf(id).changes(id, clientDisconnectSignal(reply))
+      const changes = jobList.sourceOf(id).changes(id, clientDisconnectSignal(reply))
       return await sendStreaming(reply, 'events', changes, job => `event: job\ndata: ${JSON.stringify(job)}\n\n`)
     }
   )
@@ -124,12 +113,10 @@ export function jobDetailRoutes(
     },
     async (request, reply) => {
       const id = startedJob(request)
-      if (history.has(id)) await history.results.requireLog(id)
+      const follow = await jobList.sourceOf(id).files.follow(id)
       endWithJob(id, reply)
       const signal = clientDisconnectSignal(reply)
-      const results = readings.of(request.user.id, () =>
-        history.has(id) ? history.results.follow(id, signal) : jobs.results(id, signal)
-      )
+      const results = readings.of(request.user.id, () => follow(signal))
       return await sendStreaming(reply, 'lines', results)
     }
   )
@@ -147,11 +134,9 @@ export function jobDetailRoutes(
       const { chunk, follow = false } = request.query
       const id = startedJob(request)
       endWithJob(id, reply)
-      const lines = sourceOf(id).log(
-        id,
-        { ...(chunk === undefined ? {} : { chunk }), follow },
-        clientDisconnectSignal(reply)
-      )
+      const lines = jobList
+        .sourceOf(id)
+        .log(id, { ...(chunk === undefined ? {} : { chunk }), follow }, clientDisconnectSignal(reply))
       return await sendStreaming(reply, 'lines', lines)
     }
   )

@@ -79,7 +79,7 @@ const Retry = Type.Object({
 
 /** Routes that create, run, change and list jobs. */
 export function jobRoutes(server: Routes, service: Service): void {
-  const { orders, jobList, people, commands } = service
+  const { orders, jobList, people } = service
   const links = signedFileUrls(service)
   const feed = new JobFeed(service)
   const [lists, sizings] = [new ReadQueues(4), new ReadQueues(1)]
@@ -228,11 +228,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     'abort',
     { summary: 'Stop a job, or delete one that never ran', response: GenericResponse },
     async ({ user, params }) => {
-      const { id } = jobList.get(user, params.id).order
-      if (commands.history.has(id)) {
-        commands.abort(id)
-        commands.history.abortInterrupted(id)
-      } else await orders.abort(user, id)
+      await orders.abort(user, params.id)
       return DONE
     }
   )
@@ -248,8 +244,7 @@ export function jobRoutes(server: Routes, service: Service): void {
     '/jobs/:id',
     { schema: { summary: 'Remove a job that has ended, with its output', params: ById, response: GenericResponse } },
     async ({ user, params }) => {
-      const { id } = jobList.get(user, params.id).order
-      await (commands.history.has(id) ? commands.history.remove(id) : orders.remove(user, id))
+      await orders.remove(user, params.id)
       return DONE
     }
   )

@@ -26,7 +26,7 @@ const Logs = Type.Object({
 })
 
 /** Log search across a job's blocks. */
-export function logRoutes(server: Routes, { jobList, coordinator, commands }: Service): void {
+export function logRoutes(server: Routes, { jobList }: Service): void {
   server.post(
     '/logs',
     { schema: { summary: 'Logs by service, task, level and text', body: LogInput, response: Logs } },
@@ -34,7 +34,7 @@ export function logRoutes(server: Routes, { jobList, coordinator, commands }: Se
       const { id } = jobList.get(user, jobId).order
       const wanted = new Set(taskIds)
       const found: Static<typeof Logs> = { partitioner: [], assembler: [], taskrunner: {} }
-      const jobs = commands.history.has(id) ? commands.history : coordinator.jobs
+      const jobs = jobList.sourceOf(id)
       if (!jobs.has(id)) return found
       let [count, chars] = [0, 0]
       for await (const line of jobs.log(id, { follow: false }, clientDisconnectSignal(reply))) {

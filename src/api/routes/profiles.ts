@@ -9,7 +9,7 @@ import { CHUNK_STEPS } from '../../model/states.ts'
 import { shortPeer } from '../../model/labels.ts'
 import type { User } from '../../service/records.ts'
 import { ProfileCache } from '../../service/profile-cache.ts'
-import type { Service } from '../../service/service.ts'
+import type { NodeService } from '../../node/node-service.ts'
 import { ById, type Routes } from './common-schemas.ts'
 
 const TableQuery = Type.Object({
@@ -22,12 +22,12 @@ const Instant = Type.Integer({ minimum: 0, maximum: 8.64e15, description: 'milli
 const WindowQuery = Type.Object({ from: Type.Optional(Instant), to: Type.Optional(Instant) })
 
 /** Where the time of a job went, and how busy a machine is. */
-export function profileRoutes(server: Routes, { jobList, commands: { history }, coordinator }: Service): void {
+export function profileRoutes(server: Routes, { jobList, commands: { history }, coordinator }: NodeService): void {
   const cache = new ProfileCache()
   const profileOf = async (user: User, id: string): Promise<JobProfile> => {
     const { job } = jobList.get(user, id)
     if (job === undefined) return new JobProfile()
-    return await cache.get(job, async () => await (history.has(job.id) ? history : coordinator.jobs).profile(job.id))
+    return await cache.get(job, async () => await jobList.sourceOf(job.id).profile(job.id))
   }
 
   server.get(

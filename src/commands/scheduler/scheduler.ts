@@ -105,6 +105,11 @@ export class CommandScheduler {
       if (task.state === 'stranded') task.moveTo('assigned')
       else this.#job.abandon(task)
     }
+    this.recallWaiting()
+  }
+
+  /** Asks the machines to return the commands that they have not started. */
+  recallWaiting(): void {
     for (const machine of this.machines) this.#job.recall(machine, [...machine.assigned.keys()])
   }
 

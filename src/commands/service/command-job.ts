@@ -100,7 +100,8 @@ export class RunningCommandJob {
   }
 
   get demand(): JobDemand {
-    return commandDemand(this.#recorder.record.id, this.spec, this.#scheduler, this.events.isFull)
+    const { id, isPaused } = this.#recorder.record
+    return commandDemand(id, this.spec, this.#scheduler, this.events.isFull || isPaused)
   }
 
   submit(given: readonly CommandSpec[], close: boolean): void {
@@ -259,7 +260,7 @@ export class RunningCommandJob {
   reportStatus(): void {
     if (this.hasEnded) return
     const machines = this.machines.filter(({ state }) => state !== 'gone')
-    const { slots, waiting } = slotStatus(machines, this.poolOutlook()?.text)
+    const { slots, waiting = this.#recorder.pause?.text } = slotStatus(machines, this.poolOutlook()?.text)
     const running = machines.flatMap(machine => (machine.state === 'ready' ? runningOn(machine) : [])).length
     this.#announceDropped()
     this.#recorder.progress(machines, waiting)
@@ -379,7 +380,8 @@ export class RunningCommandJob {
     const now = Date.now()
     // in place, a result that no client records would be run again by --resume, and commands must not see a nonce
     const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#remote.isProbing(now))
-    const effects = scheduler.plan(now, !this.events.isFull && !isUnsafe)
+    if (this.#recorder.record.isPaused) scheduler.recallWaiting()
+    const effects = scheduler.plan(now, !this.#recorder.record.isPaused && !this.events.isFull && !isUnsafe)
     if (this.spec.inPlace === true) this.#directory.recordStarts(effects)
     for (const effect of effects) this.#apply(effect)
     clearTimeout(this.#delay)

@@ -59,7 +59,7 @@ interface LiveJob {
  */
 export class CommandService {
   readonly history: CommandHistory
-  poolOutlook: (job: RunningCommandJob) => PoolOutlook | undefined = () => undefined
+  poolOutlook: (job: Pick<RunningCommandJob, 'demand'>) => PoolOutlook | undefined = () => undefined
   readonly #io: CoordinatorIo
   readonly #dataDir: string
   readonly #links: WorkerLinks

@@ -129,6 +129,18 @@ export class CommandHistory {
     if (this.#interrupted.delete(recorder) || this.isWaiting(id)) recorder.end({ state: 'CANCELLED', machines: [] })
   }
 
+  /** Returns once the change is stored. @throws NS_E_JOB_STATE if the job has ended */
+  async setPaused(id: string, isPaused: boolean, user: string): Promise<void> {
+    const recorder = this.#find(id)
+    if (recorder.record.state !== 'RUNNING')
+      throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has ended already: ${recorder.record.state}`, {
+        remedy: `"nightshift job retry ${id}" runs the commands that are left`
+      })
+    recorder.setPaused(isPaused, user)
+    this.#save(recorder)
+    await this.#writing
+  }
+
   /** The file in which a job's client lists what it has committed. */
   commitLogOf(id: string): string {
     return resolve(this.#dir, `${id}.commits.ndjson`)

@@ -12,12 +12,13 @@ import {
   type RunningOutput
 } from '../../model/command.ts'
 import type { JobView } from '../../model/job.ts'
-import { reason } from '../../model/reasons.ts'
+import { reason, type Reason } from '../../model/reasons.ts'
 import { chunkTaskId } from '../../model/task.ts'
 import { OWNER } from '../../service/users.ts'
 import { LoggedStream } from './running-log.ts'
 import type { CommandJobRecord } from '../../service/records.ts'
 import { CommandLines } from './command-lines.ts'
+import { pausedReason, withEntry } from '../../model/job-history.ts'
 
 /** Earlier releases recorded neither start nor limits. */
 export interface RecordedAttempt extends AttemptView {
@@ -78,6 +79,21 @@ export class JobRecorder {
       succeeded: succeeded + record.succeeded,
       failed: failed + record.failed
     }
+  }
+
+  /** Why the job starts nothing, if it is paused. */
+  get pause(): Reason | undefined {
+    return this.record.isPaused === true ? pausedReason(this.record.id) : undefined
+  }
+
+  setPaused(isPaused: boolean, user: string): void {
+    const { record } = this
+    if (isPaused === (record.isPaused === true)) return
+    if (isPaused) record.isPaused = true
+    else delete record.isPaused
+    record.history = withEntry(record.history, { at: Date.now(), user, action: isPaused ? 'pause' : 'resume' })
+    this.#waiting = undefined
+    this.#onChange()
   }
 
   /** Continues the record of a job that was interrupted or has ended. */
@@ -175,6 +191,7 @@ export class JobRecorder {
     const { failed, total } = this.totals
     record.state = state === 'COMPLETED' && this.#countsFailures && failed > 0 ? 'FAILED' : state
     record.endedAt = Date.now()
+    delete record.isPaused
     delete record.reason
     record.warnings = machines.flatMap(({ name, dropped }) =>
       dropped === undefined ? [] : `${name} was left out: ${dropped}`
@@ -210,7 +227,10 @@ export class JobRecorder {
       ...shared,
       ...(shared.reason === undefined ? {} : { state: 'SUBMITTED' }),
       ...(this.#waiting === undefined ? {} : { state: 'STALLED', reason: reason('NO_WORKERS', this.#waiting) }),
-      ...(rate > 0 ? { etaMs: Math.ceil(((total - succeeded - failed) * 1000) / rate) } : {}),
+      ...(this.pause === undefined || shared.reason !== undefined ? {} : { state: 'STALLED', reason: this.pause }),
+      ...(rate > 0 && this.pause === undefined
+        ? { etaMs: Math.ceil(((total - succeeded - failed) * 1000) / rate) }
+        : {}),
       isCommandJob: true,
       user: OWNER,
       app: commandAppName(shared.name),

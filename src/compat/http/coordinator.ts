@@ -7,7 +7,7 @@ import { contentRoutes } from '../../api/routes/content.ts'
 import { imageRoutes } from '../../api/routes/images.ts'
 import { allowLargeBodies } from '../../api/server.ts'
 import { NightshiftError } from '../../model/errors.ts'
-import type { Service } from '../../service/service.ts'
+import type { NodeService } from '../../node/node-service.ts'
 import { bankRoutes } from '../bank/routes.ts'
 import {
   checkpointFields,
@@ -22,7 +22,7 @@ import { legacyJobRoutes } from './jobs.ts'
 import { limitOf, streamLines } from './responses.ts'
 
 /** Call it before today's routes are added: it extends one of them. */
-export function legacyCoordinatorRoutes(server: FastifyInstance, service: Service): void {
+export function legacyCoordinatorRoutes(server: FastifyInstance, service: NodeService): void {
   addJournalEntries(server, service)
   server.register(
     async (scope: Routes) => {
@@ -51,12 +51,12 @@ export function legacyCoordinatorRoutes(server: FastifyInstance, service: Servic
   )
 }
 
-function blobRoutes(server: Routes, service: Service): void {
+function blobRoutes(server: Routes, service: NodeService): void {
   server.addHook('onRoute', route => void (route.url = route.url.replace('/content', '/blobs')))
   contentRoutes(server, service)
 }
 
-function legacyImageRoutes(server: Routes, service: Service): void {
+function legacyImageRoutes(server: Routes, service: NodeService): void {
   server.addHook('onRoute', route => {
     if (route.method !== 'PUT') return
     route.schema = { ...route.schema, querystring: { ...(route.schema?.querystring as object), required: [] } }
@@ -69,7 +69,7 @@ function legacyImageRoutes(server: Routes, service: Service): void {
   imageRoutes(server, service)
 }
 
-function nodeRoutes(server: Routes, { coordinator }: Service): void {
+function nodeRoutes(server: Routes, { coordinator }: NodeService): void {
   server.get('/status', async () => coordinatorStatusFields(coordinator.status()))
   server.get('/reachability', async () => coordinator.reachability())
   server.get('/peers', async () => ({ peers: coordinator.introductions() }))
@@ -81,7 +81,7 @@ function nodeRoutes(server: Routes, { coordinator }: Service): void {
   })
 }
 
-function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Service): void {
+function ledgerRoutes(server: Routes, { coordinator: { ledger } }: NodeService): void {
   server.get('/wallet', async () => ({ accounts: ledger.accounts(), books: ledger.check() }))
   server.post('/ledger/adopt-receipts', async () => ({ adopted: await ledger.adoptReceipts() }))
   server.post('/ledger/checkpoint', async () => checkpointFields(await ledger.takeCheckpoint()))
@@ -99,7 +99,7 @@ function ledgerRoutes(server: Routes, { coordinator: { ledger } }: Service): voi
 const MAX_PAGE = 1000
 
 /** `GET /v1/wallet/transactions` returned journal entries. Callers without a key, as all were then, get both forms. */
-function addJournalEntries(server: FastifyInstance, { coordinator: { ledger } }: Service): void {
+function addJournalEntries(server: FastifyInstance, { coordinator: { ledger } }: NodeService): void {
   const limits = new WeakMap<FastifyRequest, number>()
   const queryOf = ({ query }: FastifyRequest) => query as { limit?: string | number; account?: string }
   server.addHook('onRoute', route => {

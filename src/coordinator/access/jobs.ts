@@ -3,8 +3,8 @@ import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { AssemblyChange, Submission, JobSpec, JobView } from '../../model/job.ts'
-import type { Readiness } from '../../model/pipeline.ts'
+import type { AssemblyChange, Submission, JobSpec, JobSummary, JobView } from '../../model/job.ts'
+import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
 import type { BlobRef } from '../../model/services.ts'
 import { jobEnded, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
@@ -37,6 +37,7 @@ import { COORDINATOR_DISK_FULL } from '../scheduling/filters.ts'
 import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
 import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOfJob } from './job-feeds.ts'
+import { type JobFiles, storedFiles } from './job-files.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -55,6 +56,7 @@ const STAGES = [
 
 /** Job queries and commands. An id may be any unique prefix, with or without `j-`. */
 export class JobAccess {
+  readonly files: JobFiles
   readonly #io: CoordinatorIo
   /** weak cache of output lists, which can have millions of files and many readers */
   readonly #outputs = new WeakMap<JobRecord, WeakRef<readonly FileRef[]>>()
@@ -64,6 +66,7 @@ export class JobAccess {
 
   constructor(io: CoordinatorIo) {
     this.#io = io
+    this.files = storedFiles(io, this)
   }
 
   async submit(request: Submission, submitter?: Submitter): Promise<JobView> {
@@ -130,6 +133,18 @@ export class JobAccess {
   /** The stored record, which is cheaper than a view. */
   record(id: string): Readonly<JobRecord> | undefined {
     return this.#io.state.jobs.get(id)?.record
+  }
+
+  summary(id: string): JobSummary | undefined {
+    const record = this.record(id)
+    if (record === undefined) return undefined
+    const { user, state, reason, createdAt, endedAt, spec } = record
+    return { user, state, reason, createdAt, endedAt, after: spec.after }
+  }
+
+  /** Whether a job can start after this one, which has completed or was aborted. */
+  async readinessAfter(id: string): Promise<Readiness> {
+    return this.record(id)?.state === 'COMPLETED' ? {} : { error: predecessorGone(id, 'was aborted') }
   }
 
   /** When the job entered each state, in milliseconds. For a retried job, only the current state is known. */

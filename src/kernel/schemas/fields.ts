@@ -23,6 +23,14 @@ export const oneOf = <T extends string>(...values: T[]) =>
 export const blob = object({ sha256: text, size: number })
 export const files = Type.Array(object({ path: text, size: number, sha256: text }))
 export const reasonRecord = object({ code: text, text })
+export const jobHistory = Type.Array(
+  object({
+    at: number,
+    user: text,
+    action: oneOf('update', 'pause', 'resume', 'retry', 'abort'),
+    changes: Type.Optional(Type.Array(object({ name: text, from: Type.Optional(text), to: text })))
+  })
+)
 export const usage = object({
   wallMs: number,
   cpuMs: number,

@@ -7,7 +7,6 @@ import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { PoolSettings, PoolView, Scaling, WorkerSize } from '../../model/pool.ts'
 import type { Variables } from '../../model/task.ts'
-import type { CommandService } from '../../commands/service/command-service.ts'
 import type { JoinTokens } from '../join-tokens.ts'
 import { type PoolRecord, readPools, writePool } from './pool-file.ts'
 import { checkSbatchOptions, slurmEnvironment } from './sbatch-options.ts'
@@ -15,13 +14,20 @@ import { type EphemeralWorkerView, type PoolContext, SlurmPool } from './slurm-p
 import { SlurmClient } from './slurm.ts'
 import { PoolWorkDirectory } from './work-directory.ts'
 
+/** What the pools need to know of command jobs, and what they tell them. */
+interface CommandLoad {
+  poolOutlook: (job: { readonly demand: JobDemand }) => PoolOutlook | undefined
+  readonly demands: () => readonly JobDemand[]
+  readonly jobMachines: () => readonly { peer: string; succeeded: number; failed: number; isBusy: boolean }[]
+}
+
 /** Also the shortest time between two Slurm commands of a pool. */
 const TICK_MS = 500
 
 /** The coordinator's Slurm pools, and the demand figure for external autoscalers. */
 export class Pools {
   readonly #io: CoordinatorIo
-  readonly #commands: CommandService
+  readonly #commands: CommandLoad
   readonly #context: PoolContext
   readonly #adding = createSemaphore(1)
   /** the groups of external autoscalers, by token; undefined stands for all ephemeral workers outside pools */
@@ -30,13 +36,13 @@ export class Pools {
   #ticker: NodeJS.Timeout | undefined
   #postedNotices = '[]'
 
-  static async open(io: CoordinatorIo, dataDir: string, commands: CommandService, tokens: JoinTokens): Promise<Pools> {
+  static async open(io: CoordinatorIo, dataDir: string, commands: CommandLoad, tokens: JoinTokens): Promise<Pools> {
     const pools = new Pools(io, commands, { dataDir, tokens, clock: io.clock, log: io.log })
     for (const record of await readPools(dataDir)) pools.#start(record)
     return pools
   }
 
-  private constructor(io: CoordinatorIo, commands: CommandService, context: PoolContext) {
+  private constructor(io: CoordinatorIo, commands: CommandLoad, context: PoolContext) {
     this.#io = io
     this.#commands = commands
     this.#context = context

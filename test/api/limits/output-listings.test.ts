@@ -29,15 +29,9 @@ it('limits concurrent output listings per user', async () => {
   })
   const jobList = {
     get: (_: unknown, id: string) => ({ order: { id, createdAt: 0 }, job: coordinator.jobs.get(id) }),
-    refuseCommandJob: (_: string) => {}
+    sourceOf: (_: string): unknown => coordinator.jobs
   }
-  const commands = { history: { has: (_: string): boolean => false } }
-  dataRoutes(taggedRoutes('data', server), {
-    coordinator,
-    jobList,
-    commands,
-    key: new ServiceKey(Buffer.alloc(32))
-  } as Service)
+  dataRoutes(taggedRoutes('data', server), { coordinator, jobList, key: new ServiceKey(Buffer.alloc(32)) } as Service)
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
   const ask = async (id: string): Promise<unknown> => await (await fetch(`${url}/jobs/${id}/results`)).json()
   const answers = Promise.all(ids.map(ask))

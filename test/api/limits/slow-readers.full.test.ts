@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { createCoordinatorApi } from '../../../src/api/coordinator-api.ts'
 import { listen } from '../../../src/api/server.ts'
 import { startCoordinator } from '../../../src/node/coordinator-node.ts'
-import type { Service } from '../../../src/service/service.ts'
+import type { NodeService } from '../../../src/node/node-service.ts'
 import { createLogger } from '../../../src/util/logger.ts'
 import { folder } from '../../support/folder.ts'
 import { isKept } from '../../support/memory.ts'
@@ -20,7 +20,7 @@ import { pushPython } from '../../support/push.ts'
 const LONG = 'a'.repeat(16 * 2 ** 20)
 const closers: (() => Promise<void>)[] = []
 let dataDir: string
-let service: Service
+let service: NodeService
 let api: Api
 let port: number
 

@@ -1,0 +1,54 @@
+import type { ArchiveEntry } from '../../data/engines/archives.ts'
+import type { ChunkResult, JobOutputFile } from '../../model/block.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { FileRef, ResultFileRef } from '../../model/files.ts'
+import { defuseGitPath } from '../../model/paths.ts'
+import type { BlobRef } from '../../model/services.ts'
+import type { CoordinatorIo } from '../io/coordinator-io.ts'
+
+export interface Download {
+  readonly size?: number
+  readonly read: () => AsyncIterable<Uint8Array> | Iterable<string>
+}
+
+/**
+ * What can be downloaded of one kind of job. A long list takes two steps: the first may refuse, before the response has
+ * begun, and returns the second, which reads the list when the reader's turn has come.
+ */
+export interface JobFiles {
+  readonly list: (id: string) => Promise<() => Promise<readonly (ResultFileRef & JobOutputFile)[]>>
+  readonly archive: (id: string) => Promise<() => Promise<Iterable<ArchiveEntry>>>
+  readonly follow: (id: string) => Promise<(signal: AbortSignal) => AsyncIterable<ChunkResult>>
+  /** @throws NS_E_BLOB_MISSING */
+  readonly open: (id: string, path: string, sha256: string) => Promise<Required<Download>>
+  readonly receipt: (id: string) => Promise<Download>
+}
+
+interface StoredJobs {
+  readonly outputs: (id: string) => Promise<readonly FileRef[]>
+  readonly grantOutputs: (id: string) => Promise<readonly FileRef[]>
+  readonly results: (id: string, signal: AbortSignal) => AsyncIterable<ChunkResult>
+  readonly receipt: (id: string) => Promise<BlobRef>
+}
+
+/** The files of partitioned jobs, which are in the blob store. */
+export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
+  function* entriesOf(files: readonly JobOutputFile[]): Generator<ArchiveEntry> {
+    for (const { path, size, sha256, isExecutable } of files)
+      yield { path: defuseGitPath(path), size, isExecutable, open: () => io.blobs.open(sha256) }
+  }
+  return {
+    list: async id => async () => await jobs.grantOutputs(id),
+    archive: async id => async () => entriesOf(await jobs.outputs(id)),
+    follow: async id => signal => jobs.results(id, signal),
+    open: async (id, path, sha256) => {
+      const size = io.state.jobs.has(id) ? await io.blobs.size(sha256) : undefined
+      if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)
+      return { size, read: () => io.blobs.open(sha256) }
+    },
+    receipt: async id => {
+      const { sha256, size } = await jobs.receipt(id)
+      return { size, read: () => io.blobs.open(sha256) }
+    }
+  }
+}

@@ -1,0 +1,27 @@
+import { reason, type Reason } from './reasons.ts'
+
+export interface SettingChange {
+  readonly name: string
+  /** absent if it was not set */
+  readonly from?: string
+  readonly to: string
+}
+
+/** Something that a user did to a job after submitting it. */
+export interface HistoryEntry {
+  readonly at: number
+  readonly user: string
+  readonly action: 'update' | 'pause' | 'resume' | 'retry' | 'abort'
+  readonly changes?: readonly SettingChange[]
+}
+
+/** The history is part of the job's record, which is written whenever the job makes progress. */
+const MAX_ENTRIES = 50
+
+export function withEntry(history: readonly HistoryEntry[] | undefined, entry: HistoryEntry): readonly HistoryEntry[] {
+  return [...(history ?? []), entry].slice(-MAX_ENTRIES)
+}
+
+export function pausedReason(id: string): Reason {
+  return reason('JOB_PAUSED', `the job is paused; "nightshift job resume ${id}" continues it`)
+}

@@ -1,0 +1,10 @@
+import type { JobAccess } from '../coordinator/access/jobs.ts'
+
+type Listing = 'ids' | 'has' | 'get' | 'summary' | 'entered' | 'running' | 'readinessAfter'
+type Details = 'explain' | 'chunk' | 'attempts' | 'profile' | 'changes' | 'log' | 'files'
+
+/** The jobs of one kind, partitioned or command. `JobList.sourceOf` finds the source of a job. */
+export interface JobSource extends Pick<JobAccess, Listing | Details> {
+  readonly abort: (id: string, user: string) => Promise<unknown>
+  readonly remove: (id: string) => Promise<unknown>
+}
