@@ -5,7 +5,7 @@ import type { Halt } from '../commands/client/types.ts'
 import { changedDefaults } from '../util/changed-defaults.ts'
 
 const VARIABLE = 'NIGHTSHIFT_COMPAT'
-/** The CLI has their meanings. The Python package adapts to 0.3 by itself. */
+/** `changedDefaults` and the Python package adapt to 0.3 by themselves. */
 const WITHOUT_ADAPTER = /^(0\.[34](\.\d+)?)?$/
 
 /** Makes a top-level command, and the nodes that it starts, behave as in the release that the variable names. */
@@ -14,7 +14,7 @@ export function adaptToRelease(command: Command): void {
   if (WITHOUT_ADAPTER.test(release)) return
   if (!/^0\.2(\.0)?$/.test(release))
     throw new NightshiftError('NS_E_USAGE', `${VARIABLE} names no release with an adapter: ${release}`, {
-      remedy: `set ${VARIABLE}=0.2, or unset it`
+      remedy: `set ${VARIABLE}=0.2 or 0.3, or unset it`
     })
   Object.assign(changedDefaults, {
     usesProxyVariables: false,

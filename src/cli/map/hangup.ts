@@ -1,4 +1,5 @@
 import { fstatSync } from 'node:fs'
+import { changedDefaults } from '../../util/changed-defaults.ts'
 
 export type StreamName = 'stdout' | 'stderr'
 
@@ -31,6 +32,7 @@ function divert(name: StreamName, sink: Sink): void {
  * ended with it, is diverted to `sink`. Files stay as they are.
  */
 export function surviveHangup(sink: Sink): void {
+  if (!changedDefaults.survivesHangup) return
   let hasHungUp = false
   process.on('SIGHUP', () => (hasHungUp = true))
   for (const name of STREAMS) {
@@ -55,5 +57,5 @@ export function surviveHangup(sink: Sink): void {
  */
 export function ignoreHangupUnderNohup(): void {
   const hasTerminal = process.stdout.isTTY || process.stderr.isTTY
-  if (!hasTerminal && !fstatSync(0).isFIFO()) process.on('SIGHUP', () => undefined)
+  if (changedDefaults.survivesHangup && !hasTerminal && !fstatSync(0).isFIFO()) process.on('SIGHUP', () => undefined)
 }

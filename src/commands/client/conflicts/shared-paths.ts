@@ -2,6 +2,7 @@ import type { Stats } from 'node:fs'
 import { resolve } from 'node:path'
 import { ABSENT, stampAt, tryLstat } from '../../../fs/entries.ts'
 import { readRange } from '../../../fs/operations.ts'
+import { changedDefaults } from '../../../util/changed-defaults.ts'
 import { CommandCode } from '../command-code.ts'
 import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
@@ -55,6 +56,7 @@ export class SharedPaths<C extends FilledCommand> {
   /** Undefined for a change that cannot conflict: one to a directory, a symlink or mere attributes. */
   async assess(candidate: Candidate<C>, change: Change): Promise<Assessment | undefined> {
     if (change.kind === 'directory' || change.kind === 'symlink') return undefined
+    if (!changedDefaults.rerunsConflicts && !this.#session.isChained) return undefined
     const { list, sync, uses } = this.#session.context
     const path = resolve(list.root.path, change.path)
     // A worker reports only attributes if another command has just committed the same content, as for a counter.
