@@ -4,6 +4,7 @@ import { containsPath } from '../../fs/entries.ts'
 import { CommandJobSpecSchema, CommandSchema } from '../../model/command.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import type { JobClient } from '../../sdk/client/jobs-api.ts'
+import { logVariables } from '../shared/log-files.ts'
 import { planCommands } from './run.ts'
 import type { CommandOutcome, FilledCommand } from './types.ts'
 
@@ -17,7 +18,9 @@ export const StepSchema = Type.Object({
   /** what it reads outside the working directory */
   inputPaths: Type.Array(Type.String({ minLength: 1 })),
   /** the real paths of the existing directories that it writes to */
-  outputDirectories: Type.Array(Type.String({ minLength: 1 }))
+  outputDirectories: Type.Array(Type.String({ minLength: 1 })),
+  /** the real paths of the files that are kept even if it is killed */
+  logFiles: Type.Optional(Type.Array(Type.String({ minLength: 1 })))
 })
 export type Step = Static<typeof StepSchema>
 
@@ -62,7 +65,8 @@ export class StepRunner {
   }
 
   submit(step: Step): void {
-    const { seq, argv, env, inputPaths } = step
+    const { seq, argv, inputPaths, logFiles = [] } = step
+    const env = { ...step.env, ...logVariables(logFiles) }
     const outputDirectories = step.outputDirectories.filter(path => !containsPath(this.#place.cwd, path)).sort()
     const command: FilledCommand = { seq, words: argv, env, inputPaths, outputDirectories, files: [] }
     const key = JSON.stringify([step.cores, step.memoryMiB, step.gpus, outputDirectories])

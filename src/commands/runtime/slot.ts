@@ -11,6 +11,7 @@ import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.
 import { sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
+import { isLogFile } from '../shared/log-files.ts'
 import { type FoundFile, permissions, readTarget } from '../shared/tree.ts'
 import type { CommandInputs } from './view.ts'
 
@@ -132,7 +133,8 @@ export class Slot {
       return verdict === 'rerun' ? verdict : voidOutcome(exit, verdict)
     }
     const { changes } = changeSet
-    const discarded = exit.failure === undefined ? changeSet.discarded : firstFiles(view.written(), spec.cwd)
+    const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
+    const discarded = lost === undefined ? changeSet.discarded : firstFiles(lost, spec.cwd)
     const hints = await sandboxHints(open, this.#context.layout, exit, errors)
     const notes = [...exit.notes, ...changeSet.notes, ...hints]
     const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
@@ -182,6 +184,13 @@ export class Slot {
     }
     await view.launcher.ask(['ping'])
   }
+}
+
+/** Records the logs among the files of a killed command, and returns the others. */
+async function keepLogs(written: readonly FoundFile[], env: Variables, changes: ChangeSet): Promise<FoundFile[]> {
+  const logs = written.filter(({ path, stats }) => stats.isFile() && isLogFile(env, path))
+  for (const log of logs) await changes.record(log.path, log, undefined)
+  return written.filter(file => !logs.includes(file))
 }
 
 /** The outcome of an attempt of which nothing may be used. */
