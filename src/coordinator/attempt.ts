@@ -49,6 +49,8 @@ interface Lease {
   network?: string
   /** set if results are comparable only within a numeric class */
   readonly numericClass?: string
+  /** the settings that it was leased under, see `JobSpec.revisions`; default 0 */
+  readonly revision?: number
   /** leased under the `trusted` policy, with no strike since; read it through `attemptPolicy` */
   trusted: boolean
   /** the amount on hold, and the actual payment after acceptance; units */

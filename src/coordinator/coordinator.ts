@@ -3,17 +3,8 @@ import type { Failed, Message } from '../protocol/control.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { attachedExtension } from './extension.ts'
 import { onChunkIngested, onSourceHashed } from './ingest.ts'
-import { abortJob, completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
-import {
-  addChunks,
-  advanceJob,
-  findJob,
-  retryJob,
-  startRunning,
-  submitJob,
-  onInputFetched,
-  onPredecessors
-} from './jobs.ts'
+import { completeJob, failJob, onReceiptMade, onAssembled } from './job-end.ts'
+import { addChunks, advanceJob, findJob, startRunning, submitJob, onInputFetched, onPredecessors } from './jobs.ts'
 import { reclaimFunds } from './billing/agreements.ts'
 import { growHolds } from './billing/holds.ts'
 import { linkWorker, topUp } from './billing/funds.ts'
@@ -70,6 +61,9 @@ import { reason } from '../model/reasons.ts'
 import { dropCheckpointsOf, onCheckpoint, onCheckpointFetched, onRollback } from './checkpoints.ts'
 import { savesCheckpoints } from './scheduling/absence.ts'
 import { adopt } from './scheduling/adoption.ts'
+import { controlJob } from './job-control.ts'
+import { releaseOldestResults } from './kept-results.ts'
+import { jobTimeoutRemedy } from './remedies.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -124,7 +118,7 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       failJob(turn, findJob(state, event.jobId), event.error)
       break
     case 'assembled':
-      onAssembled(turn, findJob(state, event.jobId), event.outputs, event.warnings)
+      onAssembled(turn, findJob(state, event.jobId), event)
       break
     case 'delivered':
       completeJob(turn, findJob(state, event.jobId))
@@ -133,13 +127,17 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       onReceiptMade(turn, findJob(state, event.jobId), event.endedAt, event.receipt)
       break
     case 'abort':
-      abortJob(turn, findJob(state, event.jobId))
+    case 'retry':
+    case 'update':
+    case 'pause':
+    case 'resume':
+      controlJob(turn, event)
       break
     case 'remove':
       removeJob(turn, findJob(state, event.jobId))
       break
-    case 'retry':
-      retryJob(turn, findJob(state, event.jobId), event.replacement, event.assembly)
+    case 'free-space':
+      releaseOldestResults(turn, event.bytes)
       break
 
     // results
@@ -215,9 +213,11 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
   attachedExtension(state)?.afterEvent(turn, event)
 }
 
+const JOB_REQUESTS: readonly string[] = ['abort', 'retry', 'update', 'pause', 'resume', 'remove']
+
 /** A job's effect may complete after the job was removed. */
 function isOfRemovedJob(turn: Turn, event: CoordinatorEvent): boolean {
-  const isRequest = event.kind === 'abort' || event.kind === 'retry' || event.kind === 'remove'
+  const isRequest = JOB_REQUESTS.includes(event.kind)
   return !isRequest && 'jobId' in event && !turn.state.jobs.has(event.jobId)
 }
 
@@ -359,11 +359,11 @@ function handleTick(turn: Turn): void {
 
 function failIfTimedOut(turn: Turn, job: Job): boolean {
   const timeoutMs = job.record.spec.config.jobTimeout * 1000
-  if (timeoutMs === 0 || turn.now - job.record.startedAt <= timeoutMs) return false
+  if (timeoutMs === 0 || (job.record.pausedAt ?? turn.now) - job.record.startedAt <= timeoutMs) return false
   failJob(turn, job, {
     code: 'NS_E_JOB_TIMEOUT',
     message: `the job took longer than its limit of ${timeoutMs / 1000} s`,
-    remedy: 'raise config.jobTimeout, or add workers'
+    remedy: jobTimeoutRemedy(job.record)
   })
   return true
 }

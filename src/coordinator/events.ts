@@ -2,7 +2,7 @@ import type { EntryPosition } from '../ledger/journal-entry.ts'
 import type { MachineTools } from '../model/machine-tools.ts'
 import type { Verdict } from '../model/block.ts'
 import type { FileRef } from '../model/files.ts'
-import type { Assembly, JobError } from '../model/job.ts'
+import type { Assembly, JobError, JobSettings } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Readiness } from '../model/pipeline.ts'
 import type { Reason } from '../model/reasons.ts'
@@ -41,6 +41,8 @@ export type CoordinatorEvent =
       readonly jobId: string
       readonly run: number
       readonly task: BlobRef
+      /** how many revisions the job had when `task` was made */
+      readonly revisions?: number
       readonly usualBytes?: number
       readonly warnings?: readonly string[]
     }
@@ -57,20 +59,18 @@ export type CoordinatorEvent =
       readonly kind: 'assembled'
       readonly jobId: string
       readonly outputs: number
+      /** see `JobRecord.keptBytes` */
+      readonly resultBytes?: number
       readonly warnings?: readonly string[]
     }
   /** the output is at the job's destination */
   | { readonly kind: 'delivered'; readonly jobId: string }
   /** the receipt for the run that finished at `endedAt` is stored */
   | { readonly kind: 'receipt-made'; readonly jobId: string; readonly endedAt: number; readonly receipt: BlobRef }
-  | { readonly kind: 'abort'; readonly jobId: string }
+  | JobControl
   | { readonly kind: 'remove'; readonly jobId: string }
-  | {
-      readonly kind: 'retry'
-      readonly jobId: string
-      readonly replacement?: ReplacementApp
-      readonly assembly?: Assembly
-    }
+  /** the disk is filling up, and this much should be freed */
+  | { readonly kind: 'free-space'; readonly bytes: number }
   /** the owner marks or unmarks an own worker, or a machine redeemed a join code and reports its name */
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
@@ -99,6 +99,25 @@ export type CoordinatorEvent =
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPosition }
+
+export interface SettingsUpdate {
+  readonly settings: JobSettings
+  /** the stored task spec with these settings; absent until the job is partitioned */
+  readonly task?: BlobRef | undefined
+}
+
+/** A user's request about a job; by default that of its owner. */
+export type JobControl = { readonly jobId: string; readonly user?: string | undefined } & (
+  | { readonly kind: 'abort' | 'pause' | 'resume' }
+  | { readonly kind: 'update'; readonly update: SettingsUpdate }
+  | {
+      readonly kind: 'retry'
+      /** runs the remaining chunks */
+      readonly replacement?: ReplacementApp
+      readonly assembly?: Assembly
+      readonly update?: SettingsUpdate
+    }
+)
 
 /** An own worker's checkpoint is stored here. */
 export interface CheckpointFetched {

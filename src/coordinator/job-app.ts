@@ -6,7 +6,7 @@ import { LIMITS } from '../model/limits.ts'
 import { imageBytes, nodeArch, type RequirementsView } from '../model/machine.ts'
 import type { BlobRef } from '../model/services.ts'
 import { appClass } from '../verification/worker-reputation.ts'
-import { appMemoryMiB } from './scheduling/task.ts'
+import { appLimits } from './scheduling/task.ts'
 import type { Job, JobRecord } from './job-state.ts'
 import { JOB_SPECS, LOOSE, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
@@ -57,6 +57,16 @@ export function specWithReplacementApp(job: Job, { task, app, params, images }: 
 /** Switches the job to the app in `spec`. */
 export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | undefined): void {
   const { record } = job
+  adoptSpec(turn, job, spec, task)
+  if (record.nondeterministic !== undefined && record.decided > 0)
+    record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
+  else delete record.nondeterministic
+  delete job.ran
+}
+
+/** Stores a changed spec, with its task spec if that has changed too. */
+export function adoptSpec(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | undefined): void {
+  const { record } = job
   record.spec = spec
   turn.write(JOB_SPECS.put(record.id, spec))
   if (task !== undefined) {
@@ -64,10 +74,6 @@ export function adoptApp(turn: Turn, job: Job, spec: JobSpec, task: BlobRef | un
     job.task = { ref: task }
     turn.write(TASK_SPECS.put(record.id, task))
   }
-  if (record.nondeterministic !== undefined && record.decided > 0)
-    record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
-  else delete record.nondeterministic
-  delete job.ran
   Object.assign(job, appTerms(record))
 }
 
@@ -96,7 +102,7 @@ function requirements(record: JobRecord): RequirementsView {
   return {
     platform: app.manifest.platform,
     minCores: device.min_cpu ?? 0,
-    minMemoryMiB: appMemoryMiB(app),
+    minMemoryMiB: appLimits(record.spec).memoryMiB,
     minDiskMiB: Math.ceil((device.min_disk ?? 0) * 1024) + Math.floor(appBytes / 1024 ** 2),
     gpus: typeof gpus === 'number' ? [] : gpus,
     gpuCount: typeof gpus === 'number' ? gpus : 0,

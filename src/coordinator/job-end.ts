@@ -1,12 +1,12 @@
-import { balance, escrowAccount, userAccount } from '../ledger/accounts.ts'
+import { balance, escrowAccount } from '../ledger/accounts.ts'
 import { NightshiftError } from '../model/errors.ts'
 import type { JobError } from '../model/job.ts'
 import { reason, type Reason, shortened } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
-import { jobEnded, type JobState, moveJob } from '../model/states.ts'
+import { jobEnded, jobFinal, type JobState, moveJob } from '../model/states.ts'
 import { openAttempts } from './attempt.ts'
 import { settleJob } from './billing/settlement.ts'
-import { countSpending } from './billing/monthly-limit.ts'
+import { refund } from './billing/funds.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { chunksAt, compactChunk, type Job } from './job-state.ts'
 import { UNCLEANED } from './tables.ts'
@@ -16,11 +16,18 @@ import { discloseDraw, withheldResults } from './verification/pipeline/audits.ts
 import { doubtUnaudited } from './verification/pipeline/failures.ts'
 import { demoteWorker } from './verification/pipeline/strikes.ts'
 import { newLiveState } from './live-state.ts'
+import type { CoordinatorEvent } from './events.ts'
+import { enforceResultQuota } from './kept-results.ts'
 
 /** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
-export function onAssembled(turn: Turn, job: Job, outputs: number, warnings: readonly string[] = []): void {
+export function onAssembled(
+  turn: Turn,
+  job: Job,
+  { outputs, resultBytes = 0, warnings = [] }: Extract<CoordinatorEvent, { kind: 'assembled' }>
+): void {
   if (job.record.state !== 'ASSEMBLING') return
   job.record.outputs = outputs
+  job.record.keptBytes = resultBytes
   if (warnings.length > 0) job.record.assemblerWarnings = warnings
   setState(turn, job, 'DELIVERING')
   if (job.record.spec.dataDestination === undefined) completeJob(turn, job)
@@ -28,7 +35,9 @@ export function onAssembled(turn: Turn, job: Job, outputs: number, warnings: rea
 }
 
 export function completeJob(turn: Turn, job: Job): void {
-  if (job.record.state === 'DELIVERING') endJob(turn, job, 'COMPLETED')
+  if (job.record.state !== 'DELIVERING') return
+  endJob(turn, job, 'COMPLETED')
+  enforceResultQuota(turn)
 }
 
 export function failJob(turn: Turn, job: Job, error: JobError): void {
@@ -45,7 +54,11 @@ export function failJob(turn: Turn, job: Job, error: JobError): void {
 export function abortJob(
   turn: Turn,
   job: Job,
-  error: JobError = { code: 'NS_E_ABORTED', message: 'aborted by its owner' }
+  error: JobError = {
+    code: 'NS_E_ABORTED',
+    message: 'aborted by its owner',
+    remedy: `its results are kept; to continue it: nightshift job retry ${job.record.id}`
+  }
 ): void {
   if (jobEnded(job.record.state)) {
     throw new NightshiftError('NS_E_JOB_STATE', `job ${job.record.id} has ended already: ${job.record.state}`)
@@ -61,7 +74,7 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   settleJob(turn, job)
   // or a malicious worker could escape penalties by withholding audited results until the job is abandoned
   for (const found of withheldResults(turn, job)) demoteWorker(turn, found)
-  if (state === 'FAILED') doubtUnaudited(turn, job)
+  if (state !== 'COMPLETED') doubtUnaudited(turn, job)
   for (const chunk of chunksAt(job, job.active)) {
     for (const attempt of openAttempts(chunk)) endAttempt(turn, { job, chunk, attempt }, 'RECALLED', why)
     if (chunk.state === 'ACTIVE' || chunk.state === 'VERIFIED') chunk.state = 'PENDING'
@@ -69,6 +82,8 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
   }
   returnEscrow(turn, job)
   job.record.endedAt = turn.now
+  delete job.record.pausedAt
+  if (state === 'CANCELLED' || (state === 'COMPLETED' && job.record.failed > 0)) job.record.canRetry = true
   setState(turn, job, state)
   for (const chunk of chunksAt(job, job.needsAttempt)) job.chunks[chunk.index] = compactChunk(job, chunk)
   job.active.clear()
@@ -76,9 +91,10 @@ function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED
     if (key.startsWith(`${job.record.id}/`)) turn.state.resultChecks.delete(key)
   for (const batch of job.live.batches.values()) discloseDraw(turn, job, batch)
   job.live = newLiveState()
-  if (state !== 'FAILED') job.paidChunks.clear()
-  // a failed job keeps its intermediate data for a retry
-  if (state !== 'FAILED') turn.write(UNCLEANED.put(job.record.id, true))
+  if (jobFinal(job.record)) {
+    job.paidChunks.clear()
+    turn.write(UNCLEANED.put(job.record.id, true))
+  }
   turn.effect({ kind: 'stop', jobId: job.record.id })
   job.record.receiptDue = true
   requestJobReceipt(turn, job)
@@ -100,21 +116,7 @@ export function onReceiptMade(turn: Turn, job: Job, endedAt: number, receipt: Bl
 function returnEscrow(turn: Turn, job: Job): void {
   const escrow = escrowAccount(job.record.id)
   voidOrphanedHolds(turn, job, escrow)
-  const rest = balance(turn.state.ledger.account(escrow))
-  if (rest === 0n) return
-  countSpending(turn, job.record.user, -rest)
-  turn.book({
-    key: `return:${job.record.id}:${turn.state.ledger.head.seq}`,
-    transfers: [
-      {
-        kind: 'direct',
-        debit: escrow,
-        credit: userAccount(job.record.user),
-        amount: rest,
-        ref: { job: job.record.id, note: 'unspent' }
-      }
-    ]
-  })
+  refund(turn, job, balance(turn.state.ledger.account(escrow)))
 }
 
 /** Safety net: with no open attempts, a remaining hold is a bug and must not keep funds reserved. */

@@ -2,12 +2,13 @@ import type { RateLimiter } from '../util/limits/rate.ts'
 import type { BidOutcome, Round } from '../market/auction.ts'
 import type { Verdict } from '../model/block.ts'
 import type { JobChecks, JobError, JobSpec } from '../model/job.ts'
+import type { HistoryEntry } from '../model/job-history.ts'
 import type { LostTime } from '../model/lost-time.ts'
 import type { RequirementsView } from '../model/machine.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
 import type { BlobRef } from '../model/services.ts'
-import type { ChunkState, JobState } from '../model/states.ts'
+import { type ChunkState, jobEnded, type JobState } from '../model/states.ts'
 import type { AttemptId, ProvenanceHashes } from '../model/task.ts'
 import type { Draw } from '../verification/audit-draw.ts'
 import type { Median } from '../util/median.ts'
@@ -115,7 +116,7 @@ export function newChunk(index: number, input: ChunkRef, quorum: number): Chunk 
  */
 export function compactChunk({ record }: Job, chunk: Chunk): Chunk {
   const { index, input, epoch, quorum, app, state } = chunk
-  const isAbandoned = state === 'FAILED' || (state === 'PENDING' && record.state === 'FAILED')
+  const isAbandoned = state === 'FAILED' || (state === 'PENDING' && jobEnded(record.state))
   if (state !== 'DECIDED' && !isAbandoned) return chunk
   // a retry carries paid attempts over
   const attempts = isAbandoned && chunk.attempts.some(isPaid) ? chunk.attempts.filter(isPaid) : NONE
@@ -170,7 +171,7 @@ export interface JobRecord {
   readonly id: string
   /** who submitted it, and whose account pays */
   readonly user: string
-  /** changes on a retry with a new app, and when the input is fetched */
+  /** changes with an update or a retry, and when the input is fetched */
   spec: JobSpec
   readonly createdAt: number
   /** submission, end of its wait, or last retry; the job timeout starts here */
@@ -180,6 +181,12 @@ export interface JobRecord {
   readonly neverExpires?: true
   /** its predecessors have not all completed yet; see predecessors.ts */
   isWaiting?: true
+  /** since when it begins no chunk; its timeout stands still meanwhile */
+  pausedAt?: number
+  history?: readonly HistoryEntry[]
+  /** it was aborted or lacks chunks, and still has all that a retry needs. A failed job always has */
+  canRetry?: true
+  /** draws the audits, and is secret until a receipt discloses it */
   readonly seed: string
   state: JobState
   stateSince: number
@@ -193,9 +200,9 @@ export interface JobRecord {
 
   // money, in units
   /** set aside for the job */
-  readonly budget: bigint
+  budget: bigint
   /** for one chunk */
-  readonly maxPrice: bigint
+  maxPrice: bigint
   /** posted to workers for its results */
   spent: bigint
   /** the part for own workers, which is recorded but not charged */
@@ -236,7 +243,7 @@ export interface JobRecord {
   nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
   /** penalized workers and hosts whose paid results await reverification */
   doubted?: readonly string[]
-  /** it continued in a ledger that was lost, so workers may know the audit draws of repeated attempts */
+  /** workers may know its audit draws: it continued in a ledger that was lost, or a receipt has disclosed its seed */
   areLotsKnown?: true
   /** peak number of participating untrusted hosts */
   mostHosts?: number
@@ -246,6 +253,8 @@ export interface JobRecord {
   // outcome
   /** number of output files; the list is stored separately */
   outputs: number
+  /** what the results of its chunks count against the quota, from assembly until they are released */
+  keptBytes?: number
   /** the job has ended and its receipt is pending */
   receiptDue?: boolean
   receipt?: BlobRef
@@ -316,7 +325,7 @@ export interface Job {
   appClass: string
   /** by chunk: its longest run that the end of a worker's lifetime cut off */
   cutOffMs?: Map<number, number>
-  /** time of the last addition to `live.avoidedClasses`, number of fruitless resets, and verified chunks at that time */
+  /** time of the last addition to `live.avoidedClasses`, fruitless resets, and verified chunks at that time */
   readonly avoidance: { since: number; failedRounds: number; verified: number }
   /** when the job last waited for missing hosts */
   missedAt?: number

@@ -1,19 +1,18 @@
 import { NightshiftError } from '../model/errors.ts'
 import type { FileRef } from '../model/files.ts'
-import type { Assembly } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type ChunkRef, hasProvisionalKey } from '../model/pending-hash.ts'
 import { predecessorPending, type Readiness } from '../model/pipeline.ts'
 import { Median } from '../util/median.ts'
 import { policyOf } from '../verification/worker-reputation.ts'
-import { attemptsIn, isPaid } from './attempt.ts'
+import { attemptsIn } from './attempt.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { continueIngest } from './ingest.ts'
-import { adoptApp, appTerms, type ReplacementApp, specWithReplacementApp } from './job-app.ts'
+import { appTerms } from './job-app.ts'
 import { abortJob, failJob, setState } from './job-end.ts'
 import { checkFunds } from './billing/funds.ts'
 import { settleJob } from './billing/settlement.ts'
-import { firstQuorum, resetChunk } from './scheduling/attempts.ts'
+import { firstQuorum } from './scheduling/attempts.ts'
 import { attemptsWanted } from './scheduling/eligibility.ts'
 import { expectHosts } from './verification/collusion/missing-hosts.ts'
 import { learnFromEarlierJobs } from './scheduling/work-left.ts'
@@ -53,7 +52,7 @@ function enforceJobRateLimit({ state, now }: Turn, user: string): void {
 }
 
 /** Takes the first step that is left: waiting for predecessors, fetching the input, or partitioning. */
-function startJob(turn: Turn, job: Job): void {
+export function startJob(turn: Turn, job: Job): void {
   const { after = [], inputFrom, dataSource, source } = job.record.spec
   if (job.record.isWaiting === true) {
     job.record.reason = predecessorPending(after[0] ?? '')
@@ -83,6 +82,7 @@ export function onPredecessors(turn: Turn, job: Job, { waiting, error }: Readine
     // The wait counts neither towards the job's timeout nor as one of its stages.
     record.startedAt = turn.now
     record.stateSince = turn.now
+    if (record.pausedAt !== undefined) record.pausedAt = turn.now
     startJob(turn, job)
   }
 }
@@ -115,9 +115,11 @@ export function addChunks(
 export function startRunning(
   turn: Turn,
   job: Job,
-  { run, task, usualBytes, warnings = [] }: Extract<CoordinatorEvent, { kind: 'partitioned' }>
+  { run, task, revisions = 0, usualBytes, warnings = [] }: Extract<CoordinatorEvent, { kind: 'partitioned' }>
 ): void {
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
+  // an update has overtaken the task spec
+  if (revisions !== (job.record.spec.revisions?.length ?? 0)) return restartPartition(turn, job)
   job.task = { ref: task }
   if (usualBytes !== undefined) job.record.usualBytes = usualBytes
   if (warnings.length > 0) job.record.partitionerWarnings = warnings
@@ -153,50 +155,6 @@ export function advanceJob(turn: Turn, job: Job): void {
   record.outputs = 0
   setState(turn, job, 'ASSEMBLING')
   turn.effect({ kind: 'assemble', jobId: record.id })
-}
-
-/**
- * Reruns a failed job's failed chunks or step.
- * @param replacement replacement app for the remaining chunks; completed chunks are kept
- * @param assembly replaces the assembler and its parameters
- * @throws NS_E_JOB_STATE if the job has not failed
- */
-export function retryJob(turn: Turn, job: Job, replacement?: ReplacementApp, assembly?: Assembly): void {
-  const { record } = job
-  if (record.state !== 'FAILED') {
-    throw new NightshiftError('NS_E_JOB_STATE', `only a failed job can be retried; ${record.id} is ${record.state}`)
-  }
-  const spec = replacement === undefined ? undefined : specWithReplacementApp(job, replacement)
-  if (spec !== undefined) adoptApp(turn, job, spec, replacement?.task)
-  if (assembly !== undefined) {
-    const params = { ...record.spec.params, assembler: assembly.params }
-    record.spec = { ...record.spec, assembler: assembly.assembler, params }
-    turn.write(JOB_SPECS.put(record.id, record.spec))
-  }
-  record.startedAt = turn.now
-  delete record.error
-  delete record.assemblerWarnings
-  delete record.endedAt
-  delete record.receipt
-  delete record.receiptDue
-  if (job.task === undefined) {
-    setState(turn, job, 'SUBMITTED')
-    startJob(turn, job)
-    return
-  }
-  job.chunks = job.chunks.map(chunk => {
-    if (chunk.state === 'DECIDED') return chunk
-    // the receipt must account for all payments
-    const fresh = { ...resetChunk(job, chunk), attempts: chunk.attempts.filter(isPaid) }
-    turn.saveChunk(job, fresh)
-    return fresh
-  })
-  record.failed = 0
-  delete job.firstFailed
-  setState(turn, job, 'RUNNING')
-  indexChunks(job)
-  continueIngest(turn, job)
-  advanceJob(turn, job)
 }
 
 /** Discards any partial partitioning and starts over. */

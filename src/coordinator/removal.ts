@@ -3,6 +3,7 @@ import { jobEnded } from '../model/states.ts'
 import type { Job, JobRecord } from './job-state.ts'
 import { awaitedJobs, requireUnawaited } from './predecessors.ts'
 import type { Turn } from './turn.ts'
+import { enforceResultQuota } from './kept-results.ts'
 
 /**
  * Removes a finished job and its output. Payments stay in the ledger, and downloaded receipts stay valid.
@@ -29,6 +30,7 @@ export function collectGarbageIfDue(turn: Turn): void {
   if (Math.abs(now - state.lastGcAt) < GC_INTERVAL_MS) return
   state.lastGcAt = now
   removeOldJobs(turn)
+  enforceResultQuota(turn)
   turn.effect({ kind: 'tidy' })
 }
 

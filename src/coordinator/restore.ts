@@ -8,7 +8,7 @@ import { JobQueue } from '../market/job-queue.ts'
 import { LIMITS } from '../model/limits.ts'
 import { reason } from '../model/reasons.ts'
 import type { Signer, Store } from '../model/services.ts'
-import { jobEnded } from '../model/states.ts'
+import { jobEnded, jobFinal } from '../model/states.ts'
 import { attemptKey } from '../model/task.ts'
 import { openAttempts } from './attempt.ts'
 import { requestJobReceipt } from './job-end.ts'
@@ -108,7 +108,7 @@ async function loadRecords(store: Store, state: CoordinatorState, now: number): 
     if (spec === undefined) continue
     const job = newJob({ ...stored, spec })
     state.jobs.set(id, job)
-    if (!jobEnded(job.record.state) || job.record.state === 'FAILED') await loadChunks(store, state, job, now)
+    if (!jobFinal(job.record)) await loadChunks(store, state, job, now)
     if (jobEnded(job.record.state)) continue
     state.openJobs.add(job)
     adoptAttempts(state, job, now)

@@ -22,7 +22,7 @@ import { canBeginFresh } from './scheduling/next-chunk.ts'
 import { isProven } from './verification/trust.ts'
 import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
-import { pendingChunks } from './scheduling/work-left.ts'
+import { isPaused, pendingChunks } from './scheduling/work-left.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/pipeline/audits.ts'
@@ -31,6 +31,7 @@ import { failAbandonedChunks } from './verification/pipeline/failures.ts'
 import { startReferenceRun } from './verification/pipeline/reference-runs.ts'
 import { mayBeSabotage } from './verification/collusion/unable-hosts.ts'
 import { lacksChecks, whyChecksWait } from './verification/collusion/votes.ts'
+import { pausedReason } from '../model/job-history.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -39,16 +40,21 @@ const GRACE_MS = 1500
 export function reviewStalled(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
+  if (isPaused(job)) {
+    if (record.reason?.code === 'JOB_PAUSED') return
+    clearStall(turn, job)
+    return setState(turn, job, 'STALLED', pausedReason(record.id))
+  }
   const why = job.active.size > 0 && hasAttemptInProgress(turn.state, job) ? undefined : whyStalled(turn, job)
   if (why === undefined) {
-    resume(turn, job)
+    clearStall(turn, job)
     return
   }
   job.idleSince ??= turn.now
   if (turn.now - job.idleSince < GRACE_MS) return
   if (why.code === 'TOO_FEW_WORKERS' && moveStuckChunks(turn, job)) return
   if (why.code === 'NUMERIC_CLASS_DIFFERS' && restartStuckChunk(turn, job)) {
-    resume(turn, job)
+    clearStall(turn, job)
     return
   }
   if (record.state === 'RUNNING') {
@@ -61,7 +67,7 @@ export function reviewStalled(turn: Turn, job: Job): void {
   }
 }
 
-function resume(turn: Turn, job: Job): void {
+export function clearStall(turn: Turn, job: Job): void {
   delete job.idleSince
   if (job.record.state === 'STALLED') setState(turn, job, 'RUNNING')
 }
@@ -84,6 +90,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 /** The main reason why a job is blocked; undefined if it is merely between steps. */
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
+  if (isPaused(job)) return pausedReason(job.record.id)
   if (job.live.resultChecksDue.size > 0 && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',

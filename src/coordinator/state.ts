@@ -86,6 +86,8 @@ export interface CoordinatorConfig {
   readonly leaseTtlMs: number
   /** jobs are removed this long after their end; 0, the default, keeps them */
   readonly keepJobsMs?: number
+  /** quota for the chunk results of completed jobs; default: none */
+  readonly keepResultsBytes?: number
   /** platforms this coordinator can run itself, for reference runs and blocks */
   readonly platforms: readonly string[]
   /** GPUs for those runs; unset: none */

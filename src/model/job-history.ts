@@ -25,3 +25,23 @@ export function withEntry(history: readonly HistoryEntry[] | undefined, entry: H
 export function pausedReason(id: string): Reason {
   return reason('JOB_PAUSED', `the job is paused; "nightshift job resume ${id}" continues it`)
 }
+
+/** The settings that `job update` and `job retry` can change. */
+export const CHANGEABLE_SETTINGS = [
+  'budget',
+  'maxPrice',
+  'taskTimeout',
+  'jobTimeout',
+  'retries',
+  'priority',
+  'memoryMiB',
+  'allowPartial'
+] as const
+
+export function changeText({ name, from = 'not set', to }: SettingChange): string {
+  return `${name} ${from} → ${to}`
+}
+
+export function historyText({ action, user, changes = [] }: HistoryEntry): string {
+  return `${action} by ${user}${changes.length === 0 ? '' : `: ${changes.map(changeText).join(', ')}`}`
+}

@@ -8,7 +8,7 @@ import type { Reason } from './reasons.ts'
 import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
-import type { HistoryEntry } from './job-history.ts'
+import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -16,6 +16,8 @@ const JobConfigSchema = Type.Object(
     taskTimeout: Type.Number({ exclusiveMinimum: 0, maximum: 86_400, default: 300 }),
     /** 0 means none */
     jobTimeout: Type.Number({ minimum: 0, maximum: 31_536_000, default: 0 }),
+    /** memory limit of one run; default: the app's `min_memory`, and at least 512 */
+    memoryMiB: Type.Optional(Type.Integer({ minimum: 512, maximum: 4_194_304 })),
     /** extra attempts a chunk may cost beyond its replicas */
     retries: Type.Integer({ minimum: 0, maximum: 100, default: 5 }),
     /** independent results that must agree; by default it follows from `confidence` and the workers' reputation */
@@ -45,6 +47,18 @@ const JobConfigSchema = Type.Object(
   closed
 )
 type JobConfig = Static<typeof JobConfigSchema>
+
+export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
+
+/** The changeable settings that decide which results a job has. Its receipt lists their earlier values. */
+export const REVISED_SETTINGS = ['taskTimeout', 'memoryMiB', 'allowPartial'] as const
+
+/** Settings that a job had until a user changed them. */
+export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {
+  readonly until: number
+  /** hash of the task specification that workers got then, which contains the limits */
+  readonly specHash?: string
+}
 
 /** Name of a built-in engine, tag of a block, or `sha256:<hash>` of a pushed block. */
 const BlockName = Type.String({ minLength: 1, maxLength: 160 })
@@ -130,6 +144,8 @@ export interface JobSpec {
   readonly images?: Readonly<Record<string, Image>>
   /** replaced apps whose chunks were kept, oldest first; chunks refer to them by index */
   readonly earlier?: readonly EarlierApp[]
+  /** oldest first; attempts refer to them by index, and the index after the last means `config` */
+  readonly revisions?: readonly Revision[]
 }
 
 export interface JobError {
@@ -188,6 +204,10 @@ export interface JobView {
   readonly reason?: Reason
   /** it starts nothing until it is resumed, and is STALLED where it would be RUNNING */
   readonly isPaused?: true
+  /** it has ended, and `job retry` can continue it */
+  readonly canRetry?: true
+  /** the current values of what `job update` can change */
+  readonly settings?: JobSettings
   /** what users have done to it since it was submitted, oldest first */
   readonly history?: readonly HistoryEntry[]
   /** ids of the jobs that it follows */

@@ -34,7 +34,16 @@ export function jobStateText(state: string): string {
 }
 
 /** Like `jobStateText`, but a job that waits for its predecessors is "waiting" too. */
-export function jobStatusText({ state, reason }: { readonly state: string; readonly reason?: unknown }): string {
+export function jobStatusText({
+  state,
+  reason,
+  isPaused
+}: {
+  readonly state: string
+  readonly reason?: unknown
+  readonly isPaused?: true
+}): string {
+  if (isPaused === true) return 'paused'
   return jobStateText(state === 'SUBMITTED' && reason !== undefined ? 'STALLED' : state)
 }
 

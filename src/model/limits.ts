@@ -62,6 +62,8 @@ export const LIMITS = {
   jobChars: 4 * 1024 * 1024,
   /** Replaced apps, which the receipt lists | job | `NS_E_JOB_STATE` */
   appsPerJob: 16,
+  /** Changes of limits or verification | job | `NS_E_CONFIG` */
+  jobRevisions: 100,
   /** App files | app | `NS_E_TOO_LARGE` */
   appFiles: 10_000,
   /** App size | app | `NS_E_TOO_LARGE` */

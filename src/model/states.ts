@@ -23,9 +23,10 @@ const JOB_TRANSITIONS: Transitions<JobState> = {
   SETTLING: ['ASSEMBLING', ...ENDS],
   ASSEMBLING: ['DELIVERING', ...ENDS],
   DELIVERING: ['COMPLETED', ...ENDS],
-  COMPLETED: [],
+  // only if chunks are missing
+  COMPLETED: ['RUNNING'],
   FAILED: ['SUBMITTED', 'RUNNING', 'SETTLING'],
-  CANCELLED: []
+  CANCELLED: ['SUBMITTED', 'RUNNING']
 }
 
 export function moveJob(id: string, from: JobState, to: JobState): JobState {
@@ -33,12 +34,12 @@ export function moveJob(id: string, from: JobState, to: JobState): JobState {
 }
 
 export function jobEnded(state: JobState): boolean {
-  return state === 'FAILED' || jobFinal(state)
+  return state === 'FAILED' || state === 'COMPLETED' || state === 'CANCELLED'
 }
 
 /** Whether a job has ended and cannot be retried. */
-export function jobFinal(state: JobState): boolean {
-  return state === 'COMPLETED' || state === 'CANCELLED'
+export function jobFinal({ state, canRetry }: { readonly state: JobState; readonly canRetry?: true }): boolean {
+  return (state === 'COMPLETED' || state === 'CANCELLED') && canRetry !== true
 }
 
 /**

@@ -95,6 +95,7 @@ function configFor(options: CoordinatorOptions) {
     defaultBudget: parseByc(DEFAULT_BUDGET),
     leaseTtlMs: LEASE_TTL_MS,
     keepJobsMs: (options.keepJobsDays ?? 0) * DAY_MS,
+    keepResultsBytes: (options.keepResultsGiB ?? 10) * 1024 ** 3,
     // both are filled in before the first event
     platforms: [] as readonly string[],
     numericClass: '',

@@ -45,6 +45,7 @@ import { buildNode } from './resource-stack.ts'
 import { systemClock, systemRandom } from './system-services.ts'
 import { commandJobSource } from '../commands/service/job-source.ts'
 import type { NodeService } from './node-service.ts'
+import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -281,13 +282,17 @@ function startWatches(
   if (host !== undefined)
     opened.add('tools watch', new ToolsWatch(host, log, tools => loop.post({ kind: 'tools', tools })))
   opened.every('ticker', TICK_MS, () => loop.postPeriodic({ kind: 'tick' }))
-  const reportDisk = (isFull: boolean): void => {
+  const reportDisk = (spareBytes: number): void => {
+    // before the disk counts as full, so that no job has to wait for it
+    const bytes = RESERVE_BYTES - spareBytes
+    if (bytes > 0) loop.postPeriodic({ kind: 'free-space', bytes })
+    const isFull = spareBytes < 0
     if (isFull !== (state.isFull ?? false)) loop.postPeriodic({ kind: 'disk', isFull })
     if (isFull === (io.isFull ?? false)) return
     io.isFull = isFull
     for (const job of state.openJobs) changes.notify(job.record.id)
   }
-  opened.every('disk watch', DISK_POLL_MS, () => void reserve.isUsed().then(reportDisk, () => undefined))
+  opened.every('disk watch', DISK_POLL_MS, () => void reserve.spareBytes().then(reportDisk, () => undefined))
   opened.every('router watch', ROUTER_POLL_MS, () => {
     routers.look().catch((err: unknown) => log.warn({ err }, "the router's public address could not be tested"))
   })

@@ -16,6 +16,8 @@ export interface CoordinatorOptions extends CommonNodeOptions {
   readonly joinSecret?: Uint8Array
   /** retention of finished jobs and their output; default 0 (forever) */
   readonly keepJobsDays?: number
+  /** quota for the chunk results that completed jobs keep for reuse; default 10 */
+  readonly keepResultsGiB?: number | undefined
   /**
    * takeover: books workers' receipts missing from this ledger and supersedes all earlier incarnations; default false
    */

@@ -6,5 +6,6 @@ type Details = 'explain' | 'chunk' | 'attempts' | 'profile' | 'changes' | 'log' 
 /** The jobs of one kind, partitioned or command. `JobList.sourceOf` finds the source of a job. */
 export interface JobSource extends Pick<JobAccess, Listing | Details> {
   readonly abort: (id: string, user: string) => Promise<unknown>
+  readonly setPaused: (id: string, isPaused: boolean, user: string) => Promise<void>
   readonly remove: (id: string) => Promise<unknown>
 }

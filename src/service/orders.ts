@@ -4,7 +4,7 @@ import { inputNotUploaded, type AuthorizationCheck } from '../coordinator/io/sub
 import { Limiter } from '../util/limits/limiter.ts'
 import { kindOf } from '../model/address.ts'
 import { NightshiftError } from '../model/errors.ts'
-import type { AssemblyChange, Submission } from '../model/job.ts'
+import type { AssemblyChange, JobSettings, Submission } from '../model/job.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
 import { newJobId } from '../model/task.ts'
@@ -32,6 +32,8 @@ import { resolvePredecessor } from './predecessors.ts'
 import { ORDERS } from './tables.ts'
 import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
+import { pick } from '../util/pick.ts'
+import { CHANGEABLE_SETTINGS } from '../model/job-history.ts'
 
 interface OrderContext {
   readonly store: Store
@@ -287,22 +289,55 @@ export class Orders {
   async retry(
     user: User,
     id: string,
-    { app, ...change }: AssemblyChange & { readonly app?: string } = {},
+    { app, ...change }: AssemblyChange & JobSettings & { readonly app?: string } = {},
     requireRight?: AuthorizationCheck
   ): Promise<OrderedJob> {
-    const { order } = this.#list.get(user, id)
+    const { order, job } = this.#list.get(user, id)
     const { jobs, catalog } = this.#context
     this.#list.refuseCommandJob(order.id)
-    if ((app ?? change.assembler ?? change.params) === undefined) await jobs.retry(order.id)
+    const isChanged = CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)
+    if (isChanged || job?.state === 'CANCELLED') requireOwn(user, order)
+    if ((app ?? change.assembler ?? change.params) === undefined)
+      await jobs.retry(order.id, undefined, requireRight, change, user.id)
     else {
       this.#list.checkQuota({ ...order, params: mergeOrderParams(order.params, change.params) })
       const resolved = app === undefined ? undefined : await catalog.resolve(this.#userOf(order), app, 'app')
-      await jobs.retry(order.id, resolved, requireRight, change)
+      await jobs.retry(order.id, resolved, requireRight, change, user.id)
       const { assembler } = jobs.submitted(order.id).spec.params
       const params = (change.assembler ?? change.params) === undefined ? order.params : { ...order.params, assembler }
       await this.#markStarted({ ...order, assembler: change.assembler ?? order.assembler, params })
     }
-    return this.#list.get(user, id)
+    return isChanged ? await this.#noteSettings(user, order.id, change) : this.#list.get(user, id)
+  }
+
+  /** Changes the settings of an unfinished job or a draft. */
+  async update(user: User, id: string, settings: JobSettings, requireRight?: AuthorizationCheck): Promise<OrderedJob> {
+    const { order, job } = this.#list.get(user, id)
+    requireOwn(user, order)
+    if (job === undefined) return await this.change(user, id, { config: settings }, requireRight)
+    if (job.isCommandJob === true)
+      throw new NightshiftError(
+        'NS_E_JOB_STATE',
+        `the settings of job ${order.id} belong to the program that runs it`,
+        { remedy: 'stop that, and run it again with the new options and --resume, which skips the finished commands' }
+      )
+    await this.#context.jobs.update(order.id, settings, requireRight)
+    return await this.#noteSettings(user, order.id, settings)
+  }
+
+  /** The API shows a job's `config` from its order. */
+  async #noteSettings(user: User, id: string, settings: JobSettings): Promise<OrderedJob> {
+    const { order } = this.#list.get(user, id)
+    return await this.#markStarted({ ...order, config: { ...order.config, ...pick(settings, CHANGEABLE_SETTINGS) } })
+  }
+
+  async setPaused(user: User, id: string, isPaused: boolean): Promise<OrderedJob> {
+    const { order, job } = this.#list.get(user, id)
+    if (job === undefined)
+      throw new NightshiftError('NS_E_JOB_STATE', `job ${order.id} is a draft`, { remedy: 'run it first' })
+    requireOwn(user, order)
+    await this.#list.sourceOf(order.id).setPaused(order.id, isPaused, user.id)
+    return this.#list.get(user, order.id)
   }
 
   /** Best effort: the job itself is durable, and the next startup repeats a lost or failed write. */
@@ -373,5 +408,5 @@ function requireOwn(user: User, order: Order): void {
 
 const alreadyStarted = ({ id }: Order): NightshiftError =>
   new NightshiftError('NS_E_JOB_STATE', `job ${id} runs already, and cannot be changed any more`, {
-    remedy: 'create a new job'
+    remedy: `POST /v1/computing/jobs/${id}/update changes its limits; for anything else, create a new job`
   })

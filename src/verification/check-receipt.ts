@@ -81,6 +81,8 @@ export interface RecipeApp extends ProvenanceHashes {
   /** `name@version` */
   readonly name: string
   readonly specHash: string
+  /** by revision of the job's settings */
+  readonly earlierSpecHashes?: readonly string[] | undefined
   readonly determinism: Determinism
 }
 
@@ -266,7 +268,7 @@ export class JobReceiptCheck {
       inputHash,
       appHash,
       paramsHash,
-      specHash,
+      specHash: by.revision === undefined ? specHash : (this.apps[app ?? 0]?.earlierSpecHashes?.[by.revision] ?? ''),
       resultHash,
       exitCode: 0,
       ...(imageDigest === undefined ? {} : { imageDigest })

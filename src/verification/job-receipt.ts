@@ -119,7 +119,7 @@ export const ChunkLineSchema = Type.Object(
     /**
      * Workers with this result. `worker` indexes the statement's list, and `attestation` is a hex signature. `own`
      * marks an own worker, for which only the coordinator signs. `resultHash` is set for a different result that the
-     * result checker judged equivalent.
+     * result checker judged equivalent. `revision` indexes the recipe's list if the run had other limits than the last.
      */
     by: Type.Array(
       Type.Object(
@@ -127,6 +127,7 @@ export const ChunkLineSchema = Type.Object(
           worker: Count,
           epoch: Count,
           paid: Units,
+          revision: Type.Optional(Count),
           resultHash: Type.Optional(Sha256),
           own: Type.Optional(Type.Literal(true)),
           attestation: Type.String({ pattern: '^([0-9a-f]{128})?$' })

@@ -7,6 +7,8 @@ import { LIMITS } from '../../model/limits.ts'
 import { JOB_ID_PATTERN } from '../../model/task.ts'
 import type { Order, OrderChange, OrderedJob } from '../../service/stored-order.ts'
 import { Time, timeOf } from './common-schemas.ts'
+import { pick } from '../../util/pick.ts'
+import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
 
 /** ByteNite's name for each job state. */
 const STATES: Readonly<Record<string, string>> = {
@@ -185,6 +187,9 @@ const Config = Type.Object(
       '"nightshift job run --help" explains each'
   }
 )
+
+/** What can be changed after a job has started. */
+export const SettingsInput = Type.Object(pick(settings, CHANGEABLE_SETTINGS), { additionalProperties: false })
 
 const LOCATION_HELP =
   '"s3", "gcs" or "azure" with the params bucketName, name (a file, a directory/ or a pattern), secretId, and for S3 ' +

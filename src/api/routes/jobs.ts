@@ -38,6 +38,7 @@ import {
   JobSchema,
   PlanInput,
   publishedJob,
+  SettingsInput,
   statesNamed
 } from './job-schemas.ts'
 import { signedFileUrls } from './signed-urls.ts'
@@ -67,6 +68,7 @@ const NewName = Type.Object({
   jobName: Type.Optional(Type.String({ maxLength: 200 }))
 })
 const Retry = Type.Object({
+  ...SettingsInput.properties,
   app: Type.Optional(Type.String({ maxLength: 160, description: 'a fixed app; chunks that are done are kept' })),
   assembler: Type.Optional(Type.String({ maxLength: 160, description: 'another built-in assembler' })),
   params: Type.Optional(
@@ -240,6 +242,26 @@ export function jobRoutes(server: Routes, service: Service): void {
       return reply(request, await orders.retry(user, params.id, body, people.accessCheck({ user, keyId })))
     }
   )
+  server.post(
+    '/jobs/:id/update',
+    {
+      schema: {
+        summary: 'Change the settings of an unfinished job',
+        params: ById,
+        body: SettingsInput,
+        response: JobReply
+      }
+    },
+    async request =>
+      reply(request, await orders.update(request.user, request.params.id, request.body, people.accessCheck(request)))
+  )
+  for (const [action, summary] of [
+    ['pause', 'Let running work finish, and start nothing new'],
+    ['resume', 'Continue a paused job']
+  ])
+    server.post(`/jobs/:id/${action}`, { schema: { summary, params: ById, response: JobReply } }, async request =>
+      reply(request, await orders.setPaused(request.user, request.params.id, action === 'pause'))
+    )
   server.delete(
     '/jobs/:id',
     { schema: { summary: 'Remove a job that has ended, with its output', params: ById, response: GenericResponse } },

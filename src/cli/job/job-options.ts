@@ -1,6 +1,10 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
 import { parseNonNegativeNumber, numberIn, repeatable, integerInRange } from '../options.ts'
+import type { JobSettings } from '../../model/job.ts'
+import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
+import { pick } from '../../util/pick.ts'
+import { parseMemory } from '../map/option-values.ts'
 
 /** Adds the options of `JobOptions`. */
 export function withJobOptions(command: Command): Command {
@@ -36,6 +40,7 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--retries <n>', 'maximum retries per chunk; default 5', integerInRange(0, 100))
     .option('--task-timeout <s>', 'timeout per task; default 300', numberIn(0.001, 86_400))
+    .option('--memory <size>', "memory limit per task, like 3G; default: the app's minimum", memoryMiB)
     .option('--job-timeout <s>', 'timeout for the whole job; default none', parseNonNegativeNumber)
     .option('--budget <byc>', 'maximum total cost; default 100, or your balance if lower', byteChips)
     .option('--max-price <byc>', 'maximum price per chunk', byteChips)
@@ -47,6 +52,32 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--allow-wasm', 'allow python-wasm for blocks on a stock python image')
     .option('--allow-partial', 'deliver partial results if some chunks fail')
+}
+
+/** Adds the options of `job update`, which `job retry` takes too. */
+export function withSettings(command: Command): Command {
+  return command
+    .option('--budget <byc>', 'maximum total cost, including what is spent', byteChips)
+    .option('--max-price <byc>', 'maximum price per chunk', byteChips)
+    .option('--task-timeout <s>', 'timeout per task', numberIn(0.001, 86_400))
+    .option('--job-timeout <s>', 'timeout for the whole job; 0 for none', parseNonNegativeNumber)
+    .option('--retries <n>', 'maximum retries per chunk', integerInRange(0, 100))
+    .option('--priority <n>', 'priority among your jobs', integerInRange(-100, 100))
+    .option('--memory <size>', 'memory limit per task, like 3G', memoryMiB)
+    .option('--allow-partial', 'deliver partial results if some chunks fail')
+    .option('--no-allow-partial', 'fail if a chunk fails')
+}
+
+export type SettingOptions = Omit<JobSettings, 'memoryMiB'> & { readonly memory?: number }
+
+export function settingsIn(options: SettingOptions): JobSettings {
+  return pick({ ...options, memoryMiB: options.memory }, CHANGEABLE_SETTINGS)
+}
+
+function memoryMiB(text: string): number {
+  const mib = Math.ceil(parseMemory(text) * 1024)
+  if (mib >= 512 && mib <= 4 * 1024 ** 2) return mib
+  throw new InvalidArgumentError('It must be a size from 512M to 4T, like 3G.')
 }
 
 /** Validates a ByteChip amount, which the API takes as a string. */

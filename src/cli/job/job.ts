@@ -19,26 +19,14 @@ import {
   withCoordinator,
   withOutput
 } from '../options.ts'
-import {
-  colours,
-  type CommandOptions,
-  escapeControls,
-  EXIT,
-  print,
-  printJson,
-  printResult,
-  printRows,
-  say
-} from '../output.ts'
+import { colours, type CommandOptions, escapeControls, print, printJson, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
 import { attemptStateOf, attemptStateText, jobStatusText, counted, shortPeer } from '../../model/labels.ts'
-import { withJobOptions } from './job-options.ts'
-import type { WaitCommand } from './job-wait.ts'
-import { endedMapJob, findMapJob, hasRecording } from './map-jobs.ts'
-import { NightshiftError } from '../../model/errors.ts'
-import { jobEnded } from '../../model/states.ts'
+import { withJobOptions, withSettings } from './job-options.ts'
+import { abort, pause, resume, retry, type RetryCommand, update } from './job-control.ts'
+import { findMapJob, hasRecording } from './map-jobs.ts'
+import { historyText } from '../../model/job-history.ts'
 import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
-import { TERMINAL } from '../terminal.ts'
 import { lostTimeText } from './lost-time.ts'
 
 /** Bounded by the maximum setTimeout delay. */
@@ -94,13 +82,16 @@ export function define(job: Command, run: Run): void {
     .option('--chunk <n>', 'the result and the logs of this chunk', parseNonNegativeInt)
     .option('--input', 'with --chunk: download its input (data.bin) and parameters')
     .action(run(lazyAction(async () => (await import('./job-get.ts')).getJob)))
-  command('abort <id>', 'cancel a job and release its unspent budget').action(run(abort))
+  withSettings(command('update <id>', 'change the settings of an unfinished job')).action(run(update))
+  command('pause <id>', 'let running work finish, and start nothing new').action(run(pause))
+  command('resume <id>', 'continue a paused job').action(run(resume))
+  command('abort <id>', 'cancel a job and release its unspent budget; its accepted results are kept').action(run(abort))
   command('remove [id...]', 'delete finished jobs with their input, output and logs; ledger entries are kept')
     .option('--older-than <time>', 'select jobs that ended at least this long ago, like 30d', parseDurationOption)
     .addOption(new Option('--state <state>', 'select jobs in this state').choices(['completed', 'failed', 'cancelled']))
     .option('--user <id>', 'with --older-than or --state: the job owner; default: you')
     .action(run(lazyAction(async () => (await import('./job-remove.ts')).removeJobs)))
-  command('retry <id>', 'rerun failed or missing chunks')
+  withSettings(command('retry <id>', 'continue a failed, aborted or partial job; only what is missing runs'))
     .option('--app <dir|tag>', 'use this fixed app; completed chunks are kept')
     .option('--assembler <name>', 'join the results with this built-in assembler')
     .option('--param <assembler.key=value>', 'change an assembler parameter; null restores its default', repeatable)
@@ -179,6 +170,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
         ? undefined
         : `${receipt.sha256}, ${formatBytes(receipt.size)}; nightshift job get ${job.id}`
     ],
+    ...(job.history ?? []).map(entry => ['history', `${formatTime(entry.at)}  ${historyText(entry)}`] as const),
     ['took', formatDuration((job.endedAt ?? Date.now()) - job.createdAt)],
     ['kept until', job.removedAt === undefined ? undefined : formatTime(job.removedAt)],
     ['error', error === undefined ? undefined : `${error.code}: ${error.message}`],
@@ -284,61 +276,4 @@ function withSource({ chunk, epoch, worker, text }: LogLine): string {
     .filter((line, i, all) => i < all.length - 1 || line !== '')
     .map(line => `${colours.dim(source)}  ${escapeControls(line)}\n`)
     .join('')
-}
-
-async function abort(id: string, command: CommandOptions): Promise<void> {
-  const local = JobDirectory.find(id)
-  const isLive = local !== undefined && local.exitCode === undefined && (local.isUnfinished || local.isRunning)
-  const job = isLive
-    ? await abortMapJob(local, command.data)
-    : await (await findCoordinator(command.data)).jobs.abort(id)
-  printResult(command.output, job, `job ${job.id} is ${job.state}`)
-}
-
-async function abortMapJob(local: JobDirectory, data: string | undefined): Promise<Pick<JobView, 'id' | 'state'>> {
-  await (await import('../map/follow.ts')).stopMapProcess(local)
-  const job = await findMapJob(local, data)
-  if (job === undefined) return endedMapJob(local)
-  return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)
-}
-
-interface RetryCommand extends WaitCommand {
-  readonly app?: string
-  readonly assembler?: string
-  readonly param?: readonly string[]
-  readonly hidden?: boolean
-  readonly detach?: boolean
-}
-
-/** Reruns the missing chunks of a failed job, optionally with a fixed app. */
-async function retry(id: string, command: RetryCommand, env: NodeJS.ProcessEnv): Promise<number> {
-  const { app, assembler, param, data, output, detach } = command
-  const local = JobDirectory.find(id)
-  // The coordinator can retry an isolated job by itself, but nobody would commit the results of a detached one.
-  if (local !== undefined && (local.record.mode !== 'isolated' || local.record.isDetached)) {
-    if ((app ?? assembler ?? param) !== undefined)
-      throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which has no app or assembler to change`, {
-        remedy: 'fix its script or input where they are, and retry without these options'
-      })
-    return await (await import('./job-attach.ts')).retryMapJob(local, command, env)
-  }
-  const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
-  const client = await findCoordinator(data)
-  const fixedApp =
-    app === undefined
-      ? undefined
-      : await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, command)
-  const job = await client.jobs.retry(id, fixedApp, { assembler, params })
-  const { total, done } = job.chunks
-  const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
-  const text =
-    total === 0
-      ? `job ${job.id} goes on: its input is cut again`
-      : `job ${job.id} goes on: ${done} of ${counted(total, 'chunk')} are kept${again}`
-  if (detach === true) {
-    printResult(output, job, text)
-    return EXIT.done
-  }
-  say(text)
-  return await (await import('./job-wait.ts')).waitForJob(job.id, command)
 }

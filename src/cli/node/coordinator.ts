@@ -38,6 +38,11 @@ export function define(command: Command, run: Run): void {
       numberIn(0, 36_500),
       30
     )
+    .option(
+      '--keep-results <gib>',
+      'space for chunk results that completed jobs keep for --reuse; default 10',
+      numberIn(0, 1e6)
+    )
     .option('--join-token-file <file>', 'accept this join token; a new coordinator then uses own workers only')
     .option('--metrics-key-file <file>', 'accept this read-only API key')
     .option('--adopt-receipts', "accept workers' receipts after a disk loss or restore")
@@ -58,6 +63,7 @@ interface CoordinatorCommand extends NodeCommand, RemoteApiCommand {
   readonly own?: readonly string[]
   /** days */
   readonly keepJobs: number
+  readonly keepResults?: number
   readonly joinTokenFile?: string
   readonly metricsKeyFile?: string
   readonly adoptReceipts?: boolean
@@ -99,6 +105,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     own: command.own ?? [],
     ownCluster: command.ownCluster,
     keepJobsDays: command.keepJobs,
+    keepResultsGiB: command.keepResults,
     adoptReceipts: command.adoptReceipts === true,
     joinSecret,
     metricsKey: metricsKeyFile === undefined ? undefined : await readSecret('key', metricsKeyFile),

@@ -27,6 +27,7 @@ export function commandJobSource(commands: CommandService): JobSource {
     log: history.log.bind(history),
     files: committedFiles(history),
     remove: history.remove.bind(history),
+    setPaused: history.setPaused.bind(history),
     abort: async id => {
       commands.abort(id)
       history.abortInterrupted(id)

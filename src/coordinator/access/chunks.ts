@@ -15,6 +15,7 @@ import { JobProfile } from '../reports/profile/job-profile.ts'
 import { appLimits, specOfApp } from '../scheduling/task.ts'
 import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { CHUNKS, RESULTS } from '../tables.ts'
+import { hasResults } from '../kept-results.ts'
 
 /** A chunk's full app input and its outcome. */
 export interface ChunkView {
@@ -29,7 +30,7 @@ export interface ChunkView {
   readonly timeoutMs: number
   /** whether an app on a stock python image runs in python-wasm */
   readonly allowWasm: boolean
-  /** result files, from acceptance until assembly */
+  /** result files, from acceptance until they are released */
   readonly result?: readonly FileRef[]
   readonly error?: JobError
   readonly attempts: readonly AttemptView[]
@@ -50,10 +51,10 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
     )
   const spec = specOfApp(record.spec, chunk.app ?? 0)
   const { name, version } = spec.app.manifest
-  const result = await RESULTS.get(io.store, [id, index])
+  const result = hasResults(record) ? await RESULTS.get(io.store, [id, index]) : undefined
   const isLost = record.state === 'COMPLETED' && chunk.state === 'FAILED'
   await grantContentAccess(io, record, isLost ? 'kept' : 'piece', [chunk.input])
-  await grantContentAccess(io, record, 'piece', result ?? [])
+  await grantContentAccess(io, record, 'result', result ?? [])
   // content released by a finished job may still be stored for another user's job
   const isTheirs = io.hasAllContent(record.user) || (await isContentOf(io, record.user, chunk.input.sha256))
   const { sha256, size } = chunk.input

@@ -70,7 +70,7 @@ export async function* acceptedResults(io: CoordinatorIo, job: Job, signal: Abor
   const seen = new Map<number, number>()
   const grantAccess = async (results: readonly ChunkResult[]): Promise<readonly ChunkResult[]> => {
     try {
-      await Promise.all(results.map(async ({ files }) => await grantContentAccess(io, job.record, 'piece', files)))
+      await Promise.all(results.map(async ({ files }) => await grantContentAccess(io, job.record, 'result', files)))
       return results
     } catch (error) {
       if (signal.aborted || asNightshiftError(error).code !== 'NS_E_DISK') throw error

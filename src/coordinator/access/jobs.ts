@@ -3,10 +3,10 @@ import { createSemaphore } from '../../util/limits/semaphore.ts'
 import type { ChunkResult } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { AssemblyChange, Submission, JobSpec, JobSummary, JobView } from '../../model/job.ts'
+import type { AssemblyChange, Submission, JobSettings, JobSpec, JobSummary, JobView } from '../../model/job.ts'
 import { predecessorGone, type Readiness } from '../../model/pipeline.ts'
 import type { BlobRef } from '../../model/services.ts'
-import { jobEnded, type JobState } from '../../model/states.ts'
+import { jobEnded, jobFinal, type JobState } from '../../model/states.ts'
 import { chunkTaskId } from '../../model/task.ts'
 import { deadline } from '../../util/deadline.ts'
 import { openAttempts } from '../attempt.ts'
@@ -19,6 +19,7 @@ import {
   resolveAssembly,
   resolveJobRequest,
   resolveReplacementApp,
+  resolveSettings,
   type AuthorizationCheck,
   type Submitter
 } from '../io/submit.ts'
@@ -151,7 +152,7 @@ export class JobAccess {
   entered(id: string): Readonly<Partial<Record<JobState, number>>> {
     const { state, stateSince, times } = this.#find(id).record
     const entered: Partial<Record<JobState, number>> = { [state]: stateSince }
-    if (times.FAILED !== undefined) return entered
+    if ((times.FAILED ?? times.CANCELLED ?? times.COMPLETED) !== undefined) return entered
     let at = stateSince
     for (const stage of STAGES) {
       if (stage.every(name => name !== state && times[name] === undefined)) continue
@@ -170,10 +171,24 @@ export class JobAccess {
     await this.#io.request({ kind: 'predecessors', jobId, readiness })
   }
 
-  async abort(id: string): Promise<JobView> {
+  async abort(id: string, user?: string): Promise<JobView> {
     const job = this.#find(id)
-    await this.#io.request({ kind: 'abort', jobId: job.record.id })
+    await this.#io.request({ kind: 'abort', jobId: job.record.id, user })
     return this.#view(job)
+  }
+
+  async setPaused(jobId: string, isPaused: boolean, user?: string): Promise<void> {
+    await this.#io.request({ kind: isPaused ? 'pause' : 'resume', jobId, user })
+  }
+
+  /** Changes the settings of an unfinished job. */
+  async update(id: string, settings: JobSettings, requireRight?: AuthorizationCheck): Promise<void> {
+    const job = this.#find(id)
+    const { id: jobId, spec, failed } = job.record
+    const update = await resolveSettings(this.#io, job, settings)
+    requireRight?.()
+    const bytes = failed * CHUNK_BYTES + JSON.stringify(spec).length
+    await this.#io.reserve.record(bytes, async () => await this.#io.request({ kind: 'update', jobId, update }))
   }
 
   /** Removes a finished job and its output. */
@@ -191,16 +206,19 @@ export class JobAccess {
     id: string,
     app?: string,
     requireRight?: AuthorizationCheck,
-    change: AssemblyChange = {}
+    change: AssemblyChange & JobSettings = {},
+    user?: string
   ): Promise<JobView> {
     const job = this.#find(id)
-    const replacement = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app)
+    const replacement = app === undefined ? undefined : await resolveReplacementApp(this.#io, job, app, change)
     const assembly = await resolveAssembly(this.#io, job.record, change)
+    const update = await resolveSettings(this.#io, job, change)
     requireRight?.()
     // a retry rewrites all remaining chunks, and the spec if it changes
-    const written = (replacement ?? assembly) === undefined ? {} : { ...job.record.spec, ...replacement, assembly }
+    const written =
+      (replacement ?? assembly ?? update.task) === undefined ? {} : { ...job.record.spec, ...replacement, assembly }
     const bytes = job.record.chunkCount * CHUNK_BYTES + JSON.stringify(written).length
-    const retry = { kind: 'retry', jobId: job.record.id, replacement, assembly } as const
+    const retry = { kind: 'retry', jobId: job.record.id, user, replacement, assembly, update } as const
     await this.#io.reserve.record(bytes, async () => await this.#io.request(retry))
     return this.#view(job)
   }
@@ -268,7 +286,7 @@ export class JobAccess {
       const known = this.#outputs.get(record)?.deref()
       if (known !== undefined) return known
       await this.#io.flushed()
-      const isComplete = record.state === 'COMPLETED'
+      const isComplete = record.state === 'COMPLETED' && jobFinal(record)
       const found = await readOutputs(this.#io.store, record)
       if (isComplete) this.#outputs.set(record, new WeakRef(found))
       return found

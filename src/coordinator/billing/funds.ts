@@ -21,8 +21,9 @@ import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
 import { CONTRIBUTORS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
-import { checkLimit, countSpending, limitLeft, limitRemedy, limitText } from './monthly-limit.ts'
+import { checkLimit, countSpending, limitLeft, limitRemedy, limitText, spendingOf, spentIn } from './monthly-limit.ts'
 import { hasFreeWorkers } from './policy.ts'
+import { suggestedAmount } from '../remedies.ts'
 
 // A user's funds are their ledger account plus the earnings of workers linked to them. A job moves funds into escrow
 // only when chunks are leased: the estimated remaining cost, then more as needed, within its budget.
@@ -59,6 +60,29 @@ export function withdrawable(turn: Turn, job: Job): bigint {
 function budgetLeft(state: CoordinatorState, job: Job): bigint {
   const { budget, spent, ownWork } = job.record
   return budget - (spent - ownWork) - balance(escrowOf(state, job))
+}
+
+/** Units that the job has paid, or holds for work that it has given out. */
+export function committedFunds(state: CoordinatorState, job: Job): bigint {
+  return job.record.spent - job.record.ownWork + escrowOf(state, job).debitsPending
+}
+
+/** Gives back what the escrow has beyond a budget that was lowered. */
+export function returnExcessFunds(turn: Turn, job: Job): void {
+  const [excess, unheld] = [-budgetLeft(turn.state, job), available(escrowOf(turn.state, job))]
+  refund(turn, job, excess < unheld ? excess : unheld)
+}
+
+/** Moves units from the job's escrow back to its user. */
+export function refund(turn: Turn, { record: { id, user } }: Job, amount: bigint): void {
+  if (amount <= 0n) return
+  countSpending(turn, user, -amount)
+  turn.book({
+    key: `return:${id}:${turn.state.ledger.head.seq}`,
+    transfers: [
+      { kind: 'direct', debit: escrowAccount(id), credit: userAccount(user), amount, ref: { job: id, note: 'unspent' } }
+    ]
+  })
 }
 
 /** Margin over the estimate, so that not every slow chunk needs a withdrawal. */
@@ -117,9 +141,9 @@ export function checkFunds(turn: Turn, job: Job): void {
   )
 }
 
-function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord): string {
-  if (user === config.user) return 'add funds with "nightshift wallet topup AMOUNT"'
-  return `earn more by lending, or ask the operator for "nightshift wallet topup AMOUNT --user ${user}"`
+function topUpRemedy({ config }: CoordinatorState, { user }: JobRecord, amount = 'AMOUNT'): string {
+  if (user === config.user) return `add funds with "nightshift wallet topup ${amount}"`
+  return `earn more by lending, or ask the operator for "nightshift wallet topup ${amount} --user ${user}"`
 }
 
 function lowAccountText(state: CoordinatorState, record: JobRecord): string {
@@ -138,7 +162,9 @@ function escrowNote(state: CoordinatorState, { user }: JobRecord): string {
 /** Why the job's next chunk cannot be funded. Of budget, monthly limit and account, it names the tightest. */
 export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   const { state } = turn
-  const { user } = job.record
+  const { id, user, budget } = job.record
+  // twice the estimate, because a run holds more than its expected price
+  const rest = 2n * price * BigInt(executionsWanted(job) + job.active.size + 1)
   const inBudget = budgetLeft(state, job)
   const inAccount = userFunds(state, user)
   const inLimit = limitLeft(turn, user)
@@ -150,11 +176,15 @@ export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   if (left < price || (inBudget <= inAccount && inBudget <= (inLimit ?? inBudget)))
     return reason(
       'BUDGET_EXHAUSTED',
-      `${next}; ${formatByc(left)} BYC are left of the job's budget: submit again with a higher --budget`
+      `${next}; ${formatByc(left)} BYC are left of the job's budget; ` +
+        `to raise it: nightshift job update ${id} --budget ${suggestedAmount(budget + (rest > budget ? rest : budget))}`
     )
-  if (inLimit !== undefined && (inLimit < price || inLimit < inAccount))
-    return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${limitRemedy(user)}`)
-  return reason('PURSE_EMPTY', `${lowAccountText(state, job.record)}; ${next}: ${topUpRemedy(state, job.record)}`)
+  if (inLimit !== undefined && (inLimit < price || inLimit < inAccount)) {
+    const limit = suggestedAmount(spentIn(spendingOf(state, user), turn.now) + inLimit + rest)
+    return reason('MONTHLY_LIMIT', `${limitText(turn, user)}; ${next}: ${limitRemedy(user, limit)}`)
+  }
+  const remedy = topUpRemedy(state, job.record, suggestedAmount(rest))
+  return reason('PURSE_EMPTY', `${lowAccountText(state, job.record)}; ${next}: ${remedy}`)
 }
 
 /** Mints funds into a user's account. Jobs waiting for funds resume automatically. */

@@ -10,7 +10,7 @@ const MAX_MONTHS = 24
 /** The calendar month, in UTC, as `2026-12`. */
 const monthOf = (now: number): string => new Date(now).toISOString().slice(0, 7)
 
-const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(now)] ?? 0n
+export const spentIn = ({ months }: Spending, now: number): bigint => months[monthOf(now)] ?? 0n
 
 /** @param units negative for a refund, which may exceed this month's spending */
 function withSpending(spending: Spending, now: number, units: bigint): Spending {
@@ -62,9 +62,9 @@ export function limitText({ state, now }: Turn, user: string): string {
   return `the jobs of ${user} may cost ${limit} BYC a month, and have taken ${spent} BYC in ${monthOf(now)}`
 }
 
-export function limitRemedy(user: string): string {
+export function limitRemedy(user: string, amount = 'BYC'): string {
   return (
     'wait for the next month, or have an administrator raise the limit: ' +
-    `nightshift user change ${user} --monthly-limit BYC`
+    `nightshift user change ${user} --monthly-limit ${amount}`
   )
 }

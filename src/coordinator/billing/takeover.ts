@@ -132,7 +132,7 @@ export function adoptReceipts(turn: Turn): void {
 /** Open jobs also ran under the lost ledger, so their audit secrets may have been disclosed. */
 function markAuditSecretsExposed(turn: Turn): void {
   for (const job of turn.state.jobs.values()) {
-    if (jobFinal(job.record.state)) continue
+    if (jobFinal(job.record)) continue
     job.record.areLotsKnown = true
     turn.saveJob(job)
   }

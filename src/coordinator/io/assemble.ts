@@ -30,6 +30,7 @@ import { acquireUserPermit } from './user-permits.ts'
 interface Assembled {
   /** number of output files */
   readonly outputs: number
+  readonly resultBytes: number
   readonly warnings: readonly string[]
 }
 
@@ -43,7 +44,7 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
   const { id, user, spec } = job.record
   const results = resultSet(io, job)
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
-  const { bytes, listBytes } = await sizeOf(results, signal)
+  const { bytes, listBytes, resultBytes } = await sizeOf(results, signal)
   // other assemblers keep no result list, or keep it in a subprocess
   const listsHere = !('assemble' in engine) || engine.name === 'passthrough'
   const release =
@@ -59,7 +60,7 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
     await grantContentAccess(io, job.record, 'kept', files)
     await io.blobs.sync()
     await writeOutputs(io, id, files, signal)
-    return { outputs: files.length, warnings: warnings.texts }
+    return { outputs: files.length, resultBytes, warnings: warnings.texts }
   } catch (error) {
     throw withRetryHint(error, id)
   } finally {
@@ -77,16 +78,23 @@ function withRetryHint(error: unknown, jobId: string): unknown {
 /** A user's jobs with longer result lists assemble one at a time: the names can take 512 MiB per job. */
 const SHORT_LIST_BYTES = 1024 * 1024
 
-async function sizeOf(results: ResultSet, signal: AbortSignal): Promise<{ bytes: number; listBytes: number }> {
-  let [bytes, listBytes] = [0, 0]
+/** What a kept result counts besides its content. It bounds their number, as garbage collection visits each. */
+const KEPT_FILE_BYTES = 8192
+
+async function sizeOf(
+  results: ResultSet,
+  signal: AbortSignal
+): Promise<Record<'bytes' | 'listBytes' | 'resultBytes', number>> {
+  let [bytes, listBytes, entries] = [0, 0, 0]
   for await (const { files } of results.chunks()) {
     signal.throwIfAborted()
+    entries += Math.max(1, files.length)
     for (const { path, size } of files) {
       bytes += size
       listBytes += path.length + FILE_BYTES
     }
   }
-  return { bytes, listBytes }
+  return { bytes, listBytes, resultBytes: bytes + entries * KEPT_FILE_BYTES }
 }
 
 async function assembleBuiltin(

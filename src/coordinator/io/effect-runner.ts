@@ -244,7 +244,7 @@ export class EffectRunner {
     logs.ended(jobId)
     const job = state.jobs.get(jobId)
     if (job === undefined) return
-    if (jobFinal(job.record.state)) job.chunks = []
+    if (jobFinal(job.record)) job.chunks = []
     locks.releaseJob(jobId)
     this.#ended.push(jobId)
     if (this.#ended.length === 1) this.#removeContent()

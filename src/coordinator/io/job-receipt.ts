@@ -21,7 +21,7 @@ import {
 } from '../../verification/job-receipt.ts'
 import { SEAL_END, type SealedLine, sealHead, sealLine, textHash } from '../../verification/sealed-file.ts'
 import { type Attempt, attemptsIn, isPaid } from '../attempt.ts'
-import { specOfApp, taskOf } from '../scheduling/task.ts'
+import { specOfApp, specOfRevision, taskHashOf, taskOf } from '../scheduling/task.ts'
 import type { Chunk, JobRecord } from '../job-state.ts'
 import { BATCHES, CHUNKS, TASK_SPECS } from '../tables.ts'
 import { hasUnverifiableResults } from '../verification/pipeline/summary.ts'
@@ -160,7 +160,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
   for await (const chunk of CHUNKS.values(store, record.id)) {
     const { app } = specOfApp(record.spec, chunk.app ?? 0)
     const rated = hasUnverifiableResults(record) ? { ...chunk, risk: CERTAIN } : chunk
-    const line = lineOf(rated, numbers, app.manifest.determinism === 'self-checked')
+    const line = lineOf(rated, numbers, app.manifest.determinism === 'self-checked', record.spec)
     sums.addChunk(line)
     yield sealLine(line)
   }
@@ -170,7 +170,7 @@ async function* lines({ record, store }: EndedJob, numbers: Numbers, sums: LineS
   }
 }
 
-function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean): ChunkLine {
+function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean, spec: JobSpec): ChunkLine {
   const winners = chunk.state === 'DECIDED' ? attemptsIn(chunk, 'SETTLED') : []
   const revoked = attemptsIn(chunk, 'REVOKED').filter(isPaid)
   return {
@@ -181,10 +181,11 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean)
     ...(chunk.state === 'DECIDED' && chunk.value !== undefined
       ? { resultHash: chunk.value, verified: verifiedBy(chunk, winners, batches, isChecked) }
       : {}),
-    by: winners.map(({ worker, epoch, price, own, result: { value, attestation } }) => ({
+    by: winners.map(({ worker, epoch, price, own, revision = 0, result: { value, attestation } }) => ({
       worker: numberOf(worker, workers),
       epoch,
       paid: price.toString(),
+      ...(hadOtherLimits(spec, revision) ? { revision } : {}),
       ...(value === chunk.value ? {} : { resultHash: value }),
       ...(own === true && attestation === '' ? { own } : {}),
       attestation
@@ -200,6 +201,11 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean)
         }),
     executions: chunk.epoch
   }
+}
+
+function hadOtherLimits(spec: JobSpec, revision: number): boolean {
+  const { taskTimeout, memoryMiB } = specOfRevision(spec, revision).config
+  return taskTimeout !== spec.config.taskTimeout || memoryMiB !== spec.config.memoryMiB
 }
 
 function verifiedBy(
@@ -246,6 +252,9 @@ const checkRecipe = schemaCheck(
     app: RecipeBlock,
     earlier: Type.Optional(Type.Array(Type.Object({ app: RecipeBlock, params: ParamsSchema }))),
     params: JobParams,
+    revisions: Type.Optional(
+      Type.Array(Type.Object({ taskTimeout: Type.Number(), until: Type.Number() }), { maxItems: LIMITS.jobRevisions })
+    ),
     usualBytes: Type.Optional(Type.Integer({ minimum: MIN_DEFAULT_CHUNK_BYTES })),
     config: Type.Object({ taskTimeout: Type.Number() })
   })
@@ -262,7 +271,8 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
       ...provenanceHashesOf(task),
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
       determinism: spec.app.manifest.determinism,
-      specHash: textHash(JSON.stringify(task))
+      specHash: textHash(JSON.stringify(task)),
+      earlierSpecHashes: recipe.revisions?.map((_, revision) => taskHashOf(specOfRevision(spec, revision), chunks))
     }
   })
 }

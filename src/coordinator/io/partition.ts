@@ -56,12 +56,13 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     signal.throwIfAborted()
     postPending()
     if (count === 0) throw noChunks('the partitioner made no chunk')
+    const revisions = record.spec.revisions?.length ?? 0
     const task = await content.put(Buffer.from(JSON.stringify(taskOf(record.spec, count))), {
       maxBytes: LIMITS.specBytes
     })
     await io.blobs.sync()
     signal.throwIfAborted()
-    io.post({ kind: 'partitioned', jobId: record.id, run, task, usualBytes, warnings: warnings.texts })
+    io.post({ kind: 'partitioned', jobId: record.id, run, task, revisions, usualBytes, warnings: warnings.texts })
   } finally {
     content.close()
   }

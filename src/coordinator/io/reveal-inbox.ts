@@ -6,7 +6,7 @@ import { asNightshiftError, type ErrorCode, NightshiftError } from '../../model/
 import { type FileRef, FileRefSchema } from '../../model/files.ts'
 import { LIMITS } from '../../model/limits.ts'
 import type { BlobRef, BlobStore } from '../../model/services.ts'
-import { jobFinal } from '../../model/states.ts'
+import { jobEnded } from '../../model/states.ts'
 import { type AttemptId, attemptKey } from '../../model/task.ts'
 import { refFromWire, refToWire } from '../../protocol/codec.ts'
 import { type Message, type Ref, Reveal } from '../../protocol/control.ts'
@@ -149,8 +149,8 @@ export class RevealInbox {
   /** Leaves content that arrived after its job ended to garbage collection, which knows whether others use it. */
   #unlockIfEnded(jobId: string): void {
     const { state, locks } = this.#io
-    const ended = state.jobs.get(jobId)?.record.state
-    if (ended === undefined || jobFinal(ended)) locks.releaseJob(jobId)
+    const record = state.jobs.get(jobId)?.record
+    if (record === undefined || jobEnded(record.state)) locks.releaseJob(jobId)
   }
 }
 

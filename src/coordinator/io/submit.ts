@@ -2,21 +2,32 @@ import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
 import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
-import { MAX_UNITS, parseByc } from '../../model/bytechip.ts'
+import { parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import type { Assembly, AssemblyChange, EngineChoice, Submission, JobSpec } from '../../model/job.ts'
+import {
+  type Assembly,
+  type AssemblyChange,
+  type EngineChoice,
+  type JobSettings,
+  type JobSpec,
+  REVISED_SETTINGS,
+  type Submission
+} from '../../model/job.ts'
 import { newJobId } from '../../model/task.ts'
 import { hex } from '../../util/hex.ts'
 import { compacted } from '../../util/json-memory.ts'
 import type { ReplacementApp } from '../job-app.ts'
-import { taskOf } from '../scheduling/task.ts'
+import { taskHashOf, taskOf } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import { REMOVED } from '../tables.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { blocksOf, resolveImages } from './job-images.ts'
 import { checkProgram } from './run-engine.ts'
 import { requireSandboxFor } from './run-block.ts'
+import type { BlobRef } from '../../model/services.ts'
+import type { SettingsUpdate } from '../events.ts'
+import { maxPriceOf, specWithSettings } from '../job-settings.ts'
 
 /** The submitting user; default: the coordinator's owner. */
 export interface Submitter {
@@ -70,7 +81,6 @@ export async function resolveJobRequest(
   await checkSource(io, spec)
   const { config } = request
   const budget = config.budget === undefined ? io.state.config.defaultBudget : parseByc(config.budget)
-  const maxPrice = config.maxPrice === undefined ? budget : parseByc(config.maxPrice)
   const now = io.clock.now()
   return {
     id,
@@ -79,8 +89,7 @@ export async function resolveJobRequest(
     createdAt: now,
     startedAt: now,
     budget,
-    // a higher price cannot be encoded, so the job could never be announced
-    maxPrice: maxPrice < MAX_UNITS ? maxPrice : MAX_UNITS,
+    maxPrice: maxPriceOf(spec, budget),
     seed: hex(io.random.bytes(32)),
     ...(spec.after?.[0] === undefined ? {} : { isWaiting: true }),
     state: 'SUBMITTED',
@@ -125,9 +134,11 @@ export async function requireUnusedId(io: CoordinatorIo, id: string): Promise<vo
 export async function resolveReplacementApp(
   io: CoordinatorIo,
   job: Job,
-  name: string
+  name: string,
+  settings: JobSettings = {}
 ): Promise<ReplacementApp | undefined> {
-  const { id, user, spec } = job.record
+  const { user, chunkCount } = job.record
+  const spec = specWithSettings(job.record.spec, settings)
   const { allowWasm } = spec.config
   const app = await findBlock(io, name, 'app', { allowWasm, isOwner: user === io.state.config.user })
   const params = await validateParams(paramsTarget(app), spec.params.app, user)
@@ -138,12 +149,28 @@ export async function resolveReplacementApp(
   await checkSecrets(io, updated, user)
   checkPlatforms(io, updated, user)
   const found = { app, params, ...(images === undefined ? {} : { images }) }
-  if (job.task === undefined) return found
-  const content = io.locks.openStep(id, io.blobs)
+  const task = await storeTask(io, job, updated)
+  if (task === undefined) return found
+  return task.sha256 === taskHashOf(spec, chunkCount) ? undefined : { ...found, task }
+}
+
+/** Stores the task spec that a job would have with these settings. */
+export async function resolveSettings(io: CoordinatorIo, job: Job, settings: JobSettings): Promise<SettingsUpdate> {
+  const isRevised = REVISED_SETTINGS.some(name => settings[name] !== undefined)
+  return {
+    settings,
+    task: isRevised ? await storeTask(io, job, specWithSettings(job.record.spec, settings)) : undefined
+  }
+}
+
+/** Returns undefined until the job is partitioned. */
+async function storeTask(io: CoordinatorIo, { record, task }: Job, spec: JobSpec): Promise<BlobRef | undefined> {
+  if (task === undefined) return undefined
+  const content = io.locks.openStep(record.id, io.blobs)
   try {
-    const task = await content.put(Buffer.from(JSON.stringify(taskOf(updated, job.record.chunkCount))))
+    const stored = await content.put(Buffer.from(JSON.stringify(taskOf(spec, record.chunkCount))))
     await io.blobs.sync()
-    return task.sha256 === job.task.ref.sha256 ? undefined : { ...found, task }
+    return stored
   } finally {
     content.close()
   }

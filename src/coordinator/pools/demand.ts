@@ -5,7 +5,7 @@ import { runsHere } from '../verification/local-checks.ts'
 import type { CommandScheduler } from '../../commands/scheduler/scheduler.ts'
 import { isTransient, reportedObstacles } from '../reported-obstacles.ts'
 import { whyClosed } from '../scheduling/filters.ts'
-import { pendingChunks } from '../scheduling/work-left.ts'
+import { isPaused, pendingChunks } from '../scheduling/work-left.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** What one job, of either kind, could use more workers for. */
@@ -45,6 +45,7 @@ export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] 
   return [...state.openJobs].flatMap(job => {
     const { record, needs } = job
     if ((record.state !== 'RUNNING' && record.state !== 'STALLED') || runsHere(state, job)) return []
+    if (isPaused(job)) return []
     const allowed = Math.max(job.needsAttempt.size, (record.spec.config.parallel ?? Infinity) - job.active.size)
     const gpus = Math.max(needs.gpuCount, needs.gpus.length)
     const task = { cores: Math.max(1, needs.minCores), memoryMiB: needs.minMemoryMiB, gpus }

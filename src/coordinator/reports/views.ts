@@ -4,7 +4,7 @@ import type { Calibrations } from '../../market/estimate.ts'
 import { formatByc } from '../../model/bytechip.ts'
 import type { EngineChoice, JobView } from '../../model/job.ts'
 import type { Reason } from '../../model/reasons.ts'
-import { jobEnded } from '../../model/states.ts'
+import { jobEnded, jobFinal } from '../../model/states.ts'
 import type { Evidence } from '../../verification/evidence.ts'
 import { isBanned, isHostName, newWorkerReputation } from '../../verification/worker-reputation.ts'
 import { channelOf, postedTo } from '../billing/receipts.ts'
@@ -16,6 +16,7 @@ import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
 import { checkpointWarnings } from '../checkpoints.ts'
 import { viewLostTime } from '../lost-time.ts'
+import { settingsOf } from '../job-settings.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -37,6 +38,10 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ...(record.spec.after === undefined ? {} : { after: record.spec.after }),
     ...(record.spec.inputFrom === undefined ? {} : { inputFrom: record.spec.inputFrom }),
     ...(record.error === undefined ? {} : { error: record.error }),
+    ...(record.pausedAt === undefined ? {} : { isPaused: true }),
+    ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
+    ...(record.history === undefined ? {} : { history: record.history }),
+    settings: settingsOf(record),
     createdAt: record.createdAt,
     ...(record.endedAt === undefined ? {} : { endedAt: record.endedAt }),
     app: `${record.spec.app.manifest.name}@${record.spec.app.manifest.version}`,
@@ -83,11 +88,11 @@ function warningsOf(record: JobRecord): readonly string[] {
   ]
 }
 
-function missingChunks({ state, failed, chunkCount }: JobRecord): readonly string[] {
+function missingChunks({ id, state, failed, chunkCount, canRetry }: JobRecord): readonly string[] {
   if (state !== 'COMPLETED' || failed === 0) return []
   return [
     `${failed} of ${chunkCount} chunks failed, and the result is without them, as --allow-partial allows; ` +
-      '"nightshift job tasks" says which'
+      `"nightshift job tasks ${id}" says which${canRetry ? `, and "nightshift job retry ${id}" runs them again` : ''}`
   ]
 }
 

@@ -32,6 +32,7 @@ import { reputationOf } from '../verification/trust.ts'
 import { dropCheckpoint } from '../checkpoints.ts'
 import { recordEnd } from '../lost-time.ts'
 import { isAbsent } from './absence.ts'
+import { failedChunkRemedy } from '../remedies.ts'
 
 /** Finds an open attempt of this worker. A message about any other is stale. */
 export function findAttempt(
@@ -102,7 +103,7 @@ export function endAttempt(
   const loss = recordEnd(turn, { job, chunk, attempt: ended })
   if (lapses) ended.lapse = { at: turn.now, ...(loss === undefined ? {} : { loss }) }
   // refund the lease: the app or other workers may be at fault, and this is bounded per chunk
-  if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED'].includes(why.code)))
+  if (to === 'FAILED' || (to === 'RECALLED' && ['SUPERSEDED', 'MEMORY_EXCEEDED', 'TIMEOUT'].includes(why.code)))
     earnLeases(job, attempt.worker, 1)
   const batch = job.live.batches.get(attempt.commitment?.batch?.id ?? '')
   if (batch !== undefined) batch.dirty = true
@@ -258,23 +259,13 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   chunk.error = {
     code: 'NS_E_APP_FAILED',
     message: `${code}: ${message}`,
-    remedy: debuggingSteps(job.record.id, chunk.index)
+    remedy: failedChunkRemedy(job.record, chunk.index, code)
   }
   job.needsAttempt.delete(chunk.index)
   job.active.delete(chunk.index)
   noteFailure(job, chunk)
   job.record.failed++
   turn.saveChunk(job, chunk)
-}
-
-/** Commands for debugging and retrying a failed chunk. DIR is the app's directory. */
-function debuggingSteps(id: string, chunk: number): string {
-  return [
-    'see what the app printed, try the fixed app on this chunk, then run only what is missing:',
-    `nightshift job logs ${id} --chunk ${chunk}`,
-    `nightshift app test DIR --chunk ${id}/${chunk}`,
-    `nightshift job retry ${id} --app DIR`
-  ].join('\n    ')
 }
 
 /** Notifies a worker that its result was accepted, and of the amount owed. */

@@ -27,7 +27,7 @@ import { recordExclusionReason, truncatedWorkerReason } from './explanations.ts'
 import { countHosts } from '../verification/collusion/missing-hosts.ts'
 import { dropStaleInvitations, extendInvitations, takeInvitation } from './late-bids.ts'
 import { costTerms, obstacles } from './placement.ts'
-import { executionsWanted, pendingChunks } from './work-left.ts'
+import { executionsWanted, isDormant, pendingChunks } from './work-left.ts'
 import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
 
 /** Caps the validity that a bid declares. */
@@ -42,7 +42,7 @@ export function runAuction(turn: Turn, job: Job): void {
   dropStaleInvitations(turn, job)
   const pending = pendingChunks(job)
   // a fully leased job may still need a speculative copy
-  if (pending === 0 && job.active.size === 0) return
+  if ((pending === 0 && job.active.size === 0) || isDormant(job)) return
   const asked: string[] = []
   for (const worker of turn.state.workers.values()) {
     if (!worker.connected || job.live.awards.has(worker.peer)) continue

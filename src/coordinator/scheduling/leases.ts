@@ -29,6 +29,7 @@ import { queuedJobClaims } from './work-left.ts'
 import { LeaseCandidates } from './candidates.ts'
 import { poolFact } from './pool-scans.ts'
 import { grantCheckpoints } from '../checkpoints.ts'
+import { currentRevision } from './task.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -163,6 +164,7 @@ export function lease(
     ...(worker.network === undefined ? {} : { network: worker.network }),
     trusted: verification === 'trusted',
     ...(comparesByClass(job) ? { numericClass: workerClass(job, worker) } : {}),
+    ...currentRevision(job),
     ...held,
     ...billing.attemptFields,
     ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),

@@ -27,6 +27,7 @@ import { excuseAbsence, isAbsent, lastSeenAt, patienceMs } from './absence.ts'
 import { adopt, findLapsed } from './adoption.ts'
 import { estimatedMs } from './estimates.ts'
 import { hasFreshChunk, isAtParallelLimit, measuredRuns } from './work-left.ts'
+import { specOfRevision } from './task.ts'
 
 /** A worker is absent after this long without a heartbeat; see absence.ts. */
 export const LEASE_TTL_MS = 10_000
@@ -260,13 +261,14 @@ function isOverdue({ state, now }: Turn, { record }: Job, attempt: Attempt): boo
   // allow one second per megabyte for the image transfer
   const imageMs = image === undefined ? 0 : imageBytes(image) / 1000
   // messages sent during the coordinator's downtime have yet to arrive
-  const timeoutMs = record.spec.config.taskTimeout * 1000
+  const timeoutMs = specOfRevision(record.spec, attempt.revision).config.taskTimeout * 1000
   const { leasedAt, awayMs = 0, lostMs = 0 } = attempt
   const repeatedMs = isAuthoritative(attempt) ? lostMs : Math.min(lostMs, timeoutMs)
   const since = Math.max(leasedAt + awayMs + repeatedMs, state.responsiveSince)
   const lateMs = now - since - timeoutMs - 60_000 - imageMs
   if (lateMs <= 0 || attempt.ahead === 0) return lateMs > 0
   // the leases ahead may belong to other jobs
-  const maxTimeout = Math.max(...[...state.openJobs].map(job => job.record.spec.config.taskTimeout))
+  const settings = [...state.openJobs].flatMap(({ record: { spec } }) => [spec.config, ...(spec.revisions ?? [])])
+  const maxTimeout = Math.max(...settings.map(({ taskTimeout }) => taskTimeout))
   return lateMs > attempt.ahead * maxTimeout * 1000
 }

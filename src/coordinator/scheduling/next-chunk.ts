@@ -22,7 +22,7 @@ import {
 } from '../verification/collusion/unproven-workers.ts'
 import { factsOf, hasRunsLeft } from '../verification/collusion/turn-facts.ts'
 import { outlastsWorker } from './lifetime.ts'
-import { hasFreshChunk, isAtParallelLimit } from './work-left.ts'
+import { hasFreshChunk, isAtParallelLimit, takeFreshChunk } from './work-left.ts'
 
 /** Started chunks examined for a worker before it gets a fresh one. */
 const LOOK_AHEAD = 128
@@ -56,7 +56,7 @@ export function nextChunk(
   }
   if (!canStart || !hasCapacity || (isUnprovenWorker && isUnprovenShareUsed(turn, job, proven()))) return undefined
   if (!hasFresh(turn, job, worker) || (isUnprovenWorker && !mayBeginAnother(turn, job, worker))) return undefined
-  return job.chunks[job.freshFrom++]
+  return takeFreshChunk(job)
 }
 
 /**

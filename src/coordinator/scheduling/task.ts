@@ -12,7 +12,10 @@ import {
   type TaskSpec
 } from '../../model/task.ts'
 import type { Attestation } from '../../verification/commitment.ts'
-import { type AttemptContext, idOf } from '../job-state.ts'
+import { type AttemptContext, idOf, type Job } from '../job-state.ts'
+import type { Reason } from '../../model/reasons.ts'
+import { textHash } from '../../verification/sealed-file.ts'
+import type { Attempt } from '../attempt.ts'
 
 /** A block's container or host settings; empty for other platforms. */
 export function platformSettingsOf(
@@ -65,6 +68,34 @@ export function specOfApp<T extends Pick<JobSpec, 'app' | 'params' | 'images' | 
   }
 }
 
+/** The job's spec with the limits of one of its revisions. */
+export function specOfRevision<T extends Pick<JobSpec, 'config' | 'revisions'>>(spec: T, revision = 0): T {
+  const earlier = spec.revisions?.[revision]
+  if (earlier === undefined) return spec
+  return { ...spec, config: { ...spec.config, taskTimeout: earlier.taskTimeout, memoryMiB: earlier.memoryMiB } }
+}
+
+/** What a new attempt records of the job's settings. */
+export function currentRevision({ record: { spec } }: Job): Pick<Attempt, 'revision'> {
+  return spec.revisions === undefined ? {} : { revision: spec.revisions.length }
+}
+
+/** The hash of the task spec that an open attempt was given. */
+export function specHashOf({ record, task }: Job, { revision = 0 }: Attempt): string {
+  return record.spec.revisions?.[revision]?.specHash ?? task?.ref.sha256 ?? ''
+}
+
+export function taskHashOf(...args: Parameters<typeof taskOf>): string {
+  return textHash(JSON.stringify(taskOf(...args)))
+}
+
+/** Whether an attempt failed on a limit that has been raised since it began. */
+export function hitFormerLimit({ record: { spec } }: Job, { revision }: Attempt, { code }: Reason): boolean {
+  if (code !== 'TIMEOUT' && code !== 'MEMORY_EXCEEDED') return false
+  const limit = code === 'TIMEOUT' ? 'wallMs' : 'memoryMiB'
+  return appLimits(specOfRevision(spec, revision))[limit] < appLimits(spec)[limit]
+}
+
 /** The task spec that all of a job's chunks share and workers fetch. */
 export function taskOf(spec: Pick<JobSpec, 'app' | 'params' | 'config' | 'images'>, chunkCount: number): TaskSpec {
   const { container } = platformSettingsOf(spec.app, spec.images)
@@ -102,7 +133,7 @@ export function attestationOf(
     inputHash: chunk.input.sha256,
     ...idOf(found),
     ...job.ran,
-    specHash: job.task?.ref.sha256 ?? '',
+    specHash: specHashOf(job, attempt),
     worker: attempt.worker,
     coordinator: self,
     resultHash: result.value,
@@ -118,7 +149,7 @@ export function appMemoryMiB({ manifest }: Block): number {
 export function appLimits({ app, config }: Pick<JobSpec, 'app' | 'config'>): Limits {
   return {
     wallMs: config.taskTimeout * 1000,
-    memoryMiB: appMemoryMiB(app),
+    memoryMiB: Math.max(config.memoryMiB ?? 0, appMemoryMiB(app)),
     outputBytes: LIMITS.resultBytes,
     outputFiles: LIMITS.resultFiles,
     logBytes: LIMITS.attemptLogBytes

@@ -2,7 +2,7 @@ import { compareClaims, type Claim } from '../../market/job-queue.ts'
 import { jobEnded } from '../../model/states.ts'
 import { Median } from '../../util/median.ts'
 import { plannedReplicas } from '../verification/policy.ts'
-import type { Job } from '../job-state.ts'
+import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { slotsOf } from '../workers.ts'
 import { paceOf, workMs } from './estimates.ts'
@@ -59,7 +59,8 @@ const USAGE_WINDOW_MS = 86_400_000
 /** Jobs with pending chunks, in scheduling order. */
 export function queuedJobClaims(state: CoordinatorState, now: number): readonly Claim[] {
   const waiting = [...state.openJobs].filter(
-    job => (job.record.state === 'RUNNING' || job.record.state === 'STALLED') && pendingChunks(job) > 0
+    job =>
+      (job.record.state === 'RUNNING' || job.record.state === 'STALLED') && pendingChunks(job) > 0 && !isDormant(job)
   )
   const userMs = new Map<string, number>()
   if (new Set(waiting.map(({ record }) => record.user)).size > 1) {
@@ -90,9 +91,22 @@ export function executionsWanted(job: Job): number {
   return job.needsAttempt.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
 }
 
-/** Whether the job has reached its parallelism limit. */
-export function isAtParallelLimit({ record, active }: Job): boolean {
-  return active.size >= (record.spec.config.parallel ?? Infinity)
+export function isPaused({ record }: Job): boolean {
+  return record.pausedAt !== undefined
+}
+
+/** Whether the job may begin no further chunk. Those that it has begun still get their checks. */
+export function isAtParallelLimit(job: Job): boolean {
+  return isPaused(job) || job.active.size >= (job.record.spec.config.parallel ?? Infinity)
+}
+
+/** Whether the job is paused and has finished the chunks that it had begun. */
+export function isDormant(job: Job): boolean {
+  return isPaused(job) && job.active.size === 0
+}
+
+export function takeFreshChunk(job: Job): Chunk {
+  return job.chunks[job.freshFrom++] as Chunk
 }
 
 /** Backpressure: no fresh chunk is leased while this many await another worker. */

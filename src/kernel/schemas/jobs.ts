@@ -6,6 +6,7 @@ import {
   files,
   flag,
   image,
+  jobHistory,
   list,
   number,
   object,
@@ -48,6 +49,10 @@ const job = object({
   endedAt: optional(number),
   neverExpires: flag,
   isWaiting: flag,
+  pausedAt: optional(number),
+  history: optional(jobHistory),
+  canRetry: flag,
+  keptBytes: optional(number),
   seed: text,
   state: oneOf(
     'SUBMITTED',
@@ -124,6 +129,7 @@ const spec = object({
   config: object({
     taskTimeout: number,
     jobTimeout: number,
+    memoryMiB: optional(number),
     retries: number,
     replicas: optional(number),
     confidence: number,
@@ -139,7 +145,18 @@ const spec = object({
     isTestJob: boolean
   }),
   images,
-  earlier: optional(list(object({ app: blockRecord, params: opaque, images })))
+  earlier: optional(list(object({ app: blockRecord, params: opaque, images }))),
+  revisions: optional(
+    list(
+      object({
+        until: number,
+        specHash: optional(text),
+        taskTimeout: number,
+        memoryMiB: optional(number),
+        allowPartial: boolean
+      })
+    )
+  )
 })
 
 const auditor = optional(oneOf('any', 'trusted'))
@@ -163,6 +180,7 @@ const attempt = object({
   ),
   network: optional(text),
   numericClass: optional(text),
+  revision: optional(number),
   trusted: boolean,
   price: units,
   mostMs: optional(number),

@@ -42,7 +42,7 @@ export async function watchJob(id: string, options: WatchOptions): Promise<JobVi
   try {
     for await (last of followJob(id, options)) {
       onChange?.(last)
-      if (last.state !== 'STALLED') {
+      if (last.state !== 'STALLED' || last.isPaused === true) {
         clearTimeout(timer)
         timer = undefined
       } else if (stallTimeoutS !== undefined) timer ??= setTimeout(() => onStallTimeout?.(), stallTimeoutS * 1000)

@@ -4,7 +4,7 @@ import { pipeline } from 'node:stream/promises'
 import type { LogLine } from '../../coordinator/io/job-logs.ts'
 import { type ErrorCode, NightshiftError } from '../../model/errors.ts'
 import type { FileRef } from '../../model/files.ts'
-import type { JobView } from '../../model/job.ts'
+import type { JobSettings, JobView } from '../../model/job.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { isHidden, defuseGitPath } from '../../model/paths.ts'
 import { followJob, followLogs, type ReconnectOptions, watchJob } from './follow.ts'
@@ -58,6 +58,25 @@ export class JobHandle {
   /** Aborts the job and releases its unspent budget. */
   async abort(): Promise<void> {
     await this.#nightshift.jobs.abort(this.id)
+  }
+
+  /** Changes the settings of the unfinished job. */
+  async update(settings: JobSettings): Promise<JobView> {
+    return await this.#nightshift.jobs.update(this.id, settings)
+  }
+
+  /** Lets running work finish, and starts nothing new until `resume`. */
+  async pause(): Promise<JobView> {
+    return await this.#nightshift.jobs.pause(this.id)
+  }
+
+  async resume(): Promise<JobView> {
+    return await this.#nightshift.jobs.resume(this.id)
+  }
+
+  /** Continues the job after a failure, an abort or a partial result. Its accepted results are kept. */
+  async retry(settings: JobSettings = {}): Promise<JobView> {
+    return await this.#nightshift.jobs.retry(this.id, undefined, settings)
   }
 
   #following(signal: AbortSignal | undefined): ReconnectOptions {

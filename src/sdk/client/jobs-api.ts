@@ -7,12 +7,13 @@ import type { JobOutputFile } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
 import type { ResultFileRef } from '../../model/files.ts'
 import { checkRelativePath } from '../../model/paths.ts'
-import type { AssemblyChange, JobView } from '../../model/job.ts'
+import type { AssemblyChange, JobSettings, JobView } from '../../model/job.ts'
 import type { PredecessorReport } from '../../model/pipeline.ts'
 import { chunkTaskId, JOB_ID_PATTERN } from '../../model/ids.ts'
 import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
+import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -29,6 +30,8 @@ interface JobPage {
 }
 
 const pathOf = (id: string, rest = ''): string => `/v1/computing/jobs/${encodeURIComponent(id)}${rest}`
+
+const lacksRoute = (error: unknown): boolean => asNightshiftError(error).message.includes('has no POST /v1/')
 
 /** Job IDs end up in directory names and suggested shell commands, so they must be validated. */
 function checkId(id: unknown): void {
@@ -66,7 +69,7 @@ export class Jobs {
   async predecessors(after: readonly string[]): Promise<PredecessorReport> {
     const path = '/v1/computing/jobs/predecessors'
     return await this.#client.post<PredecessorReport>(path, { after }).catch((cause: unknown) => {
-      if (!asNightshiftError(cause).message.includes(`has no POST ${path}`)) throw cause
+      if (!lacksRoute(cause)) throw cause
       throw new NightshiftError('NS_E_USAGE', 'this coordinator cannot make a job wait for another', {
         remedy: 'upgrade it to 0.4',
         cause
@@ -140,8 +143,40 @@ export class Jobs {
     return await this.get(id)
   }
 
-  /** Runs what failed or is missing, optionally with another app, assembler or assembler parameters. */
-  async retry(id: string, app?: string, change: AssemblyChange = {}): Promise<JobView> {
+  /** Changes the settings of an unfinished job. */
+  async update(id: string, settings: JobSettings): Promise<JobView> {
+    return requireStarted(await this.#steer(id, 'update', settings))
+  }
+
+  /** Lets running work finish, and starts nothing new until `resume`. */
+  async pause(id: string): Promise<JobView> {
+    return requireStarted(await this.#steer(id, 'pause'))
+  }
+
+  async resume(id: string): Promise<JobView> {
+    return requireStarted(await this.#steer(id, 'resume'))
+  }
+
+  async #steer<T>(id: string, action: string, body?: object): Promise<T> {
+    return await this.#client.post<T>(pathOf(id, `/${action}`), body).catch((cause: unknown) => {
+      if (!lacksRoute(cause)) throw cause
+      throw new NightshiftError('NS_E_USAGE', 'this coordinator is too old to steer jobs, seed them or reuse results', {
+        remedy: 'upgrade it',
+        cause
+      })
+    })
+  }
+
+  /** Coordinators up to 0.4 would ignore the newer fields of a request, so ask for a route that came with those. */
+  async #requireSteering(): Promise<void> {
+    await this.#steer('j-0', 'update', {}).catch((error: unknown) => {
+      if (asNightshiftError(error).code !== 'NS_E_JOB_UNKNOWN') throw error
+    })
+  }
+
+  /** Continues a failed, aborted or partial job, optionally with another app, assembler or settings. */
+  async retry(id: string, app?: string, change: AssemblyChange & JobSettings = {}): Promise<JobView> {
+    if (CHANGEABLE_SETTINGS.some(name => change[name] !== undefined)) await this.#requireSteering()
     return requireStarted(await this.#client.post<Reply>(pathOf(id, '/retry'), { ...change, app }))
   }
 

@@ -25,6 +25,8 @@ export interface JobOptions {
   readonly retries?: number
   readonly taskTimeout?: number
   readonly jobTimeout?: number
+  /** MiB */
+  readonly memory?: number
   readonly budget?: string
   readonly maxPrice?: string
   readonly estimate?: number

@@ -180,6 +180,7 @@ export async function uploadJob(
     config: {
       ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
       ...settingsOf(template, options),
+      ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
       ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial'])
     }
   }

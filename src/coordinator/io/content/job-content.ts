@@ -30,6 +30,7 @@ import {
   LOOSE_TTL_MS,
   markUploadsUsed
 } from './user-content.ts'
+import { hasResults } from '../../kept-results.ts'
 
 const DELETE_BATCH = 256
 
@@ -37,13 +38,15 @@ const DELETE_BATCH = 256
 const LIVE_SET_TTL_MS = 10_000
 
 /**
- * Deletes the input, chunks and intermediate results that only these jobs used. Keeps outputs, everything of a failed
- * job (for a retry), and the input of failed chunks in a partial job. An aborted pass resumes at the next start.
+ * Deletes the input and chunks that only these jobs used, and their results once those are released. Keeps outputs,
+ * everything of a job that can be retried, and the input of failed chunks. An aborted pass resumes at the next start.
  */
 export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], signal: AbortSignal): Promise<void> {
-  const done = jobs.filter(({ record }) => jobFinal(record.state))
+  const done = jobs.filter(({ record }) => jobFinal(record))
   if (done.length === 0) return
   for (const { record } of done) io.locks.releaseJob(record.id)
+  // fixed before marking: results that are released during this pass get a pass of their own
+  const keeping = new Set(done.flatMap(({ record }) => (hasResults(record) ? record : [])))
   await withContentInUse(io, async used => {
     let markedAt = io.clock.now()
     for (const { record } of done) {
@@ -55,8 +58,12 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
       await markUploadsUsed(io, user, spec.source, createdAt)
       await revokeContentAccess(io, id, signal, 'piece')
       await deleteContent(io, intermediatesOf(io, id, spec.source), used, signal, createdAt)
-      for (const records of [RESULTS, LONG_LISTS]) await deleteRecords(io, records, id, signal)
-      await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
+      await deleteRecords(io, LONG_LISTS, id, signal)
+      if (!keeping.has(record)) {
+        await revokeContentAccess(io, id, signal, 'result')
+        await deleteRecords(io, RESULTS, id, signal)
+      }
+      if (keeping.has(record) === hasResults(record)) await io.store.batch([UNCLEANED.delete(id), CUTS.delete(id)])
       io.log.debug({ job: id, name: spec.name }, 'cleaned up after a job')
     }
   })
@@ -305,7 +312,9 @@ async function* inputsOfLostChunks({ store }: CoordinatorIo, record: JobRecord):
 
 /** Blobs that a job still needs. May yield duplicates. */
 async function* neededBy(io: CoordinatorIo, record: JobRecord): AsyncGenerator<BlobRef> {
-  yield* jobFinal(record.state) ? inputsOfLostChunks(io, record) : intermediatesOf(io, record.id, record.spec.source)
+  yield* jobFinal(record) ? inputsOfLostChunks(io, record) : intermediatesOf(io, record.id, record.spec.source)
+  if (jobFinal(record) && hasResults(record))
+    for await (const files of RESULTS.values(io.store, record.id)) yield* files
 }
 
 /** A job's disk usage. */
@@ -340,11 +349,15 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for (const { record } of state.jobs.values()) {
     if (record.receipt !== undefined) used.add(record.receipt.sha256)
     // the image tags may have moved since
-    if (!jobFinal(record.state))
+    if (!jobFinal(record))
       for (const { images = {} } of [record.spec, ...(record.spec.earlier ?? [])])
         Object.values(images).forEach(addImage)
-    // fast path: most of possibly thousands of jobs need nothing
-    if (jobFinal(record.state) && !lacksChunks(record)) continue
+    if (jobFinal(record) && !lacksChunks(record)) continue
     for await (const { sha256 } of neededBy(io, record)) used.add(sha256)
+  }
+  // One scan serves thousands of completed jobs. It comes last, as a job may complete meanwhile.
+  for await (const [key, files] of RESULTS.entries(store)) {
+    const record = state.jobs.get(key.split('/')[0] ?? '')?.record
+    if (record !== undefined && hasResults(record)) for (const { sha256 } of files) used.add(sha256)
   }
 }

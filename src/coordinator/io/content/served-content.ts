@@ -50,8 +50,9 @@ export function secretsOfLeases(
   }
 }
 
-function appContent({ app, images }: JobSpec): ReadonlySet<string> {
+function appContent({ app, images, revisions = [] }: JobSpec): ReadonlySet<string> {
   const image = images?.[app.hash]
   const parts = image === undefined ? [] : [image.config, ...image.layers]
-  return new Set([...app.files, ...parts].map(({ sha256 }) => sha256))
+  const earlierTasks = revisions.flatMap(({ specHash }) => specHash ?? [])
+  return new Set([...[...app.files, ...parts].map(({ sha256 }) => sha256), ...earlierTasks])
 }

@@ -6,6 +6,7 @@ import { LOOSE, CONTENT_GRANTS, CONTENT_GRANT_LISTS, UPLOADS } from '../../table
 import type { CoordinatorIo } from '../coordinator-io.ts'
 import { blocksOf } from '../job-images.ts'
 import { LOCK_MS } from './job-locks.ts'
+import { hasResults } from '../../kept-results.ts'
 
 // Per-user access to blobs: a user has what they uploaded and what their jobs reference. Access and retention are
 // independent of other users, or deduplication would be a side channel that reveals what others store.
@@ -16,8 +17,8 @@ const HASHES_PER_WRITE = 1000
 /** Disk usage of one hash's records, including the database log and mirror. */
 const RECORD_BYTES = 1024
 
-/** A `piece` is retained until its job completes or is aborted, `kept` content until the job is removed. */
-type Retention = 'piece' | 'kept'
+/** A `piece` is retained while its job may still run, a `result` until it is released, `kept` content until removal. */
+type Retention = 'piece' | 'result' | 'kept'
 type Hashed = Pick<BlobRef, 'sha256'>
 
 /** Whether the user uploaded this blob or has a job that references it. Does not imply that it exists. */
@@ -31,10 +32,11 @@ export async function isContentOf(io: CoordinatorIo, user: string, sha256: strin
   return false
 }
 
-function isInRecord({ spec, state, receipt }: JobRecord, sha256: string): boolean {
+function isInRecord(record: JobRecord, sha256: string): boolean {
+  const { spec, receipt } = record
   return (
     receipt?.sha256 === sha256 ||
-    (!jobFinal(state) && includesHash(spec.source, sha256)) ||
+    (!jobFinal(record) && includesHash(spec.source, sha256)) ||
     blocksOf(spec).some(({ files }) => includesHash(files, sha256)) ||
     (spec.earlier ?? []).some(({ app }) => includesHash(app.files, sha256))
   )
@@ -129,7 +131,7 @@ export async function grantContentAccess(
   }
 }
 
-/** @param retention default: both */
+/** @param retention default: all */
 export async function revokeContentAccess(
   io: CoordinatorIo,
   id: string,
@@ -157,7 +159,9 @@ function listDeletes(list: readonly string[], { user, hashes }: { user: string; 
 
 function isRetained({ state }: CoordinatorIo, id: string, retention: Retention): boolean {
   const record = state.jobs.get(id)?.record
-  return record !== undefined && (retention === 'kept' || !jobFinal(record.state))
+  return (
+    record !== undefined && (retention === 'kept' || (retention === 'result' ? hasResults(record) : !jobFinal(record)))
+  )
 }
 
 function* batchesOf(files: readonly Hashed[]): Generator<readonly string[]> {

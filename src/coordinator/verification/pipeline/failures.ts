@@ -39,6 +39,7 @@ import {
 } from '../collusion/unable-hosts.ts'
 import { othersMayCome, spansRecentOutage } from '../collusion/votes.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
+import { hitFormerLimit } from '../../scheduling/task.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -63,6 +64,7 @@ export function onTaskFailed(turn: Turn, worker: string, failure: Failure & Pick
 export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): void {
   const { job, chunk, attempt } = found
   if (failure.usage !== undefined) attempt.usage = failure.usage
+  if (hitFormerLimit(job, attempt, failure.reason)) return endAttempt(turn, found, 'RECALLED', failure.reason)
   blame(turn, found, failure)
   if (failure.failureClass === 'transport') retryLater(turn, found, 'FAILED', failure.reason)
   else endAttempt(turn, found, 'FAILED', failure.reason)

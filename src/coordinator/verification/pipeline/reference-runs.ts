@@ -12,7 +12,7 @@ import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic
 import { presentHostCount, outOfCredit } from '../collusion/credit.ts'
 import { awardedWorkers, mayRun } from '../../scheduling/eligibility.ts'
 import { mayCheck } from '../collusion/verifiers.ts'
-import { attestationOf } from '../../scheduling/task.ts'
+import { attestationOf, currentRevision } from '../../scheduling/task.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../job-state.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
@@ -26,6 +26,7 @@ import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
+import { isPaused, takeFreshChunk } from '../../scheduling/work-left.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -80,7 +81,7 @@ function startQueuedRun(turn: Turn, job: Job): void {
 
 /** Runs the next requeued or fresh chunk. */
 function runNextChunk(turn: Turn, job: Job): void {
-  if (!mayRunReference(turn.state, job)) return
+  if (!mayRunReference(turn.state, job) || isPaused(job)) return
   for (const index of job.needsAttempt) {
     const chunk = job.chunks[index]
     if (chunk === undefined || (chunk.retryAtMs ?? 0) > turn.now) continue
@@ -89,8 +90,7 @@ function runNextChunk(turn: Turn, job: Job): void {
   }
   const fresh = job.chunks[job.freshFrom]
   if (fresh === undefined || awaitsIngest(fresh.input)) return
-  job.freshFrom++
-  startReferenceRun(turn, job, fresh)
+  startReferenceRun(turn, job, takeFreshChunk(job))
 }
 
 /** Waiting chunks scanned for a missing verifier. */
@@ -154,6 +154,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   const { state, now } = turn
   if (
     !mayRunReference(state, job) ||
+    (isPaused(job) && chunk.state === 'PENDING') ||
     !isComparable(chunk, coordinatorClass(state, job)) ||
     (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
   )
@@ -165,6 +166,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     trusted: true,
     price: 0n,
     holdId: '',
+    ...currentRevision(job),
     ...(comparesByClass(job) ? { numericClass: coordinatorClass(state, job) } : {}),
     leasedAt: now,
     ahead: 0,

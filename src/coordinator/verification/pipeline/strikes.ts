@@ -28,7 +28,7 @@ import {
 } from '../../attempt.ts'
 import { endAttempt, recallSuperseded, exclude, failChunk, requeue } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { attestationOf } from '../../scheduling/task.ts'
+import { attestationOf, specHashOf } from '../../scheduling/task.ts'
 import { accuserIn, isProven, isTrusted, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type AttemptContext, type Job } from '../../job-state.ts'
 import type { CoordinatorState, Incident } from '../../state.ts'
@@ -153,8 +153,7 @@ export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode
 /** The jobs of the same user and app, also those that have failed and may be retried. */
 function jobsLike({ jobs }: CoordinatorState, { appClass, record }: Job): readonly Job[] {
   return [...jobs.values()].filter(
-    job =>
-      job.appClass === appClass && job.record.user === record.user && isAdaptive(job) && !jobFinal(job.record.state)
+    job => job.appClass === appClass && job.record.user === record.user && isAdaptive(job) && !jobFinal(job.record)
   )
 }
 
@@ -337,10 +336,13 @@ function short(hash: string): string {
   return hash.slice(0, 12)
 }
 
-/** Results with this value whose workers signed for it. Own machines do not. */
-function witnessesOf({ chunk }: AttemptContext, accepted: string): readonly RevealedAttempt[] {
+/** Results with this value whose workers signed for it and for the same task. Own machines do not sign. */
+function witnessesOf({ job, chunk, attempt }: AttemptContext, accepted: string): readonly RevealedAttempt[] {
   return attemptsIn(chunk, 'REVEALED', 'VERIFIED').filter(
-    ({ result }) => result.value === accepted && result.attestation !== ''
+    other =>
+      other.result.value === accepted &&
+      other.result.attestation !== '' &&
+      specHashOf(job, other) === specHashOf(job, attempt)
   )
 }
 

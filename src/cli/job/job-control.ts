@@ -1,0 +1,101 @@
+import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
+import { NightshiftError } from '../../model/errors.ts'
+import type { JobView } from '../../model/job.ts'
+import { counted } from '../../model/labels.ts'
+import { jobEnded } from '../../model/states.ts'
+import { findCoordinator } from '../../sdk/client/connect.ts'
+import { type CommandOptions, EXIT, printResult, say } from '../output.ts'
+import { TERMINAL } from '../terminal.ts'
+import { type SettingOptions, settingsIn } from './job-options.ts'
+import type { WaitCommand } from './job-wait.ts'
+import { endedMapJob, findMapJob } from './map-jobs.ts'
+
+export async function update(id: string, command: CommandOptions & SettingOptions): Promise<void> {
+  const settings = settingsIn(command)
+  const values = Object.entries(settings).map(([name, value]) => `${name} ${value}`)
+  if (values.length === 0)
+    throw new NightshiftError('NS_E_USAGE', 'no setting to change was given', {
+      remedy: 'add an option such as --budget; --help lists them'
+    })
+  const job = await (await findCoordinator(command.data)).jobs.update(id, settings)
+  printResult(command.output, job, `job ${job.id} now has ${values.join(', ')}`)
+}
+
+export async function pause(id: string, command: CommandOptions): Promise<void> {
+  const job = await (await findCoordinator(command.data)).jobs.pause(id)
+  printResult(
+    command.output,
+    job,
+    `job ${job.id} is paused: what has begun will finish, and nothing new starts`,
+    `  to continue it: nightshift job resume ${job.id}`
+  )
+}
+
+export async function resume(id: string, command: CommandOptions): Promise<void> {
+  const job = await (await findCoordinator(command.data)).jobs.resume(id)
+  printResult(command.output, job, `job ${job.id} goes on`)
+}
+
+export async function abort(id: string, command: CommandOptions): Promise<void> {
+  const local = JobDirectory.find(id)
+  const isLive = local !== undefined && local.exitCode === undefined && (local.isUnfinished || local.isRunning)
+  const job = isLive
+    ? await abortMapJob(local, command.data)
+    : await (await findCoordinator(command.data)).jobs.abort(id)
+  printResult(command.output, job, `job ${job.id} is ${job.state}`)
+  if ('canRetry' in job && command.output !== 'json')
+    say(`  its results are kept; to continue it: nightshift job retry ${job.id}`)
+}
+
+async function abortMapJob(local: JobDirectory, data: string | undefined): Promise<Pick<JobView, 'id' | 'state'>> {
+  await (await import('../map/follow.ts')).stopMapProcess(local)
+  const job = await findMapJob(local, data)
+  if (job === undefined) return endedMapJob(local)
+  return jobEnded(job.state) ? job : await (await findCoordinator(data)).jobs.abort(job.id)
+}
+
+export interface RetryCommand extends WaitCommand, SettingOptions {
+  readonly app?: string
+  readonly assembler?: string
+  readonly param?: readonly string[]
+  readonly hidden?: boolean
+  readonly detach?: boolean
+}
+
+/** Runs what a job is missing, optionally with a fixed app or other settings. */
+export async function retry(id: string, command: RetryCommand, env: NodeJS.ProcessEnv): Promise<number> {
+  const { app, assembler, param, data, output, detach } = command
+  const settings = settingsIn(command)
+  const local = JobDirectory.find(id)
+  // The coordinator can retry an isolated job by itself, but nobody would commit the results of a detached one.
+  if (local !== undefined && (local.record.mode !== 'isolated' || local.record.isDetached)) {
+    if ((app ?? assembler ?? param) !== undefined)
+      throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which has no app or assembler to change`, {
+        remedy: 'fix its script or input where they are, and retry without these options'
+      })
+    if (Object.keys(settings).length > 0)
+      throw new NightshiftError('NS_E_USAGE', `job ${local.id} is a "map", which keeps the options that it was given`, {
+        remedy: 'run the "map" again with the new options and --resume-failed, which skips what has succeeded'
+      })
+    return await (await import('./job-attach.ts')).retryMapJob(local, command, env)
+  }
+  const params = param === undefined ? undefined : (await import('../../sdk/jobs/params.ts')).retryParams(param)
+  const client = await findCoordinator(data)
+  const fixedApp =
+    app === undefined
+      ? undefined
+      : await (await import('../../sdk/jobs/prepare-job.ts')).uploadApp(TERMINAL, client, app, id, command)
+  const job = await client.jobs.retry(id, fixedApp, { assembler, params, ...settings })
+  const { total, done } = job.chunks
+  const again = done < total ? `, ${total - done} run again with ${job.app}` : ''
+  const text =
+    total === 0
+      ? `job ${job.id} goes on: its input is cut again`
+      : `job ${job.id} goes on: ${done} of ${counted(total, 'chunk')} are kept${again}`
+  if (detach === true) {
+    printResult(output, job, text)
+    return EXIT.done
+  }
+  say(text)
+  return await (await import('./job-wait.ts')).waitForJob(job.id, command)
+}

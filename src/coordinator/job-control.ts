@@ -1,0 +1,158 @@
+// What a user can do to a submitted job. Each function throws before it changes anything.
+import { NightshiftError } from '../model/errors.ts'
+import { type HistoryEntry, type SettingChange, withEntry } from '../model/job-history.ts'
+import { jobEnded, jobFinal } from '../model/states.ts'
+import { type Attempt, attemptsIn, hostOf, isPaid } from './attempt.ts'
+import type { JobControl, SettingsUpdate } from './events.ts'
+import { continueIngest } from './ingest.ts'
+import { adoptApp, adoptSpec, specWithReplacementApp } from './job-app.ts'
+import { abortJob, setState } from './job-end.ts'
+import { applySettings, checkSettings } from './job-settings.ts'
+import { type Chunk, chunksAt, type Job } from './job-state.ts'
+import { advanceJob, findJob, indexChunks, startJob } from './jobs.ts'
+import { requeue, resetChunk } from './scheduling/attempts.ts'
+import { hitFormerLimit } from './scheduling/task.ts'
+import { isPaused } from './scheduling/work-left.ts'
+import { clearStall, reviewStalled } from './stalled.ts'
+import type { Turn } from './turn.ts'
+
+export function controlJob(turn: Turn, request: JobControl): void {
+  const job = findJob(turn.state, request.jobId)
+  const { record } = job
+  const note = (changes: readonly SettingChange[] = []): void => {
+    const entry: HistoryEntry = { at: turn.now, user: request.user ?? record.user, action: request.kind }
+    record.history = withEntry(record.history, changes.length === 0 ? entry : { ...entry, changes })
+    turn.saveJob(job)
+  }
+  switch (request.kind) {
+    case 'abort':
+      abortJob(turn, job)
+      return note()
+    case 'retry':
+      return note(retryJob(turn, job, request))
+    case 'update': {
+      const changes = updateJob(turn, job, request.update)
+      return changes.length === 0 ? undefined : note(changes)
+    }
+    case 'pause':
+    case 'resume':
+      requireUnfinished(job)
+      if (isPaused(job) === (request.kind === 'pause')) return
+      togglePause(turn, job)
+      return note()
+  }
+}
+
+function requireUnfinished({ record }: Job): void {
+  const { id, state } = record
+  if (!jobEnded(state)) return
+  throw new NightshiftError('NS_E_JOB_STATE', `job ${id} has ended already: ${state}`, {
+    remedy: jobFinal(record)
+      ? 'submit a new job'
+      : `"nightshift job retry ${id}" continues it, and takes the options of "job update"`
+  })
+}
+
+function togglePause(turn: Turn, job: Job): void {
+  const { record } = job
+  if (record.pausedAt === undefined) {
+    record.pausedAt = turn.now
+    return reviewStalled(turn, job)
+  }
+  record.startedAt += Math.max(0, turn.now - record.pausedAt)
+  delete record.pausedAt
+  clearStall(turn, job)
+}
+
+/** Settings of which more can let a failed chunk succeed. */
+const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries']
+
+function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
+  requireUnfinished(job)
+  checkSettings(turn, job, update)
+  const changes = applySettings(turn, job, update)
+  if (job.record.state !== 'RUNNING' && job.record.state !== 'STALLED') return changes
+  if (changes.some(({ name, from = 0, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))) {
+    for (const chunk of chunksAt(job, new Set([...job.active, ...job.needsAttempt]))) forgetFailures(turn, job, chunk)
+    for (const chunk of restartChunks(turn, job, ({ state }) => state === 'FAILED')) requeue(turn, job, chunk)
+  }
+  if (changes.length > 0 && !isPaused(job)) clearStall(turn, job)
+  return changes
+}
+
+/** Lets workers that have failed on a former limit try the chunk again. */
+function forgetFailures(turn: Turn, job: Job, chunk: Chunk): void {
+  const failed: readonly Attempt[] = attemptsIn(chunk, 'FAILED').filter(it => hitFormerLimit(job, it, it.reason))
+  if (failed.length === 0) return
+  const names = new Set(failed.flatMap(attempt => [attempt.worker, hostOf(attempt)]))
+  chunk.attempts = chunk.attempts.filter(attempt => !failed.includes(attempt))
+  chunk.excluded = chunk.excluded.filter(worker => !names.has(worker))
+  chunk.appFailures = chunk.appFailures.filter(worker => !names.has(worker))
+  chunk.unable &&= chunk.unable.filter(({ host }) => !names.has(host))
+  chunk.missed &&= chunk.missed.filter(({ host }) => !names.has(host))
+  turn.saveChunk(job, chunk)
+}
+
+/** Replaces chunks by fresh ones, which it returns. They must include all that have failed. */
+function restartChunks(turn: Turn, job: Job, isWanted: (chunk: Chunk) => boolean): readonly Chunk[] {
+  job.record.failed = 0
+  delete job.firstFailed
+  return job.chunks.filter(isWanted).map(chunk => {
+    // the receipt must account for all payments
+    const fresh = { ...resetChunk(job, chunk), attempts: chunk.attempts.filter(isPaid) }
+    job.chunks[chunk.index] = fresh
+    turn.saveChunk(job, fresh)
+    return fresh
+  })
+}
+
+/** Continues a job that has failed, was aborted or lacks chunks. Its accepted results are kept. */
+function retryJob(
+  turn: Turn,
+  job: Job,
+  { replacement, assembly, update = { settings: {} } }: Extract<JobControl, { kind: 'retry' }>
+): readonly SettingChange[] {
+  const { record } = job
+  requireRetryable(job)
+  checkSettings(turn, job, update)
+  const replaced = replacement === undefined ? undefined : specWithReplacementApp(job, replacement)
+  const changes = applySettings(turn, job, update)
+  const { config, revisions } = record.spec
+  if (replaced !== undefined)
+    adoptApp(turn, job, { ...replaced, config, ...(revisions && { revisions }) }, replacement?.task)
+  if (assembly !== undefined) {
+    const params = { ...record.spec.params, assembler: assembly.params }
+    adoptSpec(turn, job, { ...record.spec, assembler: assembly.assembler, params }, undefined)
+  }
+  // only the receipt of a failed job withholds the seed
+  if (record.state !== 'FAILED') record.areLotsKnown = true
+  record.startedAt = turn.now
+  for (const outcome of OUTCOME) delete record[outcome]
+  if (job.task === undefined) {
+    setState(turn, job, 'SUBMITTED')
+    startJob(turn, job)
+    return changes
+  }
+  restartChunks(turn, job, ({ state }) => state !== 'DECIDED')
+  setState(turn, job, 'RUNNING')
+  indexChunks(job)
+  continueIngest(turn, job)
+  advanceJob(turn, job)
+  return changes
+}
+
+const OUTCOME = ['error', 'assemblerWarnings', 'endedAt', 'receipt', 'receiptDue', 'canRetry', 'keptBytes'] as const
+
+function requireRetryable({ record }: Job): void {
+  const { id, state, failed, pausedAt } = record
+  if (!jobEnded(state))
+    throw new NightshiftError('NS_E_JOB_STATE', `only a job that has ended can be retried; ${id} is ${state}`, {
+      remedy:
+        pausedAt === undefined ? '"job update" changes the settings of a running job' : `nightshift job resume ${id}`
+    })
+  if (!jobFinal(record)) return
+  const why = state === 'COMPLETED' && failed === 0 ? 'has all of its results' : 'no longer has its input and results'
+  throw new NightshiftError('NS_E_JOB_STATE', `job ${id} cannot be retried: it is ${state}, and ${why}`, {
+    remedy: 'submit a new job'
+  })
+}
