@@ -7,6 +7,7 @@ import { withoutControls } from '../util/terminal-text.ts'
 import { present } from '../util/format.ts'
 import Table from 'cli-table3'
 import picocolors from 'picocolors'
+import { withDataOption } from './hints.ts'
 
 export type Format = 'table' | 'json'
 
@@ -17,14 +18,25 @@ export interface CommandOptions {
 
 export const EXIT = { done: 0, error: 1, usage: 2, jobFailed: 3, verification: 4, notPlaced: 5, timeout: 124 } as const
 
+let hintedData: string | undefined
+
+/** Adds this `--data` to the commands that the current command suggests. */
+export function suggestDataOption(dataDir: string | undefined): void {
+  hintedData = dataDir
+}
+
+export function completeHints(text: string): string {
+  return withDataOption(text, hintedData)
+}
+
 /** Writes a result to stdout. */
 export function print(text: string): void {
-  process.stdout.write(printable(text) + '\n')
+  process.stdout.write(printable(completeHints(text)) + '\n')
 }
 
 /** Writes a diagnostic line to stderr. */
 export function say(text: string): void {
-  process.stderr.write(printable(text) + '\n')
+  process.stderr.write(printable(completeHints(text)) + '\n')
 }
 
 let jsonTransform = (value: unknown): unknown => value

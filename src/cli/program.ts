@@ -5,7 +5,7 @@ import { claimStateDirectories, claimTempDirectory } from '../fs/private-directo
 import { closePeerConnections } from '../sdk/client/peer-sockets.ts'
 import { fullVersion } from '../util/program-files.ts'
 import type { Run } from './options.ts'
-import { escapeControls, EXIT, printError, printJson } from './output.ts'
+import { escapeControls, EXIT, printError, printJson, suggestDataOption } from './output.ts'
 import { requireSupportedPlatform } from './platform.ts'
 import { removeRelativePathEntries } from './search-path.ts'
 
@@ -58,6 +58,9 @@ const COMMANDS: Readonly<Record<string, readonly [description: string, load: () 
 /** These skip `runPreflightChecks`, as they are needed when something is wrong. `doctor` reports the same problems. */
 const SKIP_PREFLIGHT = ['doctor', 'down']
 
+/** Commands whose `--data` always means a coordinator. */
+const JOB_COMMANDS = ['job', 'map', 'example', 'user']
+
 /** Parses a command line, runs its command, and returns the exit code. */
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let exitCode: number = EXIT.done
@@ -68,6 +71,8 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
       removeRelativePathEntries()
       if (!SKIP_PREFLIGHT.includes(argv[2] ?? '')) await runPreflightChecks(argv)
       // the last argument is commander's own object
+      if (JOB_COMMANDS.includes(argv[2] ?? ''))
+        suggestDataOption((args.at(-1) as Command).opts<{ data?: string }>().data)
       exitCode = (await action(...(args.slice(0, -1) as never[]))) ?? EXIT.done
     }
   try {

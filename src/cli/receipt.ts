@@ -12,11 +12,14 @@ import type { Problems } from '../verification/sealed-file.ts'
 import type { WorkerReceiptCheck, WorkerStatement } from '../verification/worker-receipt.ts'
 import { addCommand, ALLOW_PROCESS_ISOLATION, type Run, integerInRange, withCoordinator } from './options.ts'
 import { type CommandOptions, EXIT, printResult } from './output.ts'
-import { present } from '../util/format.ts'
+import { formatTime, present } from '../util/format.ts'
 import { ChunkSample, rerunChunks, type RerunSources } from '../sdk/receipts/rerun.ts'
 import { checkReceiptFile, compareOutputs } from '../sdk/receipts/check.ts'
 import { exportWorkerReceipt } from '../node/receipt-export.ts'
 import { TERMINAL } from './terminal.ts'
+import type { JobRecipe } from '../coordinator/io/job-receipt.ts'
+import { REVISED_SETTINGS } from '../model/job.ts'
+import { changeText } from '../model/job-history.ts'
 
 const VERIFY_HELP = `
 The exit code is 4 if a check fails. --rerun checks the app and the sampled chunks against the receipt before running
@@ -86,8 +89,8 @@ async function verify(file: string, command: VerifyCommand): Promise<number> {
     if (!ok) return problemLines(file, problems)
     if (worker?.statement !== undefined) return workerLines(file, worker, worker.statement)
     if (job?.statement === undefined) return []
-    const unverified = isCommandRecipe(recipe) ? [UNVERIFIED] : []
-    return [...jobLines(file, command.outputs, job, job.statement, rerun), ...unverified]
+    const notes = isCommandRecipe(recipe) ? [UNVERIFIED] : revisionLines(JSON.parse(recipe) as JobRecipe)
+    return [...jobLines(file, command.outputs, job, job.statement, rerun), ...notes]
   }
   printResult(command.output, { ...summary, statement, attestations, rerun }, ...lines())
   return ok ? EXIT.done : EXIT.verification
@@ -115,7 +118,7 @@ function workerLines(file: string, { works }: WorkerReceiptCheck, statement: Wor
 function jobLines(
   file: string,
   outputs: string | undefined,
-  { attestations, apps, decidedBy }: JobReceiptCheck,
+  { attestations, apps, decidedBy, reusedFrom }: JobReceiptCheck,
   statement: JobStatement,
   rerun: { readonly chunks: readonly number[]; readonly seed: string } | undefined
 ): string[] {
@@ -133,6 +136,7 @@ function jobLines(
               `${counted(decidedBy[place] ?? 0, 'chunk')} by ${name} (${appHash.slice(0, 12)})`
           )
           .join(', '),
+    ...[...reusedFrom].map(([job, count]) => `  reused      ${counted(count, 'result')} of job ${job}`),
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),
     `  confidence  ${confidence.achieved ?? 'none'} % reached, ${confidence.asked} % asked for; ` +
@@ -143,6 +147,17 @@ function jobLines(
     rerun !== undefined &&
       `  run again   ${rerun.chunks.length} chunks gave the same: ${rerun.chunks.join(', ')} (--seed ${rerun.seed})`
   )
+}
+
+/** The changes of settings that decide which results a job has. */
+function revisionLines({ revisions = [], config }: JobRecipe): string[] {
+  return revisions.map((before, i) => {
+    const after = revisions[i + 1] ?? config
+    const changes = REVISED_SETTINGS.filter(name => before[name] !== after[name]).map(name =>
+      changeText({ name, from: before[name]?.toString(), to: String(after[name]) })
+    )
+    return `  changed     ${formatTime(before.until)}: ${changes.join(', ')}`
+  })
 }
 
 /** `nightshift receipt export` */

@@ -64,6 +64,7 @@ import { adopt } from './scheduling/adoption.ts'
 import { controlJob } from './job-control.ts'
 import { releaseOldestResults } from './kept-results.ts'
 import { jobTimeoutRemedy } from './remedies.ts'
+import { adoptResults } from './reuse/adopt.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -104,6 +105,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'chunks':
       addChunks(turn, findJob(state, event.jobId), event)
+      break
+    case 'reused':
+      adoptResults(turn, findJob(state, event.jobId), event)
       break
     case 'partitioned':
       startRunning(turn, findJob(state, event.jobId), event)

@@ -6,6 +6,7 @@ import type { Assembly, JobError, JobSettings } from '../model/job.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Readiness } from '../model/pipeline.ts'
 import type { Reason } from '../model/reasons.ts'
+import type { ObstacleCounts } from '../model/reuse.ts'
 import type { BlobRef } from '../model/services.ts'
 import type { AttemptId, FailureClass, Usage } from '../model/task.ts'
 import type { Message } from '../protocol/control.ts'
@@ -43,9 +44,13 @@ export type CoordinatorEvent =
       readonly task: BlobRef
       /** how many revisions the job had when `task` was made */
       readonly revisions?: number
+      /** set if the job reuses results */
+      readonly notReused?: ObstacleCounts | undefined
       readonly usualBytes?: number
       readonly warnings?: readonly string[]
     }
+  /** results of an earlier job for some of those chunks; comes before `partitioned` */
+  | { readonly kind: 'reused'; readonly jobId: string; readonly run: number; readonly results: readonly ReusedResult[] }
   | { readonly kind: 'chunk-ingested'; readonly jobId: string; readonly index: number; readonly sha256: string }
   | { readonly kind: 'source-hashed'; readonly jobId: string; readonly files: readonly FileRef[] }
   | { readonly kind: 'step-failed'; readonly jobId: string; readonly error: JobError }
@@ -99,6 +104,10 @@ export type CoordinatorEvent =
   | { readonly kind: 'checkpoint' }
   /** the archive has all ledger entries up to this one */
   | { readonly kind: 'archived'; readonly upTo: EntryPosition }
+
+export interface ReusedResult extends Required<Pick<Chunk, 'index' | 'value' | 'risk' | 'reused'>> {
+  readonly files: readonly FileRef[]
+}
 
 export interface SettingsUpdate {
   readonly settings: JobSettings

@@ -18,6 +18,8 @@ import { demoteWorker } from './verification/pipeline/strikes.ts'
 import { newLiveState } from './live-state.ts'
 import type { CoordinatorEvent } from './events.ts'
 import { enforceResultQuota } from './kept-results.ts'
+import { withRetry } from './remedies.ts'
+import { discardReused } from './reuse/adopt.ts'
 
 /** Assembly is done. The output stays here, and is also delivered if the job has a destination. */
 export function onAssembled(
@@ -42,12 +44,8 @@ export function completeJob(turn: Turn, job: Job): void {
 
 export function failJob(turn: Turn, job: Job, error: JobError): void {
   if (jobEnded(job.record.state)) return
-  const { code, message, remedy } = error
-  job.record.error = {
-    code,
-    message: shortened(message),
-    ...(remedy === undefined ? {} : { remedy: shortened(remedy) })
-  }
+  const { code, message } = error
+  job.record.error = { code, message: shortened(message), remedy: shortened(withRetry(job.record, error.remedy)) }
   endJob(turn, job, 'FAILED')
 }
 
@@ -70,6 +68,7 @@ export function abortJob(
 /** Ends a job: pays verified results, recalls open attempts, voids their holds and refunds the remaining budget. */
 function endJob(turn: Turn, job: Job, state: 'COMPLETED' | 'FAILED' | 'CANCELLED'): void {
   const why = reason('JOB_ENDED', `job ${job.record.id} ended: ${state}`)
+  if (job.task === undefined) discardReused(turn, job)
   dropLateResults(turn, job, why)
   settleJob(turn, job)
   // or a malicious worker could escape penalties by withholding audited results until the job is abandoned

@@ -7,6 +7,7 @@ import type { LostTime } from '../model/lost-time.ts'
 import type { RequirementsView } from '../model/machine.ts'
 import type { ChunkRef } from '../model/pending-hash.ts'
 import type { Reason } from '../model/reasons.ts'
+import type { ObstacleCounts } from '../model/reuse.ts'
 import type { BlobRef } from '../model/services.ts'
 import { type ChunkState, jobEnded, type JobState } from '../model/states.ts'
 import type { AttemptId, ProvenanceHashes } from '../model/task.ts'
@@ -43,6 +44,8 @@ export interface Chunk {
   risk?: number
   /** when its files were stored; from then on its workers are owed payment */
   storedAt?: number
+  /** it was taken from another job */
+  readonly reused?: ResultOrigin
 
   // verification
   /** results required before they are compared */
@@ -76,6 +79,20 @@ export interface Chunk {
   /** end of the backoff after a failure */
   retryAtMs?: number
   error?: JobError
+}
+
+/** Where a result was computed, and the runs that gave it. A chain of reuses still names the first job. */
+export interface ResultOrigin {
+  readonly job: string
+  readonly chunk: number
+  readonly by: readonly OriginalRun[]
+}
+
+export interface OriginalRun extends Pick<Attempt, 'worker' | 'network' | 'epoch' | 'leasedAt' | 'trusted' | 'own'> {
+  readonly specHash: string
+  /** differs from the chunk's if a comparator found the two alike */
+  readonly value: string
+  readonly attestation: string
 }
 
 /**
@@ -219,6 +236,9 @@ export interface JobRecord {
   verified: number
   /** verified and paid */
   decided: number
+  /** those of them that were taken from another job, and why the others were not */
+  reused?: number
+  notReused?: ObstacleCounts
 
   /** recent measured run times */
   readonly runMs: number[]
@@ -289,6 +309,8 @@ export interface Job {
   firstFailed?: Pick<Chunk, 'index' | 'error'>
   /** chunks from here on were never leased */
   freshFrom: number
+  /** reused chunks after `freshFrom`, which it skips */
+  readonly reusedAhead: Set<number>
   /** need one more attempt, oldest first */
   needsAttempt: Set<number>
   /** have an open attempt */

@@ -15,13 +15,14 @@ import { settleJob } from './billing/settlement.ts'
 import { firstQuorum } from './scheduling/attempts.ts'
 import { attemptsWanted } from './scheduling/eligibility.ts'
 import { expectHosts } from './verification/collusion/missing-hosts.ts'
-import { learnFromEarlierJobs } from './scheduling/work-left.ts'
+import { learnFromEarlierJobs, skipReused } from './scheduling/work-left.ts'
 import { isStored, type Job, type JobRecord, newChunk } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { CHUNKS, JOB_SPECS, TASK_SPECS } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { RunningHolds } from './running-holds.ts'
 import { newLiveState } from './live-state.ts'
+import { discardReused, noteSharedSeed } from './reuse/adopt.ts'
 
 /**
  * Starts a job. Funds are taken as chunks are leased. Idempotent, so a client can resubmit after an outage.
@@ -34,6 +35,7 @@ export function submitJob(turn: Turn, record: JobRecord): void {
   learnFromEarlierJobs(state, job)
   checkFunds(turn, job)
   enforceJobRateLimit(turn, record.user)
+  noteSharedSeed(turn, record)
   record.startedAt = turn.now
   state.jobs.set(record.id, job)
   state.openJobs.add(job)
@@ -115,7 +117,7 @@ export function addChunks(
 export function startRunning(
   turn: Turn,
   job: Job,
-  { run, task, revisions = 0, usualBytes, warnings = [] }: Extract<CoordinatorEvent, { kind: 'partitioned' }>
+  { run, task, revisions = 0, notReused, usualBytes, warnings = [] }: Extract<CoordinatorEvent, { kind: 'partitioned' }>
 ): void {
   if (job.record.state !== 'PARTITIONING' || run !== job.partitions) return
   // an update has overtaken the task spec
@@ -124,6 +126,10 @@ export function startRunning(
   if (usualBytes !== undefined) job.record.usualBytes = usualBytes
   if (warnings.length > 0) job.record.partitionerWarnings = warnings
   turn.write(TASK_SPECS.put(job.record.id, task))
+  if (notReused !== undefined) {
+    job.record.notReused = notReused
+    indexChunks(job)
+  }
   continueIngest(turn, job)
   expectHosts(turn, job)
   setState(turn, job, 'RUNNING')
@@ -159,6 +165,7 @@ export function advanceJob(turn: Turn, job: Job): void {
 
 /** Discards any partial partitioning and starts over. */
 export function restartPartition(turn: Turn, job: Job): void {
+  discardReused(turn, job)
   for (const chunk of job.chunks) turn.write(CHUNKS.delete([job.record.id, chunk.index]))
   job.chunks = []
   job.record.chunkCount = 0
@@ -185,6 +192,7 @@ export function newJob(record: JobRecord): Job {
     chunks: [],
     partitions: 0,
     freshFrom: 0,
+    reusedAhead: new Set(),
     needsAttempt: new Set(),
     active: new Set(),
     unpaid: new Set(),
@@ -210,13 +218,17 @@ export function indexChunks(job: Job): void {
   job.needsAttempt.clear()
   job.active.clear()
   job.late.clear()
+  job.reusedAhead.clear()
   let lastTouched = -1
-  for (const chunk of job.chunks) if (chunk.epoch > 0 || chunk.state !== 'PENDING') lastTouched = chunk.index
+  for (const chunk of job.chunks)
+    if (chunk.epoch > 0 || (chunk.state !== 'PENDING' && chunk.state !== 'DECIDED')) lastTouched = chunk.index
   for (const chunk of job.chunks) {
     const { index } = chunk
     if (chunk.state === 'ACTIVE' || (chunk.state === 'VERIFIED' && !isStored(chunk))) job.active.add(index)
     if (index <= lastTouched && attemptsWanted(chunk) > 0) job.needsAttempt.add(index)
+    if (index > lastTouched && chunk.state === 'DECIDED') job.reusedAhead.add(index)
     if (isStored(chunk) && attemptsIn(chunk, 'COMMITTED').length > 0) job.late.add(index)
   }
   job.freshFrom = lastTouched + 1
+  skipReused(job)
 }

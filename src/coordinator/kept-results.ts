@@ -5,6 +5,7 @@ import type { Job, JobRecord } from './job-state.ts'
 import type { CoordinatorState } from './state.ts'
 import { UNCLEANED } from './tables.ts'
 import type { Turn } from './turn.ts'
+import { awaitedJobs } from './predecessors.ts'
 
 /** Whether the accepted results of the job's chunks are still stored. */
 export function hasResults(record: JobRecord): boolean {
@@ -12,9 +13,10 @@ export function hasResults(record: JobRecord): boolean {
 }
 
 /** Completed jobs whose results may be released, oldest first. */
-function releasable({ jobs }: CoordinatorState): readonly Job[] {
-  return [...jobs.values()]
-    .filter(({ record }) => record.state === 'COMPLETED' && hasResults(record))
+function releasable(state: CoordinatorState): readonly Job[] {
+  const awaited = awaitedJobs(state)
+  return [...state.jobs.values()]
+    .filter(({ record }) => record.state === 'COMPLETED' && hasResults(record) && !awaited.has(record.id))
     .sort((a, b) => (a.record.endedAt ?? 0) - (b.record.endedAt ?? 0))
 }
 

@@ -29,12 +29,30 @@ export function failedChunkRemedy(record: JobRecord, chunk: number, code: Reason
   const memory = `${2 * appLimits(spec).memoryMiB}M`
   if (code === 'MEMORY_EXCEEDED')
     return `run only what is missing, with more memory: nightshift job retry ${id} --memory ${memory}`
+  const hasFiles = spec.source.length > 0 && (spec.dataSource ?? spec.inputFrom) === undefined
   return [
     'see what the app printed, try the fixed app on this chunk, then run only what is missing:',
     `nightshift job logs ${id} --chunk ${chunk}`,
     `nightshift app test DIR --chunk ${id}/${chunk}`,
-    `nightshift job retry ${id} --app DIR`
+    `nightshift job retry ${id} --app DIR`,
+    'if the input is at fault, correct it and run only what has changed:',
+    `nightshift job run --reuse ${id}${hasFiles ? ' --input INPUT' : ''}`,
+    'or do without the chunks that fail:',
+    `nightshift job retry ${id} --allow-partial`
   ].join('\n    ')
+}
+
+/** Adds the way to continue a failed job to a remedy that has none. */
+export function withRetry({ id }: JobRecord, remedy: string | undefined): string {
+  const retry = `nightshift job retry ${id}`
+  if (remedy === undefined) return retry
+  return remedy.includes(retry) ? remedy : `${remedy}; to continue this job once the cause is gone: ${retry}`
+}
+
+/** For a setting that `job update` cannot change. A plan has no job to abort. */
+export function resubmission({ id, state }: JobRecord, options: string): string {
+  if (state === 'SUBMITTED') return `submit with ${options}`
+  return `go on with "nightshift job abort ${id} && nightshift job run --reuse ${id} ${options}"`
 }
 
 /** An amount of ByteChips to suggest: rounded up to one significant digit. */

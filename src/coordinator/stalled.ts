@@ -32,6 +32,9 @@ import { startReferenceRun } from './verification/pipeline/reference-runs.ts'
 import { mayBeSabotage } from './verification/collusion/unable-hosts.ts'
 import { lacksChecks, whyChecksWait } from './verification/collusion/votes.ts'
 import { pausedReason } from '../model/job-history.ts'
+import { MAX_REPLICAS } from '../verification/worker-reputation.ts'
+import { priceRemedy } from './billing/prices.ts'
+import { resubmission } from './remedies.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -140,7 +143,7 @@ function whyNoWorkerRuns(turn: Turn, job: Job): Reason | undefined {
   if (job.live.awards.size > 0 && hostsAreMissing(job)) return HOSTS_MISSING
   const awarded = awardedWorkers(state, job)
   const spansClasses = job.live.round === undefined && byNumericClass(job, awarded).size > 1
-  return noBidFits(job) ?? (spansClasses ? classesDiffer(job, awarded) : undefined)
+  return noBidFits(state, job) ?? (spansClasses ? classesDiffer(job, awarded) : undefined)
 }
 
 /** Workers are eligible, but too few to get a result accepted even if all agree. */
@@ -165,7 +168,7 @@ function tooFewToAgree(
   return reason(
     'TOO_FEW_WORKERS',
     `${needed} independent workers must agree on each chunk, ${maxIndependent} can run this job: ` +
-      `start more, or submit with --replicas ${Math.max(1, maxIndependent)}${sameHostHint(fitting)}`
+      `start more, or ${resubmission(job.record, `--replicas ${Math.max(1, maxIndependent)}`)}${sameHostHint(fitting)}`
   )
 }
 
@@ -256,7 +259,7 @@ function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
     'NUMERIC_CLASS_DIFFERS',
     'results of the app compare only within one numeric class, and no class has enough workers to verify ' +
       `each other: ${listed.join(', ')}; start more of one kind, trust a worker with "coordinator --trust <peer>", ` +
-      `or submit with --replicas ${maxIndependent}, which accepts any that agree`
+      `or ${resubmission(job.record, `--replicas ${maxIndependent}`)}, which accepts any that agree`
   )
 }
 
@@ -266,7 +269,8 @@ function notCredible(job: Job, fitting: readonly WorkerView[], credible: number)
     'TOO_FEW_WORKERS',
     `${fitting.length} unproven workers that agree give a confidence of ${percent(credible)}, ` +
       `${percent(1 - job.policy.epsilon)} is required: start more, ` +
-      `trust one with "coordinator --trust <peer>", or submit with a lower --confidence or with --replicas` +
+      `trust one with "coordinator --trust <peer>", or ` +
+      resubmission(job.record, `--replicas ${Math.min(MAX_REPLICAS, independentAmong(fitting))}`) +
       sameHostHint(fitting)
   )
 }
@@ -336,7 +340,7 @@ const RESERVED_CODES: readonly ReasonCode[] = [
   'BUDGET_EXHAUSTED'
 ]
 
-function noBidFits(job: Job): Reason | undefined {
+function noBidFits(state: CoordinatorState, job: Job): Reason | undefined {
   if (job.live.round !== undefined && job.record.state !== 'STALLED') return undefined
   const why = [...job.live.explanations.values()].flat()
   const code = why[0]?.code ?? 'NO_MATCHING_WORKER'
@@ -344,7 +348,8 @@ function noBidFits(job: Job): Reason | undefined {
     ? undefined
     : reason(
         RESERVED_CODES.includes(code) || !REASON_CODES.includes(code) ? 'NO_MATCHING_WORKER' : code,
-        `no bid fits: ${[...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}`
+        `no bid fits: ${[...new Set(persistentFirst(why).map(entry => entry.text))].slice(0, 5).join('; ')}` +
+          priceRemedy(state, job)
       )
 }
 

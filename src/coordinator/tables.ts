@@ -40,6 +40,9 @@ export const TASK_SPECS = stored('task').collection<BlobRef>()
 /** output lists: the first page by job, later pages by job and offset */
 export const OUTPUTS = stored('outputs').collection<readonly JobOutputFile[]>()
 
+/** the files last assembled from the results of an unfinished job, by job and offset */
+export const PARTIAL_OUTPUTS = stored('partial').collection<readonly FileRef[]>()
+
 /** a built-in partitioner's cut points, for the assembler; by job */
 export const CUTS = stored('cuts').collection<unknown>()
 

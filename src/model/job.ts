@@ -9,6 +9,7 @@ import type { BlobRef } from './services.ts'
 import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
 import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
+import type { ReuseView } from './reuse.ts'
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -38,6 +39,8 @@ const JobConfigSchema = Type.Object(
     estimate: Type.Optional(Type.Number({ exclusiveMinimum: 0, maximum: 86_400 })),
     /** among one user's jobs, higher runs first and the others keep a tenth of the time; default 0 */
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    /** fixes `CHUNK_SEED`; default: that of the reused job, or a random one */
+    seed: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
     /** maximum chunks in flight; default: unlimited */
     parallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 1_000_000 })),
     /** weakest isolation a worker may run this job's app with */
@@ -88,6 +91,8 @@ export const SubmissionSchema = Type.Object(
     after: Type.Optional(Type.Unsafe<readonly string[]>(Predecessors)),
     /** the one of `after` whose output is the input, instead of `source` */
     inputFrom: Type.Optional(JobName),
+    /** an ended job of the same user, whose results are taken over where they still hold */
+    resultsFrom: Type.Optional(JobName),
     config: JobConfigSchema
   },
   closed
@@ -139,6 +144,8 @@ export interface JobSpec {
   readonly after?: readonly string[]
   /** the one of them whose output is the input */
   readonly inputFrom?: string
+  /** the job whose results it takes over, with the seed of that job's chunks */
+  readonly reuse?: { readonly job: string; readonly seed: string }
   readonly config: JobConfig
   /** images of the blocks that run in containers, by block hash; pinned when the job was accepted */
   readonly images?: Readonly<Record<string, Image>>
@@ -214,6 +221,7 @@ export interface JobView {
   readonly after?: readonly string[]
   /** the one of them whose output is its input */
   readonly inputFrom?: string
+  readonly reuse?: ReuseView
   readonly error?: JobError
   readonly createdAt: number
   readonly endedAt?: number

@@ -34,6 +34,7 @@ import type { Templates } from './templates.ts'
 import type { Uploads } from './uploads.ts'
 import { pick } from '../util/pick.ts'
 import { CHANGEABLE_SETTINGS } from '../model/job-history.ts'
+import { reusedJobId, withReusedJob } from './reuse.ts'
 
 interface OrderContext {
   readonly store: Store
@@ -140,8 +141,9 @@ export class Orders {
     return newJobId({ bytes: count => digest.subarray(0, count) })
   }
 
-  async #orderOf(user: User, wanted: OrderChange, id: string): Promise<Order> {
-    const { clock, templates } = this.#context
+  async #orderOf(user: User, given: OrderChange, id: string): Promise<Order> {
+    const { clock, templates, jobs } = this.#context
+    const wanted = withReusedJob(jobs, this.#list, user, given)
     const { templateId = '' } = wanted
     const template = templateId === '' ? undefined : await templates.get(user.id, templateId)
     const order: Order = {
@@ -267,6 +269,7 @@ export class Orders {
     return {
       ...request,
       ...this.#predecessorsOf(user, order, request),
+      ...(order.reuse === undefined ? {} : { resultsFrom: reusedJobId(this.#list, user, order.reuse) }),
       app: await catalog.resolve(user, request.app, 'app'),
       partitioner: await catalog.resolve(user, request.partitioner, 'partitioner'),
       assembler: await catalog.resolve(user, request.assembler, 'assembler')

@@ -30,6 +30,8 @@ export interface Order {
   readonly after?: readonly string[]
   /** the job whose output is the input */
   readonly inputFrom?: string
+  /** the job whose results are taken over */
+  readonly reuse?: string
   /** job settings; unknown ones are ignored */
   readonly config: Params
   /** if set and no job exists, the job was removed */

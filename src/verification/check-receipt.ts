@@ -25,6 +25,7 @@ import {
   textHash
 } from './sealed-file.ts'
 import { WorkerReceiptCheck } from './worker-receipt.ts'
+import { reuseProblems } from './check-reused.ts'
 
 /** Checks the receipt of a job or of a worker, line by line. */
 export class ReceiptCheck {
@@ -84,6 +85,7 @@ export interface RecipeApp extends ProvenanceHashes {
   /** by revision of the job's settings */
   readonly earlierSpecHashes?: readonly string[] | undefined
   readonly determinism: Determinism
+  readonly ignoresPosition?: boolean | undefined
 }
 
 /** Reads the apps of a recipe, the last one at the end. Throws when it is malformed. */
@@ -113,6 +115,8 @@ export class JobReceiptCheck {
   apps: readonly RecipeApp[] = []
   /** decided chunks by app index */
   readonly decidedBy: number[] = []
+  /** reused chunks by the job that computed them */
+  readonly reusedFrom = new Map<string, number>()
   /** lines with a bad checksum; `named` if another problem identifies the change */
   readonly #changed: { readonly where: string; named: boolean }[] = []
 
@@ -204,10 +208,19 @@ export class JobReceiptCheck {
       this.problems.add(where, 'revoked.worker is not in the list of workers')
     if (line.state === 'decided') {
       this.decidedBy[app] = (this.decidedBy[app] ?? 0) + 1
-      this.#decided(where, line, statement)
-    } else if (line.by.length > 0 || line.resultHash !== undefined || line.verified !== undefined)
+      if (line.reused !== undefined || line.verified?.how === 'reused') this.#reused(where, line, statement)
+      else this.#decided(where, line, statement)
+    } else if (line.by.length > 0 || (line.resultHash ?? line.verified ?? line.reused) !== undefined)
       this.problems.add(where, `it is ${line.state}, and yet there is a result`)
     if (line.state === 'decided' && this.problems.count === before) this.#options.onChunk?.(line)
+  }
+
+  #reused(where: string, line: ChunkLine, { coordinator }: JobStatement): void {
+    const { job = '', by = [] } = line.reused ?? {}
+    for (const problem of reuseProblems(line, this.apps[line.app ?? 0], coordinator, this.#options.signer))
+      this.problems.add(where, problem)
+    this.attestations += by.filter(({ attestation }) => attestation !== '').length
+    this.reusedFrom.set(job, (this.reusedFrom.get(job) ?? 0) + 1)
   }
 
   #decided(where: string, line: ChunkLine, statement: JobStatement): void {

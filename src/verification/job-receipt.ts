@@ -67,8 +67,9 @@ export type JobStatement = Static<typeof JobStatementSchema>
  * - agreed: independent workers agreed and were credible together
  * - checked: by the app's own checker
  * - single: one result was enough for the job, or the most credible one in a dispute
+ * - reused: in an earlier job, whose receipt says how
  */
-const VERIFICATION_METHODS = ['trusted', 'audited', 'batch', 'agreed', 'checked', 'single'] as const
+const VERIFICATION_METHODS = ['trusted', 'audited', 'batch', 'agreed', 'checked', 'single', 'reused'] as const
 export type VerificationMethod = (typeof VERIFICATION_METHODS)[number]
 
 /** Bound for the file. Real batches have `BATCH_SIZE` results at most. */
@@ -90,6 +91,9 @@ export const BatchLineSchema = Type.Object(
   closed
 )
 export type BatchLine = Omit<Static<typeof BatchLineSchema>, 'check'>
+
+/** hex; empty if there is none */
+const Signature = Type.String({ pattern: '^([0-9a-f]{128})?$' })
 
 export const ChunkLineSchema = Type.Object(
   {
@@ -130,11 +134,35 @@ export const ChunkLineSchema = Type.Object(
           revision: Type.Optional(Count),
           resultHash: Type.Optional(Sha256),
           own: Type.Optional(Type.Literal(true)),
-          attestation: Type.String({ pattern: '^([0-9a-f]{128})?$' })
+          attestation: Signature
         },
         closed
       ),
       { maxItems: 1000 }
+    ),
+    /** the job that computed a reused result, the chunk's number there, and what its workers attested then */
+    reused: Type.Optional(
+      Type.Object(
+        {
+          job: Type.String({ pattern: JOB_ID_PATTERN.source }),
+          chunk: Count,
+          by: Type.Array(
+            Type.Object(
+              {
+                worker: PeerId,
+                epoch: Count,
+                specHash: Sha256,
+                resultHash: Type.Optional(Sha256),
+                own: Type.Optional(Type.Literal(true)),
+                attestation: Signature
+              },
+              closed
+            ),
+            { minItems: 1, maxItems: 1000 }
+          )
+        },
+        closed
+      )
     ),
     /** results that were paid and count no more, because a worker failed a check later */
     revoked: Type.Optional(

@@ -47,6 +47,8 @@ export interface LeasedTask {
   readonly showAtOnce?: true
   /** the coordinator allows a warm process */
   readonly warm?: true
+  /** the app gets no chunk number or count */
+  readonly hidesPosition?: true
   /** of its job; set only by the owner's coordinators */
   readonly priority?: number
   /** the coordinator understands pauses, so a long one need not evict the task */
@@ -111,6 +113,7 @@ export interface FinishedAttempt extends Omit<
   | 'app'
   | 'showAtOnce'
   | 'warm'
+  | 'hidesPosition'
   | 'cacheUser'
   | 'priority'
   | 'mayPause'

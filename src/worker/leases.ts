@@ -63,6 +63,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(lease.priority !== undefined && hasOwnerAccess ? { priority: lease.priority } : {}),
       ...(lease.mayPause === true ? { mayPause: true } : {}),
       ...(lease.checkpoints === undefined ? {} : { checkpoints: acceptedTerms(state, peer, lease.checkpoints) }),
+      ...(lease.hidesPosition === true ? { hidesPosition: true } : {}),
       ...(lease.warm === true ? { warm: true } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'

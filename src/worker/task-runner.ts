@@ -342,7 +342,8 @@ export class TaskRunner {
             taskId: chunkTaskId(task.id),
             chunk,
             chunkCount: spec.chunkCount,
-            seed: task.chunkSeed
+            seed: task.chunkSeed,
+            hidesPosition: task.hidesPosition
           }),
           APP_PARAMS: spec.params
         },

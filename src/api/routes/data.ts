@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
-import { Type } from '@sinclair/typebox'
+import { type Static, Type } from '@sinclair/typebox'
+import type { FastifyRequest } from 'fastify'
 import { zipArchive } from '../../data/engines/archives.ts'
 import { DataLocationSchema, type JobOutputFile } from '../../model/block.ts'
 import { asNightshiftError, NightshiftError } from '../../model/errors.ts'
@@ -41,6 +42,13 @@ const Results = Type.Object({
   results: Type.Array(Result),
   archive: Type.String({ description: 'downloads all of them as one zip archive, without a token, for 48 hours' })
 })
+const PartialResults = Type.Object({
+  results: Type.Array(Result),
+  isAssembled: Type.Boolean({ description: "if false, each chunk's files are in a directory named by its number" }),
+  chunks: Type.Object({ total: Type.Integer(), done: Type.Integer() }),
+  missing: Type.Array(Type.Array(Type.Integer()), { description: 'ranges of chunks, as first and last' }),
+  warnings: Type.Array(Type.String())
+})
 const WithLinks = Type.Object({
   links: Type.Optional(Type.Boolean({ description: 'false leaves out the links of files, which are most of the text' }))
 })
@@ -51,6 +59,13 @@ export function dataRoutes(server: Routes, service: Service): void {
   const { orders, jobList, uploads, places } = service
   const links = signedFileUrls(service)
   const [lists, archives] = [new ReadQueues(4), new ReadQueues(2)]
+  const fileText =
+    (request: FastifyRequest<{ Querystring: Static<typeof WithLinks> }>, id: string) =>
+    (file: ResultFileRef & JobOutputFile): string => {
+      const link = request.query.links === false ? undefined : links.download(request, id, file)
+      const { path: name, size, sha256, changed, isExecutable } = file
+      return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed, isExecutable })
+    }
   /** Returns only the id, so that a queued response does not retain a removed job. */
   const endedJob = (user: User, id: string): string => {
     const { order, job } = jobList.get(user, id)
@@ -76,15 +91,27 @@ export function dataRoutes(server: Routes, service: Service): void {
       const { state, errorMessage } = publishedJob(jobList.get(request.user, id))
       // Listed before the response starts, because the job may have no results.
       const list = await jobList.sourceOf(id).files.list(id)
-      const shown = (file: ResultFileRef & JobOutputFile): string => {
-        const link = request.query.links === false ? undefined : links.download(request, id, file)
-        const { path: name, size, sha256, changed, isExecutable } = file
-        return JSON.stringify({ name, link, url: link, size: String(size), sha256, changed, isExecutable })
-      }
       const text = lists.of(request.user.id, async function* () {
         const archive = links.archive(request, id)
-        yield* streamJsonList({ state, errorMessage, archive }, 'results', await list(), shown)
+        yield* streamJsonList({ state, errorMessage, archive }, 'results', await list(), fileText(request, id))
       })
+      return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
+    }
+  )
+  server.post(
+    '/jobs/:id/partial-results',
+    {
+      schema: {
+        summary: 'Assemble what is finished so far, and list the missing chunks',
+        params: ById,
+        querystring: WithLinks,
+        response: PartialResults
+      }
+    },
+    async (request, reply) => {
+      const { id } = jobList.get(request.user, request.params.id).order
+      const { files, ...rest } = await jobList.sourceOf(id).files.partial(id, clientDisconnectSignal(reply))
+      const text = streamJsonList(rest, 'results', files, fileText(request, id))
       return await reply.type('application/json').send(Readable.from(text, { objectMode: false }))
     }
   )

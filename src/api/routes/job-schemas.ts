@@ -214,6 +214,10 @@ const jobFields = {
     ...JobName,
     description: 'a job of yours whose output is the input; this one waits for it'
   }),
+  reuse: Type.Optional<typeof JobName>({
+    ...JobName,
+    description: 'an ended job of yours whose results are taken over; without app and template, it is repeated'
+  }),
   params: Type.Optional(
     Type.Object({
       partitioner: Type.Optional(ParamsSchema),

@@ -19,6 +19,7 @@ import { prepareJob, uploadJob } from '../../sdk/jobs/prepare-job.ts'
 import { untilInterrupted } from '../wait-controller.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
+import { reuseLines } from '../../model/reuse.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -52,6 +53,7 @@ function planLines(plan: JobPlan, uploadMs: number): string[] {
     plan.placed ? 'the job could be placed now; nothing was started or set aside' : 'the job could NOT be placed now',
     `  chunks      ${chunks.count}${chunks.exact ? '' : ` (assumed: ${chunks.why ?? ''})`}, ` +
       `${formatBytes(chunks.inputBytes)} each`,
+    ...(plan.reuse === undefined ? [] : reuseLines(plan.reuse)).map(text => `  reuse       ${text}`),
     `  a chunk     ${chunkTime(plan.chunk)}`,
     `  workers     ${workers.matching} of ${workers.connected} connected match, ${workers.slots} chunks at a time`
   ]

@@ -9,11 +9,13 @@ import { formatBytes, formatTime } from '../../util/format.ts'
 import { TERMINAL } from '../terminal.ts'
 import { requireUnchanged, saveFiles } from '../../sdk/results/result-directory.ts'
 import { subdirectory, saveLogs, saveInput, defaultChunkDir, saveJob } from '../../sdk/results/job-files.ts'
+import { rangesText } from '../../model/partial-result.ts'
 
 interface GetCommand extends CommandOptions {
   readonly out?: string
   readonly chunk?: number
   readonly input?: boolean
+  readonly partial?: boolean
 }
 
 /** `nightshift job get`: the output, logs and receipt of a job, or one of its chunks. */
@@ -28,7 +30,27 @@ export async function getJob(id: string, command: GetCommand): Promise<number> {
     throw new NightshiftError('NS_E_USAGE', '--input fetches what one chunk was given', {
       remedy: 'say which with --chunk N'
     })
-  return await getOutput(client, id, command)
+  return await (command.partial === true ? getPartial : getOutput)(client, id, command)
+}
+
+/** The files get a directory of their own, so that nobody takes them for the complete output. */
+async function getPartial(client: Nightshift, name: string, command: GetCommand): Promise<number> {
+  const { id, state, isCommandJob } = await client.jobs.get(name)
+  const partial = await client.jobs.partial(id)
+  const { chunks, missing, isAssembled, warnings } = partial
+  const out = await subdirectory(command.out ?? `job-${id}`, 'partial')
+  const files = await saveFiles(TERMINAL, client, id, partial.files, out)
+  requireUnchanged(partial.files)
+  for (const warning of warnings) say(`warning: ${warning}`)
+  const unit = isCommandJob === true ? 'command' : 'chunk'
+  printResult(
+    command.output,
+    { id, state, out, ...partial, files },
+    `${counted(files.length, 'file')} in ${out}, from ${chunks.done} of ${counted(chunks.total, unit)}` +
+      (isAssembled || files.length === 0 ? '' : `, with a directory for each ${unit}`),
+    missing.length > 0 && `missing ${unit}s: ${rangesText(missing)}`
+  )
+  return EXIT.done
 }
 
 async function getOutput(client: Nightshift, id: string, command: GetCommand): Promise<number> {
@@ -44,6 +66,7 @@ async function getOutput(client: Nightshift, id: string, command: GetCommand): P
     say(`the coordinator keeps them until ${formatTime(job.removedAt)}`)
   if (job.state === 'COMPLETED') return EXIT.done
   say(`the job is ${job.state.toLowerCase()}: it has no result`)
+  if (job.chunks.done > 0) say(`  to get what is finished: nightshift job get ${job.id} --partial`)
   return EXIT.jobFailed
 }
 

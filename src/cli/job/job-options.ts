@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { BYC_PATTERN } from '../../model/bytechip.ts'
-import { parseNonNegativeNumber, numberIn, repeatable, integerInRange } from '../options.ts'
+import { parseNonNegativeInt, parseNonNegativeNumber, numberIn, repeatable, integerInRange } from '../options.ts'
 import type { JobSettings } from '../../model/job.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
 import { pick } from '../../util/pick.ts'
@@ -52,6 +52,13 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--allow-wasm', 'allow python-wasm for blocks on a stock python image')
     .option('--allow-partial', 'deliver partial results if some chunks fail')
+}
+
+/** Separate from the others, because `cluster chaos` has a seed of its own and no earlier job. */
+export function withReuse(command: Command): Command {
+  return command
+    .option('--reuse <job>', 'take over the results of this job that still hold; without --app, repeat that job')
+    .option('--seed <n>', 'fixes CHUNK_SEED; default: that of --reuse, or a random one', parseNonNegativeInt)
 }
 
 /** Adds the options of `job update`, which `job retry` takes too. */

@@ -1,6 +1,6 @@
 import type { JobView } from '../../model/job.ts'
 import { amountText, LiveText, ProgressThrottle, progressBar } from '../progress.ts'
-import { colours, escapeControls, say } from '../output.ts'
+import { colours, completeHints, escapeControls, say } from '../output.ts'
 import { formatDuration, roundedAmount } from '../../util/format.ts'
 import { jobStatusText } from '../../model/labels.ts'
 
@@ -12,8 +12,11 @@ export class JobProgress {
   #shown: JobView | undefined
 
   show(job: JobView): void {
+    const isNewReason = job.reason?.code !== this.#shown?.reason?.code
     this.#shown = job
     if (this.#live !== undefined) {
+      // the live block breaks long lines, so a command could not be copied from it
+      if (isNewReason && job.reason?.text.includes('nightshift ') === true) return this.say(job.reason.text)
       this.#live.show(progressBlock(job))
       return
     }
@@ -55,7 +58,7 @@ function progressLine(job: JobView): string {
     job.step === undefined ? '' : amountText(job.step.bytes, job.step.total, job.step.bytesPerSecond),
     job.state === 'RUNNING' ? timeLeft(job) : '',
     job.cost === '0' ? '' : `${roundedAmount(job.cost)} BYC`,
-    job.reason?.text ?? ''
+    completeHints(job.reason?.text ?? '')
   ]
   return escapeControls(parts.filter(part => part !== '').join(' · '))
 }

@@ -12,6 +12,8 @@ import { watchJob } from '../../sdk/client/follow.ts'
 import { type JobInProgress, placementError, withDebugRemedy } from '../../sdk/jobs/job-errors.ts'
 import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
 import { lostTimeText } from './lost-time.ts'
+import { reuseLines } from '../../model/reuse.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -64,6 +66,7 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
   const progress = waiting.attached?.progress ?? new JobProgress()
   const warned = new Set<string>()
+  let hasToldReuse = false
   await watchJob(job.id, {
     connect,
     signal: leaving.signal,
@@ -75,6 +78,10 @@ async function follow(waiting: AwaitedJob): Promise<void> {
       // Keep our id: it is printed in commands to copy, and the coordinator may be untrusted.
       waiting.job = { ...view, id: job.id }
       progress.show(view)
+      if (view.reuse?.chunks !== undefined && !hasToldReuse) {
+        hasToldReuse = true
+        for (const line of reuseLines(view.reuse)) progress.say(line)
+      }
       // other warnings contain counts that change until the end
       for (const warning of view.verification.suspect ? view.warnings : []) {
         if (!warned.has(warning)) progress.say(`warning: ${warning}`)
@@ -119,13 +126,12 @@ function reportDetached(waiting: AwaitedJob): number {
     return failed(waiting, { ...job, state: 'CANCELLED', error }, exitCode)
   }
   if (command.output === 'json') printReport(job)
-  const out = command.sentTo === undefined ? ` --out ${command.out ?? `job-${job.id}/outputs`}` : ''
-  const data = command.data === undefined ? '' : ` --data ${command.data}`
+  const out = command.sentTo === undefined ? ` --out ${quoted(command.out ?? `job-${job.id}/outputs`)}` : ''
   say(
     `${cause}; ${job.state === 'COMPLETED' ? 'the job has ended, but its result is not all here' : 'the job goes on'}`
   )
-  say(`  nightshift job wait ${job.id}${out}${data}   resumes waiting`)
-  if (job.state !== 'COMPLETED') say(`  nightshift job abort ${job.id}${data}   cancels it`)
+  say(`  nightshift job wait ${job.id}${out}   resumes waiting`)
+  if (job.state !== 'COMPLETED') say(`  nightshift job abort ${job.id}   cancels it`)
   return exitCode
 }
 
@@ -143,6 +149,8 @@ function failed({ command, isLocal }: AwaitedJob, job: JobView, exitCode: number
     const isWorthDialing = !isLocal || job.error.code === 'NS_E_CHUNK_FAILED'
     if (job.error.remedy !== undefined && isWorthDialing) say(`  what to do: ${job.error.remedy}`)
   }
+  if (!isLocal && job.chunks.done > 0 && job.isCommandJob !== true)
+    say(`  to get what is finished: nightshift job get ${job.id} --partial`)
   return exitCode
 }
 

@@ -22,12 +22,14 @@ import {
 import { colours, type CommandOptions, escapeControls, print, printJson, printRows, say } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, present, roundedAmount } from '../../util/format.ts'
 import { attemptStateOf, attemptStateText, jobStatusText, counted, shortPeer } from '../../model/labels.ts'
-import { withJobOptions, withSettings } from './job-options.ts'
+import { withJobOptions, withReuse, withSettings } from './job-options.ts'
 import { abort, pause, resume, retry, type RetryCommand, update } from './job-control.ts'
 import { findMapJob, hasRecording } from './map-jobs.ts'
 import { historyText } from '../../model/job-history.ts'
 import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { lostTimeText } from './lost-time.ts'
+import { reuseLines } from '../../model/reuse.ts'
+import { withLocalPaths } from '../../sdk/jobs/local-paths.ts'
 
 /** Bounded by the maximum setTimeout delay. */
 const SECONDS = numberIn(0, 2_147_483)
@@ -36,7 +38,7 @@ export function define(job: Command, run: Run): void {
   const command = (spec: string, description: string): Command => withCoordinator(addCommand(job, spec, description))
   // copied before the program removes relative entries from its own PATH
   const env = { ...process.env }
-  withJobOptions(command('run', 'run a job and wait for its result'))
+  withReuse(withJobOptions(command('run', 'run a job and wait for its result')))
     .option('--out <dir|address>', 'output directory, or an s3://, gs:// or az:// URL; default job-<id>/outputs')
     .option('--after <job>', 'start once this job has completed, repeatable', repeatable)
     .option('--local-cluster <n>', 'start a coordinator and N workers just for this job', integerInRange(1, 64))
@@ -52,7 +54,9 @@ export function define(job: Command, run: Run): void {
   command('attach [id]', "follow a job's output and progress, and exit with its status; default: the latest map")
     .option('--timeout <s>', 'stop following after this long; the job keeps running', SECONDS)
     .action(run(lazyAction(async () => (await import('./job-attach.ts')).attachToJob)))
-  withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
+  withReuse(
+    withJobOptions(command('plan', 'estimate cost and time from live offers; exit code 5 if the job cannot be placed'))
+  )
     .option(
       '--chunks <n>',
       'chunk count to assume for a custom partitioner, which a plan does not run',
@@ -80,6 +84,9 @@ export function define(job: Command, run: Run): void {
   command('get <id>', "download a job's output, logs and receipt, or a single chunk")
     .option('--out <dir>', 'default job-<id>, for a chunk job-<id>/chunk-<n>')
     .option('--chunk <n>', 'the result and the logs of this chunk', parseNonNegativeInt)
+    .addOption(
+      new Option('--partial', 'what is finished so far, in any state, and which chunks are missing').conflicts('chunk')
+    )
     .option('--input', 'with --chunk: download its input (data.bin) and parameters')
     .action(run(lazyAction(async () => (await import('./job-get.ts')).getJob)))
   withSettings(command('update <id>', 'change the settings of an unfinished job')).action(run(update))
@@ -156,6 +163,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ['state', jobStatusText(job) + (job.reason === undefined ? '' : `: ${job.reason.text}`)],
     ['after', job.after?.join(', ')],
     ['input', job.inputFrom === undefined ? undefined : `the output of ${job.inputFrom}`],
+    ...(job.reuse === undefined ? [] : reuseLines(job.reuse)).map(text => ['reuse', text] as const),
     ['blocks', `${job.partitioner} → ${job.app} → ${job.assembler}`],
     ['chunks', `${chunks.done} done, ${chunks.active} active, ${chunks.failed} failed, ${chunks.total} in all`],
     ['confidence', confidenceOf(job)],
@@ -174,7 +182,7 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ['took', formatDuration((job.endedAt ?? Date.now()) - job.createdAt)],
     ['kept until', job.removedAt === undefined ? undefined : formatTime(job.removedAt)],
     ['error', error === undefined ? undefined : `${error.code}: ${error.message}`],
-    ['what to do', error?.remedy],
+    ['what to do', error?.remedy && withLocalPaths(job.id, error.remedy)],
     ['wrong', await strikesOf(client, job.id)]
   ]
   for (const [name, value] of rows) if (value !== undefined) print(`${colours.dim(name.padEnd(11))} ${value}`)

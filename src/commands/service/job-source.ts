@@ -4,6 +4,8 @@ import type { JobSource } from '../../service/job-source.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import type { CommandService } from './command-service.ts'
 import type { CommandHistory } from './history.ts'
+import type { ResultFileRef } from '../../model/files.ts'
+import { coverageOf } from '../../model/partial-result.ts'
 
 const MAX_CACHED_JOBS = 10_000
 
@@ -49,6 +51,14 @@ function committedFiles(history: CommandHistory): JobFiles {
     follow: async id => {
       await results.requireLog(id)
       return signal => results.follow(id, signal)
+    },
+    partial: async id => {
+      const log = await results.requireLog(id)
+      const done = [...log.commands].flatMap(([seq, { outcome }]) => (outcome?.hasFailed === false ? seq : []))
+      const files: ResultFileRef[] = []
+      for (const seq of done.sort((a, b) => a - b)) for (const file of await results.filesOf(log, seq)) files.push(file)
+      const total = Math.max(history.record(id).total, done.at(-1) ?? 0)
+      return { files, isAssembled: false, warnings: [], ...coverageOf(new Set(done), total, 1) }
     },
     open: results.byName.bind(results),
     receipt: async id => {

@@ -32,6 +32,8 @@ export interface ChunkView {
   readonly allowWasm: boolean
   /** result files, from acceptance until they are released */
   readonly result?: readonly FileRef[]
+  /** the job that computed the result, and the chunk's number there */
+  readonly reused?: { readonly job: string; readonly chunk: number }
   readonly error?: JobError
   readonly attempts: readonly AttemptView[]
 }
@@ -64,11 +66,12 @@ export async function viewChunk(io: CoordinatorIo, record: JobRecord, index: num
     state: chunk.state,
     app: `${name}@${version}`,
     input: { sha256, size, isHere: isTheirs && (await io.blobs.has(sha256)) },
-    environment: chunkEnvironment(record, index, spec.params.app),
+    environment: chunkEnvironment({ ...record, spec }, index, sha256),
     timeoutMs: appLimits(spec).wallMs,
     allowWasm: spec.config.allowWasm,
     ...(result === undefined ? {} : { result }),
     ...(chunk.error === undefined ? {} : { error: chunk.error }),
+    ...(chunk.reused === undefined ? {} : { reused: { job: chunk.reused.job, chunk: chunk.reused.chunk } }),
     attempts: attemptViews(chunk)
   }
 }

@@ -5,6 +5,9 @@ import type { FileRef, ResultFileRef } from '../../model/files.ts'
 import { defuseGitPath } from '../../model/paths.ts'
 import type { BlobRef } from '../../model/services.ts'
 import type { CoordinatorIo } from '../io/coordinator-io.ts'
+import type { PartialResult } from '../../model/partial-result.ts'
+import { partialResult } from '../io/partial-result.ts'
+import { findJob } from '../jobs.ts'
 
 export interface Download {
   readonly size?: number
@@ -19,6 +22,7 @@ export interface JobFiles {
   readonly list: (id: string) => Promise<() => Promise<readonly (ResultFileRef & JobOutputFile)[]>>
   readonly archive: (id: string) => Promise<() => Promise<Iterable<ArchiveEntry>>>
   readonly follow: (id: string) => Promise<(signal: AbortSignal) => AsyncIterable<ChunkResult>>
+  readonly partial: (id: string, signal: AbortSignal) => Promise<PartialResult>
   /** @throws NS_E_BLOB_MISSING */
   readonly open: (id: string, path: string, sha256: string) => Promise<Required<Download>>
   readonly receipt: (id: string) => Promise<Download>
@@ -41,6 +45,7 @@ export function storedFiles(io: CoordinatorIo, jobs: StoredJobs): JobFiles {
     list: async id => async () => await jobs.grantOutputs(id),
     archive: async id => async () => entriesOf(await jobs.outputs(id)),
     follow: async id => signal => jobs.results(id, signal),
+    partial: async (id, signal) => await partialResult(io, findJob(io.state, id), signal),
     open: async (id, path, sha256) => {
       const size = io.state.jobs.has(id) ? await io.blobs.size(sha256) : undefined
       if (size === undefined) throw new NightshiftError('NS_E_BLOB_MISSING', `job ${id} has no output ${path} any more`)

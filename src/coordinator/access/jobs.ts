@@ -39,6 +39,7 @@ import { CHUNKS } from '../tables.ts'
 import { type AttemptView, attemptViews, chunkProfile, type ChunkView, ChunkWatch, viewChunk } from './chunks.ts'
 import { acceptedResults, idsOfChangedJobs, JobChangeSignal, linesOfJob, viewsOfJob } from './job-feeds.ts'
 import { type JobFiles, storedFiles } from './job-files.ts'
+import { planReuse } from '../io/reuse.ts'
 
 /** How long to wait for a pending receipt. */
 const RECEIPT_TIMEOUT_MS = 60_000
@@ -109,8 +110,18 @@ export class JobAccess {
     }
     const { clock, state } = this.#io
     const startedAt = clock.now()
-    const counted = await countChunks(this.#io, record, chunks, signal)
-    return planOf(state, newJob(record), { ...counted, tookMs: clock.now() - startedAt }, clock.now())
+    const { hashes, ...counted } = await countChunks(this.#io, record, chunks, signal)
+    const job = newJob(record)
+    const reuse = await planReuse(this.#io, job, hashes, signal)
+    const all = { ...counted, tookMs: clock.now() - startedAt }
+    const count = all.count - (reuse?.chunks ?? 0)
+    const { missing, ...plan } = planOf(state, job, { ...all, count }, clock.now())
+    return {
+      ...plan,
+      chunks: all,
+      ...(reuse && { reuse }),
+      ...(count === 0 ? { placed: true } : missing && { missing })
+    }
   }
 
   ids(): Iterable<string> {
@@ -145,7 +156,9 @@ export class JobAccess {
 
   /** Whether a job can start after this one, which has completed or was aborted. */
   async readinessAfter(id: string): Promise<Readiness> {
-    return this.record(id)?.state === 'COMPLETED' ? {} : { error: predecessorGone(id, 'was aborted') }
+    const { state, canRetry } = this.record(id) ?? {}
+    const remedy = canRetry && { remedy: `continue that job with "nightshift job retry ${id}", then retry this one` }
+    return state === 'COMPLETED' ? {} : { error: { ...predecessorGone(id, 'was aborted'), ...remedy } }
   }
 
   /** When the job entered each state, in milliseconds. For a retried job, only the current state is known. */

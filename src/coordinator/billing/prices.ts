@@ -3,6 +3,7 @@ import { workMs } from '../scheduling/estimates.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { chunkPrice } from '../../market/pricing.ts'
 import { billingPolicy } from './policy.ts'
+import { suggestedAmount } from '../remedies.ts'
 
 /** Maximum chunk price: the submitter's limit, or four times the suggested tariff within the budget. */
 export function priceCeiling(job: Job, forMs = workMs(job)): bigint {
@@ -23,4 +24,19 @@ export function priceCeilingFor(state: CoordinatorState, job: Job, peer: string)
 /** A worker's expected chunk price in units, derived from its offer. */
 export function askedPrice(state: CoordinatorState, job: Job, { peer, offer }: WorkerView): bigint {
   return billingPolicy(state, job, peer).cost(chunkPrice(job.needs, workMs(job), offer?.priceLevel ?? 1000))
+}
+
+/** The end of a stall reason if bids were too high: a limit that admits most of them, with room for longer runs. */
+export function priceRemedy(state: CoordinatorState, job: Job): string {
+  const asked = [...job.live.explanations].flatMap(([peer, reasons]) => {
+    const [worker, outcome] = [state.workers.get(peer), job.live.outcomes.get(peer)]
+    if (worker === undefined || !reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')) return []
+    return outcome?.kind === 'too-dear'
+      ? priceCeilingFor(state, job, peer) + outcome.byUnits
+      : askedPrice(state, job, worker)
+  })
+  const median = asked.sort((a, b) => Number(a - b))[Math.floor((asked.length - 1) / 2)]
+  if (median === undefined) return ''
+  const price = median > priceCeiling(job) ? median : priceCeiling(job)
+  return `; to pay more: nightshift job update ${job.record.id} --max-price ${suggestedAmount(4n * price)}`
 }

@@ -276,7 +276,7 @@ function settleChunks(turn: Turn, job: Job, chunks: readonly Chunk[]): void {
 
 /** Records which workers' reputation a paid chunk relied on. See verification/pipeline/paid-results.ts. */
 export function notePaid({ self }: CoordinatorState, job: Job, chunk: Chunk): void {
-  const supporters = attemptsIn(chunk, 'SETTLED')
+  const supporters = chunk.reused?.by ?? attemptsIn(chunk, 'SETTLED')
   if (!isAdaptive(job) || supporters.some(({ worker, own }) => worker === self || own === true)) return
   for (const name of new Set(supporters.flatMap(supporter => [supporter.worker, hostOf(supporter)]))) {
     const paid = job.paidChunks.get(name)

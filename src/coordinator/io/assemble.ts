@@ -41,8 +41,26 @@ interface AssembleContext {
 
 /** Assembles the decided results and stores the output with its file list. Failed chunks contribute no files. */
 export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSignal): Promise<Assembled> {
+  const { record } = job
+  return await assembleResults(io, job, resultSet(io, job), signal, async files => {
+    // the user may be downloading results that are also output files
+    await grantContentAccess(io, record, 'kept', files)
+    await io.blobs.sync()
+    await writeOutputs(io, record.id, files, signal)
+  }).catch((error: unknown) => {
+    throw withRetryHint(error, record.id)
+  })
+}
+
+/** Runs the job's assembler. Its files are protected from garbage collection until `keep` has recorded them. */
+export async function assembleResults(
+  io: CoordinatorIo,
+  job: Job,
+  results: ResultSet,
+  signal: AbortSignal,
+  keep: (files: readonly JobOutputFile[]) => Promise<void>
+): Promise<Assembled> {
   const { id, user, spec } = job.record
-  const results = resultSet(io, job)
   const engine = 'block' in spec.assembler ? spec.assembler.block : engineOf(spec.assembler.builtin)
   const { bytes, listBytes, resultBytes } = await sizeOf(results, signal)
   // other assemblers keep no result list, or keep it in a subprocess
@@ -56,13 +74,8 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
     if ('assemble' in engine) await assembleBuiltin(io, job, engine, { ...results, bytes }, outputs, context)
     else await assembleInSandbox(io, job, engine, results, outputs, context)
     const files = outputs.files()
-    // the user may be downloading results that are also output files
-    await grantContentAccess(io, job.record, 'kept', files)
-    await io.blobs.sync()
-    await writeOutputs(io, id, files, signal)
+    await keep(files)
     return { outputs: files.length, resultBytes, warnings: warnings.texts }
-  } catch (error) {
-    throw withRetryHint(error, id)
   } finally {
     release?.()
     outputs.end()
@@ -71,6 +84,7 @@ export async function assembleJob(io: CoordinatorIo, job: Job, signal: AbortSign
 
 function withRetryHint(error: unknown, jobId: string): unknown {
   if (!(error instanceof NightshiftError) || error.code !== 'NS_E_ENGINE_FAILED') return error
+  if (error.remedy.includes('nightshift job retry')) return error
   const hint = `the results are kept: "nightshift job retry ${jobId} --param assembler.NAME=VALUE" assembles again`
   return new NightshiftError(error.code, error.message, { remedy: `${error.remedy}; ${hint}` })
 }
@@ -123,7 +137,7 @@ function engineOf(name: string): Assembler | ProgramEngine {
   return engine
 }
 
-function resultSet(io: CoordinatorIo, job: Job): ResultSet {
+export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
   return {
     chunkCount: job.record.chunkCount,
     chunks: () => readResults(io, job),

@@ -30,6 +30,7 @@ import { readOutputs } from './content/output-list.ts'
 import { MIN_DEFAULT_CHUNK_BYTES } from './partition.ts'
 import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
 import { isAuthoritative } from '../verification/attempt-policy.ts'
+import { ignoresPosition } from '../../model/reuse.ts'
 
 /** The accepted job spec. Receipts are shared, so the input is reduced to counts and a hash. */
 export interface JobRecipe extends Omit<JobSpec, 'source' | 'dataSource' | 'dataDestination'> {
@@ -199,8 +200,22 @@ function lineOf(chunk: Chunk, { workers, batches }: Numbers, isChecked: boolean,
             paid: price.toString()
           }))
         }),
+    ...reusedFields(chunk),
     executions: chunk.epoch
   }
+}
+
+function reusedFields({ reused, value: accepted, risk = CERTAIN }: Chunk): Pick<ChunkLine, 'verified' | 'reused'> {
+  if (reused === undefined) return {}
+  const by = reused.by.map(({ worker, epoch, specHash, value, own, attestation }) => ({
+    worker,
+    epoch,
+    specHash,
+    ...(value === accepted ? {} : { resultHash: value }),
+    ...(own === true && attestation === '' ? { own } : {}),
+    attestation
+  }))
+  return { verified: { how: 'reused', groups: by.length, risk }, reused: { ...reused, by } }
 }
 
 function hadOtherLimits(spec: JobSpec, revision: number): boolean {
@@ -272,6 +287,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
       determinism: spec.app.manifest.determinism,
       specHash: textHash(JSON.stringify(task)),
+      ignoresPosition: ignoresPosition(spec.app.manifest),
       earlierSpecHashes: recipe.revisions?.map((_, revision) => taskHashOf(specOfRevision(spec, revision), chunks))
     }
   })

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { blobInputs, chunkFiles, noChunks } from '../../data/blocks/task-files.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { isolatedPartitioner } from '../../data/engines/process/engine-process.ts'
@@ -22,6 +23,7 @@ import type { StepContent } from './content/job-locks.ts'
 import { type EngineRun, processLimits, runEngine } from './run-engine.ts'
 import { scanInput } from './scan-input.ts'
 import { acquireUserPermit } from './user-permits.ts'
+import { postReusedResults } from './reuse.ts'
 
 /** Chunks in one event. */
 const EVENT_CHUNKS = 256
@@ -56,13 +58,23 @@ export async function partitionJob(io: CoordinatorIo, job: Job, run: number, sig
     signal.throwIfAborted()
     postPending()
     if (count === 0) throw noChunks('the partitioner made no chunk')
+    const notReused = await postReusedResults(io, job, { run, content, signal })
     const revisions = record.spec.revisions?.length ?? 0
     const task = await content.put(Buffer.from(JSON.stringify(taskOf(record.spec, count))), {
       maxBytes: LIMITS.specBytes
     })
     await io.blobs.sync()
     signal.throwIfAborted()
-    io.post({ kind: 'partitioned', jobId: record.id, run, task, revisions, usualBytes, warnings: warnings.texts })
+    io.post({
+      kind: 'partitioned',
+      jobId: record.id,
+      run,
+      task,
+      revisions,
+      notReused,
+      usualBytes,
+      warnings: warnings.texts
+    })
   } finally {
     content.close()
   }
@@ -82,7 +94,7 @@ export interface ChunkCount {
 
 /**
  * Counts the chunks for a plan. Runs a built-in partitioner and discards its output; a custom one is not run without
- * payment.
+ * payment. For a job that reuses results it also returns their hashes.
  * @param assumed chunk count for a custom partitioner
  */
 export async function countChunks(
@@ -90,7 +102,7 @@ export async function countChunks(
   { user, spec }: Pick<JobRecord, 'user' | 'spec'>,
   assumed: number | undefined,
   signal: AbortSignal
-): Promise<ChunkCount> {
+): Promise<ChunkCount & { readonly hashes?: readonly string[] }> {
   if ('block' in spec.partitioner) {
     const bytes = totalSize(spec.source)
     const count = assumed ?? 1
@@ -102,6 +114,23 @@ export async function countChunks(
     return { count, inputBytes: Math.ceil(bytes / count), exact: false, why }
   }
   let [count, size] = [0, 0]
+  const found: Omit<FileRef, 'size'>[] = []
+  const add = async (data: AsyncIterable<Uint8Array>, path = ''): Promise<void> => {
+    const hash = spec.reuse && createHash('sha256')
+    for await (const part of data) {
+      size += part.length
+      hash?.update(part)
+    }
+    if (hash !== undefined) found.push({ path, sha256: hash.digest('hex') })
+    checkCount(++count)
+  }
+  const counted = (chunks: typeof found) => ({
+    count,
+    inputBytes: Math.ceil(size / count),
+    exact: true,
+    // a plan does not fetch a remote input
+    ...(spec.reuse === undefined || spec.dataSource !== undefined ? {} : { hashes: chunks.map(({ sha256 }) => sha256) })
+  })
   const engine = builtinEngines.partitioner(spec.partitioner.builtin, spec.source)
   if (engine !== undefined && 'program' in engine) {
     const jobId = newJobId(io.random)
@@ -109,14 +138,11 @@ export async function countChunks(
     try {
       const source = await hashedSource(io, spec.source, content, signal)
       const run = { engine, jobId, user, spec: { ...spec, source }, signal, keepsLog: false }
-      await cutInSandbox(io, run, async ({ data }) => {
-        for await (const part of data) size += part.length
-        checkCount(++count)
-      })
+      await cutInSandbox(io, run, async ({ data, path }) => await add(data, path))
     } finally {
       io.locks.releaseJob(jobId)
     }
-    return { count, inputBytes: Math.ceil(size / count), exact: true }
+    return counted(found.length === 0 ? found : chunkFiles(found))
   }
   const release = await acquireUserPermit(io, `plan ${user}`, LIMITS.concurrentPlans, signal)
   try {
@@ -124,15 +150,12 @@ export async function countChunks(
     const scanned = await scanInput(io, { user, spec }, options)
     if (scanned !== undefined) [count, size] = [scanned.length, totalSize(scanned)]
     else
-      for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) {
-        for await (const part of chunk) size += part.length
-        checkCount(++count)
-      }
+      for await (const chunk of builtinChunks(io, { user, spec }, spec.partitioner.builtin, options)) await add(chunk)
   } finally {
     release()
   }
   if (count === 0) throw noChunks('the partitioner made no chunk')
-  return { count, inputBytes: Math.ceil(size / count), exact: true }
+  return counted(found)
 }
 
 function checkCount(count: number): void {
@@ -260,7 +283,10 @@ const MAX_DEFAULT_CHUNK_BYTES = 64 * 1024 ** 2
 /** Enough chunks for all slots to finish at about the same time. */
 const CHUNKS_PER_SLOT = 8
 
-function defaultChunkBytes({ state }: CoordinatorIo, { source }: JobSpec): number {
+function defaultChunkBytes({ state }: CoordinatorIo, { source, reuse }: JobSpec): number {
+  // the same boundaries, however the input and the pool have changed
+  const earlier = state.jobs.get(reuse?.job ?? '')?.record.usualBytes
+  if (earlier !== undefined) return earlier
   let slots = 0
   for (const { connected, offer } of state.workers.values()) slots += connected ? (offer?.slotsTotal ?? 0) : 0
   const share = Math.ceil(totalSize(source) / (CHUNKS_PER_SLOT * Math.max(1, slots)))

@@ -9,18 +9,18 @@ import { blobInputs, type EnvironmentInput } from '../../data/blocks/task-files.
 import { resultCheckerOf } from '../../model/block.ts'
 import { asNightshiftError } from '../../model/errors.ts'
 import { fileListProblem, type FileRef, resultHash } from '../../model/files.ts'
-import type { JobSpec } from '../../model/job.ts'
 import type { Reason } from '../../model/reasons.ts'
 import { type AttemptId, chunkTaskId, type FailureClass, type InputFile, taskId } from '../../model/task.ts'
 import type { ResultToCheck } from '../effects.ts'
 import type { ReferenceOutcome, ResultsChecked } from '../events.ts'
 import { hex } from '../../util/hex.ts'
-import { chunkSeed } from '../scheduling/leases.ts'
+import { chunkSeed } from '../scheduling/chunk-seed.ts'
 import { appLimits } from '../scheduling/task.ts'
 import type { Job, JobRecord } from '../job-state.ts'
 import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
 import { type BlockRun, runBlock } from './run-block.ts'
+import { ignoresPosition } from '../../model/reuse.ts'
 
 /** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
@@ -152,25 +152,23 @@ async function chunkTask(
     block: spec.app,
     input: { directory: 'TASK_DIR', files: await blobInputs([{ path: 'data.bin', ...input }], blobs) },
     output: 'TASK_RESULTS_DIR',
-    env: chunkEnvironment(job.record, index, spec.params.app),
+    env: chunkEnvironment(job.record, index, input.sha256),
     limits: appLimits(spec),
     images: spec.images
   }
 }
 
 /** The app's environment for a chunk, identical to a worker's. */
-export function chunkEnvironment(
-  { id, chunkCount, seed }: JobRecord,
-  chunk: number,
-  params: JobSpec['params']['app']
-): EnvironmentInput {
+export function chunkEnvironment(record: JobRecord, chunk: number, inputHash: string): EnvironmentInput {
+  const { id, chunkCount, spec } = record
   return {
     kind: 'app',
-    params,
+    params: spec.params.app,
     jobId: id,
     taskId: chunkTaskId({ jobId: id, chunk }),
     chunk,
     chunkCount,
-    seed: hex(chunkSeed(seed, chunk))
+    seed: hex(chunkSeed(record, chunk, inputHash)),
+    ...(ignoresPosition(spec.app.manifest) ? { hidesPosition: true } : {})
   }
 }

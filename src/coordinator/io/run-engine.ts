@@ -16,6 +16,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { runBlock, runQueuedForUser } from './run-block.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { changedDefaults } from '../../util/changed-defaults.ts'
+import { taskTimeoutRemedy } from '../remedies.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function preloadPrograms(): void {
@@ -78,7 +79,7 @@ export async function runEngine(
   if (outcome.ok) return
   run.signal.throwIfAborted()
   throw new NightshiftError('NS_E_ENGINE_FAILED', `the ${kind} ${engine.manifest.name} failed: ${outcome.message}`, {
-    remedy: `nightshift job logs ${jobId}`
+    remedy: outcome.code === 'TIMEOUT' ? taskTimeoutRemedy({ id: jobId, spec }) : `nightshift job logs ${jobId}`
   })
 }
 

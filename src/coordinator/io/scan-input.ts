@@ -21,6 +21,8 @@ export async function scanInput(
   options: Parameters<typeof isolatedScan>[4]
 ): Promise<readonly ChunkRef[] | undefined> {
   const { partitioner, source, params } = spec
+  // results are matched by the hashes of the chunks, which a scan does not compute
+  if (spec.reuse !== undefined) return undefined
   if ('block' in partitioner || !SCANNING.includes(partitioner.builtin)) return undefined
   const engine = builtinEngines.partitioner(partitioner.builtin, source)
   if (engine === undefined || 'program' in engine) return undefined

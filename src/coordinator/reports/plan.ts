@@ -28,6 +28,7 @@ import { votersAmong } from '../verification/collusion/votes.ts'
 import { toHundredths, scoreView, type ScoreView } from './explain.ts'
 import { type PlacementFailure, explainPlacementFailure } from './plan-obstacles.ts'
 import { type PlannedTime, plannedTime } from './time-left.ts'
+import type { ReuseView } from '../../model/reuse.ts'
 
 interface Band<T> {
   readonly low: T
@@ -59,6 +60,8 @@ interface PlannedWorker {
 export interface JobPlan {
   readonly placed: boolean
   readonly chunks: ChunkCount
+  /** prices and times are for the other chunks */
+  readonly reuse?: ReuseView
   /** chunk duration */
   readonly chunk: {
     readonly medianMs: number

@@ -28,6 +28,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
   const achieved = achievedConfidence(record)
   const rate = ratePerSecond(job, now)
   const etaMs = timeLeft(state, job, now)
+  const computed = record.verified - (record.reused ?? 0)
   const lost = viewLostTime(record)
   return {
     id: record.id,
@@ -41,6 +42,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ...(record.pausedAt === undefined ? {} : { isPaused: true }),
     ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
     ...(record.history === undefined ? {} : { history: record.history }),
+    ...reuseOf(record),
     settings: settingsOf(record),
     createdAt: record.createdAt,
     ...(record.endedAt === undefined ? {} : { endedAt: record.endedAt }),
@@ -54,7 +56,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       trust: record.spec.config.trust,
       checks: { ...record.checks, backtracked: record.checks.revoked },
       ...(achieved === undefined ? {} : { achieved }),
-      overhead: record.verified === 0 ? 0 : Math.round((record.executions / record.verified) * 100) / 100,
+      overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
     },
     warnings: warningsOf(record),
@@ -73,6 +75,10 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     outputs: record.outputs,
     ...(record.receipt === undefined ? {} : { receipt: record.receipt })
   }
+}
+
+function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<JobView, 'reuse'> {
+  return reuse === undefined ? {} : { reuse: { job: reuse.job, ...(notReused && { chunks: reused, notReused }) } }
 }
 
 /** Warnings for the owner of a job. */

@@ -1,6 +1,5 @@
 import { billingPolicy } from '../billing/policy.ts'
 import { isWarmApp } from '../../model/block.ts'
-import { createHash } from 'node:crypto'
 import type { WaitingJob } from '../../market/job-queue.ts'
 import { moveChunk } from '../../model/states.ts'
 import { attemptKey } from '../../model/task.ts'
@@ -30,6 +29,8 @@ import { LeaseCandidates } from './candidates.ts'
 import { poolFact } from './pool-scans.ts'
 import { grantCheckpoints } from '../checkpoints.ts'
 import { currentRevision } from './task.ts'
+import { chunkSeed } from './chunk-seed.ts'
+import { ignoresPosition } from '../../model/reuse.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -198,7 +199,8 @@ export function lease(
       spec: job.task === undefined ? undefined : refToWire(job.task.ref),
       input: refToWire(chunk.input),
       ...terms,
-      chunkSeed: chunkSeed(job.record.seed, chunk.index),
+      chunkSeed: chunkSeed(job.record, chunk.index, chunk.input.sha256),
+      ...(ignoresPosition(job.record.spec.app.manifest) ? { hidesPosition: true } : {}),
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       mayPause: true,
@@ -207,9 +209,4 @@ export function lease(
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})
     }
   })
-}
-
-/** 32 bytes, the same for every run of a chunk. */
-export function chunkSeed(jobSeed: string, chunk: number): Uint8Array<ArrayBuffer> {
-  return Uint8Array.from(createHash('sha256').update(`${jobSeed}/${chunk}`).digest())
 }

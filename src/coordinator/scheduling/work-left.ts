@@ -47,8 +47,8 @@ function usualRunMs(job: Job): number {
 
 /** A job's remaining machine time, including verification. */
 export function machineMsLeft(job: Job): number {
-  const { executions, verified } = job.record
-  const begun = verified + job.active.size
+  const { executions, verified, reused = 0 } = job.record
+  const begun = verified - reused + job.active.size
   const runs = begun === 0 ? plannedReplicas(job) : executions / begun
   return (pendingChunks(job) + job.active.size / 2) * runs * usualRunMs(job)
 }
@@ -83,12 +83,12 @@ export function queuedJobClaims(state: CoordinatorState, now: number): readonly 
 }
 
 export function pendingChunks(job: Job): number {
-  return job.needsAttempt.size + job.chunks.length - job.freshFrom
+  return job.needsAttempt.size + freshChunks(job)
 }
 
 /** Estimated leases needed for the pending chunks. */
 export function executionsWanted(job: Job): number {
-  return job.needsAttempt.size + (job.chunks.length - job.freshFrom) * plannedReplicas(job)
+  return job.needsAttempt.size + freshChunks(job) * plannedReplicas(job)
 }
 
 export function isPaused({ record }: Job): boolean {
@@ -106,7 +106,17 @@ export function isDormant(job: Job): boolean {
 }
 
 export function takeFreshChunk(job: Job): Chunk {
-  return job.chunks[job.freshFrom++] as Chunk
+  const chunk = job.chunks[job.freshFrom++] as Chunk
+  skipReused(job)
+  return chunk
+}
+
+export function skipReused(job: Job): void {
+  while (job.reusedAhead.delete(job.freshFrom)) job.freshFrom++
+}
+
+function freshChunks({ chunks, freshFrom, reusedAhead }: Job): number {
+  return chunks.length - freshFrom - reusedAhead.size
 }
 
 /** Backpressure: no fresh chunk is leased while this many await another worker. */

@@ -194,6 +194,8 @@ export interface EnvironmentInput {
   readonly chunkCount?: number | undefined
   /** equal for all attempts of a chunk, so that pseudo-random apps agree */
   readonly seed?: string | number | undefined
+  /** for an app that declares `ignores_position` */
+  readonly hidesPosition?: boolean | undefined
 }
 
 const PARAMS_VARIABLE = { app: 'APP_PARAMS', partitioner: 'PARTITIONER_PARAMS', assembler: 'ASSEMBLER_PARAMS' } as const
@@ -205,8 +207,10 @@ export function blockEnvironment(input: EnvironmentInput): Record<string, string
     JOB_ID: input.jobId,
     TASK_ID: input.taskId
   }
+  if (input.seed !== undefined) env['CHUNK_SEED'] = String(input.seed)
+  // a task's id ends in the number of its chunk
+  if (input.hidesPosition === true) return { ...env, TASK_ID: `t-${String(input.seed ?? 0).slice(0, 16)}` }
   if (input.chunk !== undefined) env['CHUNK_NUMBER'] = String(input.chunk)
   if (input.chunkCount !== undefined) env['CHUNK_COUNT'] = String(input.chunkCount)
-  if (input.seed !== undefined) env['CHUNK_SEED'] = String(input.seed)
   return env
 }

@@ -78,6 +78,9 @@ const job = object({
   ownUncounted: list(tuple([text, units])),
   chunkCount: number,
   usualBytes: optional(number),
+  reused: optional(number),
+  /** chunks by reason */
+  notReused: optional(opaque),
   partitionerWarnings: optional(list(text)),
   assemblerWarnings: optional(list(text)),
   failed: number,
@@ -126,6 +129,7 @@ const spec = object({
   dataDestination: optional(opaque),
   after: optional(list(text)),
   inputFrom: optional(text),
+  reuse: optional(object({ job: text, seed: text })),
   config: object({
     taskTimeout: number,
     jobTimeout: number,
@@ -141,6 +145,7 @@ const spec = object({
     estimate: optional(number),
     priority: optional(number),
     parallel: optional(number),
+    seed: optional(number),
     isolation: oneOf('container', 'namespaces', 'process'),
     isTestJob: boolean
   }),
@@ -245,6 +250,25 @@ const chunk = object({
   value: optional(text),
   risk: optional(number),
   storedAt: optional(number),
+  reused: optional(
+    object({
+      job: text,
+      chunk: number,
+      by: list(
+        object({
+          worker: text,
+          network: optional(text),
+          epoch: number,
+          leasedAt: number,
+          trusted: boolean,
+          own: flag,
+          specHash: text,
+          value: text,
+          attestation: text
+        })
+      )
+    })
+  ),
   quorum: number,
   disputed: optional(boolean),
   audit: auditor,
@@ -271,6 +295,7 @@ export const JOB_SCHEMAS = {
   outputs: list(object({ ...files.items.properties, isExecutable: flag })),
   list: files,
   result: files,
+  partial: files,
   cuts: opaque,
   removed: number,
   uncleaned: marker,

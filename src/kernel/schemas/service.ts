@@ -95,6 +95,7 @@ export const SERVICE_SCHEMAS = {
     files: optional(files),
     after: optional(list(text)),
     inputFrom: optional(text),
+    reuse: optional(text),
     isStarted: flag,
     jobBytes: optional(number)
   }),

@@ -68,6 +68,7 @@ export const WORKER_SCHEMAS = {
     charged: text,
     showAtOnce: flag,
     warm: flag,
+    hidesPosition: flag,
     priority: optional(number),
     mayPause: flag,
     checkpoints: object({ intervalMs: number, maxBytes: number, isMovable: boolean }),

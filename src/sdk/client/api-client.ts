@@ -98,8 +98,8 @@ export class ApiClient {
     ;(await this.#request('DELETE', path)).resume()
   }
 
-  async post<T>(path: string, body?: unknown): Promise<T> {
-    return await readJson<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), this.room())
+  async post<T>(path: string, body?: unknown, budget = this.room()): Promise<T> {
+    return await readJson<T>(await this.#request('POST', path, body === undefined ? {} : jsonOf(body)), budget)
   }
 
   async patch<T>(path: string, body: unknown): Promise<T> {

@@ -11,6 +11,7 @@ import { followJob, followLogs, type ReconnectOptions, watchJob } from './follow
 import type { JobClient } from './jobs-api.ts'
 import { checkOwner, makeDirectory } from '../../fs/ownership.ts'
 import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
+import type { PartialResult } from '../../model/partial-result.ts'
 
 /** A submitted job. Its streams survive disconnects and coordinator restarts. */
 export class JobHandle {
@@ -52,7 +53,13 @@ export class JobHandle {
   async results(signal?: AbortSignal): Promise<readonly ResultFile[]> {
     await this.wait(signal)
     const files = await this.#nightshift.jobs.outputs(this.id)
-    return files.map(file => new ResultFile(this.#nightshift, { ...file, path: defuseGitPath(file.path) }))
+    return files.map(file => this.#resultFile(file))
+  }
+
+  /** Returns what is finished so far without waiting, assembled if the assembler can do without the rest. */
+  async partialResults(): Promise<PartialResult<ResultFile>> {
+    const { files, ...rest } = await this.#nightshift.jobs.partial(this.id)
+    return { ...rest, files: files.map(file => this.#resultFile(file)) }
   }
 
   /** Aborts the job and releases its unspent budget. */
@@ -77,6 +84,10 @@ export class JobHandle {
   /** Continues the job after a failure, an abort or a partial result. Its accepted results are kept. */
   async retry(settings: JobSettings = {}): Promise<JobView> {
     return await this.#nightshift.jobs.retry(this.id, undefined, settings)
+  }
+
+  #resultFile(file: FileRef): ResultFile {
+    return new ResultFile(this.#nightshift, { ...file, path: defuseGitPath(file.path) })
   }
 
   #following(signal: AbortSignal | undefined): ReconnectOptions {

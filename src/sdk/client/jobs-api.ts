@@ -14,6 +14,7 @@ import { LIST_BUDGET_BYTES } from './response-budget.ts'
 import type { ApiClient } from './api-client.ts'
 import type { JobInput, PlanInput } from '../../api/routes/job-schemas.ts'
 import { CHANGEABLE_SETTINGS } from '../../model/job-history.ts'
+import type { PartialResult } from '../../model/partial-result.ts'
 
 export const LIST_PAGE_SIZE = 500
 
@@ -27,6 +28,20 @@ interface Reply {
 interface JobPage {
   readonly data: readonly Reply['job'][]
   readonly pagination: { readonly hasNext: boolean }
+}
+
+interface Listing {
+  readonly results: readonly (Omit<ResultFileRef & JobOutputFile, 'path' | 'size'> & Record<'name' | 'size', string>)[]
+}
+
+function filesIn({ results }: Listing, withModes: boolean): readonly (ResultFileRef & JobOutputFile)[] {
+  return results.map(({ name, size, sha256, changed, isExecutable }) => ({
+    path: checkRelativePath(name),
+    size: Number(size),
+    sha256,
+    ...(changed === true ? { changed } : {}),
+    ...(withModes && isExecutable === true ? { isExecutable } : {})
+  }))
 }
 
 const pathOf = (id: string, rest = ''): string => `/v1/computing/jobs/${encodeURIComponent(id)}${rest}`
@@ -62,6 +77,8 @@ export class Jobs {
   async submit(request: JobRequest): Promise<JobView> {
     // A coordinator of 0.3 would ignore both fields, and start the job at once.
     if ((request.after?.[0] ?? request.inputFrom) !== undefined) await this.predecessors([])
+    if ((request.reuse ?? request.config?.seed ?? request.config?.memoryMiB) !== undefined)
+      await this.#requireSteering()
     return requireStarted(await this.#client.post<Reply>('/v1/computing/jobs', { ...request, run: true }))
   }
 
@@ -110,16 +127,17 @@ export class Jobs {
    * @throws NS_E_PATH_UNSAFE on path traversal
    */
   async outputs(id: string, { withModes = false } = {}): Promise<readonly (ResultFileRef & JobOutputFile)[]> {
-    const { results } = await this.#client.get<{
-      results: readonly (Omit<ResultFileRef & JobOutputFile, 'path' | 'size'> & Record<'name' | 'size', string>)[]
-    }>(pathOf(id, '/results?links=false'), this.#client.room(LIST_BUDGET_BYTES))
-    return results.map(({ name, size, sha256, changed, isExecutable }) => ({
-      path: checkRelativePath(name),
-      size: Number(size),
-      sha256,
-      ...(changed === true ? { changed } : {}),
-      ...(withModes && isExecutable === true ? { isExecutable } : {})
-    }))
+    const path = pathOf(id, '/results?links=false')
+    return filesIn(await this.#client.get<Listing>(path, this.#client.room(LIST_BUDGET_BYTES)), withModes)
+  }
+
+  /** Has the coordinator assemble what a job has finished so far. Names are validated as in `outputs`. */
+  async partial(id: string): Promise<PartialResult> {
+    const { results, ...rest } = await this.#steer<Listing & Omit<PartialResult, 'files'>>(
+      id,
+      'partial-results?links=false'
+    )
+    return { ...rest, files: filesIn({ results }, true) }
   }
 
   /** Explains a job's state, with a breakdown of time and cost. */
@@ -158,13 +176,16 @@ export class Jobs {
   }
 
   async #steer<T>(id: string, action: string, body?: object): Promise<T> {
-    return await this.#client.post<T>(pathOf(id, `/${action}`), body).catch((cause: unknown) => {
-      if (!lacksRoute(cause)) throw cause
-      throw new NightshiftError('NS_E_USAGE', 'this coordinator is too old to steer jobs, seed them or reuse results', {
-        remedy: 'upgrade it',
-        cause
+    return await this.#client
+      .post<T>(pathOf(id, `/${action}`), body, this.#client.room(LIST_BUDGET_BYTES))
+      .catch((cause: unknown) => {
+        if (!lacksRoute(cause)) throw cause
+        throw new NightshiftError(
+          'NS_E_USAGE',
+          'this coordinator is too old to steer jobs, seed them or reuse results',
+          { remedy: 'upgrade it', cause }
+        )
       })
-    })
   }
 
   /** Coordinators up to 0.4 would ignore the newer fields of a request, so ask for a route that came with those. */

@@ -1,13 +1,14 @@
 import { existsSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import type { ApiClient } from '../client/api-client.ts'
-import type { JobRequest } from '../client/jobs-api.ts'
+import { type JobRequest, Jobs } from '../client/jobs-api.ts'
 import { uploadBlock } from '../client/uploads.ts'
 import type { BlockDirectory } from '../../data/blocks/block-directory.ts'
 import type { BlockKind } from '../../model/block.ts'
 import { holdsImage, imageTools, recipeOf } from '../images.ts'
 import { describeCodeInput } from './code-input.ts'
 import { sendableBlock, type SendOptions, uploadInput } from './sending.ts'
+import type { JobView } from '../../model/job.ts'
 
 export const BLOCK_KINDS = ['app', 'partitioner', 'assembler'] as const
 
@@ -44,8 +45,11 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   }
   if (job.config?.allowWasm !== true)
     for (const blockDir of dirs.values()) await provideImageOf(client, blockDir, options).catch(options.onImageError)
+  const repeated = await repeatedJob(client, job)
+  if (repeated?.partitioner === 'code') request.partitioner ||= 'code'
+  const trust = options.trust ?? repeated?.verification.trust
   const needsCopy = request.after?.[0] !== undefined
-  if (typeof input === 'string') request.files = await uploadInput(client, input, { ...options, needsCopy })
+  if (typeof input === 'string') request.files = await uploadInput(client, input, { ...options, trust, needsCopy })
   else if (input !== undefined) {
     const data = input instanceof Uint8Array ? Readable.from([input]) : input
     request.files = [{ path: 'data.bin', ...(await client.upload(data, options.signal)) }]
@@ -53,6 +57,11 @@ export async function buildJob(client: ApiClient, job: LocalJob, options: BuildO
   for (const [kind, blockDir] of dirs)
     request[kind] = `sha256:${(await uploadBlock(client, blockDir, false, options.signal)).hash}`
   return typeof input === 'string' ? await describeCodeInput(client, request, input, options.frontend) : request
+}
+
+/** The job that a request repeats. Its trust level and partitioner decide what is sent of the input. */
+async function repeatedJob(client: ApiClient, { reuse, app, templateId }: LocalJob): Promise<JobView | undefined> {
+  return reuse === undefined || app || templateId ? undefined : await new Jobs(client).get(reuse)
 }
 
 /** The id in `job:ID`. A file of that name takes precedence. */

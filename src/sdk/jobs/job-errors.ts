@@ -5,6 +5,7 @@ import type { JobView, JobError } from '../../model/job.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { saveInput } from '../results/job-files.ts'
 import type { Frontend } from '../frontend.ts'
+import { withLocalPaths } from './local-paths.ts'
 
 export interface JobInProgress {
   /** last known state */
@@ -25,17 +26,12 @@ export function placementError(job: JobView): JobError {
   }
 }
 
-/** A submitted job cannot be changed, so a higher price takes a new job. */
+/** The reason ends in the command that helps, if there is one. */
 function placementRemedy({ id, reason }: JobView): string {
-  if (reason?.code === 'PURSE_EMPTY')
-    return `"nightshift wallet topup AMOUNT", and it resumes automatically; or "nightshift job abort ${id}"`
-  if (reason?.code === 'MONTHLY_LIMIT')
-    return `have an administrator raise the limit, and it resumes automatically; or "nightshift job abort ${id}"`
-  if (reason?.code === 'BUDGET_EXHAUSTED') return `"nightshift job abort ${id}", and submit it again with more --budget`
-  return reason?.code === 'PRICE_TOO_HIGH'
-    ? 'wait for cheaper workers, it resumes automatically; ' +
-        `or "nightshift job abort ${id}", and submit it again with more --max-price`
-    : `add what is missing and it resumes automatically; or "nightshift job abort ${id}"`
+  const [command] = /nightshift (job|wallet|user) [^";]+/.exec(reason?.text ?? '') ?? []
+  if (command?.includes('&&') === true) return `add workers, or go on as a new job: ${command}`
+  const first = command === undefined ? 'add what is missing' : `run "${command}"`
+  return `${first}, and it resumes automatically; or "nightshift job abort ${id}", which keeps its results`
 }
 
 /**
@@ -43,13 +39,14 @@ function placementRemedy({ id, reason }: JobView): string {
  */
 export async function withDebugRemedy(
   frontend: Frontend,
-  { job, connect, isLocal, appDir = 'DIR' }: JobInProgress,
+  { job, connect, isLocal, appDir }: JobInProgress,
   signal: AbortSignal
 ): Promise<JobView> {
   const { error } = job
   if (error?.code !== 'NS_E_CHUNK_FAILED' || error.remedy === undefined) return job
-  const dir = quoted(appDir)
-  if (!isLocal) return { ...job, error: { ...error, remedy: error.remedy.replaceAll(' DIR', () => ` ${dir}`) } }
+  const dir = quoted(appDir ?? 'DIR')
+  if (!isLocal) return { ...job, error: { ...error, remedy: withLocalPaths(job.id, error.remedy, appDir) } }
+  const [limit] = /--(task-timeout|memory) \w+$/.exec(error.remedy) ?? []
   const client = await connect()
   const { tasks } = await client.get<{ tasks: readonly AttemptView[] }>(
     `/v1/computing/jobs/${job.id}/tasks?state=failed`
@@ -64,7 +61,8 @@ export async function withDebugRemedy(
     ([name, value]) => ` --param ${quoted(`${name}=${JSON.stringify(value)}`)}`
   )
   const remedy = [
-    `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again:`,
+    `chunk ${lost.chunk} is saved in ${out}; try the fixed app on it, then run the job again` +
+      `${limit === undefined ? '' : `, or add ${limit}`}:`,
     `nightshift app test ${dir} --input ${quoted(data)}${params.join('')}`
   ].join('\n    ')
   return { ...job, error: { ...error, remedy } }

@@ -7,6 +7,9 @@ export interface JobOptions {
   readonly input?: string
   /** jobs that must complete first */
   readonly after?: readonly string[]
+  /** the job whose results are taken over */
+  readonly reuse?: string
+  readonly seed?: number
   readonly hidden?: boolean
   /** the stored secret for an input or output URL */
   readonly secret?: string

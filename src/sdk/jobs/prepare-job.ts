@@ -1,4 +1,5 @@
-import { basename, join } from 'node:path'
+import { existsSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
 import { findCoordinator } from '../client/connect.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { JobRequest } from '../client/jobs-api.ts'
@@ -21,6 +22,7 @@ import { approveBuild, requireApproval } from '../approval/approve.ts'
 import { blockCapabilities, templateCapabilities } from '../approval/capabilities.ts'
 import { uploadBlock } from '../client/uploads.ts'
 import { refersToBlockDir } from './block-name.ts'
+import { localPathsOf } from './local-paths.ts'
 
 /** A job that was read and validated locally, but not uploaded yet. */
 export interface PreparedJob {
@@ -36,6 +38,12 @@ export interface PreparedJob {
 
 /** Reads and validates the template, blocks and parameters. */
 export async function prepareJob(frontend: Frontend, options: JobOptions): Promise<PreparedJob> {
+  if (options.reuse !== undefined && options.runsHere === true)
+    throw new NightshiftError('NS_E_USAGE', 'a cluster that is started for one job has no earlier job to reuse', {
+      remedy: 'leave out --local-cluster'
+    })
+  if (options.reuse !== undefined && (options.app ?? options.template) === undefined)
+    return await repeatedJob(frontend, options.reuse, options)
   const isStored = options.template !== undefined && !isTemplateFile(options.template)
   const named = options.template === undefined ? undefined : await loadTemplate(frontend, options.template, options)
   // A stored template is untrusted, so its block names never resolve to local directories.
@@ -62,6 +70,26 @@ export async function prepareJob(frontend: Frontend, options: JobOptions): Promi
     assembler: await blockOf(options.assembler, templateEngine(template?.assembler, file), 'assembler'),
     params: mergeParams(defaults, options.param ?? []),
     options
+  }
+}
+
+/** The coordinator fills in the empty names from the earlier job. A local input is read again where it was. */
+async function repeatedJob(frontend: Frontend, name: string, options: JobOptions): Promise<PreparedJob> {
+  const { id } = await (await findCoordinator(options.data)).jobs.get(name)
+  // the coordinator must not choose whose input is sent
+  const known = id.startsWith(name) || id.startsWith(`j-${name}`) ? localPathsOf(id) : {}
+  const input = options.input ?? (existsSync(known.input ?? '') ? known.input : undefined)
+  const hidden = options.hidden ?? (input !== undefined && resolve(input) === known.input ? known.hidden : undefined)
+  const engine = async (kind: 'partitioner' | 'assembler'): Promise<string | BlockDirectory> =>
+    options[kind] === undefined ? '' : await blockOrTag(frontend, options[kind], kind)
+  return {
+    template: undefined,
+    fromTemplate: `app and settings${input === options.input ? '' : `, and the input ${input}`}: from job ${id}`,
+    app: '',
+    partitioner: await engine('partitioner'),
+    assembler: await engine('assembler'),
+    params: mergeParams({ partitioner: {}, app: {}, assembler: {} }, options.param ?? []),
+    options: { ...options, reuse: id, input, hidden }
   }
 }
 
@@ -175,13 +203,14 @@ export async function uploadJob(
     files: [],
     input: dataSource === undefined ? input : undefined,
     after: options.after && [...options.after],
+    reuse: options.reuse,
     dataSource,
     dataDestination,
     config: {
       ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
       ...settingsOf(template, options),
       ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
-      ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial'])
+      ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial', 'seed'])
     }
   }
   return await buildJob(client, local, {
@@ -219,7 +248,7 @@ async function reportShadowedApp(
 function nameOf({ app, options }: PreparedJob): string {
   const appName = typeof app === 'string' ? app : app.block.manifest.name
   const { input = '-' } = options
-  if (input === '-') return appName
+  if (input === '-' || appName === '') return appName
   // The name appears in shared receipts, so drop the URL's credentials and signature.
   const url = /^https?:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
   return `${appName} on ${basename(url === undefined ? input : url.host + url.pathname)}`

@@ -13,6 +13,7 @@ import { checkOwner } from '../../fs/ownership.ts'
 import { approveForCluster } from '../approval/unsandboxed.ts'
 import type { Frontend } from '../frontend.ts'
 import { withTemporaryCluster, type TeardownEvents } from '../temporary-cluster.ts'
+import { localPathsOf, rememberPaths } from './local-paths.ts'
 
 /** Where a job runs. The default is the coordinator that `findCoordinator` finds. */
 export interface JobTarget {
@@ -103,6 +104,9 @@ async function submit(
   noteRemoteCoordinator(frontend, first)
   const blocks = [prepared.app, prepared.partitioner, prepared.assembler]
   await approveForCluster(frontend, blocks, isLocal ? undefined : first)
+  const { app, options } = prepared
+  const appDir = app === '' ? localPathsOf(options.reuse ?? '').app : typeof app === 'string' ? undefined : app.dir
+  if (!isLocal) rememberPaths(id, { ...options, app: appDir })
   if (prepared.options.input === '-') return await send(first)
   return await requestWithReconnect({ connect, signal, onAway }, send)
 }

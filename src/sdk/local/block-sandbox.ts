@@ -40,6 +40,7 @@ import { confirmUnsandboxed } from '../approval/unsandboxed.ts'
 import { saveBelow } from '../results/result-directory.ts'
 import { MIB } from '../../model/units.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
+import { ignoresPosition } from '../../model/reuse.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -168,7 +169,11 @@ export async function openBlockRunner(
         bundleKey: block.hash,
         input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
         output: IO_DIRECTORIES[kind].output,
-        env: blockEnvironment({ ...given.chunk, kind }),
+        env: blockEnvironment({
+          ...given.chunk,
+          kind,
+          hidesPosition: kind === 'app' && ignoresPosition(block.manifest)
+        }),
         extraInputs: given.extraInputs,
         isWarm: given.isWarm,
         limits,

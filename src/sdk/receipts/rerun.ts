@@ -9,7 +9,7 @@ import { isHiddenInBlock } from '../client/upload-filter.ts'
 import { readBlock, sandboxFile } from '../../data/blocks/block-directory.ts'
 import { validateParams } from '../../data/blocks/params.ts'
 import type { JobRecipe } from '../../coordinator/io/job-receipt.ts'
-import { chunkSeed } from '../../coordinator/scheduling/leases.ts'
+import { chunkSeed } from '../../coordinator/scheduling/chunk-seed.ts'
 import { specOfApp, taskOf } from '../../coordinator/scheduling/task.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
@@ -27,6 +27,7 @@ import { fileSha256, sha256Of } from '../../fs/file-hash.ts'
 import type { Frontend } from '../frontend.ts'
 import { approveOnce } from '../approval/approve.ts'
 import { networkCapabilities } from '../approval/capabilities.ts'
+import { hex } from '../../util/hex.ts'
 
 /** Where to find a job's app and input for a rerun. */
 export interface RerunSources {
@@ -116,7 +117,10 @@ export async function rerunChunks(
         sources.allowProcessIsolation === true
       )
       try {
-        for (const line of app.lines) await rerunChunk(frontend, runner, line, inputs.get(line.chunk), seed, problems)
+        for (const line of app.lines) {
+          const ofChunk = hex(chunkSeed({ seed, spec: app.recipe }, line.chunk, line.inputHash))
+          await rerunChunk(frontend, runner, line, inputs.get(line.chunk), ofChunk, problems)
+        }
       } finally {
         await runner.close()
       }
@@ -151,7 +155,7 @@ async function rerunChunk(
     return
   }
   frontend.say(`running chunk ${line.chunk} again`)
-  const result = await runner.run(line, input, Buffer.from(chunkSeed(seed, line.chunk)).toString('hex'))
+  const result = await runner.run(line, input, seed)
   if (result !== line.resultHash)
     problems.add(
       `chunk ${line.chunk}`,
@@ -302,14 +306,15 @@ async function openRunner(
       { remedy: 'load the image with the digest the receipt names' }
     )
   }
-  const run = async ({ chunk }: ChunkLine, { size, hostPath }: ChunkInput, seed: string): Promise<string> => {
+  const run = async ({ chunk, reused }: ChunkLine, { size, hostPath }: ChunkInput, seed: string): Promise<string> => {
     const files: FileRef[] = []
+    const jobId = reused?.job ?? statement.job
     const outcome = await runner.run({
       input: [{ path: 'data.bin', size, content: { hostPath } }],
       chunk: {
         params: recipe.params.app,
-        jobId: statement.job,
-        taskId: chunkTaskId({ jobId: statement.job, chunk }),
+        jobId,
+        taskId: chunkTaskId({ jobId, chunk }),
         chunk,
         chunkCount: statement.chunks,
         seed

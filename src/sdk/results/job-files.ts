@@ -16,6 +16,7 @@ import type { Frontend } from '../frontend.ts'
 import type { JobView } from '../../model/job.ts'
 import { jobEnded } from '../../model/states.ts'
 import { symlinkRedirectError } from '../../fs/symlink-exposure.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** Saves a chunk's input as data.bin and params.json, the layout of an app's `example` directory. */
 export async function saveInput(
@@ -44,8 +45,8 @@ export async function downloadInput(
   if (!input.isHere)
     throw new NightshiftError(
       'NS_E_BLOB_MISSING',
-      `the data of chunk ${chunk} is gone: chunks are deleted when a job completes or is aborted`,
-      { remedy: `a failed job keeps them until it is removed; "nightshift job get ${jobId}" fetches the output` }
+      `the data of chunk ${chunk} is gone: chunks are deleted when a job completes`,
+      { remedy: `a failed or aborted job keeps them; "nightshift job get ${jobId}" fetches the output` }
     )
   await backUpIfDifferent(frontend, join(await ensureOutputSubdir(dir, '.'), 'data.bin'), input.sha256)
   await downloadFiles(
@@ -126,7 +127,8 @@ export async function saveJob(frontend: Frontend, client: Nightshift, job: JobVi
   if (!jobEnded(job.state))
     throw new NightshiftError('NS_E_JOB_STATE', `job ${job.id} is ${job.state.toLowerCase()}: it has no result yet`, {
       remedy:
-        `"nightshift job wait ${job.id} --out DIR" waits for it; ` +
+        `"nightshift job wait ${job.id} --out ${quoted(join(out, 'outputs'))}" waits for it; ` +
+        `"nightshift job get ${job.id} --partial" fetches what is finished; ` +
         `"nightshift job logs ${job.id}" shows what its tasks printed so far`
     })
   const [outputs, logDir] = [await subdirectory(out, 'outputs'), await subdirectory(out, 'logs')]

@@ -15,6 +15,7 @@ import {
   LONG_LISTS,
   LOOSE,
   OUTPUTS,
+  PARTIAL_OUTPUTS,
   RESULTS,
   TAGS,
   TASK_SPECS,
@@ -58,7 +59,7 @@ export async function removeJobContent(io: CoordinatorIo, jobs: readonly Job[], 
       await markUploadsUsed(io, user, spec.source, createdAt)
       await revokeContentAccess(io, id, signal, 'piece')
       await deleteContent(io, intermediatesOf(io, id, spec.source), used, signal, createdAt)
-      await deleteRecords(io, LONG_LISTS, id, signal)
+      for (const records of [LONG_LISTS, PARTIAL_OUTPUTS]) await deleteRecords(io, records, id, signal)
       if (!keeping.has(record)) {
         await revokeContentAccess(io, id, signal, 'result')
         await deleteRecords(io, RESULTS, id, signal)
@@ -208,7 +209,7 @@ export async function eraseRemovedJobs(io: CoordinatorIo, signal: AbortSignal): 
       await deleteContent(io, intermediatesOf(io, id, source), used, signal)
       await deleteContent(io, listedOutputs(store, id), used, signal)
       await io.logs.remove(id)
-      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS])
+      for (const records of [RESULTS, LONG_LISTS, CHUNKS, BATCHES, OUTPUTS, PARTIAL_OUTPUTS])
         await deleteRecords(io, records, id, signal)
       await store.batch([UNCLEANED, CUTS, OUTPUTS, TASK_SPECS, JOB_SPECS].map(records => records.delete(id)))
       io.log.info({ job: id }, 'a job was removed')
@@ -254,7 +255,7 @@ async function deleteContent(
   await flush()
 }
 
-async function deleteRecords(
+export async function deleteRecords(
   { store }: CoordinatorIo,
   records: Pick<Collection<unknown>, 'entries' | 'delete'>,
   id: string,
@@ -296,7 +297,7 @@ async function* intermediatesOf(
     for (const { epoch, result } of attempts)
       yield* (result?.isLong === true ? await LONG_LISTS.get(store, [id, index, epoch]) : result?.files) ?? []
   }
-  for await (const files of RESULTS.values(store, id)) yield* files
+  for (const lists of [RESULTS, PARTIAL_OUTPUTS]) for await (const files of lists.values(store, id)) yield* files
 }
 
 /** Whether a job completed with failed chunks. */

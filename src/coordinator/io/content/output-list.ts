@@ -5,7 +5,7 @@ import { OUTPUTS } from '../../tables.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
 
 /** A full list can take hundreds of megabytes, and the database holds several copies of a record while handling it. */
-const FILES_PER_RECORD = 1000
+export const FILES_PER_RECORD = 1000
 
 /**
  * Writes a job's output list. It takes effect once the job record has the file count.

@@ -61,7 +61,12 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
     if (known?.state !== 'DECIDED' || known.epoch !== chunk.epoch) continue
     const supporters = attemptsIn(chunk, 'SETTLED')
     const isDoubted = (name = ''): boolean => record.doubted?.includes(name) === true
-    if (!supporters.some(({ worker, network }) => isDoubted(worker) || isDoubted(network))) continue
+    if (!(chunk.reused?.by ?? supporters).some(({ worker, network }) => isDoubted(worker) || isDoubted(network)))
+      continue
+    if (chunk.reused !== undefined) {
+      restartReusedChunk(turn, job, chunk)
+      continue
+    }
     const { credible, risk, isEnough } = weighSupport(turn.state, job, chunk, supporters, turn.now)
     const isAlone = supporters.length === 1
     record.risk -= chunk.risk ?? 0
@@ -74,6 +79,14 @@ export function onPaidRead(turn: Turn, job: Job, read: readonly Chunk[]): void {
       turn.saveChunk(job, chunk)
     }
   }
+}
+
+function restartReusedChunk(turn: Turn, job: Job, chunk: Chunk): void {
+  const { record } = job
+  record.risk -= chunk.risk ?? 0
+  record.reused = (record.reused ?? 1) - 1
+  record.notReused = { ...record.notReused, HOST_CAUGHT: (record.notReused?.HOST_CAUGHT ?? 0) + 1 }
+  restartPaidChunk(turn, job, chunk, [])
 }
 
 /** @param credible attempts whose workers may rerun the chunk; the others' hosts may not */

@@ -1,0 +1,52 @@
+// A job takes over results while it is PARTITIONING. They count as decided and cost nothing. Like its own paid results,
+// they run again if a host that they rest on is caught before the job ends.
+import { jobFinal } from '../../model/states.ts'
+import { notePaid } from '../billing/settlement.ts'
+import type { CoordinatorEvent } from '../events.ts'
+import type { Chunk, Job, JobRecord } from '../job-state.ts'
+import { resetChunk } from '../scheduling/attempts.ts'
+import { RESULTS } from '../tables.ts'
+import type { Turn } from '../turn.ts'
+
+export function adoptResults(
+  turn: Turn,
+  job: Job,
+  { run, results }: Extract<CoordinatorEvent, { kind: 'reused' }>
+): void {
+  const { record } = job
+  if (record.state !== 'PARTITIONING' || run !== job.partitions) return
+  for (const { index, files, ...result } of results) {
+    const chunk: Chunk = { ...(job.chunks[index] as Chunk), ...result, state: 'DECIDED' }
+    job.chunks[index] = chunk
+    turn.saveChunk(job, chunk)
+    turn.write(RESULTS.put([record.id, index], files))
+    record.verified++
+    record.decided++
+    record.reused = (record.reused ?? 0) + 1
+    record.risk += result.risk
+    notePaid(turn.state, job, chunk)
+  }
+}
+
+/** Undoes the adoptions of a partitioning that did not finish. */
+export function discardReused(turn: Turn, job: Job): void {
+  const { record, chunks } = job
+  if (record.reused === undefined) return
+  for (const chunk of chunks.filter(({ state }) => state === 'DECIDED')) {
+    const pending = resetChunk(job, chunk)
+    chunks[chunk.index] = pending
+    turn.saveChunk(job, pending)
+    turn.write(RESULTS.delete([record.id, chunk.index]))
+  }
+  Object.assign(record, { verified: 0, decided: 0, risk: 0 })
+  delete record.reused
+  job.paidChunks.clear()
+}
+
+/** A job's receipt discloses the seed that it took over, which may also draw the audits of a retry of the other job. */
+export function noteSharedSeed(turn: Turn, { spec: { reuse } }: JobRecord): void {
+  const earlier = turn.state.jobs.get(reuse?.job ?? '')
+  if (earlier === undefined || earlier.record.seed !== reuse?.seed || jobFinal(earlier.record)) return
+  earlier.record.areLotsKnown = true
+  turn.saveJob(earlier)
+}
