@@ -21,6 +21,9 @@ class ExecutorSettings(ExecutorSettingsBase):
             "help": "Directories that rules may write to, besides the working directory and those of their outputs.",
             "nargs": "+",
             "type": str,
+            # Without these, Snakemake applies the type to the whole list.
+            "parse_func": list,
+            "unparse_func": list,
             "metavar": "DIR",
         },
     )

@@ -9,7 +9,8 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.real import RealExecutor
 from snakemake_interface_executor_plugins.settings import ExecMode, SharedFSUsage
 
-from . import _rules
+from . import _rules, _spawned
+from ._advice import for_snakemake
 from ._rules import Job
 from ._steps import Ending, StepProcess
 
@@ -26,10 +27,12 @@ class Executor(RealExecutor):
             raise WorkflowError("--immediate-submit does not work with nightshift: Snakemake must wait for its jobs")
         if self.workflow.storage_settings.shared_fs_usage != SharedFSUsage.all():
             raise WorkflowError("with nightshift every job sees this machine's files: leave out --shared-fs-usage")
-        self._writable = {os.path.realpath(path) for path in getattr(self.executor_settings, "write", None) or []}
+        given = getattr(self.executor_settings, "write", None) or []
+        self._writable = {os.path.realpath(os.path.expanduser(path)) for path in given}
         for path in self._writable:
             if not os.path.isdir(path):
                 raise WorkflowError(f"--nightshift-write: {path} is not a directory")
+        self._digests = _spawned.digests_of(self.workflow)
         self._steps: StepProcess | None = None
         self._numbers = itertools.count(1)
         self._active: dict[int, SubmittedJobInfo] = {}
@@ -44,6 +47,8 @@ class Executor(RealExecutor):
         argv = _rules.shell_command(job, self.workflow)
         if argv is None:
             argv = ["/bin/sh", "-c", self.format_job_exec(job)]
+            env |= _spawned.variables_for(job, self._digests)
+            directories |= _rules.snakemake_directories(job, self.workflow)
         else:
             env |= _rules.shell_variables(job)
         seq = next(self._numbers)
@@ -53,6 +58,7 @@ class Executor(RealExecutor):
             "env": env,
             "inputPaths": _rules.outside_inputs(job, self.workflow),
             "outputDirectories": list(directories),
+            "logFiles": [os.path.realpath(path) for member in _rules.members(job) for path in member.log],
             **_rules.needs(job),
         }
         if self._steps is None:
@@ -69,7 +75,7 @@ class Executor(RealExecutor):
         self.shutdown()
 
     def _notify(self, text: str) -> None:
-        self.logger.info(f"nightshift: {text}")
+        self.logger.info(f"nightshift: {for_snakemake(text)}")
 
     def _report(self, ending: Ending) -> None:
         submitted = self._active.pop(ending.seq)
@@ -78,7 +84,7 @@ class Executor(RealExecutor):
             self.report_job_success(submitted)
             return
         place = f" on {ending.machine}" if ending.machine else ""
-        message = f"failed{place}: {ending.problem or f'exit code {ending.exit_code}'}"
+        message = f"failed{place}: {for_snakemake(ending.problem or f'exit code {ending.exit_code}')}"
         if not self.workflow.output_settings.show_failed_logs:
             logs = [path for member in _rules.members(submitted.job) for path in member.log]
             message += "".join(map(_log_tail, logs))
@@ -90,6 +96,10 @@ class Executor(RealExecutor):
     def cores(self) -> int | str:
         cores: int | None = self.workflow.resource_settings.cores
         return "all" if cores is None or cores == sys.maxsize else cores
+
+    def format_job_exec(self, job: Job) -> str:
+        python, line = self.get_python_executable(), str(super().format_job_exec(job))
+        return line.replace(f"{python} -m snakemake", f"{python} -c {shlex.quote(_spawned.COMMAND)}", 1)
 
     def get_job_args(self, job: Job, **kwargs: Any) -> str:
         # With "all", the job would take its number of threads from the machine, and not from its reservation.
@@ -105,7 +115,9 @@ class Executor(RealExecutor):
         return f"cd {shlex.quote(self.workflow.workdir_init)}"
 
     def additional_general_args(self) -> str:
-        return "--quiet progress rules host"
+        # Snakemake does not pass on a --cache that names no rules.
+        cache = self.workflow.workflow_settings.cache
+        return f"{'--cache ' if cache is not None and not cache else ''}--quiet progress rules host"
 
 
 def _log_tail(path: str) -> str:

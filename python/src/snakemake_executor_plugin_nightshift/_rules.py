@@ -3,6 +3,7 @@
 Snakemake imports plugins while it starts, so its own modules are imported only when they are used.
 """
 
+import contextlib
 import math
 import os
 import re
@@ -69,6 +70,28 @@ def create_output_directories(job: Job) -> set[str]:
     for directory in directories:
         os.makedirs(directory, exist_ok=True)
     return {os.path.realpath(directory) for directory in directories}
+
+
+def snakemake_directories(job: Job, workflow: Any) -> set[str]:
+    """The real paths of the temporary, shadow and cache directories that Snakemake uses for a job."""
+    paths = []
+    for member in members(job):
+        if member.is_shadow:
+            paths.append(workflow.persistence.shadow_path)
+        if member.rule.cache and member.rule.cache.output and hasattr(workflow.output_file_cache, "path"):
+            paths.append(workflow.output_file_cache.path)
+        if _is_default(member.rule, "tmpdir"):
+            continue
+        # `member.resources` leaves this one to the machine that runs the job.
+        resources = member.rule.expand_resources(
+            member.wildcards_dict, member.input, member.attempt, skip_evaluation=set()
+        )
+        tmpdir = resources.get("tmpdir")
+        if tmpdir and tmpdir not in (tempfile.gettempdir(), "/tmp", "/var/tmp", "/dev/shm", "<TBD>"):
+            with contextlib.suppress(OSError):  # The job reports that itself.
+                os.makedirs(tmpdir, exist_ok=True)
+                paths.append(tmpdir)
+    return set(map(os.path.realpath, paths))
 
 
 def shell_command(job: Job, workflow: Any) -> list[str] | None:

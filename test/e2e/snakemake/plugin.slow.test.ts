@@ -14,6 +14,8 @@ const PRELUDE = `${WITH_SNAKEMAKE}
 fixtures=$checkout/test/e2e/snakemake
 await() { for _ in $(seq 2400); do eval "$1" && return; sleep 0.1; done; echo "never true: $1"; }`
 const TROUBLES = 'snakemake --executor nightshift -j 16 -s "$fixtures/troubles.smk"'
+const PLACES = 'snakemake --executor nightshift -j 16 -s "$fixtures/places.smk"'
+const FLAGS_OF_MAP = / --(memory|in-place|checkpoint|write)\b/
 
 async function run(cwd: string, script: string) {
   return await machines.run(`${PRELUDE}\n${script}`, { cwd })
@@ -51,6 +53,53 @@ it('limits a rule to its mem_mb, and runs none without the GPU that it needs', a
   expect(code).toBe(1)
   expect(stderr).toContain('525 MiB')
   expect(stderr).toContain('NS_E_NOT_PLACED')
+  expect(stderr).toMatch(/raise mem_mb[^]*reached step 2/)
+  expect(stderr).not.toMatch(FLAGS_OF_MAP)
+  expect((await run('resources', 'ls; cat logs/*')).stdout).toBe('logs\nreached step 2\n')
+})
+
+it('lets rules write where --nightshift-write says, and recommends it', async () => {
+  const refused = await run('write', `mkdir -p ~/one ~/'t wo' ~/.cache/tool; ${PLACES} elsewhere`)
+  expect(refused.code).toBe(1)
+  expect(refused.stderr).toContain('--nightshift-write DIR')
+  expect(refused.stderr).not.toMatch(FLAGS_OF_MAP)
+  const { stdout, stderr } = await run(
+    'write',
+    `${PLACES} elsewhere --nightshift-write ~/one '../t wo' ~/.cache/tool
+    mkdir profile; echo 'nightshift-write: [~/one, ~/t wo, ~/.cache/tool]' >profile/config.yaml
+    ${PLACES} elsewhere --profile ./profile
+    cat ~/one/x ~/'t wo'/x ~/.cache/tool/x | wc -l`
+  )
+  expect(stdout, stderr).toBe('6\n')
+})
+
+it.each([
+  ['--nightshift-write missing', '/missing is not a directory'],
+  ['--immediate-submit --notemp', '--immediate-submit'],
+  ['--shared-fs-usage input-output persistence', '--shared-fs-usage']
+])('refuses %s', async (options, named) => {
+  expect(await run('refused', `${PLACES} elsewhere ${options}`)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining(named)
+  })
+})
+
+it("lets rules write to Snakemake's temporary, shadow and cache directories", async () => {
+  const { stdout, stderr } = await run(
+    'own-directories',
+    `mkdir ~/outputs; export SNAKEMAKE_OUTPUT_CACHE=~/outputs
+    ${PLACES} temporary shadowed cached-1.txt --shadow-prefix ~/shadows --cache
+    ${PLACES} cached-2.txt --cache cached
+    cat temporary.txt shadowed.txt cached-*; sort ~/outputs/*`
+  )
+  expect(stdout, stderr).toMatch(/^\S+\/scratch\/tmp\S+\n\S+\/shadows\/shadow\/\S+\n1\n2\n1\n2\n$/)
+  expect(stderr).not.toContain('another value')
+})
+
+it('passes a wildcard with a comma, and names a variable that differs when the Snakefile is read again', async () => {
+  const { stdout, stderr } = await run('again', `${PLACES} timed-a,b.txt --config random=1; cat timed-a,b.txt`)
+  expect(stdout, stderr).toBe('a,b\n')
+  expect(stderr).toMatch(/nightshift: .* for RUN;/)
 })
 
 it('kills its rules on Ctrl-C, and leaves none of their outputs', async () => {

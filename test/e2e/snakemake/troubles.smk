@@ -22,9 +22,12 @@ rule second_attempt:
 rule greedy:
     output:
         "greedy.txt",
+    log:
+        "logs/greedy.log",
     resources:
         mem_mb=550,
     shell:
+        "echo reached step $((1 + 1)) | tee {output} >{log}; "
         "head -c 700M /dev/zero | python -c 'import sys, time; kept = sys.stdin.buffer.read(); time.sleep(600)'"
 
 
