@@ -149,3 +149,76 @@ def test_a_script_for_release_0_3_gets_a_copy_for_each_call(
             print(*map(list, zip(*pool.map(work, range(3)))))
         """
     assert run_script(tmp_path, script) == f"{expected} {expected} [2, 3, 4]\n"
+
+
+def test_a_global_that_is_assigned_again_is_fresh(tmp_path: Path) -> None:
+    script = """
+        import nightshift
+        class Box: seen = []
+        total = calls = 0
+        def work():
+            global total, model, calls
+            total, model, calls = total + 1, model or rate, calls + 1
+            Box.seen.append(0)
+            return memo.setdefault("key", 10 * rate), model, total, len(Box.seen), calls
+        def reset():
+            global model
+            model = None
+        with nightshift.Executor(1) as pool:
+            for rate in 1, 2, 2:
+                memo, total, Box.seen = {}, 0, []
+                reset()
+                if rate > 5: calls = 0
+                print(*[pool.submit(work).result() for _ in range(2 + total + calls)][-1])
+            del total
+            total = 0
+            print(pool.submit(work).result()[2], end=" ")
+            total = 0
+            print(pool.submit(work).result()[2])
+        """
+    assert run_script(tmp_path, script) == "10 1 2 2 2\n20 2 2 2 4\n20 2 2 2 6\n1 1\n"
+
+
+@pytest.mark.parametrize("release", ["", "0.3"])
+@pytest.mark.parametrize(
+    ("target", "named"),
+    [
+        ("Box.items", "Box.items"),
+        pytest.param("default", "work.__defaults__", marks=pytest.mark.slow),
+        pytest.param("work.items", "work.items", marks=pytest.mark.slow),
+        pytest.param("box.own['list']", "box", marks=pytest.mark.slow),
+        pytest.param("imported", "imported", marks=pytest.mark.slow),
+    ],
+)
+def test_what_calls_share_is_named_once_or_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, target: str, named: str
+) -> None:
+    monkeypatch.setenv("NIGHTSHIFT_COMPAT", release)
+    (tmp_path / "config.py").write_text("imported = []")
+    script = f"""
+        import nightshift
+        from config import imported
+        class Box: items = []
+        def work(n, default=[]):
+            {target}.append(n)
+            return len({target})
+        box, work.items = Box(), []
+        box.own = dict(list=[])
+        with nightshift.Executor(1) as pool:
+            print(*pool.map(work, range(3)))
+        """
+    stdout, stderr = start_script(tmp_path, script).communicate()
+    assert stdout == ("1 1 1\n" if release else "1 2 3\n"), stderr
+    notices = [line for line in stderr.splitlines() if "NIGHTSHIFT_COMPAT=0.3" in line]
+    assert [f" {named}," in line for line in notices] == ([] if release else [True])
+
+
+def test_an_untested_python_gets_one_warning(tmp_path: Path) -> None:
+    script = """
+        import nightshift._versions
+        nightshift._versions.NEWEST_TESTED_PYTHON = (3, 9)
+        for _ in range(2): nightshift.Executor().terminate_workers()
+        """
+    process = start_script(tmp_path, script)
+    assert process.communicate()[1].count("Python 3.9") == 1
+    assert process.returncode == 0

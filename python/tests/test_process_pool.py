@@ -1,7 +1,8 @@
 """Runs each of programs/ under ProcessPoolExecutor and under the executor.
 
 A program prints the same as with fork or with spawn, and gets no warning. One that starts with "# Names X." may
-differ, but must then get a warning or an error that contains X.
+differ, but must then get a warning or an error that contains X. With "# Carries over X.", it gets the notice that calls
+share X. "# Needs Python 3.N." skips it on earlier versions; `scripts/test-python --python newest` runs them all.
 """
 
 import os
@@ -39,15 +40,21 @@ def cases() -> list[object]:
 
 @pytest.mark.parametrize(("program", "placement"), cases())
 def test_as_in_a_process_pool(request: pytest.FixtureRequest, program: Path, placement: str, tmp_path: Path) -> None:
+    text = program.read_text()
+    if (needed := re.search(r"# Needs Python 3\.(\d+)", text)) and sys.version_info.minor < int(needed[1]):
+        pytest.skip(needed[0])
     request.getfixturevalue("desktop" if placement == "remote" else "cluster")
     expected = run(program, "fork", tmp_path)
     assert expected.returncode == 0, expected.stderr
     actual = run(program, placement, tmp_path)
     messages = re.findall(r"^(?:nightshift: |nightshift\._errors\.\w+Error: ).*", actual.stderr, re.MULTILINE)
-    if named := re.match(r"# Names (.*)\.\n", program.read_text()):
+    if named := re.match(r"# Names (.*)\.\n", text):
         assert any(named[1] in message for message in messages), actual.stderr
         return
     assert actual.returncode == 0, actual.stderr
-    assert [message for message in messages if "desktop: " not in message] == []
+    messages = [message for message in messages if "desktop: " not in message]
+    if carried := re.search(r"# Carries over (.*)\.\n", text):
+        assert re.search(rf" ({carried[1].replace(' or ', '|')}), .*NIGHTSHIFT_COMPAT=0\.3", messages.pop())
+    assert messages == []
     if actual.stdout != expected.stdout:
         assert actual.stdout == run(program, "spawn", tmp_path).stdout

@@ -17,6 +17,7 @@ from ._endpoint import find_local
 from ._errors import NightshiftError
 from ._output import Progress
 from ._pickling import Invocation
+from ._versions import warn_of_untested_python
 
 MAX_WORKERS = 512
 MAX_NAME_BYTES = 80
@@ -89,6 +90,7 @@ class Executor(concurrent.futures.Executor):
                 "a call cannot create an executor, because it could wait forever for the slot that it holds",
                 "use a thread or process pool inside calls, and create no executor while a module is imported",
             )
+        warn_of_untested_python()
         options = {
             "parallel": None if max_workers is None else operator.index(max_workers),
             "cores": None if cores is None else float(cores),
@@ -133,6 +135,10 @@ class Executor(concurrent.futures.Executor):
         """Shuts down at once. Waiting calls are cancelled, and running ones fail with BrokenExecutorError."""
         self._dispatcher.terminate()
         self._dispatcher.join()
+
+    def terminate_workers(self) -> None:
+        """The same as `kill_workers`. A process pool has both since Python 3.14."""
+        self.kill_workers()
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None

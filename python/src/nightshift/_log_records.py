@@ -62,9 +62,10 @@ class RecordReader:
 
     def _deliver(self, record: logging.LogRecord, handled: list[str]) -> None:
         if record.name == "nightshift":  # Each interpreter says the same.
-            if record.msg in self._seen_warnings:
+            topic = getattr(record, "topic", record.msg)
+            if topic in self._seen_warnings:
                 return
-            self._seen_warnings.add(record.msg)
+            self._seen_warnings.add(topic)
         logger = logging.getLogger(record.name)
         if logger.disabled or not logger.filter(record):
             return

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from ._definitions import DISPATCH_REGISTRY, set_attribute
 from ._fingerprint import Fingerprint
+from ._lazy_imports import is_lazy_import
 from ._needs import Needs
 from ._pickling import VariablePickler
 from ._reducers import is_generator, is_single_dispatch
@@ -252,6 +253,8 @@ def _variables(owner: Any, path: Name) -> Iterator[tuple[Name, object]]:
     for key, value in dict(object.__getattribute__(owner, "__dict__")).items():
         name, kind = (*path, key), type(value)
         if not isinstance(key, str) or not key.isidentifier() or value is sys.modules.get(".".join(name), _MISSING):
+            continue
+        if is_lazy_import(value):
             continue
         is_definition = kind is FunctionType or issubclass(kind, type)
         if is_definition and (value.__module__, value.__qualname__) == (path[0], ".".join(name[1:])):

@@ -6,7 +6,7 @@ import logging
 import pickle
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from . import _definitions
@@ -17,6 +17,8 @@ from ._pickling import load_each
 from ._reducers import main_globals
 
 _ABSENT = object()
+_OUTDATED = b"outdated"
+_DEFAULTS = ("__defaults__", "__kwdefaults__")
 
 
 class Namespace:
@@ -59,12 +61,29 @@ class Namespace:
         self._pending = {digest: group for digest, group in self._groups.items() if digest in outdated}
         self._selected = image
 
-    def forget_globals(self) -> None:
-        """Has the next image set each global afresh, apart from the initializer's."""
+    def forget_changes(self) -> None:
+        """Has the next image set each variable afresh, apart from the initializer's."""
         for attribute in [name for name in self._versions[MAIN] if (MAIN, name) not in self._pinned]:
             del self._versions[MAIN][attribute]
             self._shelf.pop(attribute, None)
+        for key, obj in self._definitions.items():
+            self._versions[key] = dict.fromkeys(self._versions[key], _OUTDATED)
+            for attribute in list(vars(obj)) if type(obj) is FunctionType else ():
+                if (key, attribute) not in self._pinned:
+                    delattr(obj, attribute)
         self._selected = None
+
+    def variables(self) -> Iterator[tuple[Name, bytes, object]]:
+        """The version and present value of the image's variables, apart from the initializer's and Python's own."""
+        for digest, group in self._groups.items():
+            for name in group.variables if self._pinned.isdisjoint(group.variables) else ():
+                owner, attribute = self._definitions.get(name[0]), name[1]
+                if name[0] == MAIN:
+                    yield name, digest, main_globals().get(attribute)
+                elif attribute in _DEFAULTS:
+                    yield name, digest, getattr(owner, attribute, None)
+                elif not attribute.startswith("__"):
+                    yield name, digest, getattr(owner, "__dict__", {}).get(attribute)
 
     def install(self) -> None:
         """Unpickling may run code that uses another variable, so a failed group is tried again after the others."""
@@ -93,7 +112,7 @@ class Namespace:
     @contextlib.contextmanager
     def initializing(self) -> Iterator[None]:
         """Pins what the initializer assigns, and the data that it uses and so may have changed in place."""
-        owners = {MAIN: main_globals()} | {key: vars(obj) for key, obj in self._definitions.items()}
+        owners = {MAIN: main_globals()} | {key: getattr(obj, "__dict__", {}) for key, obj in self._definitions.items()}
         before = {key: dict(variables) for key, variables in owners.items()}
         yield
         for key, variables in owners.items():

@@ -24,6 +24,11 @@ class CodeUse:
     words: frozenset[str]
     """Globals, attributes and imported modules."""
     strings: frozenset[str]
+    hints: frozenset[str]
+    """Names in annotations, which few calls evaluate."""
+    name: str
+    quoted_hints: frozenset[str] = frozenset()
+    """The strings in the code of annotations: quoted types, but also the names that are annotated."""
 
     @property
     def is_dynamic(self) -> bool:
@@ -57,9 +62,15 @@ def use_of(code: CodeType) -> CodeUse:
     # A docstring is a constant that no instruction loads.
     loaded = [each.argval for each in instructions if each.opcode in dis.hasconst]
     loaded += [item for constant in loaded if isinstance(constant, (tuple, frozenset)) for item in constant]
-    return CodeUse(
+    use = CodeUse(
         frozenset(each.argval for each in instructions if each.opname in _READS).union(*(n.reads for n in nested)),
         frozenset(each.argval for each in instructions if each.opname in _WRITES).union(*(n.writes for n in nested)),
         frozenset(code.co_names).union(*(each.words for each in nested)),
         frozenset(each for each in loaded if isinstance(each, str)).union(*(each.strings for each in nested)),
+        frozenset().union(*(each.hints for each in nested)),
+        code.co_name,
     )
+    if code.co_name != "__annotate__":
+        return use
+    nothing: frozenset[str] = frozenset()
+    return CodeUse(nothing, nothing, nothing, nothing, use.reads, use.name, use.strings)

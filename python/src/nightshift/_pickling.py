@@ -13,6 +13,7 @@ from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from . import _definitions
+from ._annotations import CLASS_SCOPE, annotations_of, used_class_scope
 from ._errors import SerializationError
 from ._file_access import is_installed
 from ._needs import Needs, use_of
@@ -33,7 +34,7 @@ Reducer = Callable[[Any], Any]
 
 LARGE_CONTAINER_ITEMS = 1000
 _SCALARS = (int, float, bool, type(None))
-_FUNCTION_ATTRIBUTES = ("__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__", "__annotations__")
+_FUNCTION_ATTRIBUTES = ("__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__")
 _FRESH = {type(threading.Lock()): "Lock", type(threading.RLock()): "RLock", threading.local: "local"}
 
 
@@ -120,7 +121,7 @@ class _OutboundPickler(Pickler):
         self.needs = Needs()
         self.latest: object = None
         """After an error, the object that caused it."""
-        self._cells: dict[int, Cell] = {}
+        self._cells: dict[object, Cell] = {}
 
     def reducer_override(self, obj: Any) -> Any:
         self.latest = obj
@@ -139,9 +140,19 @@ class _OutboundPickler(Pickler):
     def _reduce_function(self, function: FunctionType, module: str) -> Any:
         if module == "__main__":
             self.needs.code.add(use_of(function.__code__))
-        cells = tuple(self._cells.setdefault(id(cell), Cell(cell)) for cell in function.__closure__ or ())
-        state = vars(function), {name: getattr(function, name) for name in _FUNCTION_ATTRIBUTES}
+        cells = tuple(self._cells_of(function))
+        state = (
+            vars(function),
+            {name: getattr(function, name) for name in _FUNCTION_ATTRIBUTES} | annotations_of(function),
+        )
         return _make_function, (function.__code__, module, function.__name__, cells), state
+
+    def _cells_of(self, function: FunctionType) -> Iterator["Cell"]:
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+            if name == CLASS_SCOPE:
+                yield self._cells.setdefault(function, Cell(used_class_scope(cell, function)))
+            else:
+                yield self._cells.setdefault(id(cell), Cell(cell))
 
 
 class CallPickler(_OutboundPickler):

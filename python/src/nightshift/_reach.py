@@ -5,13 +5,16 @@ import re
 import sys
 from collections import deque
 from collections.abc import Iterable
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, Protocol
 
 from . import _definitions
 from ._image import MAIN, Name
+from ._lazy_imports import is_lazy_import
 from ._needs import IDENTIFIER, CodeUse, Needs, use_of
 from ._reducers import main_globals
 from ._snapshot import Snapshot
+from ._versions import is_release_0_3
 
 ABSENT = object()
 SKELETON = "<skeleton>"
@@ -82,6 +85,19 @@ class Reach:
     def evaluates_strings(self) -> bool:
         return not self.words.isdisjoint(_EVALUATORS)
 
+    @property
+    def function_names(self) -> set[str]:
+        return {code.name for code in self._code}
+
+    def named_submodules(self) -> list[ModuleType]:
+        """Those that the code reaches as attributes of a package, as in `xml.dom.minidom.parse`."""
+        modules = [value for value in self.bindings.values() if issubclass(type(value), ModuleType)]
+        found: list[Any] = list(modules)
+        for package in found:
+            names = (f"{package.__name__}.{word}" for word in sorted(self.words))
+            found += [sys.modules[name] for name in names if sys.modules.get(name) not in (None, *found)]
+        return found[len(modules) :]
+
     def _follow(self, needs: Needs, need: Need) -> None:
         names = set(needs.names)
         for code in needs.code - self._code:
@@ -91,6 +107,10 @@ class Reach:
             self.assigned |= code.writes
             names |= code.reads
             self._queues[max(need, Need.LIKELY)].append(Needs(set(code.writes)))
+            if code.hints or code.quoted_hints:
+                quoted = {name for text in code.quoted_hints for name in IDENTIFIER.findall(text)}
+                types = {name for name in quoted if _may_be_type(self._main.get(name))}
+                self._queues[Need.POSSIBLE].append(Needs(types | code.hints))
         for name in sorted(names - self.bindings.keys()):
             value = self.bindings[name] = self._main.get(name, ABSENT)
             if value is not ABSENT and name not in ("__name__", "__file__", "__package__", "__builtins__", "__spec__"):
@@ -106,8 +126,8 @@ class Reach:
         for name, value in attributes.items():
             self._add((key, name), self._snapshots.of((key, name), value, need), need)
         # The standard pickler looks it up by name, and typing.get_type_hints evaluates annotations.
-        related = {obj.__qualname__.partition(".")[0]} if obj.__module__ == "__main__" else set()
-        if "<locals>" in obj.__qualname__:
+        related = {_definitions.name_of(obj).partition(".")[0]} if obj.__module__ == "__main__" else set()
+        if "<locals>" in _definitions.name_of(obj):
             related.clear()
         self._queues[max(need, Need.LIKELY)].append(Needs(related))
         annotations = attributes.get("__annotations__")
@@ -118,7 +138,7 @@ class Reach:
         if isinstance(obj, type):
             self.bases.append(obj)
             self._queues[max(need, Need.LIKELY)].append(subclasses_of([obj]))
-        else:
+        elif type(obj) is FunctionType:
             self._queues[need].append(Needs(code={use_of(obj.__code__)}))
 
     def _add(self, name: Name, snapshot: Snapshot, need: Need) -> None:
@@ -141,7 +161,7 @@ class Reach:
         unpickles = project.unpickles or not self.words.isdisjoint(_UNPICKLERS)
         for name, value in everything.items():
             is_own_class = issubclass(type(value), type) and value.__module__ == "__main__"
-            if is_own_class and (unpickles or any(map(_is_of_a_package, value.__mro__))):
+            if is_own_class and (unpickles or (not is_release_0_3() and any(map(_is_of_a_package, value.__mro__)))):
                 names.add(name)
         return names & everything.keys()
 
@@ -157,6 +177,12 @@ def subclasses_of(bases: Iterable[type]) -> Needs:
     subclasses: list[list[type]] = [type.__subclasses__(base) for base in bases]
     found = [cls for each in subclasses for cls in each if _definitions.is_definition(cls)]
     return Needs(definitions={_definitions.key_of(cls): cls for cls in found})
+
+
+def _may_be_type(value: object) -> bool:
+    """A parameter often has the name of a global with data, which a call must not depend on for that reason."""
+    is_of_typing = type(value).__module__ in ("typing", "types", "typing_extensions")
+    return is_of_typing or callable(value) or issubclass(type(value), ModuleType) or is_lazy_import(value)
 
 
 def _is_of_a_package(cls: type) -> bool:

@@ -13,9 +13,13 @@ from typing import Any
 
 import cloudpickle
 
+from ._annotations import is_forward_reference, reduce_forward_reference
+
 GLOBAL_GENERATORS = (("random", "_inst"), ("numpy.random.mtrand", "_rand"))
 CachedFunction = functools._lru_cache_wrapper
 _DISPATCH_ATTRIBUTES = {"register", "dispatch", "registry", "_clear_cache"}
+_C_BASES = {"PyCStructType": "Structure", "UnionType": "Union", "PyCArrayType": "Array"}
+"""No module exports the metaclasses of ctypes."""
 _EMPTY_CLASS_ATTRIBUTES = {
     *("__module__", "__doc__", "__dict__", "__weakref__", "__repr__", "__slotnames__"),
     *("__firstlineno__", "__static_attributes__"),
@@ -26,8 +30,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reducer_override(self, obj: Any) -> Any:
         kind = type(obj)
         if kind is CodeType:
-            # cloudpickle drops the file name. Later versions of marshal give other bytes as reference counts change.
-            return marshal.loads, (marshal.dumps(obj, 2),)
+            try:  # Later versions of marshal give other bytes as reference counts change.
+                return marshal.loads, (marshal.dumps(obj, 2),)
+            except ValueError:  # It has a newer kind of constant, such as a slice. cloudpickle drops the file name.
+                return _code, (*self.dispatch_table[CodeType](obj), obj.co_filename)
         if kind is MethodType or kind is BuiltinMethodType:
             # After `from random import random`, each call would get a copy of one state and draw the same numbers.
             for module, generator in GLOBAL_GENERATORS:
@@ -44,6 +50,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return _exception, (kind, args), *state
         elif issubclass(kind, ModuleType) and kind is not ModuleType and obj.__name__ in sys.modules:
             return import_module, (obj.__name__,)
+        elif is_forward_reference(kind):
+            return reduce_forward_reference(obj)
+        elif kind is type and obj.__module__ == "_ctypes" and obj.__name__ in _C_BASES:
+            return type, (attribute_of("ctypes", _C_BASES[obj.__name__]),)
         elif kind is struct.Struct:
             return kind, (obj.format,)
         elif kind in (weakref.WeakKeyDictionary, weakref.WeakValueDictionary):
@@ -118,6 +128,10 @@ def _exception(cls: type[BaseException], args: tuple[Any, ...]) -> BaseException
     base: Any = next(base for base in cls.__mro__ if base.__module__ == "builtins")
     base.__init__(error, *args)
     return error
+
+
+def _code(build: Callable[..., CodeType], args: tuple[Any, ...], filename: str) -> CodeType:
+    return build(*args).replace(co_filename=filename)
 
 
 def _cached(function: Callable[..., Any], parameters: dict[str, Any]) -> Any:

@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._carry_over import CarryOverNotice
 from ._errors import SerializationError
 from ._file_access import FileAccessLog, file_digest, is_installed, portable_path
 from ._log_records import forward_records
@@ -25,6 +26,7 @@ from ._pickling import dump_result, load_each
 from ._reducers import main_globals
 from ._settings import AppliedSettings, Changes
 from ._time_limit import TimeLimit
+from ._versions import is_release_0_3
 
 if TYPE_CHECKING:
     from ._bootstrap import Channel, Parts, Request, SourceFinder, Task
@@ -79,6 +81,8 @@ class Runner:
         """Those that are still to be made."""
         self._late_imports: tuple[object, bytes] = None, b""
         self._namespace = Namespace(self._fetch)
+        self._carry_over = CarryOverNotice(self._namespace.variables)
+        self._copies_for_each_call = False
         self._settings = AppliedSettings()
         self._wanted_settings: Changes = {}
         self._state = b""
@@ -170,6 +174,8 @@ class Runner:
                 except BaseException as error:
                     return INITIALIZER_FAILED, self._dump_exception(error)
             self._prepare(image)
+            if not self._copies_for_each_call:
+                self._carry_over.before_call()
             with self._limits():
                 result = self._call(parts)
             return STORABLE + self._imported_files() if self._options.stores_results else RETURNED, dump_result(result)
@@ -183,8 +189,8 @@ class Runner:
 
     def _prepare(self, image: tuple[str | None, bytes]) -> None:
         """In the order of a script: imports, then definitions and globals, then settings."""
-        if os.environ.get("NIGHTSHIFT_COMPAT") in ("0.3", "0.3.0"):  # That release gave each call its own copy.
-            self._namespace.forget_globals()
+        if self._copies_for_each_call:
+            self._namespace.forget_changes()
         self._namespace.select(image)
         if self._imports is not None:
             imports, self._imports = self._imports, None
@@ -278,6 +284,7 @@ class Runner:
             self._replaced_env.setdefault(name, os.environ.pop(name, None))
             if value is not None:
                 os.environ[name] = value
+        self._copies_for_each_call = is_release_0_3()
         self._state = pickled
 
     def _locate(self, path: str) -> str:

@@ -12,14 +12,16 @@ import logging
 import math
 import operator
 import pickle
+from collections import Counter
 from collections.abc import Iterable
 from types import FunctionType
 from typing import Any
 
-from . import _definitions
+from . import _assignments, _definitions
 from ._digest import digest_of
 from ._errors import SerializationError
 from ._image import MAIN, Contents, Group, Image, ImageEncoder, Name, label_of
+from ._lazy_imports import LazyImport, is_lazy_import
 from ._module_state import GENERATOR_WARNING, ModuleSnapshot, ModuleVariable
 from ._needs import Needs
 from ._reach import ABSENT, SKELETON, Need, Project, Reach, names_in_strings, subclasses_of
@@ -27,6 +29,7 @@ from ._reducers import main_globals
 from ._script_source import ScriptSource
 from ._snapshot import Snapshot
 from ._values import TooLargeError
+from ._versions import is_release_0_3
 from ._witness import Witness, is_constant
 
 MAX_POSSIBLE_BYTES = 16 * 1024**2
@@ -53,6 +56,9 @@ class SnapshotCache:
         self.copies_modules = True
         self._muted: set[str] = set()
         self.variables: dict[Name, _Variable] = {}
+        self.generations: Counter[Name] = Counter()
+        """How often the script has set a variable. An equal value is a new version too: it undoes what calls did."""
+        self._assignment_counts: dict[str, int] = {}
         self._modules = modules
         self._source = source
 
@@ -71,6 +77,9 @@ class SnapshotCache:
         may_retry = known is not None and known.sent.error is not None and need < Need.POSSIBLE
         if known is None or known.value is not value or may_retry or not known.own.is_current():
             own = Snapshot([value], self.copies_modules, MAX_POSSIBLE_BYTES if need is Need.POSSIBLE else math.inf)
+            if known is not None and known.own.error is None:
+                is_rebound = known.value is not value and name[1].isidentifier()  # The others are computed anew.
+                self.generations[name] += is_rebound or known.own.parts != own.parts
             link = self._link(name, value, own)
             known = self.variables[name] = _Variable(value, own, own if link is None else Snapshot([link], True))
             known.sent.has_generator = own.has_generator
@@ -96,9 +105,12 @@ class SnapshotCache:
         main = main_globals()
         if len(self.variables) > MAX_CACHED_SNAPSHOTS:
             self.variables.clear()
+        before, self._assignment_counts = self._assignment_counts, dict(_assignments.counts)
+        assigned = {name for name, _ in self._assignment_counts.items() - before.items()}
         for (owner, name), known in list(self.variables.items()):
-            if owner == MAIN and main.get(name, ABSENT) is not known.value:
+            if owner == MAIN and (name in assigned or main.get(name, ABSENT) is not known.value):
                 del self.variables[owner, name]
+                self.generations[owner, name] += 1
 
     def digest(self, name: Name) -> str:
         known = self.variables[name]
@@ -107,13 +119,16 @@ class SnapshotCache:
             known.digest = "left out" if snapshot.error else digest_of(snapshot.values[0])
         return known.digest
 
-    def _link(self, name: Name, value: object, own: Snapshot) -> ModuleVariable | None:
+    def _link(self, name: Name, value: object, own: Snapshot) -> ModuleVariable | LazyImport | None:
         """After `from config import OPTIONS` both names must mean one object, until the script changes it."""
         if type(value) in _ATOMS or is_constant(type(value)) or value is None:
             return None
-        if link := self._modules.link_to(value):
-            return link
+        if is_lazy_import(value):
+            statements = self._source.imports_of(name[1])
+            return LazyImport(name[1], value, statements) if statements else None
         cannot_be_copied = type(value) is object or (own.error and not isinstance(own.error, TooLargeError))
+        if (cannot_be_copied or not is_release_0_3()) and (link := self._modules.link_to(value)):
+            return link
         origin = self._source.origin_of(name[1], value) if name[0] == MAIN and cannot_be_copied else None
         return ModuleVariable(origin) if origin else None
 
@@ -142,7 +157,8 @@ class _Capture:
         return self._witness.holds() and all(map(Snapshot.is_current, self._opaque))
 
     def _current_shape(self) -> object:
-        return len(main_globals()), abc.get_cache_token(), list(map(type.__subclasses__, self._bases))
+        subclasses: list[list[type]] = list(map(type.__subclasses__, self._bases))
+        return len(main_globals()), abc.get_cache_token(), subclasses, sum(_assignments.counts.values())
 
 
 class Script:
@@ -203,7 +219,13 @@ class Script:
             if snapshot.has_generator and need < Need.POSSIBLE and name[1] not in self._set_by_initializer:
                 self._warn(GENERATOR_WARNING % label_of(name))
         self._add_groups(contents, sent, reach)
-        for message in self._source.unshared_settings(reach.words, self._initializer_words):
+        if is_release_0_3():  # Workers do not repeat the script's imports.
+            names = [(MAIN, "__submodules__")]
+            digest, parts = self._pickle_group(names, (Snapshot([reach.named_submodules()], True),))
+            contents.groups[digest] = Group(tuple(names), parts, is_required=True)
+        elif assigned := reach.assigned - self._set_by_initializer:
+            _assignments.watch(self._source.assigned_again(assigned, reach.function_names))
+        for message in self._source.unshared_settings(reach.words, self._initializer_words, reach.function_names):
             self._warn(message)
         reference, values = encoder.encode(contents)
         image = Image(reference, values, self._dependencies(reach), reach.definitions)
@@ -239,7 +261,7 @@ class Script:
         joint = members[0] if len(members) == 1 else Snapshot(values, self.snapshots.copies_modules)
         if joint.error is not None:
             raise SerializationError.of(f"pickle the variable {label_of(names[0])}", joint.error, joint.culprit)
-        digest = hashlib.sha256(ascii(names).encode())
+        digest = hashlib.sha256(ascii([(name, self.snapshots.generations[name]) for name in names]).encode())
         for part in joint.parts:
             digest.update(pickle.dumps(part))
         return digest.digest()[:16], joint.parts

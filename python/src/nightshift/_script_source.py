@@ -1,4 +1,4 @@
-"""Reads the script's top level, which workers do not run: what it imports, and what it changes in packages."""
+"""Reads the script's source, which workers do not run: what it imports, assigns, and changes in packages."""
 
 import ast
 import contextlib
@@ -7,8 +7,10 @@ import linecache
 import os
 import re
 import sys
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 from importlib.util import resolve_name
+from typing import NamedTuple
 
 from ._file_access import is_installed
 from ._reducers import main_globals
@@ -25,6 +27,14 @@ _SHARED = re.compile(
 _UNSHARED_EXCEPTIONS = re.compile(r"logging\.(set\w+Factory|setLoggerClass)")
 
 
+class _Assignment(NamedTuple):
+    name: str
+    function: str
+    """Empty at the top level."""
+    is_repeated: bool
+    value: ast.expr | None
+
+
 class ScriptSource:
     def __init__(self) -> None:
         self.project_text = b""
@@ -33,7 +43,16 @@ class ScriptSource:
         self._bound: dict[str, tuple[str, ...]] = {}
         """For each imported name, the module, and the attribute of a from-import."""
         self._star_imports: list[str] = []
-        self._changes: dict[str, None] = {}
+        self._changes: dict[str, str] = {}
+        """What is changed in packages, and by which function. Calls that run that function lack nothing."""
+        self._function = ""
+        self._import_statements: defaultdict[str, list[str]] = defaultdict(list)
+        self._functions: defaultdict[str, list[ast.FunctionDef]] = defaultdict(list)
+        """By the name that calls them, the functions and methods that have not been followed yet."""
+        self._modules: dict[str, ScriptSource] = {}
+        """The project's modules whose functions the top level calls."""
+        self._trees: list[ast.Module] = []
+        self._assignments: list[_Assignment] | None = None
 
     @property
     def is_launcher(self) -> bool:
@@ -45,6 +64,29 @@ class ScriptSource:
         self._parse()
         return [name for name in dict.fromkeys(self._imports) if name in sys.modules]
 
+    def imports_of(self, name: str) -> list[str]:
+        """The import statements that bind this global."""
+        self._parse()
+        return self._import_statements[name]
+
+    def assigned_again(self, names: set[str], of_calls: Collection[str]) -> set[str]:
+        """The globals that the script may set to the value that they have. `of_calls` are the functions of a call."""
+        self._parse()
+        main = main_globals()
+        if not self._trees or "get_ipython" in main:  # Its code is still to come.
+            return names
+        if self._assignments is None:
+            self._assignments = list(_assignments_in(self._trees[0], "", None, False))
+        found: set[str] = set()
+        seen: set[str] = set()
+        for name, function, is_repeated, value in self._assignments:
+            if name in names and function in of_calls:  # The script may use that function too.
+                if isinstance(value, ast.Constant) and value.value is main.get(name):
+                    found.add(name)
+            elif name in names:
+                (found if is_repeated or name in seen else seen).add(name)
+        return found
+
     def origin_of(self, name: str, value: object) -> tuple[str, ...] | None:
         """The module and attribute from which the script imported this global."""
         self._parse()
@@ -53,12 +95,15 @@ class ScriptSource:
                 return origin
         return None
 
-    def unshared_settings(self, words: Collection[str], repeated: Collection[str]) -> Iterator[str]:
-        """`words` are those of a call's code, and `repeated` those of the initializer's."""
+    def unshared_settings(
+        self, words: Collection[str], repeated: Collection[str], of_calls: Collection[str]
+    ) -> Iterator[str]:
+        """`words` are those of a call's code, and `repeated` those of the initializer's. `of_calls` are functions."""
         self._parse()
-        for target in self._changes:
+        for target, function in self._changes.items():
             last = target.rpartition(".")[2]
-            if last not in repeated and (not last.endswith("seed") or {"random", "rand", "randn"} & {*words}):
+            is_repeated = last in repeated or any(function in names for names in (words, repeated, of_calls))
+            if not is_repeated and (not last.endswith("seed") or {"random", "rand", "randn"} & {*words}):
                 yield f"your script changes an installed package with {target}, and calls do not see that; " + (
                     "pass a seed to each call" if last.endswith("seed") else "repeat it in an initializer"
                 )
@@ -75,7 +120,8 @@ class ScriptSource:
         texts = [] if self.is_launcher else _source_texts()
         for text in texts[self._parsed_count :]:
             with contextlib.suppress(SyntaxError, ValueError, RecursionError):
-                self._visit(ast.parse(text).body, is_guarded=False)
+                self._trees.append(ast.parse(text))
+                self._visit(self._trees[-1].body, is_guarded=False)
         self._parsed_count = len(texts)
 
     def _visit(self, statements: list[ast.stmt], is_guarded: bool) -> None:
@@ -85,6 +131,13 @@ class ScriptSource:
             elif not is_guarded:  # A spawning pool does not repeat what is guarded either.
                 for target in _changed_by(statement):
                     self._record_change(target)
+                for call in _calls_in(statement):
+                    self._follow(call)
+            for each in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
+                if isinstance(each, ast.FunctionDef):
+                    self._functions[getattr(statement, "name", "") if each.name == "__init__" else each.name].append(
+                        each
+                    )
             if isinstance(statement, (ast.If, ast.Try, ast.With, ast.For, ast.While)):
                 is_guard = isinstance(statement, ast.If) and "__main__" in ast.dump(statement.test)
                 blocks = [getattr(statement, name, []) for name in ("body", "orelse", "finalbody")]
@@ -92,12 +145,38 @@ class ScriptSource:
                 for block in blocks:
                     self._visit(block, is_guarded or is_guard)
 
+    def _follow(self, call: ast.Call) -> None:
+        """What a function of the script or the project does for the top level counts as done there."""
+        path = self._imported_path(call.func)
+        if not path:
+            return self._visit_function(_last_name(call))
+        module, _, name = ".".join(path).rpartition(".")
+        file = getattr(sys.modules.get(module), "__dict__", {}).get("__file__")
+        if isinstance(file, str) and file.endswith(".py") and not is_installed(file) and not _SHARED.match(module):
+            if module not in self._modules:
+                source = self._modules[module] = ScriptSource()
+                source._changes, source._modules = self._changes, self._modules
+                source._visit(ast.parse("".join(linecache.getlines(file))).body, is_guarded=True)
+            self._modules[module]._visit_function(name)
+
+    def _visit_function(self, name: str) -> None:
+        for function in self._functions.pop(name, []):
+            scope = ScriptSource()
+            scope._changes, scope._modules, scope._functions = self._changes, self._modules, self._functions
+            scope._function = name
+            nodes = list(ast.walk(function))
+            local = {node.arg for node in nodes if isinstance(node, ast.arg)}
+            local |= {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
+            scope._bound = {each: origin for each, origin in self._bound.items() if each not in local}
+            scope._visit(function.body, is_guarded=False)
+
     def _record_import(self, statement: ast.Import | ast.ImportFrom) -> None:
         if isinstance(statement, ast.Import):
             for alias in statement.names:
                 self._imports.append(alias.name)
                 top = alias.name.partition(".")[0]
                 self._bound[alias.asname or top] = (alias.name if alias.asname else top,)
+                self._import_statements[alias.asname or top].append(f"import {ast.unparse(alias)}")
             return
         try:
             module = resolve_name("." * statement.level + (statement.module or ""), main_globals().get("__package__"))
@@ -107,21 +186,48 @@ class ScriptSource:
         for alias in statement.names:
             self._imports.append(f"{module}.{alias.name}")
             self._bound[alias.asname or alias.name] = module, alias.name
+            self._import_statements[alias.asname or alias.name].append(f"from {module} import {ast.unparse(alias)}")
             if alias.name == "*":
                 self._star_imports.append(module)
 
-    def _record_change(self, target: ast.expr) -> None:
+    def _imported_path(self, target: ast.expr) -> tuple[str, ...]:
+        """The module and attributes that an expression names. Empty unless it starts with an imported name."""
         path: list[str] = []
-        target = target.func if isinstance(target, ast.Call) else target
         while isinstance(target, (ast.Attribute, ast.Subscript)):  # Not through a call, as in plt.gca().set_title().
             path[:0] = [target.attr] if isinstance(target, ast.Attribute) else []
             target = target.value
         origin = self._bound.get(target.id) if isinstance(target, ast.Name) else None
-        module = sys.modules.get(origin[0]) if origin else None
-        if origin and module and is_installed(str(getattr(module, "__file__", os.__file__))):
-            name = ".".join((*origin, *path))
+        return (*origin, *path) if origin else ()
+
+    def _record_change(self, target: ast.expr) -> None:
+        path = self._imported_path(target.func if isinstance(target, ast.Call) else target)
+        module = sys.modules.get(path[0]) if path else None
+        if module and is_installed(str(getattr(module, "__file__", os.__file__))):
+            name = ".".join(path)
             if not _SHARED.match(name) or _UNSHARED_EXCEPTIONS.match(name):
-                self._changes[name] = None
+                self._changes[name] = self._function
+
+
+def _assignments_in(
+    node: ast.AST, function: str, declared: set[str] | None, is_repeated: bool
+) -> Iterator[_Assignment]:
+    """The assignments to globals. `declared` has the names in the `global` statements of the enclosing function."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, (ast.FunctionDef, ast.AsyncFunctionDef)):
+            names = {name for each in ast.walk(child) if isinstance(each, ast.Global) for name in each.names}
+            yield from _assignments_in(child, child.name, names, True) if names else ()
+        elif isinstance(child, ast.Name):
+            if isinstance(child.ctx, ast.Store) and (declared is None or child.id in declared):
+                yield _Assignment(child.id, function, is_repeated, node.value if isinstance(node, ast.Assign) else None)
+        elif not isinstance(child, ast.BinOp):  # A long sum is nested too deeply for recursion.
+            yield from _assignments_in(
+                child, function, declared, is_repeated or isinstance(child, (ast.For, ast.While))
+            )
+
+
+def _calls_in(statement: ast.stmt) -> list[ast.Call]:
+    is_simple = isinstance(statement, (ast.Expr, ast.Assign, ast.AnnAssign, ast.Return))
+    return [node for node in ast.walk(statement) if isinstance(node, ast.Call)] if is_simple else []
 
 
 def _changed_by(statement: ast.stmt) -> list[ast.expr]:

@@ -1,3 +1,4 @@
+# Carries over loads or memo or tick or predict.__defaults__.
 import functools
 from harness import show
 

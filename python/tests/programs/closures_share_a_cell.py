@@ -1,3 +1,4 @@
+# Carries over add.
 from harness import show
 
 

@@ -1,3 +1,4 @@
+# Carries over model.
 from harness import show
 
 model = None

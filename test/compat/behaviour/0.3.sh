@@ -80,3 +80,69 @@ const { succeeded, results } = await nightshift.map({ command: ['echo', '{}'], v
 console.log(succeeded, results.map(result => result.stdout))
 END
 node run.mjs
+
+## a global that a sweep resets is fresh
+cat >sweep.py <<END
+import nightshift
+def price(x):
+    global N
+    N += 1
+    return MEMO.setdefault(x, x * RATE), N
+with nightshift.Executor(1) as pool:
+    for RATE in 1, 2, 3:
+        MEMO = {}
+        N = 0
+        print(pool.submit(price, 10).result())
+END
+with_executor sweep.py
+
+## each Python call has its own copy [compat]
+echo 'OPTIONS = []' >config.py
+cat >copies.py <<END
+import nightshift
+from config import OPTIONS
+count = 0
+class Box:
+    items = []
+def work(n, default=[], *, named=[]):
+    global count
+    count += 1
+    work.calls = getattr(work, "calls", 0) + 1
+    lists = Box.items, default, named, work.items, OPTIONS
+    for each in lists:
+        each.append(n)
+    return count, work.calls, *map(len, lists)
+work.items = []
+with nightshift.Executor(1) as pool:
+    print(*pool.map(work, range(3)))
+END
+with_executor copies.py
+
+## Python calls import only what they use [compat]
+printf 'open("results.txt", "w").close()\nclass Base: pass\n' >report.py
+cat >squares.py <<END
+import nightshift, report, xml.dom.minidom
+class Unused(report.Base): pass
+def square(n):
+    return xml.dom.minidom.parseString(f"<a>{n * n}</a>").firstChild.firstChild.data
+for n in 1, 2, 3:
+    with nightshift.Executor(1) as pool:
+        result = pool.submit(square, n).result()
+    with open("results.txt", "a") as file:
+        print(result, file=file)
+END
+with_executor squares.py; cat results.txt
+
+## standard input is read to its end first [compat]
+(echo a; sleep 5; echo late >ref) | nightshift map 'cat ref >{}.out'; status
+cat a.out
+
+## a hangup ends map [compat]
+nightshift map --in-place 'touch {}; sleep 20' ::: started &
+until [ -e started ]; do sleep 0.1; done
+kill -HUP $!; wait $!; status
+
+## each command edits its own copy of a file [compat]
+echo n=0 >p.ini
+nightshift map -j2 'sed -i s/n=0/n={}/ p.ini; sleep 1; cp p.ini {}.out' ::: 1 2; status
+cat 1.out 2.out

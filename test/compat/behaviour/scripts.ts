@@ -13,6 +13,7 @@ export interface Script {
 const HELPERS = `
 status() { echo "exit $?"; }
 show() { find . -type f | sort | xargs -d '\\n' tail -v -n +1; }
+with_executor() { PYTHONPATH=$INSTALLATION/python/src:$DEPENDENCIES python3 "$@"; }
 last_job() { nightshift job list --output json | jq -r '.jobs | max_by(.createdAt) | .id'; }`
 
 export const resultsFile = (version: string): string => join(import.meta.dirname, `${version}.json`)
@@ -31,7 +32,11 @@ export function scriptsOf(version: string): Script[] {
  */
 export async function runScript(machines: UserMachines, { name, text }: Script, prelude = '') {
   const installation = 'INSTALLATION=$(dirname "$(readlink -f "$(command -v nightshift)")")/../..'
+  // before the prelude, which may put a release into PATH
+  const dependencies = `${installation}; DEPENDENCIES=$INSTALLATION/node_modules/.cache/nightshift/executor-deps`
   const cwd = `script-${name.replaceAll(/\W+/g, '-')}`
-  const { stdout, stderr } = await machines.run([prelude, installation, HELPERS, text].join('\n'), { cwd })
+  const { stdout, stderr } = await machines.run([dependencies, prelude, installation, HELPERS, text].join('\n'), {
+    cwd
+  })
   return { lines: stdout.split('\n'), stderr }
 }

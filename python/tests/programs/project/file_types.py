@@ -1,0 +1,4 @@
+def setup():
+    import mimetypes
+
+    mimetypes.add_type("text/night", ".night")
