@@ -30,7 +30,7 @@ export async function joinMosaic(group: Group): Promise<void> {
   const grid = cut as typeof cut & Grid & Size
   const sizes = grid.pages ?? [grid]
   const first = await Page.open(source)
-  const tags = first.metadata.format === 'tiff' ? readTags(source.path, sizes.length, isPortableTag) : []
+  const tags = first.metadata.format === 'tiff' ? readTags(source.path, isPortableTag).slice(0, sizes.length) : []
   const lost = tags.flatMap(({ skipped }) => skipped.filter(isDescriptive))
   if (lost.length > 0) warn(`${source.name} has TIFF tags that cannot be copied to a mosaic: ${tagList(lost)}`)
   const results = new Map(pieces.map(piece => [piece.index, piece]))
@@ -42,6 +42,7 @@ export async function joinMosaic(group: Group): Promise<void> {
       const piece = results.get(index++)
       if (piece !== undefined) tiles.push({ ...cell, page: await Page.open(piece) })
     }
+    tiles.find(({ page }) => page.changes.length > 0)?.page.warnOfChanges()
     const original = number === 0 ? first : await Page.open(source, number)
     pages.push(await planPage(original, tags[number]?.tags ?? new Map(), tiles, grid, scratch))
   }

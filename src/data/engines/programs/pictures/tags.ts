@@ -1,3 +1,4 @@
+import { PREMULTIPLIED_ALPHA } from './tiff-layout.ts'
 import { TAG, type Tags } from './tiff.ts'
 
 // Which tags of a source TIFF are still true of its mosaic. Every other tag is rewritten or named in a warning.
@@ -19,6 +20,12 @@ const KNOWN = [...BOOKKEEPING, ...CREDITS, ...RESOLUTION, ...GEOTIFF, ...CONTENT
 /** Text, rationals and floats. Integers and bytes of an unknown tag may be file offsets, or depend on byte order. */
 const PORTABLE_TYPES = [2, 5, 10, 11, 12]
 
+/** Those that describe the samples of a page, however they are stored. */
+export const INTERPRETATION: readonly number[] = [...RESOLUTION, TAG.orientation, TAG.extraSamples, TAG.iccProfile]
+
+export const isLayoutTag = (tag: number): boolean =>
+  [STORAGE, INTERPRETATION, [TAG.subImages, TAG.imageDepth]].some(kind => kind.includes(tag))
+
 export const isPortableTag = (tag: number, type: number): boolean =>
   KNOWN.includes(tag) || (PORTABLE_TYPES.includes(type) && !STORAGE.includes(tag))
 
@@ -32,7 +39,7 @@ export function validTags(tags: Tags, kept: { readonly geometry: boolean; readon
       if (BOOKKEEPING.includes(tag) || CREDITS.includes(tag)) return true
       if (RESOLUTION.includes(tag) || GEOTIFF.includes(tag)) return kept.geometry
       // a further band, such as infrared, must not become alpha
-      if (tag === TAG.extraSamples) return kept.format && bytes.every(byte => byte === 0)
+      if (tag === TAG.extraSamples) return kept.format && !bytes.includes(PREMULTIPLIED_ALPHA)
       return kept.geometry && kept.format
     })
   )

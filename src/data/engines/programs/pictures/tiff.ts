@@ -21,18 +21,24 @@ export const TAG = {
   compression: 259,
   photometric: 262,
   stripOffsets: 273,
+  orientation: 274,
   samplesPerPixel: 277,
   rowsPerStrip: 278,
   stripByteCounts: 279,
   xResolution: 282,
   yResolution: 283,
+  planarConfiguration: 284,
   resolutionUnit: 296,
+  tileOffsets: 324,
+  tileByteCounts: 325,
+  subImages: 330,
   extraSamples: 338,
   sampleFormat: 339,
+  imageDepth: 32_997,
   iccProfile: 34_675
 } as const
 
-export const PHOTOMETRIC = { inverted: 0, grey: 1, rgb: 2, palette: 3, cmyk: 5 } as const
+export const PHOTOMETRIC = { inverted: 0, grey: 1, rgb: 2, palette: 3, cmyk: 5, yCbCr: 6 } as const
 const [SHORT, LONG, RATIONAL, UNDEFINED, SRATIONAL, LONG8] = [3, 4, 5, 7, 10, 16]
 /** Size of one value, by type. */
 const TYPE_BYTES = [0, 1, 1, 2, 4, 8, 1, 1, 2, 4, 8, 4, 8, 4, 0, 0, 8, 8, 8]
@@ -46,7 +52,6 @@ const MAX_CLASSIC_BYTES = 3.5 * 1024 ** 3
 /** The wanted tags of each page, and the numbers of its other ones. */
 export function readTags(
   path: string,
-  pages: number,
   isWanted: (tag: number, type: number) => boolean
 ): readonly { readonly tags: Tags; readonly skipped: readonly number[] }[] {
   const fd = openSync(path, 'r')
@@ -63,12 +68,15 @@ export function readTags(
     const [word, countBytes] = integer(2, 2) === BIG ? [8, 8] : [4, 2]
     const fileBytes = fstatSync(fd).size
     let at = word
-    return Array.from({ length: pages }, () => {
+    const pages = new Map<number, { tags: Tags; skipped: number[] }>()
+    for (;;) {
       const tags = new Map<number, TiffField>()
       const skipped: number[] = []
       const directory = integer(at, word)
+      const count = directory === 0 || pages.has(directory) ? 0 : integer(directory, countBytes)
       at = directory + countBytes
-      for (let left = integer(directory, countBytes); left > 0; left--, at += 4 + 2 * word) {
+      if (count === 0 || at + count * (4 + 2 * word) > fileBytes) return [...pages.values()]
+      for (let left = count; left > 0; left--, at += 4 + 2 * word) {
         const [tag, type] = [integer(at, 2), integer(at + 2, 2)]
         const size = TYPE_BYTES[type] ?? 0
         const length = size * integer(at + 4, word)
@@ -76,11 +84,19 @@ export function readTags(
         if (!isWanted(tag, type) || size === 0 || start + length > fileBytes) skipped.push(tag)
         else tags.set(tag, { type, bytes: read(start, length, type === RATIONAL || type === SRATIONAL ? 4 : size) })
       }
-      return { tags, skipped }
-    })
+      pages.set(directory, { tags, skipped })
+    }
   } finally {
     closeSync(fd)
   }
+}
+
+/** The values of a tag of unsigned integers. */
+export function numbersOf(field: TiffField | undefined): number[] {
+  if (field === undefined) return []
+  const { type, bytes } = field
+  const size = TYPE_BYTES[type] ?? 1
+  return Array.from({ length: bytes.length / size }, (_, i) => bytes.readUIntLE(i * size, Math.min(size, 6)))
 }
 
 function integers(size: number, values: readonly number[]): Buffer {

@@ -1,10 +1,11 @@
 import { renameSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Sharp } from 'sharp'
 import { withScratch } from '../joining.ts'
 import { type Chunks, paramsOf, type ProgramFile, warn } from '../program.ts'
 import { headOf, Page, reading } from './page.ts'
 import { type Area, fitsPng, type Size } from './pixels.ts'
-import { PHOTOMETRIC, readTags, TAG, writeTiff } from './tiff.ts'
+import { writeTiff } from './tiff.ts'
 
 /** Stored with the job. Earlier releases cut only the first page, converted it to sRGB, and wrote no `pages`. */
 export type Grid = { readonly size: number; readonly overlap: number; readonly pages?: readonly Size[] }
@@ -37,6 +38,7 @@ export async function cutTiles(file: ProgramFile, chunks: Chunks): Promise<Grid>
   const pages: Size[] = []
   for (let number = 0; number < (first.metadata.pages ?? 1); number++) {
     const page = number === 0 ? first : await Page.open(file, number)
+    page.warnOfChanges()
     const cut = fitsPng(page.format) ? cutToPng : cutToTiff
     await withScratch(async dir => await cut(page, { size, overlap }, chunks, dir), chunks.work('tiles'))
     pages.push(page.size)
@@ -46,12 +48,11 @@ export async function cutTiles(file: ProgramFile, chunks: Chunks): Promise<Grid>
 
 async function cutToPng(page: Page, grid: Grid, chunks: Chunks, dir: string): Promise<void> {
   const layout = { ...grid, layout: 'dz', depth: 'one', skipBlanks: -1 } as const
-  const image = page.pipeline()
-  if (process.env['GREY_AS_RGB'] === '1' && page.metadata.space === 'b-w') image.toColourspace('srgb')
-  await reading(
-    page.file,
-    async () => await image.png({ compressionLevel: 3 }).tile(layout).toFile(join(dir, 'page.dz'))
-  )
+  const save = async (image: Sharp): Promise<void> => {
+    if (process.env['GREY_AS_RGB'] === '1' && page.metadata.space === 'b-w') image.toColourspace('srgb')
+    await image.png({ compressionLevel: 3 }).tile(layout).toFile(join(dir, 'page.dz'))
+  }
+  await reading(page, async () => await page.render(dir, save))
   for (const { column, row } of cellsOf(page.size, grid))
     renameSync(join(dir, 'page_files', '0', `${column}_${row}.png`), chunks.next())
 }
@@ -68,11 +69,5 @@ function warnOfLosses({ file: { name, path }, metadata }: Page): void {
   if (metadata.format === 'png' && headOf(path, 65_536).includes('\0\0\0\x08acTL'))
     warn(`${name} is an animated PNG, of which only the first frame is cut`)
   if (metadata.gainMap !== undefined) warn(`${name}: its HDR gain map is left out`)
-  if (metadata.format !== 'tiff') return
   if ((metadata.subifds ?? 0) > 0) warn(`${name}: its sub-images, such as the levels of a pyramid, are left out`)
-  for (const { tags } of readTags(path, metadata.pages ?? 1, tag => tag === TAG.photometric)) {
-    const photometric = tags.get(TAG.photometric)?.bytes[0]
-    if (photometric === PHOTOMETRIC.palette) warn(`${name}: its palette indices become colours`)
-    if (photometric === PHOTOMETRIC.inverted) warn(`${name} stores white as 0; in its tiles, 0 is black`)
-  }
 }
