@@ -1,4 +1,4 @@
-import { splitFields } from './fields.ts'
+import { findColumn, splitFields } from './fields.ts'
 import { finalEnds, LF } from './records.ts'
 import { badInput } from './streams.ts'
 import type { Warn } from '../warnings.ts'
@@ -14,6 +14,8 @@ export interface HeaderOptions {
   readonly skip?: number | undefined
   /** a sibling file: one that starts with the same header is read the same way, however few rows it has */
   readonly usual?: { readonly header: Buffer; readonly delimiter: string } | undefined
+  /** columns that the user has named, which settle a tie between delimiters */
+  readonly columns?: readonly string[] | undefined
   /** in doubt take the first row rather than refuse */
   readonly isLenient?: boolean
   readonly warn?: Warn | undefined
@@ -66,7 +68,7 @@ export function detectLayout(head: Buffer, file: string, options: HeaderOptions)
     const rows = sampleRows(head, start, delimiter)
     return { delimiter, rows, ...(detectsTitle ? findHeader(rows) : FIRST_ROW) }
   })
-  const best = bestOf(candidates)
+  const best = bestOf(candidates, options.columns)
   if (best.isDoubtful && options.isLenient === true) return detectLayout(head, file, { ...options, skip: 0 })
   if (detectsTitle) reportTitle(best, file, options)
   const found = header ? (best.rows[best.headerIndex]?.offset ?? start) : start
@@ -136,13 +138,18 @@ function hasDecimalCommas([first, ...rows]: readonly Row[]): boolean {
 const consistency = (rows: readonly Row[]): number =>
   rows.filter(({ fields }) => fields.length === rows[0]?.fields.length).length / rows.length
 
-function bestOf(candidates: readonly Candidate[]): Candidate {
-  const width = ({ rows, headerIndex }: Candidate): number => rows[headerIndex]?.fields.length ?? 0
+function bestOf(candidates: readonly Candidate[], columns: readonly string[] = []): Candidate {
+  const namesOf = ({ rows, headerIndex }: Candidate): readonly string[] => rows[headerIndex]?.fields ?? []
+  // a wrong delimiter cuts through quotes, or hides a column
+  const flaws = (candidate: Candidate): number =>
+    Number(namesOf(candidate).some(name => name.includes('"'))) +
+    columns.filter(name => findColumn(namesOf(candidate), name) < 0).length
+  const width = (candidate: Candidate): number => namesOf(candidate).length
   const score = ({ rows, headerIndex, isDoubtful }: Candidate): number =>
     isDoubtful ? 0 : consistency(rows.slice(headerIndex))
   const [best] = candidates
     .filter(candidate => width(candidate) > 1)
-    .sort((a, b) => score(b) - score(a) || a.headerIndex - b.headerIndex || width(b) - width(a))
+    .sort((a, b) => score(b) - score(a) || a.headerIndex - b.headerIndex || flaws(a) - flaws(b) || width(b) - width(a))
   // one column: take a delimiter that splits no row
   const whole = [',', ';', '\t'].flatMap(mark =>
     candidates.filter(({ delimiter, rows }) => delimiter === mark && rows.every(({ fields }) => fields.length === 1))

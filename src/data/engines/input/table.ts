@@ -12,6 +12,7 @@ import type { TableOptions } from './table-options.ts'
 export interface TextTable extends Layout {
   readonly file: string
   readonly isVerbatim: boolean
+  readonly isWorkbook: boolean
   /** the bytes above the header */
   readonly preamble: Buffer
   /** the header record as written; empty for an empty file or a table without header */
@@ -37,6 +38,7 @@ export async function openTextTable(source: Bytes, file: string, options: TableO
       ...layout,
       ...(options.header === false || isEmpty ? { header: Buffer.alloc(0), blocks } : await splitFirst(blocks)),
       file,
+      isWorkbook,
       isVerbatim: text.isVerbatim && !isWorkbook,
       preamble: text.head.subarray(0, layout.offset),
       close: text.close

@@ -41,6 +41,7 @@ export interface ColumnReader {
 interface FileNotation {
   readonly name: string
   readonly delimiter: string
+  readonly isWorkbook: boolean
   readonly examples: ColumnProfile['examples']
 }
 
@@ -62,6 +63,7 @@ export class ColumnProfile {
   /** numbers that depend on the mark, by the separator they contain */
   readonly #ambiguous = { '.': 0, ',': 0 }
   readonly #files: FileNotation[] = []
+  #typed: string | undefined
 
   constructor(options: ColumnOptions) {
     const { format } = options
@@ -83,10 +85,15 @@ export class ColumnProfile {
       this.#counts.dates++
       this.examples.date ??= text
       this.#orders.add(time)
-    } else if (/\d/.test(text)) {
+    } else if (/\p{Nd}/u.test(text)) {
       this.#counts.unread++
       this.examples.unread ??= text
     } else this.examples.text ??= text
+  }
+
+  /** A number that its file stores as one, so that its point is a decimal point. */
+  addTyped(text: string): void {
+    this.#typed = text
   }
 
   addFile(file: FileNotation): void {
@@ -104,6 +111,11 @@ export class ColumnProfile {
     )
       return PLAIN_NUMBERS
     const [mark, order] = [this.#mark(), this.#order()]
+    if (mark === ',' && this.#typed !== undefined)
+      throw badInput(
+        `the column "${name}" mixes the number ${this.#typed} and text with decimal commas`,
+        'store all its values as numbers, and set no "format" for it'
+      )
     if (this.units.size > 1) warn(`the column "${name}" mixes ${[...this.units].join(' and ')}; the units are ignored`)
     return {
       mark,
@@ -177,7 +189,7 @@ export class ColumnProfile {
   #checkFiles(mark: DecimalMark): void {
     const { name, warn } = this.#options
     const witnesses = this.#files.filter(({ examples }) => examples[mark] !== undefined)
-    for (const { name: file, delimiter, examples } of this.#files) {
+    for (const { name: file, delimiter, isWorkbook, examples } of this.#files) {
       const { either } = examples
       if (either === undefined || examples[mark] !== undefined) continue
       // on its own, such a file would be read with a decimal point
@@ -186,7 +198,7 @@ export class ColumnProfile {
       const sibling = witnesses.find(witness => witness.delimiter === delimiter)
       const witness = sibling ?? witnesses[0]
       const pair = `${cited(either)} of ${file} and ${cited(witness?.examples[mark])} of ${witness?.name ?? ''}`
-      if (sibling === undefined)
+      if (sibling === undefined || (isWorkbook && isPlain))
         throw badInput(
           `in the column "${name}", ${pair} may be written in different notations`,
           'write the numbers of all files the same way; if they are, set "format" to "1,234.5" or "1.234,5"'

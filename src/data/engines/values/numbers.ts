@@ -14,11 +14,12 @@ export interface WrittenNumber {
 
 const AMOUNT =
   /^(\()?([-+−])?(?:(\p{Sc})\s?)?([-−])?([\d.,](?:[\d.,'’\s]*\d)?\.?(?:e[-+]?\d+)?)(-)?\s?([\p{Sc}%])?(\))?$/iu
+const FULL_WIDTH = /[\uFF01-\uFF5E]/g
 const GROUPED = /^[1-9]\d{0,2}(?:([.,'’\s])\d{3}(?:\1\d{3})*|(?:,\d\d)+,\d{3})$/
 
 export function scanNumber(text: string): WrittenNumber | undefined {
   if (/^-?\d+$/.test(text)) return { '.': text, ',': text, unit: '' }
-  const match = AMOUNT.exec(text)
+  const match = AMOUNT.exec(text.replaceAll(FULL_WIDTH, sign => sign.normalize('NFKC')))
   if (match === null) return undefined
   const [, open, outerSign, prefix, innerSign, body = '', trailingSign, suffix, close] = match
   const signs = [open, outerSign, innerSign, trailingSign].filter(sign => sign !== undefined)

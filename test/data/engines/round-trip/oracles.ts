@@ -15,7 +15,7 @@ export const fixture = (name: string): Buffer => readFileSync(here(`../fixtures/
 
 /** `-S` keeps out the system's packages, such as a NumPy that is too old for pyarrow. */
 export function python(script: string, ...args: readonly (string | number)[]): string {
-  const env = { PYTHONPATH: here('../../../node_modules/.cache/nightshift/table-tools') }
+  const env = { PYTHONPATH: here('../../../../node_modules/.cache/nightshift/table-tools') }
   return String(
     execFileSync('/usr/bin/python3', ['-S', here(script), ...args.map(String)], { env, maxBuffer: 2 ** 28 })
   )

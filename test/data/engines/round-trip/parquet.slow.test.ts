@@ -110,7 +110,9 @@ describe('partition directories', () => {
 
   it('name the columns that lose their Arrow type beside them', async () => {
     const { warnings } = await runTables('rows', { 'year=2026/p.parquet': fixture('types.parquet') }, {})
-    expect(warnings).toContainEqual(expect.stringMatching(/"tz" \(Europe\/Paris\), "dur" \(duration\), "cat"/))
+    expect(warnings).toContainEqual(
+      expect.stringMatching(/"tz" \(Europe\/Paris\), "dur" \(duration in milliseconds\), "cat"/)
+    )
   })
 })
 

@@ -5,6 +5,7 @@ import { MAX_RECORD_BYTES } from '../records.ts'
 import { type Bytes, peek, badInput } from '../streams.ts'
 import type { TableOptions } from '../table-options.ts'
 import { Archive } from './archive.ts'
+import { CellSpelling, headerRecord } from './spelling.ts'
 import { type SheetCell, cellsOfSheet, openWorkbook, referenceOf, type Sheet, type Workbook } from './workbook.ts'
 
 /** The packed file and its shared strings are held in memory, so its size is limited, packed and unpacked. */
@@ -31,7 +32,10 @@ export async function* workbookAsCsv(source: Bytes, file: string, options: Table
     const workbook = await openWorkbook(archive)
     const sheet = await selectSheet(workbook, file, options)
     if (sheet === undefined) return
-    yield* linesOf(cellsOfSheet(workbook, sheet), await widthOf(cellsOfSheet(workbook, sheet), file, options))
+    const spelling = new CellSpelling()
+    const width = await widthOf(cellsOfSheet(workbook, sheet), spelling, file, options)
+    for (const doubt of spelling.doubts()) options.warn?.(`${file} ${doubt}`)
+    yield* linesOf(cellsOfSheet(workbook, sheet), width, spelling)
   } catch (error) {
     if (error instanceof NightshiftError) throw error
     throw badInput(
@@ -76,7 +80,7 @@ async function hasValues(batches: Cells): Promise<boolean> {
 }
 
 /** A first pass over a sheet, since writers state its size wrongly or not at all. It also bounds the CSV's size. */
-async function widthOf(batches: Cells, file: string, { warn }: TableOptions): Promise<number> {
+async function widthOf(batches: Cells, spelling: CellSpelling, file: string, { warn }: TableOptions): Promise<number> {
   let rightmost: SheetCell | undefined
   let unread: SheetCell | undefined
   let [values, chars, height] = [0, 0, 0]
@@ -87,6 +91,7 @@ async function widthOf(batches: Cells, file: string, { warn }: TableOptions): Pr
         continue
       }
       if (cell.column > (rightmost?.column ?? -1)) rightmost = cell
+      spelling.learn(cell)
       values++
       chars += cell.text.length
       height = cell.row + 1
@@ -112,14 +117,16 @@ async function widthOf(batches: Cells, file: string, { warn }: TableOptions): Pr
 }
 
 /** A row without values is a blank line. */
-async function* linesOf(batches: Cells, width: number): Bytes {
+async function* linesOf(batches: Cells, width: number, spelling: CellSpelling): Bytes {
   let [row, rowChars, text] = [0, 0, '']
   let fields: string[] | undefined
+  let records = 0
+  const recordOf = (all: readonly string[]): string => (records++ === 0 ? headerRecord(all) : joinFields(all, ','))
   for await (const cells of batches)
     for (const cell of cells) {
       if (cell.text === '') continue
       if (cell.row > row) {
-        text += (fields === undefined ? '' : joinFields(fields, ',')) + '\n'.repeat(cell.row - row)
+        text += (fields === undefined ? '' : recordOf(fields)) + '\n'.repeat(cell.row - row)
         row = cell.row
         rowChars = 0
         fields = undefined
@@ -127,10 +134,10 @@ async function* linesOf(batches: Cells, width: number): Bytes {
       rowChars += cell.text.length
       if (rowChars > MAX_RECORD_BYTES) throw new Error(`row ${row + 1} has more than ${MAX_RECORD_BYTES} characters`)
       fields ??= Array<string>(width).fill('')
-      fields[cell.column] = cell.text
+      fields[cell.column] = spelling.of(cell)
       if (text.length < PIECE_CHARS) continue
       yield Buffer.from(text)
       text = ''
     }
-  if (fields !== undefined) yield Buffer.from(`${text}${joinFields(fields, ',')}\n`)
+  if (fields !== undefined) yield Buffer.from(`${text}${recordOf(fields)}\n`)
 }

@@ -15,18 +15,25 @@ export interface SheetCell {
   readonly column: number
   /** empty for an error or a formula that was never calculated; other empty cells are left out */
   readonly text: string
+  readonly isNumber: boolean
+  /** a formula with the 0 that some writers store instead of calculating it */
+  readonly isPlaceholder: boolean
 }
 
 export interface Workbook {
   readonly archive: Archive
   readonly sheets: readonly Sheet[]
   readonly system: DateSystem
+  /** whether its writer left the formulas to the program that opens it */
+  readonly isUncalculated: boolean
   readonly strings: readonly string[]
   /** by the number of a cell's style */
   readonly kinds: readonly NumberKind[]
 }
 
 const [MAX_ROWS, MAX_COLUMNS] = [1_048_576, 16_384]
+
+const isTrue = (value = ''): boolean => /^(1|true|on)$/i.test(value)
 
 export async function openWorkbook(archive: Archive): Promise<Workbook> {
   const main =
@@ -35,9 +42,11 @@ export async function openWorkbook(archive: Archive): Promise<Workbook> {
   const byId = new Map(related.map(relationship => [relationship.id, relationship]))
   const sheets: Sheet[] = []
   let system: DateSystem = 1900
+  let isUncalculated = false
   await archive.read(main, {
     open: (name, attribute) => {
-      if (name === 'workbookPr' && /^(1|true|on)$/i.test(attribute('date1904') ?? '')) system = 1904
+      if (name === 'workbookPr' && isTrue(attribute('date1904'))) system = 1904
+      if (name === 'calcPr') isUncalculated = isTrue(attribute('fullCalcOnLoad'))
       if (name !== 'sheet') return
       const [title = '', id = ''] = [attribute('name'), attribute('id')]
       const found = byId.get(id)
@@ -49,7 +58,7 @@ export async function openWorkbook(archive: Archive): Promise<Workbook> {
   const partOf = (type: string): string | undefined =>
     related.find(relationship => relationship.type === type)?.part ?? [`xl/${type}.xml`].find(part => archive.has(part))
   const strings = await sharedStrings(archive, partOf('sharedStrings'))
-  return { archive, sheets, system, strings, kinds: await numberKinds(archive, partOf('styles')) }
+  return { archive, sheets, system, isUncalculated, strings, kinds: await numberKinds(archive, partOf('styles')) }
 }
 
 /** Characters that XML cannot hold are written as _x000D_. */
@@ -141,13 +150,15 @@ export async function* cellsOfSheet(workbook: Workbook, { part }: Sheet): AsyncI
   const close = (name: string): void => {
     content.close(name)
     if (name !== 'c') return
-    const text = textOf(workbook, cell, content.take())
+    const stored = content.take()
+    const text = textOf(workbook, cell, stored)
     const lacksValue = cell.type === 'e' || (cell.hasFormula && cell.type !== 'str')
     if (text === '' && !lacksValue) return
     const isInPlace = row >= lastRow && row < MAX_ROWS && column < MAX_COLUMNS
     if (!isInPlace) throw new Error(`a cell of row ${row + 1} is out of order or outside the sheet`)
     lastRow = row
-    cells.push({ row, column, text })
+    const isPlaceholder = workbook.isUncalculated && cell.hasFormula && stored.trim() === '0'
+    cells.push({ row, column, text, isNumber: cell.type === 'n', isPlaceholder })
   }
   for await (const _ of workbook.archive.parse(part, { open, close, text: content.add })) yield cells.splice(0)
 }

@@ -40,19 +40,21 @@ const columnList = ({ columns }: Table): string => columns.map(({ sql }) => sql)
 /** Result tables, one below the other, in order of some columns. */
 export async function sorted(): Promise<void> {
   const { by } = paramsOf('ASSEMBLER') as { by: string | string[] }
-  await assemble({ memoryMB: DUCKDB_MEMORY_MB.sort }, async session => {
-    const keys: SortKey[] = []
-    for (const term of [by].flat()) {
-      const [, column = '', direction] = /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? []
-      keys.push({ field: await session.field(column), isDescending: direction?.toLowerCase() === 'desc' })
+  const terms = [by].flat().map(term => /^(.*?)(?:\s+(asc|desc))?$/i.exec(term.trim()) ?? [])
+  await assemble(
+    { columns: terms.map(([, column = '']) => column), memoryMB: DUCKDB_MEMORY_MB.sort },
+    async session => {
+      const keys: SortKey[] = []
+      for (const [, column = '', direction] of terms)
+        keys.push({ field: await session.field(column), isDescending: direction?.toLowerCase() === 'desc' })
+      const { table } = session
+      return await sortedRows(
+        session,
+        { columns: columnList(table), from: numbered(table), ties: ['nightshift_row'] },
+        keys
+      )
     }
-    const { table } = session
-    return await sortedRows(
-      session,
-      { columns: columnList(table), from: numbered(table), ties: ['nightshift_row'] },
-      keys
-    )
-  })
+  )
 }
 
 const SAMPLE_ROWS = 50_000
@@ -64,7 +66,7 @@ export async function merge(): Promise<void> {
     key: string | string[]
     combine: Combine | Record<string, Combine>
   }
-  await assemble({ isMerge: true, memoryMB: DUCKDB_MEMORY_MB.group }, async session => {
+  await assemble({ isMerge: true, columns: [key].flat(), memoryMB: DUCKDB_MEMORY_MB.group }, async session => {
     const { table } = session
     const keys = [key].flat().map(name => columnOf(table, name))
     const [fallback, named] = typeof combine === 'string' ? [combine, {}] : ['same' as const, combine]

@@ -34,6 +34,11 @@ export function scratchFile(): string {
   return path
 }
 
+const UNSUPPORTED_PARQUET = /Unsupported compression codec|Unsupported page encoding|BYTE_STREAM_SPLIT|MAP_KEY_VALUE/
+const REWRITE_PARQUET =
+  'DuckDB lacks this feature of Parquet; write the file again with pyarrow: python3 -c ' +
+  '"import sys, pyarrow.parquet as p; p.write_table(p.read_table(sys.argv[1]), sys.argv[2])" OLD NEW'
+
 /** DuckDB's explanation, without its advice about options that users cannot set here. */
 export class QueryFailure extends ReportedFailure {
   /** whether its parsers rejected a file; the internal error is how invalid UTF-8 shows in some queries */
@@ -55,7 +60,9 @@ export class QueryFailure extends ReportedFailure {
         ? 'say how they become one value with "combine": sum, min, max, first or last'
         : isOutOfMemory
           ? 'the table needs too much memory: divide it among several jobs'
-          : 'correct the table or the parameter'
+          : UNSUPPORTED_PARQUET.test(text)
+            ? REWRITE_PARQUET
+            : 'correct the table or the parameter'
     )
     this.isOutOfMemory = isOutOfMemory
     this.isSyntax = /CSV|Malformed JSON|state machine|Invalid unicode|INTERNAL Error/.test(message)

@@ -35,6 +35,7 @@ async function rewritten(pieces: AsyncIterable<string | Uint8Array>): Promise<st
 interface Head {
   readonly file: ProgramFile
   readonly delimiter: string
+  readonly isWorkbook: boolean
   readonly positions: readonly number[]
   readonly isRegular: boolean
   readonly isInPlace: boolean
@@ -62,6 +63,7 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
     heads.push({
       file,
       delimiter: table.delimiter,
+      isWorkbook: table.isWorkbook,
       positions: union.add(columnNames(table)),
       isRegular,
       isInPlace: table.isVerbatim && table.offset === 0
@@ -98,6 +100,7 @@ export async function openCsv(files: readonly ProgramFile[], options: OpenOption
   const each = heads.map((head, i) => ({
     name: head.file.name,
     delimiter: head.delimiter,
+    isWorkbook: head.isWorkbook,
     // built on demand, since it repeats all column names
     get from(): string {
       return relation(paths.slice(i, i + 1))

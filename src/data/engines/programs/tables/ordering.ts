@@ -42,7 +42,7 @@ export function fitsDouble(session: TableSession, text: string): string {
 
 const DATE_WORDS = [...MONTHS.map(name => name.slice(0, 3)), 'mon|tue|wed|thu|fri|sat|sun'].join('|')
 /** Anything that the value layer might read as more than text. */
-const MAYBE_VALUE = raw`(?is)^(?:(?:[^\pL\d]*|\s*(?:${DATE_WORDS})\D{0,24})\d|[+-]?inf(?:inity)?$|\s*$)`
+const MAYBE_VALUE = raw`(?is)^(?:(?:[^\pL\d]*|\s*(?:${DATE_WORDS})\D{0,24})\p{Nd}|[+-]?inf(?:inity)?$|\s*$)`
 const HEX_ID = '(?i)[0-9e-]*[a-df][0-9a-f-]*'
 
 /**

@@ -22,6 +22,8 @@ export interface Field {
   readonly text: string
   /** SQL for its value, if the file gives it a type other than text */
   readonly typed?: string
+  /** of JSON: SQL for whether its value is not a string */
+  readonly isLiteral?: string
 }
 
 const BAILOUT = 'nightshift-bailout'
@@ -101,7 +103,7 @@ export class TableSession {
     return `error('${BAILOUT} ${this.#fields.push(name) - 1}')`
   }
 
-  async profile({ name, text, typed }: Field, isOnlyCompared: boolean): Promise<ColumnProfile> {
+  async profile({ name, text, typed, isLiteral }: Field, isOnlyCompared: boolean): Promise<ColumnProfile> {
     const known = this.#profiles.get(name)
     if (known !== undefined) return known
     const { zone, mayGroupWithPoints } = this
@@ -114,6 +116,11 @@ export class TableSession {
       return found
     }
     const profile = await read(this.table.from)
+    if (isLiteral !== undefined && profile.examples.either !== undefined) {
+      const isFraction = `${isLiteral} and contains(${text}, '.')`
+      const found = await this.db.value(`select ${text} from ${this.table.from} where ${isFraction} limit 1`)
+      if (typeof found === 'string') profile.addTyped(found)
+    }
     const { files = [] } = this.table
     // only a number such as 1.250 can depend on the file that it is in
     if (files.length > 1 && profile.examples.either !== undefined)
@@ -129,7 +136,8 @@ export class TableSession {
   fieldOf(column: SqlColumn): Field {
     const { name, sql, type } = column
     if (type !== 'VARCHAR') return { name, text: `${zonedValue(column)}::varchar`, typed: sql }
-    return { name, text: `nullif(${this.table.format === 'json-cells' ? cellText(sql) : sql}, '')` }
+    if (this.table.format !== 'json-cells') return { name, text: `nullif(${sql}, '')` }
+    return { name, text: `nullif(${cellText(sql)}, '')`, isLiteral: `${sql}[1] <> '"'` }
   }
 
   async #jsonField(name: string): Promise<Field> {
@@ -151,7 +159,11 @@ export class TableSession {
     // DuckDB would round a long decimal to a double
     const isLong = `regexp_matches(row, '[0-9.]{17}') and json_type(row, ${pointerTo(path)}) = 'DOUBLE'`
     const exact = db.call(row => jsonAt(row, path), 'row')
-    return { name, text: `(case when ${isLong} then ${exact} else row ->> ${pointerTo(path)} end)` }
+    return {
+      name,
+      text: `(case when ${isLong} then ${exact} else row ->> ${pointerTo(path)} end)`,
+      isLiteral: `json_type(row, ${pointerTo(path)}) <> 'VARCHAR'`
+    }
   }
 
   #formatOf(name: string): string | undefined {

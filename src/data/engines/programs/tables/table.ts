@@ -24,7 +24,12 @@ export interface Table {
   /** of CSV */
   readonly delimiter?: string
   /** of CSV: each file as a relation, with the delimiter that it was written with */
-  readonly files?: readonly { readonly name: string; readonly delimiter: string; readonly from: string }[]
+  readonly files?: readonly {
+    readonly name: string
+    readonly delimiter: string
+    readonly isWorkbook: boolean
+    readonly from: string
+  }[]
   /** of Parquet */
   readonly metadata?: Metadata
 }

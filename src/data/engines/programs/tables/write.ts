@@ -2,6 +2,7 @@ import { delimiterOf, extensionOf } from '../../input/file-names.ts'
 import { warn } from '../program.ts'
 import { type Duckdb, scratchFile, sqlMatches, sqlName, sqlText } from './database.ts'
 import { openJsonCells } from './open-text.ts'
+import { warnOfDurations } from './parquet/metadata.ts'
 import { copyParquet, warnOfNestedZones, zonedValue } from './parquet/write.ts'
 import { tableFormatOf } from './session.ts'
 import { cellText, type SqlColumn, copyOptions, schemaOf, type Table } from './table.ts'
@@ -21,12 +22,15 @@ export async function writeTable(db: Duckdb, given: Table, target: string, sourc
   const isFromTsv = extensionOf(target) === '.csv' && delimiterOf(source) !== undefined
   const delimiter = delimiterOf(target) ?? (isFromTsv ? ',' : (table.delimiter ?? ','))
   if (format === 'parquet' && own === 'parquet') return await copyParquet(db, table, target)
+  if (format === 'jsonl' && table.format === 'jsonl')
+    return await copy(`select ${checkedRow(db, table)} from ${table.from}`, table)
   if (format === table.format) return await copy(`from ${table.from}`, { ...table, delimiter })
   if (table.format === 'jsonl') {
     const path = scratchFile()
     await copy(`from ${table.from}`, table, path)
     return await writeTable(db, (await openJsonCells([{ name: 'the result', path }], {})) as Table, target, source)
   }
+  warnOfDurations(table.metadata)
   const needsTypes = table.format === 'csv' || format === 'parquet'
   if (needsTypes) await db.query(`create table nightshift_result as from ${table.from}`)
   const from = needsTypes ? 'nightshift_result' : table.from
@@ -44,8 +48,26 @@ export async function writeTable(db: Duckdb, given: Table, target: string, sourc
         : `${value} as ${column.sql}`
     )
   }
-  const row = format === 'jsonl' ? `'{' || concat_ws(',', ${values.join(', ')}) || '}'` : values.join(', ')
-  await copy(`select ${row} from ${from}`, { ...table, format, delimiter })
+  const objects = `(select '{' || concat_ws(',', ${values.join(', ')}) || '}' as row from ${from})`
+  const rows = format === 'jsonl' ? `${checkedRow(db, table)} from ${objects}` : `${values.join(', ')} from ${from}`
+  await copy(`select ${rows}`, { ...table, format, delimiter })
+}
+
+const STRING_OR_NON_FINITE = /"[^"\\]*(?:\\.[^"\\]*)*"|-?(?:NaN|Infinity)/g
+
+/** SQL for `row` with NaN and Infinity quoted, as JSON has no such numbers. The app's own JSON stays as it wrote it. */
+function checkedRow(db: Duckdb, { format }: Table): string {
+  const isOwn = format.startsWith('json')
+  const outcome = isOwn ? 'stay as the app wrote them, and strict parsers refuse them' : 'are written as strings'
+  let hasWarned = false
+  const quote = (token: string): string => {
+    if (token.startsWith('"')) return token
+    if (!hasWarned) warn(`JSON has no NaN or Infinity; such numbers ${outcome}`)
+    hasWarned = true
+    return isOwn ? token : `"${token}"`
+  }
+  const quoted = db.call(text => text.replaceAll(STRING_OR_NON_FINITE, quote), 'row')
+  return `case when contains(row, 'NaN') or contains(row, 'Infinity') then ${quoted} else row end`
 }
 
 /** A sum has another type than its terms. */

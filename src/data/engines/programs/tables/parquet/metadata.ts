@@ -46,10 +46,16 @@ export function unitedMetadata(all: readonly Metadata[], isUniform: boolean): Me
 export const withoutTypes = (metadata: Metadata): Metadata =>
   new Map([...metadata].filter(([key]) => key === ARROW_SCHEMA || !SCHEMA_COPY.test(key)))
 
+/** Parquet stores a duration as an integer, and that is all that text shows of it. */
+export function warnOfDurations(metadata: Metadata | undefined): void {
+  const durations = arrowOnlyTypes(metadata?.get(ARROW_SCHEMA)).filter(type => /\(duration in \w+\)$/.test(type))
+  if (durations.length > 0) warn(`these columns are written as plain integers: ${durations.join(', ')}`)
+}
+
 /** Slots and type numbers from Arrow's Message.fbs and Schema.fbs. */
-const SLOT = { header: 2, fields: 1, name: 0, typeNumber: 2, type: 3, dictionary: 4, children: 5, zone: 1 }
-const TIMESTAMP = 10
-const ARROW_TYPES: Readonly<Record<number, string>> = { 16: 'fixed-size list', 18: 'duration' }
+const SLOT = { header: 2, fields: 1, name: 0, typeNumber: 2, type: 3, dictionary: 4, children: 5, zone: 1, unit: 0 }
+const [TIMESTAMP, FIXED_SIZE_LIST, DURATION] = [10, 16, 18]
+const TIME_UNITS = ['seconds', 'milliseconds', 'microseconds', 'nanoseconds']
 /** The continuation marker and length before a message. */
 const PREFIX_BYTES = 8
 /** Tables may share children, so a small schema could describe endless fields. */
@@ -78,7 +84,11 @@ function arrowOnlyTypes(entry: Struct | undefined): readonly string[] {
       const number = bytes.readUInt8(slot(field, SLOT.typeNumber))
       const zone = number === TIMESTAMP ? text(child(child(field, SLOT.type), SLOT.zone)) : ''
       if (zone !== '' && zone !== 'UTC') found.push(`"${name}" (${zone})`)
-      if (number in ARROW_TYPES) found.push(`"${name}" (${ARROW_TYPES[number]})`)
+      if (number === FIXED_SIZE_LIST) found.push(`"${name}" (fixed-size list)`)
+      if (number === DURATION) {
+        const unit = slot(child(field, SLOT.type), SLOT.unit)
+        found.push(`"${name}" (duration in ${TIME_UNITS[unit === 0 ? 1 : bytes.readUInt8(unit)]})`)
+      }
       if (slot(field, SLOT.dictionary) !== 0) found.push(`"${name}" (dictionary)`)
       visit(child(field, SLOT.children), name)
     }
