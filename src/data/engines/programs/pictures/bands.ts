@@ -8,7 +8,7 @@ import { numbersOf, PHOTOMETRIC, TAG } from './tiff.ts'
 
 export type PixelReader = (area: Area) => Buffer<ArrayBuffer>
 
-/** Tags of one value that say how a band is encoded. 266 is the fill order, 317 the predictor, 322 and 323 a tile's size. */
+/** How a band is encoded. 266 is the fill order, 317 the predictor, 322 and 323 a tile's size. */
 const ENCODING = [
   TAG.width,
   TAG.height,

@@ -46,7 +46,7 @@ export class Page {
     if (!(depth in SAMPLES)) throw new Error(`its samples are ${depth}`)
     if (metadata.width * metadata.height > MAX_PIXELS)
       throw new ReportedFailure(
-        `${file.name} has ${metadata.width} × ${metadata.height} pixels, and the limit is ${MAX_PIXELS / 1e9} gigapixels`,
+        `${file.name} has ${metadata.width} × ${metadata.height} pixels, more than ${MAX_PIXELS / 1e9} gigapixels`,
         'crop it into several files'
       )
     if (model === undefined) warn(`${file.name} is converted from the colour space ${space} to 8-bit sRGB`)
@@ -138,7 +138,7 @@ export class Page {
   async #decode(scratch: string): Promise<PixelReader> {
     const path = join(scratch, 'page.v')
     const { channels } = await this.render(scratch, async image => {
-      // sharp clips signed samples in a 16-bit colour space. Only adding a channel relabels the space without converting.
+      // sharp clips signed samples in a 16-bit colour space. Only adding a channel relabels it without converting.
       if (this.metadata.space.endsWith('16') && this.format.depth !== 'ushort')
         image.joinChannel(Buffer.alloc(1), { raw: { width: 1, height: 1, channels: 1 } }).toColourspace('multiband')
       return await image.toFile(path)

@@ -100,7 +100,8 @@ export class TiffLayout {
   get description(): string {
     const order = this.#isPlanar ? ' band by band' : ''
     const pieces = this.isTiled ? 'tiles' : 'strips'
-    return `TIFF of ${this.bands} × ${this.#kind}${this.#bits}${order}, in ${pieces} with ${this.#compression} compression`
+    const samples = `${this.bands} × ${this.#kind}${this.#bits}`
+    return `TIFF of ${samples}${order}, in ${pieces} with ${this.#compression} compression`
   }
 
   /** A command that copies the stored samples into an exact layout. Most converters would scale them. */
