@@ -47,6 +47,26 @@ def test_runs_a_directory_with_its_template_and_verifies_results(app: Path, tmp_
         job.download(tmp_path / "out")
 
 
+def test_steers_a_job_and_reuses_its_results(app: Path, remote: nightshift.Client) -> None:
+    too_large = {"memoryMiB": 4_000_000, "seed": 1}
+    job = remote.run(app, input=b"a\nb\n", params={"partitioner": {"count": 1}}, config=too_large)
+    next(status for status in job.events() if status["state"] == "STALLED")
+    assert job.pause()["isPaused"]
+    assert job.update(task_timeout=100)["settings"]["taskTimeout"] == 100
+    with pytest.raises(TypeError):
+        job.update(colour="blue")
+    assert job.partial_results().missing == [0, 1]
+    assert "isPaused" not in job.resume()
+    job.abort()
+    job.retry(memory_mib=512)
+    job.wait()
+    assert job.partial_results().files == job.results()
+
+    again = remote.run(reuse=job, input=b"a\nc\n")
+    assert again.wait()["reuse"] == {"job": job.id, "chunks": 1, "notReused": {"INPUT_CHANGED": 1}}
+    assert json.loads(again.results()[0].text())["counts"] == {"a": 1, "c": 1}
+
+
 def test_withholds_hidden_files_from_a_remote_coordinator(app: Path, remote: nightshift.Client, tmp_path: Path) -> None:
     for name, text in {"a.txt": "one\n", "sub/b c.txt": "two\n", "empty": "", ".env": "secret\n"}.items():
         write(tmp_path / name, text)

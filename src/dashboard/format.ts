@@ -105,6 +105,7 @@ const JOB_LABELS: Readonly<Record<string, readonly [word: string, tone: Tone]>> 
   DELIVERING: ['Delivering', 'busy'],
   COMPLETED: ['Done', 'good'],
   FAILED: ['Failed', 'bad'],
+  PAUSED: ['Paused', 'quiet'],
   CANCELLED: ['Stopped', 'quiet']
 }
 
@@ -112,12 +113,13 @@ export const stateOf = ({ run }: Pick<ListedJob, 'run'>): string => run?.state ?
 
 /** What a job's badge depends on. */
 export interface JobStatus {
-  readonly run: Pick<JobView, 'state' | 'reason'> | null
+  readonly run: Pick<JobView, 'state' | 'reason' | 'isPaused'> | null
 }
 
 /** Whether the job waits for its predecessors. */
 export const isQueued = ({ run }: JobStatus): boolean => run?.state === 'SUBMITTED' && run.reason !== undefined
-const shownState = (job: JobStatus): string => (isQueued(job) ? 'STALLED' : (job.run?.state ?? 'DRAFT'))
+const shownState = (job: JobStatus): string =>
+  job.run?.isPaused === true ? 'PAUSED' : isQueued(job) ? 'STALLED' : (job.run?.state ?? 'DRAFT')
 export const jobStateLabel = (job: JobStatus): string => JOB_LABELS[shownState(job)]?.[0] ?? shownState(job)
 export const jobTone = (job: JobStatus): Tone => JOB_LABELS[shownState(job)]?.[1] ?? 'quiet'
 export const hasEnded = (job: Pick<ListedJob, 'run'>): boolean =>

@@ -11,17 +11,19 @@ __all__ = [
     "Executor",
     "Job",
     "NightshiftError",
+    "PartialResults",
     "ResultFile",
     "SerializationError",
     "connect",
 ]
 
 if TYPE_CHECKING:
-    from ._client import Client, Job, ResultFile, connect
+    from ._client import Client, Job, PartialResults, ResultFile, connect
     from ._executor import Executor
 else:
     # Workers import this package too, and start twice as fast without the HTTP client.
-    _LAZY = {"Executor": "._executor", **dict.fromkeys(["Client", "Job", "ResultFile", "connect"], "._client")}
+    _CLIENT = ["Client", "Job", "PartialResults", "ResultFile", "connect"]
+    _LAZY = {"Executor": "._executor", **dict.fromkeys(_CLIENT, "._client")}
 
     def __getattr__(name: str) -> object:
         if name not in _LAZY:

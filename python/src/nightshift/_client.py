@@ -18,6 +18,10 @@ from ._job_inputs import CONTENT, StrPath, data_location, prepare_directories, u
 
 JOBS = "/v1/computing/jobs"
 FINAL_STATES = ("COMPLETED", "FAILED", "CANCELLED")
+SETTINGS = (
+    *("budget", "max_price", "task_timeout", "job_timeout"),
+    *("retries", "priority", "memory_mib", "allow_partial", "tolerance"),
+)
 RETRY_S = 0.5
 GIT_NAME = re.compile(r"(?:^|(?<=/))(HEAD(?![. ]*/)|\.git)(?=[. ]*($|/))", re.IGNORECASE)
 
@@ -57,6 +61,7 @@ class Client:
         *,
         input: "StrPath | bytes | Job | None" = None,
         after: "Job | str | Iterable[Job | str]" = (),
+        reuse: "Job | str | None" = None,
         partitioner: StrPath | None = None,
         assembler: StrPath | None = None,
         params: Mapping[str, Any] | None = None,
@@ -71,6 +76,7 @@ class Client:
         """Starts a job. A block is a name, or a directory such as `./hello`; `input` is a path, a URL or the data.
 
         The job starts once those of `after` have completed. A job as `input`, or "job:ID", also supplies its output.
+        It takes over the results of `reuse` that still hold, and without `app` it repeats that job.
         """
         blocks = {
             kind: block if isinstance(block, str) else os.path.abspath(block)
@@ -85,6 +91,13 @@ class Client:
             remedy = "use only strings, finite numbers, lists and dicts in params and config"
             raise NightshiftError("NS_E_USAGE", f"the job is not JSON: {error}", remedy) from None
         request |= self._predecessor_fields(after, input)
+        trust = request["config"].get("trust")
+        if reuse is not None or not {"seed", "memoryMiB"}.isdisjoint(request["config"]):
+            self._require_steering()
+        if reuse is not None:
+            request["reuse"] = reuse.id if isinstance(reuse, Job) else reuse
+            if app is None and template_id is None and trust is None:
+                trust = self.job(request["reuse"]).status()["verification"]["trust"]
         if output is not None:
             request["dataDestination"] = data_location(output, secret)
             if request["dataDestination"] is None:
@@ -97,7 +110,7 @@ class Client:
         if source := data_location(input, secret):
             request["dataSource"] = source
         elif input is not None and not isinstance(input, Job) and "inputFrom" not in request:
-            request["files"] = upload_input(self._connection(), input, (config or {}).get("trust"), hidden)
+            request["files"] = upload_input(self._connection(), input, trust, hidden)
         return self.job(self.request("POST", JOBS, request | {"run": True})["job"]["id"])
 
     def job(self, id: str) -> "Job":
@@ -130,6 +143,14 @@ class Client:
             # A coordinator of 0.3 would ignore both fields and start the job at once, but it refuses this request.
             self.request("POST", f"{JOBS}/predecessors", {"after": fields.get("after", [])})
         return fields
+
+    def _require_steering(self) -> None:
+        """Coordinators up to 0.4 would ignore the newer fields of a request, but they refuse this route."""
+        try:
+            self.request("POST", f"{JOBS}/j-0/update", {})
+        except NightshiftError as error:
+            if error.code != "NS_E_JOB_UNKNOWN":
+                raise
 
     def _connection(self) -> Http:
         """A local coordinator has a new port and token after each start."""
@@ -203,7 +224,14 @@ class Job:
         """Waits for the job, and lists its output."""
         self.wait(timeout)
         files = self._client._follow(lambda http: http.json("GET", f"{self._path}/results?links=false")["results"])
-        return [ResultFile(_safe_name(file["name"]), int(file["size"]), file["sha256"], self._client) for file in files]
+        return [self._result_file(file) for file in files]
+
+    def partial_results(self) -> "PartialResults":
+        """Returns what is finished so far without waiting, assembled if the assembler can do without the rest."""
+        reply = self._client.request("POST", f"{self._path}/partial-results?links=false", {})
+        files = [self._result_file(file) for file in reply["results"]]
+        missing = [chunk for first, last in reply["missing"] for chunk in range(first, last + 1)]
+        return PartialResults(files, missing, reply["isAssembled"], reply["warnings"])
 
     def download(self, directory: StrPath, timeout: float | None = None) -> list[Path]:
         """Waits for the job, and saves its output below `directory`."""
@@ -211,6 +239,31 @@ class Job:
 
     def abort(self) -> None:
         self._client.request("POST", f"{self._path}/abort", {})
+
+    def update(self, **settings: str | float | bool) -> dict[str, Any]:
+        """Changes settings of the unfinished job, such as `budget="5"` or `task_timeout=600`. Returns its status."""
+        return self._act("update", settings)
+
+    def pause(self) -> dict[str, Any]:
+        """Lets running work finish, and starts nothing new until `resume`."""
+        return self._act("pause", {})
+
+    def resume(self) -> dict[str, Any]:
+        return self._act("resume", {})
+
+    def retry(self, **settings: str | float | bool) -> dict[str, Any]:
+        """Continues the job after a failure, an abort or a partial result. It takes the settings of `update`."""
+        if settings:
+            self._client._require_steering()
+        return self._act("retry", settings)
+
+    def _act(self, action: str, settings: Mapping[str, object]) -> dict[str, Any]:
+        if unknown := settings.keys() - set(SETTINGS):
+            raise TypeError(f"unknown settings {sorted(unknown)}; {action}() takes {', '.join(SETTINGS)}")
+        return dict(self._client.request("POST", f"{self._path}/{action}", dict(settings))["job"]["run"])
+
+    def _result_file(self, listed: Mapping[str, str]) -> "ResultFile":
+        return ResultFile(_safe_name(listed["name"]), int(listed["size"]), listed["sha256"], self._client)
 
     @property
     def _path(self) -> str:
@@ -281,6 +334,16 @@ class ResultFile:
         if (size, digest.hexdigest()) != (self.size, self.sha256):
             remedy = "download it again; if that fails too, run the job again"
             raise NightshiftError("NS_E_BLOB_CORRUPT", f"{self.name} does not match its checksum", remedy)
+
+
+@dataclass(frozen=True)
+class PartialResults:
+    """What a job has finished so far. Unless `is_assembled`, each chunk has a directory named by its number."""
+
+    files: list[ResultFile]
+    missing: list[int]
+    is_assembled: bool
+    warnings: list[str]
 
 
 def _safe_name(name: str) -> str:

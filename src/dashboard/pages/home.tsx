@@ -164,7 +164,7 @@ function problemOfJob(job: ListedJob): Problem | undefined {
   const { id, name: title, run } = job
   const href = `/jobs/${id}`
   if (run?.reason !== undefined && (run.state === 'STALLED' || run.reason.code === 'PREDECESSOR_FAILED'))
-    return { href, tone: 'waiting', state: 'Waiting', title, text: sentence(run.reason.text) }
+    return { href, tone: 'waiting', state: run.isPaused ? 'Paused' : 'Waiting', title, text: sentence(run.reason.text) }
   if (run?.state === 'FAILED' && Date.now() - (run.endedAt ?? 0) < DAY_MS)
     return { href, tone: 'bad', state: 'Failed', title, text: sentence(run.error?.message ?? job.errorMessage) }
   return undefined

@@ -109,6 +109,7 @@ export function sentence(text: string): string {
   const plain = text
     .replaceAll(/\b[A-Z]+_[A-Z_]+: /g, '')
     .replace(/, until "nightshift node resume".*$/, '')
+    .replace(/; (to [\w ]+: nightshift job (update|retry)|"nightshift job resume) .*$/, '')
     .replaceAll(/\b(\d+) MiB\b/g, (_, mebibytes) => memory(Number(mebibytes)))
   const begun = plain.slice(0, 1).toUpperCase() + plain.slice(1)
   return /[.!?]$/.test(begun) ? begun : `${begun}.`

@@ -8,6 +8,7 @@ import { DataTable } from '../../parts/data-table.tsx'
 import { Facts, Section } from '../../parts/shell.tsx'
 import { QueryView, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration, hasEnded, moment, short, shortId } from '../../format.ts'
+import { historyText } from '../../../model/job-history.ts'
 
 /** A job's definition, verification, and time and cost breakdown. */
 export function JobDetails({ job }: { job: ListedJob }) {
@@ -56,6 +57,13 @@ export function JobDetails({ job }: { job: ListedJob }) {
           {paramsOf(job)}
         </pre>
       </Section>
+      {run?.history !== undefined && (
+        <Section title="History">
+          <pre className="log" tabIndex={0} aria-label="History">
+            {run.history.map(entry => `${moment(entry.at)}  ${historyText(entry)}`).join('\n')}
+          </pre>
+        </Section>
+      )}
       {run !== null && <Explained job={job} />}
     </Stack>
   )

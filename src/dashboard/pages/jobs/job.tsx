@@ -22,6 +22,8 @@ import { ResultsPanel } from './results.tsx'
 import { Stages } from './stages.tsx'
 import { JobTasks } from './task-list.tsx'
 import { Timeline } from './timeline.tsx'
+import { SteeringButtons } from './settings.tsx'
+import { reuseLines } from '../../../model/reuse.ts'
 
 export function JobPage({ id }: { id: string }) {
   const query = useApiQuery<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
@@ -146,7 +148,13 @@ function JobNotices({ job }: { job: ListedJob }) {
   const { reason, error, warnings, chunks, state } = run
   return (
     <>
-      {reason !== undefined && (
+      {run.isPaused === true && (
+        <Notice tone="quiet" title="This job is paused">
+          What had begun finishes, and nothing new starts until you resume it.
+        </Notice>
+      )}
+      {run.reuse !== undefined && <Notice tone="quiet">{reuseLines(run.reuse).map(sentence).join(' ')}</Notice>}
+      {reason !== undefined && run.isPaused !== true && (
         <Notice tone="waiting" title="Waiting">
           {sentence(reason.text)}{' '}
           {isQueued(job) ? 'This job then starts by itself.' : 'The job resumes automatically once this is resolved.'}
@@ -156,7 +164,7 @@ function JobNotices({ job }: { job: ListedJob }) {
         <Notice tone="bad" title={sentence(error.message)}>
           {chunks.failed > 0 && run.isCommandJob !== true
             ? 'Open a failed chunk below to see what it printed. ' +
-              'Then fix the app or command and retry. Completed chunks are kept.'
+              'Then retry with a fixed app or command, or with higher limits. Completed chunks are kept.'
             : error.remedy !== undefined && sentence(error.remedy)}
         </Notice>
       )}
@@ -179,6 +187,7 @@ function Actions({ job }: { job: ListedJob }) {
           Start
         </Button>
       )}
+      {isRunning(job) && <SteeringButtons job={job} />}
       {isRunning(job) && (
         <Button
           variant="default"
@@ -188,7 +197,7 @@ function Actions({ job }: { job: ListedJob }) {
           Stop
         </Button>
       )}
-      {stateOf(job) === 'FAILED' && job.run?.isCommandJob !== true && <RetryButton job={job} />}
+      {job.run?.canRetry === true && <RetryButton job={job} />}
       {!isRunning(job) && (
         <Menu position="bottom-end">
           <Menu.Target>
@@ -198,6 +207,9 @@ function Actions({ job }: { job: ListedJob }) {
           </Menu.Target>
           <Menu.Dropdown>
             <Menu.Item onClick={() => go(`/new?like=${job.id}`)}>Duplicate</Menu.Item>
+            {job.run !== null && job.run.isCommandJob !== true && (
+              <Menu.Item onClick={() => go(`/new?like=${job.id}&reuse`)}>Run again, reusing results</Menu.Item>
+            )}
             <Menu.Item
               color="red"
               leftSection={<Trash2 size={15} />}

@@ -6,11 +6,14 @@ import { previewKindOf, Preview } from '../../parts/preview.tsx'
 import { DataTable } from '../../parts/data-table.tsx'
 import { QueryView, Empty, MutedText, sentence } from '../../parts/states.tsx'
 import { bytes, countOf, hasEnded, stateOf } from '../../format.ts'
+import { type PartialResult, rangesText } from '../../../model/partial-result.ts'
+import { act } from '../../parts/act.ts'
 
 /** A job's output files, with previews. */
 export function ResultsPanel({ job }: { job: ListedJob }) {
   const isDone = stateOf(job) === 'COMPLETED'
   const results = useApiQuery<Output>(isDone ? `/v1/computing/jobs/${job.id}/results` : undefined)
+  if (!isDone && (job.run?.chunks.done ?? 0) > 0) return <PartialResults job={job} />
   if (!isDone)
     return (
       <Empty icon={<PackageOpen />} title={hasEnded(job) ? 'There is no result' : 'No result yet'}>
@@ -25,7 +28,33 @@ export function ResultsPanel({ job }: { job: ListedJob }) {
 interface Output {
   readonly results: readonly Result[]
   /** URL of a zip archive of all files */
-  readonly archive: string
+  readonly archive?: string
+}
+
+/** Assembling takes time, so it waits for a click. */
+function PartialResults({ job }: { job: ListedJob }) {
+  const [partial, setPartial] = useState<Output & Omit<PartialResult, 'files'>>()
+  const [isLoading, setIsLoading] = useState(false)
+  const load = async (): Promise<void> => {
+    setIsLoading(true)
+    setPartial(await act<typeof partial>('POST', `/v1/computing/jobs/${job.id}/partial-results`, ''))
+    setIsLoading(false)
+  }
+  const { missing = [], warnings = [] } = partial ?? {}
+  return (
+    <Stack>
+      <Group justify="space-between">
+        <MutedText>
+          {missing.length === 0 ? 'The job has no complete result.' : `Missing chunks: ${rangesText(missing)}.`}{' '}
+          {warnings.map(sentence).join(' ')}
+        </MutedText>
+        <Button size="xs" variant="default" loading={isLoading} onClick={() => void load()}>
+          Get what is finished
+        </Button>
+      </Group>
+      {partial !== undefined && <Files key={partial.chunks.done} results={partial.results} />}
+    </Stack>
+  )
 }
 
 function Files({ results: files, archive }: Output) {
@@ -54,16 +83,18 @@ function Files({ results: files, archive }: Output) {
             <MutedText>
               {countOf(files.length, 'file')}, {bytes(files.reduce((sum, { size }) => sum + Number(size), 0))}
             </MutedText>
-            <Button
-              component="a"
-              href={archive}
-              download
-              size="xs"
-              variant="default"
-              leftSection={<FolderDown size={14} />}
-            >
-              Download all
-            </Button>
+            {archive !== undefined && (
+              <Button
+                component="a"
+                href={archive}
+                download
+                size="xs"
+                variant="default"
+                leftSection={<FolderDown size={14} />}
+              >
+                Download all
+              </Button>
+            )}
           </Group>
           <DataTable
             label="Files"

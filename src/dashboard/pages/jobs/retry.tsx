@@ -7,11 +7,16 @@ import { count, shortId } from '../../format.ts'
 import { Command } from '../../parts/command.tsx'
 import { DialogButton } from '../../parts/dialog.tsx'
 import { commandOfJob, pushCommand } from '../new-job/command-app.ts'
+import type { Values } from '../../parts/schema-form.tsx'
+import { SettingsFields } from './settings.tsx'
 
-/** Retries failed chunks, optionally with a fixed app. Completed chunks are kept. */
+/** Runs the missing chunks, optionally with a fixed app or other settings. Completed chunks are kept. */
 export function RetryButton({ job }: { job: ListedJob }) {
   return (
-    <DialogButton label="Retry failed chunks" leftSection={<RotateCcw size={16} />}>
+    <DialogButton
+      label={job.run?.state === 'CANCELLED' ? 'Continue' : 'Retry failed chunks'}
+      leftSection={<RotateCcw size={16} />}
+    >
       {close => <Retry job={job} onDone={close} />}
     </DialogButton>
   )
@@ -21,6 +26,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
   const earlier = commandOfJob(job)
   const [command, setCommand] = useState(earlier ?? '')
   const [app, setApp] = useState<string | null>(job.run?.app ?? null)
+  const [changes, setChanges] = useState<Values>({})
   const [isSending, setIsSending] = useState(false)
   const apps = useApiQuery<{ apps: readonly CatalogItem[] }>(
     earlier === undefined ? '/v1/dev/apps?limit=1000' : undefined
@@ -38,7 +44,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
       const isChanged = earlier === undefined ? app !== job.run?.app : command !== earlier
       const newApp =
         earlier === undefined ? app : isChanged ? await pushCommand(command, new AbortController().signal) : ''
-      const body = isChanged ? { app: newApp } : {}
+      const body = isChanged ? { ...changes, app: newApp } : changes
       if ((await act('POST', `/v1/computing/jobs/${job.id}/retry`, 'Retrying failed chunks', body)) !== undefined)
         onDone()
     } catch (error) {
@@ -72,6 +78,7 @@ function Retry({ job, onDone }: { job: ListedJob; onDone: () => void }) {
           onChange={event => setCommand(event.currentTarget.value)}
         />
       )}
+      <SettingsFields job={job} changes={changes} onChange={setChanges} />
       <Command label="CLI equivalent" text={`nightshift job retry ${shortId(job.id)}`} />
       <Group justify="flex-end">
         <Button variant="default" onClick={onDone}>

@@ -24,6 +24,8 @@ export interface Draft {
   readonly address: string
   /** id of the secret for `address` */
   readonly secret: string
+  /** the job whose results are taken over */
+  readonly reuse?: string | undefined
 }
 
 export const EMPTY: Draft = {
@@ -106,6 +108,8 @@ export const JOB_LIMITS_FORM: JsonSchema = {
     },
     taskTimeout: { type: 'integer', minimum: 1, title: 'Chunk timeout', description: 'seconds', default: 300 },
     retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk', default: 5 },
+    replicas: { type: 'integer', minimum: 1, maximum: 7, title: 'Results that must agree' },
+    seed: { type: 'integer', minimum: 0, title: 'Seed', description: 'makes CHUNK_SEED repeatable' },
     allowWasm: { type: 'boolean', title: 'Run it without containers where that works' },
     allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }
   }
@@ -127,6 +131,7 @@ export function bodyOf({ name, kind, command, ...draft }: Draft, app: string, fi
     ...(kind === 'command' ? { description: command, name: title } : {}),
     ...(name === '' ? {} : { name }),
     ...(kind === 'command' || template === '' ? {} : { templateId: template }),
+    ...(draft.reuse === undefined ? {} : { reuse: draft.reuse }),
     ...(files.length === 0 ? {} : { files }),
     ...(isAddress(address) ? { dataSource: locationOf(address, secret === '' ? undefined : secret) } : {})
   }
@@ -152,7 +157,9 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     quotedForPasting(`--${key.replaceAll(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`)
   // Prevents argument injection: after a boolean flag, a value like "--out=…" would parse as an option.
   const setting = (key: string, value: string): string =>
-    `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
+    key === 'memoryMiB'
+      ? setting('memory', `${value}M`)
+      : `${flag(key)}${/^\w/.test(value) ? ' ' : '='}${quotedForPasting(value)}`
   return [
     `nightshift job run --app ${block(app, 'APP')}`,
     ...(name === '' ? [] : [`--name ${quotedForPasting(name)}`]),
@@ -164,6 +171,7 @@ export function commandOf(draft: Draft, files: readonly File[]): string {
     ...Object.entries(config).flatMap(([key, value]) =>
       value === false ? [] : [value === true ? flag(key) : setting(key, String(value))]
     ),
+    ...(draft.reuse === undefined ? [] : [`--reuse ${draft.reuse}`]),
     ...input.map(file => `--input ${file}`),
     ...(!isAddress(address) || secret === '' ? [] : [`--secret ${quotedForPasting(secret)}`])
   ].join(' \\\n  ')

@@ -64,7 +64,10 @@ export function NewJobPage() {
                 first={
                   earlier.data === undefined
                     ? { ...EMPTY, app: wanted, kind: known.length === 0 && isOwner ? 'command' : 'app' }
-                    : draftOf(earlier.data.job, user?.id)
+                    : {
+                        ...draftOf(earlier.data.job, user?.id),
+                        reuse: query.has('reuse') ? earlier.data.job.id : undefined
+                      }
                 }
               />
             )

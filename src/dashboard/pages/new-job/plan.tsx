@@ -5,6 +5,7 @@ import { requestApi, isWithoutChunks } from '../../connection.ts'
 import { StatTile } from '../../parts/shell.tsx'
 import { QueryView, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, count, countOf, duration } from '../../format.ts'
+import { reuseLines } from '../../../model/reuse.ts'
 
 const DEBOUNCE_MS = 500
 
@@ -28,13 +29,14 @@ export function PlanOf({ body, hasData }: { body: object; hasData: boolean }) {
     return <MutedText>Add data to see the estimated time and cost.</MutedText>
   return (
     <QueryView of={plan}>
-      {({ placed, missing, chunks, eta, price, workers, chunk }) => (
+      {({ placed, missing, chunks, eta, price, workers, chunk, reuse }) => (
         <>
           <div className="figures">
             <StatTile name="Chunks">{count(chunks.count)}</StatTile>
             <StatTile name="Est. time">{eta === undefined ? 'not known' : duration(eta.p50Ms)}</StatTile>
             <StatTile name="Est. cost">{byc(price.total.typical)}</StatTile>
           </div>
+          {reuse !== undefined && <MutedText>{reuseLines(reuse).map(sentence).join(' ')}</MutedText>}
           <MutedText>
             {placed
               ? `${countOf(workers.matching, 'machine')} can run it. ${SOURCES[chunk.source]}`

@@ -1,0 +1,68 @@
+import { Button } from '@mantine/core'
+import { Pause, Play, SlidersHorizontal } from 'lucide-react'
+import { useState } from 'react'
+import type { JobSettings } from '../../../model/job.ts'
+import type { JsonSchema, ListedJob } from '../../data.ts'
+import { act } from '../../parts/act.ts'
+import { DialogButton, DialogForm } from '../../parts/dialog.tsx'
+import { SchemaForm, type Values } from '../../parts/schema-form.tsx'
+
+const FIELDS: Readonly<Record<keyof JobSettings, JsonSchema>> = {
+  budget: { type: 'string', title: 'Budget', description: 'ByteChips, including what is spent' },
+  maxPrice: { type: 'string', title: 'Maximum price per chunk', description: 'ByteChips' },
+  taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },
+  jobTimeout: { type: 'number', minimum: 0, title: 'Job timeout', description: 'seconds; 0 for none' },
+  memoryMiB: { type: 'integer', minimum: 512, title: 'Memory per chunk', description: 'MiB' },
+  retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
+  priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },
+  allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }
+}
+
+interface SettingsFieldsProps {
+  readonly job: ListedJob
+  readonly changes: Values
+  readonly onChange: (changes: Values) => void
+}
+
+/** The current settings are the defaults, so `changes` has only what the user has entered. */
+export function SettingsFields({ job, changes, onChange }: SettingsFieldsProps) {
+  const current: Values = job.run?.settings ?? {}
+  const fields = Object.entries(FIELDS).map(([name, field]) => [name, { ...field, default: current[name] }] as const)
+  return <SchemaForm schema={{ properties: Object.fromEntries(fields) }} values={changes} onChange={onChange} />
+}
+
+/** Pauses, resumes and changes an unfinished job. */
+export function SteeringButtons({ job }: { job: ListedJob }) {
+  const [action, label, done, Icon] =
+    job.run?.isPaused === true
+      ? (['resume', 'Resume', 'The job goes on', Play] as const)
+      : (['pause', 'Pause', 'The job is paused', Pause] as const)
+  return (
+    <>
+      {job.run?.isCommandJob !== true && (
+        <DialogButton label="Change settings" variant="default" leftSection={<SlidersHorizontal size={14} />}>
+          {close => <Update job={job} onDone={close} />}
+        </DialogButton>
+      )}
+      <Button
+        variant="default"
+        leftSection={<Icon size={14} />}
+        onClick={() => void act('POST', `/v1/computing/jobs/${job.id}/${action}`, done)}
+      >
+        {label}
+      </Button>
+    </>
+  )
+}
+
+function Update({ job, onDone }: { job: ListedJob; onDone: () => void }) {
+  const [changes, setChanges] = useState<Values>({})
+  const send = async (): Promise<void> => {
+    if ((await act('POST', `/v1/computing/jobs/${job.id}/update`, 'Settings changed', changes)) !== undefined) onDone()
+  }
+  return (
+    <DialogForm verb="Save" isReady={Object.keys(changes).length > 0} onSend={send}>
+      <SettingsFields job={job} changes={changes} onChange={setChanges} />
+    </DialogForm>
+  )
+}
