@@ -24,6 +24,7 @@ const BENCHES: Readonly<Record<string, () => Promise<readonly Measurement[]>>> =
 const [first, ...rest] = process.argv.slice(2)
 if (first === undefined || first === 'native') await (await import('./native/main.ts')).benchNative(rest)
 if (first === undefined || first === 'map') await (await import('./map.ts')).benchMap(rest)
+if (first === undefined || first === 'reuse') await (await import('./reuse.ts')).benchReuse(rest)
 if (first === undefined || first === 'warm') await (await import('./warm.ts')).benchWarm()
 if (first === undefined || first === 'python') await (await import('./python.ts')).benchPython(rest)
 if (first === undefined || first === 'view') await (await import('./view.ts')).benchView(rest)

@@ -11,6 +11,7 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { partsIn, requireJobQuota } from './memory-quota.ts'
 import { readOutputs } from './content/output-list.ts'
 import { LONG_OUTPUT_LIST_FILES, acquireUserPermit } from './user-permits.ts'
+import { inParallel } from '../../util/in-parallel.ts'
 
 /** Concurrent transfers; small files are latency-bound. */
 const TRANSFER_CONCURRENCY = 8
@@ -81,7 +82,7 @@ async function download(
     requireJobQuota(io.state, job, partsIn(files))
     requireUniquePaths(files, name)
     const step = io.steps.start(id, sumOf(files))
-    const fetched = await inParallel(files, signal, async (file, stop) => {
+    const fetched = await inParallel(files, TRANSFER_CONCURRENCY, signal, async (file, stop) => {
       const data = step.count(readRemoteFile(file, stop))
       // normalized as engines do
       const path = checkRelativePath(file.path)
@@ -133,7 +134,7 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
   const { store, name } = await io.openPlace(job.record, destination)
   const step = io.steps.start(id, sumOf(outputs))
   const oneLarge = createSemaphore(1)
-  await inParallel(outputs, signal, async ({ path, size, sha256 }, stop) => {
+  await inParallel(outputs, TRANSFER_CONCURRENCY, signal, async ({ path, size, sha256 }, stop) => {
     const kind = size > LARGE_BYTES ? 'large' : 'medium'
     const write = async (): Promise<void> => {
       const release =
@@ -158,30 +159,3 @@ async function deliver(io: CoordinatorIo, job: Job, destination: DataLocation, s
 /** Sum of the known sizes. */
 const sumOf = (files: readonly { readonly size?: number }[]): number =>
   files.reduce((sum, { size = 0 }) => sum + size, 0)
-
-/** Maps items with bounded concurrency, preserving order. The first failure aborts the rest. */
-async function inParallel<T, R>(
-  items: readonly T[],
-  signal: AbortSignal,
-  work: (item: T, signal: AbortSignal) => Promise<R>
-): Promise<readonly R[]> {
-  const failed = new AbortController()
-  const stop = AbortSignal.any([signal, failed.signal])
-  const results: R[] = []
-  // a shared iterator: one promise per queued item would take ten times the list's memory
-  const left = items.entries()
-  const runs = Array.from({ length: TRANSFER_CONCURRENCY }, async () => {
-    for (const [i, item] of left) {
-      stop.throwIfAborted()
-      results[i] = await work(item, stop)
-    }
-  })
-  try {
-    await Promise.all(runs)
-    return results
-  } catch (error) {
-    failed.abort(error)
-    await Promise.allSettled(runs)
-    throw error
-  }
-}

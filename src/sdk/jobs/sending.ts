@@ -9,6 +9,7 @@ import type { Frontend } from '../frontend.ts'
 import { requireApproval } from '../approval/approve.ts'
 import { inputCapabilities } from '../approval/capabilities.ts'
 import { NightshiftError } from '../../model/errors.ts'
+import { inParallel } from '../../util/in-parallel.ts'
 
 export interface SendOptions {
   readonly frontend: Frontend
@@ -34,6 +35,9 @@ export async function sendableBlock(
   return sent
 }
 
+/** A small file costs two round trips and a sync, which overlap. A member has eight requests at a time. */
+const UPLOAD_CONCURRENCY = 6
+
 /** Uploads the files at `input` that the coordinator lacks. `-` is standard input. */
 export async function uploadInput(
   client: ApiClient,
@@ -46,11 +50,17 @@ export async function uploadInput(
     await requireApproval(frontend, input, await inputCapabilities(client, sent, trust)).catch(asUnreadableInput)
     warnOfExcluded(frontend, 'the input', leftOut)
     const total = sent.reduce((sum, { size }) => sum + size, 0)
-    return await frontend.transfer('uploading the input', total, async counter => {
-      const refs: FileRef[] = []
-      for (const file of sent) refs.push(await uploadFile(client, file, signal, counter, { needsCopy }))
-      return refs
-    })
+    return await frontend.transfer(
+      'uploading the input',
+      total,
+      async counter =>
+        await inParallel(
+          sent,
+          UPLOAD_CONCURRENCY,
+          signal ?? new AbortController().signal,
+          async (file, stop) => await uploadFile(client, file, stop, counter, { needsCopy })
+        )
+    )
   } finally {
     await source.close()
   }
