@@ -1,13 +1,15 @@
 import { createHash } from 'node:crypto'
-import type { CoordinatorEvent } from '../../src/coordinator/events.ts'
-import { CHUNKS } from '../../src/coordinator/tables.ts'
+import type { CoordinatorEvent, ReusedResult } from '../../src/coordinator/events.ts'
+import { CHUNKS, RESULTS } from '../../src/coordinator/tables.ts'
 import { taskOf } from '../../src/coordinator/scheduling/task.ts'
-import type { JobRecord } from '../../src/coordinator/job-state.ts'
+import type { Job, JobRecord } from '../../src/coordinator/job-state.ts'
 import type { Block, Manifest } from '../../src/model/block.ts'
 import type { BlobRef } from '../../src/model/services.ts'
 import { provenanceHashesOf } from '../../src/model/task.ts'
 import { appClass, newWorkerReputation } from '../../src/verification/worker-reputation.ts'
 import type { SimulatedNetwork } from './network.ts'
+import { ReuseRules } from '../../src/coordinator/reuse/rules.ts'
+import type { CoordinatorState } from '../../src/coordinator/state.ts'
 
 const app: Block = {
   manifest: {
@@ -119,6 +121,24 @@ export function paidRead(
 ): CoordinatorEvent {
   const read = chunks.map(index => CHUNKS.decode(peek(CHUNKS.key([jobId, index])) ?? ''))
   return { kind: 'paid-read', jobId, read }
+}
+
+/** The results that a job with the same chunks as its earlier job may take over, read synchronously. */
+export function reusableResults(
+  state: CoordinatorState,
+  job: Job,
+  now: number,
+  peek: (key: string) => string | undefined
+): readonly ReusedResult[] {
+  const earlier = state.jobs.get(job.record.spec.reuse?.job ?? '')?.record
+  if (earlier?.endedAt === undefined) return []
+  const rules = new ReuseRules(state, job, earlier, now)
+  return Array.from({ length: earlier.chunkCount }).flatMap((_, index) => {
+    const [chunk, files] = [CHUNKS, RESULTS].map(table => peek(table.key([earlier.id, index])))
+    if (chunk === undefined || files === undefined) return []
+    const result = rules.judge(CHUNKS.decode(chunk))
+    return typeof result === 'string' ? [] : { ...result, index, files: RESULTS.decode(files) }
+  })
 }
 
 /** Marks all workers as proven for the job's app. */

@@ -8,7 +8,7 @@ import type { Entry } from '../../../src/ledger/journal-entry.ts'
 import { LEDGER_KEYS } from '../../../src/ledger/ledger.ts'
 import { resultHash } from '../../../src/model/files.ts'
 import type { Write } from '../../../src/model/services.ts'
-import { attemptIsOpen, jobEnded } from '../../../src/model/states.ts'
+import { attemptIsOpen, jobEnded, jobFinal } from '../../../src/model/states.ts'
 import { attemptKey } from '../../../src/model/task.ts'
 import { LedgerAudit } from './ledger-audit.ts'
 import { auditChannels } from './channel-audit.ts'
@@ -16,6 +16,7 @@ import type { SimulatedCoordinator, Submission } from './coordinator.ts'
 import { isRight } from './truth.ts'
 import { must } from './violation.ts'
 import { auditIndexes } from './index-audit.ts'
+import { auditSteering } from './steering-audit.ts'
 
 /** Turns between comparisons of memory and disk. */
 const DISK_CHECK_INTERVAL = 8
@@ -64,6 +65,7 @@ export class CoordinatorAudit {
     }
     this.#ledger.onTurn(state.ledger)
     auditIndexes(state)
+    auditSteering(state)
     auditChannels(this.#node.world, state)
     const holds = new Map([...state.ledger.holds()].map(hold => [hold.id, hold]))
     const inFlight = new Set<string>()
@@ -126,7 +128,7 @@ export class CoordinatorAudit {
         () => `${record.id} failed and does not say why`
       )
     }
-    if (ended && record.state !== 'FAILED') return
+    if (jobFinal(record)) return
     let verified = 0
     let decided = 0
     let failed = 0
@@ -295,9 +297,10 @@ export class CoordinatorAudit {
   #decided(jobId: string, chunk: Chunk): void {
     for (const { own, state, epoch, worker, price } of chunk.attempts)
       if (own === true && state === 'SETTLED') this.#entitle(`${jobId}/${chunk.index}/${epoch}`, worker, price)
+    if (chunk.reused !== undefined) this.#node.world.stats.count('result reused')
     const submission = this.#node.submissions.get(jobId)
     if (submission === undefined || isRight(jobId, chunk.index, submission.app, chunk.value)) return
-    const votes = chunk.attempts.filter(attempt => attempt.state === 'SETTLED')
+    const votes = chunk.reused?.by ?? chunk.attempts.filter(attempt => attempt.state === 'SETTLED')
     const attackers = votes.every(vote => !vote.trusted && this.#node.world.behaviourOf(vote.worker)?.lies === true)
     must(
       votes.length > 0 && attackers && votes.length >= Math.min(2, submission.record.spec.config.replicas ?? 1),

@@ -4,18 +4,18 @@ import type { CoordinatorEffect, ResultToCheck } from '../../../src/coordinator/
 import type { CoordinatorEvent } from '../../../src/coordinator/events.ts'
 import { loadCoordinator, openingTransfer } from '../../../src/coordinator/restore.ts'
 import { findAttempt } from '../../../src/coordinator/scheduling/attempts.ts'
-import type { JobRecord } from '../../../src/coordinator/job-state.ts'
+import type { Job, JobRecord } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorConfig, CoordinatorState } from '../../../src/coordinator/state.ts'
 import { JOBS, RESULTS } from '../../../src/coordinator/tables.ts'
 import { Turn } from '../../../src/coordinator/turn.ts'
 import type { FileRef } from '../../../src/model/files.ts'
 import { LIMITS } from '../../../src/model/limits.ts'
 import type { BlobRef, Signer, Write } from '../../../src/model/services.ts'
-import { jobEnded } from '../../../src/model/states.ts'
+import { jobEnded, jobFinal } from '../../../src/model/states.ts'
 import { attemptKey } from '../../../src/model/task.ts'
 import type { Message } from '../../../src/protocol/control.ts'
 import { MemoryArchive } from '../../support/archive.ts'
-import { paidRead, taskRef } from '../jobs.ts'
+import { paidRead, reusableResults, taskRef } from '../jobs.ts'
 import type { CoordinatorBehaviour } from './behaviours.ts'
 import { CoordinatorAudit } from './coordinator-audit.ts'
 import { maintainLedger } from './ledger-maintenance.ts'
@@ -120,7 +120,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     finishCoordinatorTurn(turn)
   }
   protected mayRefuse({ kind }: CoordinatorEvent): boolean {
-    return kind === 'submit' || kind === 'abort' || kind === 'retry'
+    return ['submit', 'abort', 'retry', 'update', 'pause', 'resume'].includes(kind)
   }
   protected onStarted(): void {
     this.post({ kind: 'start' })
@@ -251,7 +251,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       case 'stop': {
         this.#ends.set(effect.jobId, (this.#ends.get(effect.jobId) ?? 0) + 1)
         const job = this.state?.jobs.get(effect.jobId)
-        if (job !== undefined && (job.record.state === 'COMPLETED' || job.record.state === 'CANCELLED')) job.chunks = []
+        if (job !== undefined && jobFinal(job.record)) job.chunks = []
         break
       }
       default:
@@ -265,12 +265,9 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     // Emit chunks in order, like the partitioner, however long the process is paused.
     const say = (first: number, wait: number): void => {
       this.#later(jobId, wait, () => {
-        if (first >= chunks) {
-          this.post({ kind: 'partitioned', jobId, run, task: taskRef(this.#submission(jobId).record, chunks) })
-          return
-        }
+        if (first >= chunks) return this.#finishPartition(jobId, run, chunks)
         const inputs: BlobRef[] = Array.from({ length: Math.min(step, chunks - first) }, (_, i) => ({
-          sha256: sha256(`input ${jobId} ${first + i}`),
+          sha256: sha256(`input ${app.sameAs ?? jobId} ${first + i}`),
           size: app.inputBytes
         }))
         this.post({ kind: 'chunks', jobId, run, first, inputs })
@@ -278,6 +275,18 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
       })
     }
     say(0, dice.whole(1, 200))
+  }
+
+  #finishPartition(jobId: string, run: number, chunks: number): void {
+    const job = this.#core().jobs.get(jobId) as Job
+    const { reuse, revisions = [] } = job.record.spec
+    const task = taskRef(job.record, chunks)
+    const partitioned = { kind: 'partitioned', jobId, run, task, revisions: revisions.length } as const
+    if (reuse === undefined) return this.post(partitioned)
+    const results = reusableResults(this.#core(), job, this.now(), key => this.disk.peek(key))
+    // as if the input of the others had changed
+    this.post({ kind: 'reused', jobId, run, results: results.filter(() => this.world.dice.chance(0.7)) })
+    this.#later(jobId, this.world.dice.whole(0, 1000), () => this.post({ ...partitioned, notReused: {} }))
   }
 
   #fetchCheckpoint({
@@ -369,7 +378,7 @@ export class SimulatedCoordinator extends SimulatedProcess<CoordinatorEvent, Tur
     this.world.guard(() => {
       this.audit.onAssembled(
         jobId,
-        this.#submission(jobId),
+        { ...this.#submission(jobId), record: job.record },
         key => this.disk.peek(key),
         sha => this.#blobs.has(sha)
       )

@@ -1,5 +1,5 @@
 import { recordOf } from '../../../src/worker/billing/accounts.ts'
-import type { Prng } from '../../../src/cluster/chaos/prng.ts'
+import { derivePrng, type Prng } from '../../../src/cluster/chaos/prng.ts'
 import type { Job } from '../../../src/coordinator/job-state.ts'
 import type { CoordinatorState } from '../../../src/coordinator/state.ts'
 import { available, escrowAccount } from '../../../src/ledger/accounts.ts'
@@ -17,6 +17,7 @@ import { stopFaults, scheduleFaults } from './troubles.ts'
 import { must, Violation } from './violation.ts'
 import type { SimulatedWorker } from './worker.ts'
 import { World } from './world.ts'
+import { resumeAll, scheduleSteering } from './steering.ts'
 
 /**
  * Virtual time after the last fault within which every job must end or report a stall. It allows a hoarder to hold
@@ -47,7 +48,9 @@ export interface SeedResult {
 
 /** Runs one seed's whole network: with faults, then without, until every job has ended. Never rejects. */
 export async function runSeed(seed: number, print?: (line: string) => void): Promise<SeedResult> {
-  return await runScenario(seed, seed % LONG_SEED_INTERVAL === 0 ? longScenarioOf : scenarioOf, print)
+  const planned = seed % LONG_SEED_INTERVAL === 0 ? longScenarioOf : scenarioOf
+  const steering = derivePrng(seed, 'steering')
+  return await runScenario(seed, dice => ({ ...planned(dice), ...(steering.chance(0.6) ? { steering } : {}) }), print)
 }
 
 /** Like `runSeed`, for a custom scenario. The seed determines all remaining randomness. */
@@ -86,6 +89,7 @@ async function play(world: World, scenario: Scenario): Promise<void> {
     planJob(world, job, i)
   })
   scheduleFaults(world, scenario.troubles, scenario.faultsForMs)
+  if (scenario.steering !== undefined) scheduleSteering(world, scenario.steering, scenario.faultsForMs)
   await world.run(world.now + scenario.faultsForMs)
   stopFaults(world)
   world.tickMs = 1000
@@ -162,7 +166,10 @@ async function awaitEnds(world: World): Promise<void> {
         })
     )
   const end = world.now + LIVENESS_MS
-  while (!done() && world.now < end) await world.run(world.now + 1000)
+  while (!done() && world.now < end) {
+    resumeAll(world)
+    await world.run(world.now + 1000)
+  }
   if (done()) return
   for (const { submissions, state } of world.coordinators.filter(one => one.behaviour.honest)) {
     for (const {

@@ -200,6 +200,8 @@ export class SimulatedSandbox {
     const { world, name, shape } = this.#worker
     const { task } = this.#tasks.get(key) as SandboxTask
     const { id } = task
+    if (ranMs > (world.timeouts.get(task.spec.sha256) ?? Infinity))
+      return this.#finish(key, failed('app', 'TIMEOUT', 'it ran too long'))
     const honest = app.broken.has(id.chunk)
       ? undefined
       : correctResult(id.jobId, id.chunk, app, id.epoch + name.charCodeAt(1))
@@ -232,7 +234,7 @@ export class SimulatedSandbox {
 
 function failed(
   failureClass: 'app' | 'node' | 'transport',
-  code: 'CANCELLED' | 'SPEC_INVALID' | 'INPUT_UNAVAILABLE' | 'EXIT_NONZERO' | 'SANDBOX_CRASHED',
+  code: 'CANCELLED' | 'SPEC_INVALID' | 'INPUT_UNAVAILABLE' | 'EXIT_NONZERO' | 'SANDBOX_CRASHED' | 'TIMEOUT',
   message: string
 ): TaskResult & { readonly ok: false } {
   return {

@@ -68,6 +68,8 @@ export interface Scenario {
   readonly workers: readonly (WorkerShape & { readonly name: string })[]
   readonly jobs: readonly PlannedJob[]
   readonly troubles: FaultPlan
+  /** set if the user steers jobs at random; see steering.ts */
+  readonly steering?: Prng
 }
 
 export const NO_FAULTS: FaultPlan = {

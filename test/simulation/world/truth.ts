@@ -14,6 +14,8 @@ export interface AppShape {
   readonly distinct: number
   /** chunks on which the app itself fails, everywhere */
   readonly broken: ReadonlySet<number>
+  /** the job whose inputs and results this one has too */
+  readonly sameAs?: string
   /** How results are compared; bitwise if unset. With a result checker, correct results have several variants. */
   readonly judged?: 'fuzzy' | 'self-checked'
 }
@@ -30,7 +32,7 @@ const cache = new Map<string, ResultContent>()
 /** A chunk's correct result, or one variant of it. */
 export function correctResult(jobId: string, chunk: number, app: AppShape, variant = 0): ResultContent {
   const which = app.judged === undefined ? 0 : variant % VARIANTS
-  return content(`truth ${jobId} ${chunk % app.distinct}${which === 0 ? '' : ` variant ${which}`}`, app)
+  return content(`truth ${app.sameAs ?? jobId} ${chunk % app.distinct}${which === 0 ? '' : ` variant ${which}`}`, app)
 }
 
 export function isRight(jobId: string, chunk: number, app: AppShape, value: string | undefined): boolean {

@@ -32,6 +32,8 @@ export class World {
   readonly resultMs = new Map<string, number>()
   /** every checkpoint that was ever saved, by hash */
   readonly checkpoints = new Map<string, Progress>()
+  /** the timeouts that a user has set by an update, by the hash of the task specification */
+  readonly timeouts = new Map<string, number>()
   /** True once fault injection has ended. */
   calm = false
   events = 0
