@@ -36,8 +36,9 @@ def test_module_variables_are_as_in_a_forked_pool_or_named_in_a_warning(tmp_path
     write(tmp_path / "plugin.py", "import config; config.PLUGINS.append('plugin')")
     edited = write(tmp_path / "edited.py", "")
     script = """
-        import concurrent.futures, pathlib, config as c, edited, model, plugin, nightshift
+        import concurrent.futures, multiprocessing, pathlib, config as c, edited, model, plugin, nightshift
         pathlib.Path(edited.__file__).write_text("raise SystemExit")
+        multiprocessing.set_start_method("fork")
         c.load()
         c.MODE, c.ACTIVE = "fast", c.PRESETS["b"]
         c.options.rate = c.Options.depth = c.GUARDED[1] = 7

@@ -61,7 +61,7 @@ class ResultStore:
         self.path = cache_dir() / "python-results" / f"{quote(name, safe='')}.sqlite"
         try:
             self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
-            self._database = sqlite3.connect(self.path, BUSY_TIMEOUT_S, check_same_thread=False)
+            self._database = sqlite3.connect(self.path, timeout=BUSY_TIMEOUT_S, check_same_thread=False)
             self._database.executescript(_SCHEMA)
         except (OSError, sqlite3.OperationalError) as error:
             remedy = "make room there, or set NIGHTSHIFT_CACHE to a directory on a local disk"
