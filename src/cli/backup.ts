@@ -12,6 +12,8 @@ import { formatBytes, formatDuration, present } from '../util/format.ts'
 import { claimMachineRoot, dataDirectory } from '../util/paths.ts'
 import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult } from './output.ts'
+import { readOwnCluster } from '../node/own-cluster.ts'
+import { quoted } from '../util/shell-line.ts'
 
 /** Longer lists are cut in text output. */
 const MAX_LISTED = 20
@@ -59,12 +61,14 @@ async function restore(given: string, command: CommandOptions & { readonly revok
   const restored = await untilInterrupted(
     async signal => await restoreBackup(resolve(given), dataDir, { revokeKeys, signal })
   )
-  const data = command.data === undefined ? '' : ` --data ${command.data}`
-  printResult(command.output, restored, ...restoredLines(restored, data))
+  const data = command.data === undefined ? '' : ` --data ${quoted(command.data)}`
+  // `up` would add a worker to a coordinator that has had none
+  const start = data === '' && (await readOwnCluster(dataDir)) !== undefined ? 'up' : 'coordinator'
+  printResult(command.output, restored, ...restoredLines(restored, data, start))
 }
 
 /** @param data the --data option for the commands that are suggested */
-function restoredLines({ dataDir, peerId, takenAt, valid, revoked }: Restored, data: string): string[] {
+function restoredLines({ dataDir, peerId, takenAt, valid, revoked }: Restored, data: string, start: string): string[] {
   const named = ({ id, name }: Credential): string => `${id} (${name})`
   const section = (what: string, items: readonly string[], command: string): string[] =>
     items.length === 0
@@ -93,9 +97,7 @@ function restoredLines({ dataDir, peerId, takenAt, valid, revoked }: Restored, d
     '',
     'What to do next:',
     '  1. make sure that the original no longer runs',
-    data === ''
-      ? '  2. start it as before, with "nightshift up" or "nightshift coordinator"'
-      : `  2. start it: nightshift coordinator${data}`,
+    `  2. start it: nightshift ${start}${data}`,
     `  3. if it says that its ledger is behind: nightshift ledger adopt-receipts${data}`,
     '  4. if its address is new: point its DNS name there, or run "nightshift join --address HOST:PORT"',
     '     on your machines and give volunteers a new invitation'

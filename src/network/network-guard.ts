@@ -151,6 +151,8 @@ export function checkCustomEndpoint(
 export interface Connections {
   /** whether SDKs that bypass the guard may use custom endpoints */
   readonly allowsEndpoints: boolean
+  /** Why this host would be refused. Undefined also if its name does not resolve now. */
+  readonly refusalOf: (hostname: string) => Promise<NightshiftError | undefined>
   readonly dispatcher: Dispatcher
   /** A dispatcher without connection reuse, whose pending connects abort with the signal. */
   readonly dispatcherUntil: (signal: AbortSignal) => Dispatcher
@@ -194,6 +196,14 @@ export function openConnections(allowPrivate: boolean, routers: () => readonly s
   }
   return {
     allowsEndpoints: allowPrivate,
+    refusalOf: async hostname =>
+      allowPrivate
+        ? undefined
+        : await new Promise(resolve => {
+            guardedLookup(refuse)(withoutBrackets(hostname), {}, error =>
+              resolve(error instanceof NightshiftError ? error : undefined)
+            )
+          }),
     dispatcher,
     dispatcherUntil,
     httpAgent,

@@ -137,6 +137,7 @@ async function openStorage({ options, opened, state, database, stored }: Coordin
     random: systemRandom,
     allowInnerSources: options.allowInnerSources === true,
     routers: () => routers.found,
+    colocatedWorker: options.ownCluster?.beside?.peer,
     log,
     ...(networkKey === undefined ? {} : { networkKey })
   }

@@ -6,10 +6,12 @@ import { type Contact, loginStatement } from '../model/invitation.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { type Invitation, readInvitation, readLoginCode } from '../network/invitation.ts'
 import { nodeSigner } from '../protocol/signing.ts'
-import { type Endpoint, peerEndpoint } from '../api/endpoint.ts'
+import { type Endpoint, endpointFile, peerEndpoint, readLogin } from '../api/endpoint.ts'
 import type { Login } from '../service/invitations.ts'
 import { hex } from '../util/hex.ts'
 import { ApiClient } from './client/api-client.ts'
+import { replaceFile } from '../fs/replace-file.ts'
+import { configDirectory } from '../util/paths.ts'
 
 /** Asks the coordinator whether an invitation still holds, which also shows that this machine reaches it. */
 export async function checkInvitation(text: string): Promise<Invitation & { readonly spending: boolean }> {
@@ -17,6 +19,16 @@ export async function checkInvitation(text: string): Promise<Invitation & { read
   const path = `/v1/auth/invitations/${invitation.id}`
   const { spending } = await anonymousClient(invitation).get<{ readonly spending: unknown }>(path)
   return { ...invitation, spending: spending === true }
+}
+
+/** Lets a stored login follow its coordinator to new addresses. The connection proves the peer id, as before. */
+export async function moveLogin({ peer, addresses }: Pick<Contact, 'peer' | 'addresses'>): Promise<void> {
+  const login = await readLogin()
+  if (login?.contact?.peer !== peer) return
+  await replaceFile(
+    endpointFile(configDirectory()),
+    JSON.stringify(peerEndpoint({ ...login.contact, addresses }, login.token))
+  )
 }
 
 /** Gets an API key by proving the key of the worker in `workerDir`. */

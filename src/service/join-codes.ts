@@ -12,6 +12,8 @@ interface JoinContext {
   readonly key: ServiceKey
   readonly clock: Clock
   readonly coordinator: Pick<CoordinatorAccess, 'addresses' | 'addOwnMachine'>
+  /** the name that the owner has given this machine */
+  readonly machineName?: () => string | undefined
   /** key of the coordinator's private network */
   readonly networkKey?: Uint8Array
 }
@@ -21,11 +23,14 @@ interface JoinContext {
  * and the service key, so codes need no storage and survive restarts.
  */
 export class JoinCodes implements JoinHandler {
-  readonly name = hostname()
   readonly #context: JoinContext
 
   constructor(context: JoinContext) {
     this.#context = context
+  }
+
+  get name(): string {
+    return this.#context.machineName?.() ?? hostname()
   }
 
   create(lifeMs: number): { readonly code: string; readonly endsAt: number } {

@@ -23,14 +23,16 @@ export type JoinTokenView = Omit<JoinTokenRecord, 'sealed'> & { readonly workers
 
 /** Long-lived, revocable credentials for ephemeral workers. Joins of permanent machines are passed to `JoinCodes`. */
 export class JoinTokens implements JoinHandler {
-  readonly name: string
   readonly #context: JoinTokenContext
   readonly #tokens = new Map<string, JoinTokenRecord>()
   readonly #mutex = createSemaphore(1)
 
   private constructor(context: JoinTokenContext) {
     this.#context = context
-    this.name = context.codes.name
+  }
+
+  get name(): string {
+    return this.#context.codes.name
   }
 
   static async open(context: JoinTokenContext): Promise<JoinTokens> {

@@ -34,6 +34,8 @@ export interface ServiceOptions {
   /** public addresses of the local network's routers, treated as private; default: none */
   readonly routers?: () => readonly string[]
   readonly log: Logger
+  /** the worker that `up` has started on this machine */
+  readonly colocatedWorker?: string | undefined
   /** key of the coordinator's private network */
   readonly networkKey?: Uint8Array
 }
@@ -105,7 +107,7 @@ export interface Service extends ServiceParts {
 }
 
 export async function openService(
-  { store, clock, random, log, networkKey }: ServiceOptions,
+  { store, clock, random, log, networkKey, colocatedWorker }: ServiceOptions,
   parts: ServiceParts,
   coordinator: CoordinatorAccess,
   commands: JobSource
@@ -115,6 +117,7 @@ export async function openService(
     key: parts.key,
     clock,
     coordinator,
+    machineName: () => coordinator.workers().find(({ peer }) => peer === colocatedWorker)?.name,
     ...(networkKey === undefined ? {} : { networkKey })
   })
   const sessions = await Sessions.open({ store, clock, random })

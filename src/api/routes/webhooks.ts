@@ -30,7 +30,7 @@ const published = ({ id, url, events, createdAt, lastError = '' }: Webhook): Sta
   lastError
 })
 
-export function webhookRoutes(server: Routes, { webhooks }: Service): void {
+export function webhookRoutes(server: Routes, { webhooks, connections }: Service): void {
   server.get(
     '/webhooks',
     { schema: { summary: 'Your webhooks', response: Type.Object({ webhooks: Type.Array(WebhookSchema) }) } },
@@ -42,12 +42,18 @@ export function webhookRoutes(server: Routes, { webhooks }: Service): void {
       schema: {
         summary: 'Create a webhook. Its signing secret is shown only here',
         body: NewWebhook,
-        response: Type.Object({ webhook: WebhookSchema, secret: Type.String() })
+        response: Type.Object({
+          webhook: WebhookSchema,
+          secret: Type.String(),
+          warning: Type.Optional(Type.String({ description: 'why nothing can be delivered there' }))
+        })
       }
     },
     async ({ user, body: { url, events = DEFAULT_EVENTS } }) => {
       const { webhook, secret } = await webhooks.add(user.id, url, events)
-      return { webhook: published(webhook), secret }
+      const refusal = await connections.refusalOf(new URL(url).hostname)
+      const warning = refusal && `nothing will be delivered: ${refusal.message}; ${refusal.remedy}`
+      return { webhook: published(webhook), secret, warning }
     }
   )
   server.post(

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { findCoordinator } from '../../sdk/client/connect.ts'
 import type { WebhookView } from '../../api/routes/webhooks.ts'
 import { addCommand, repeatable, type Run, withCoordinator } from '../options.ts'
-import { type CommandOptions, printResult, printRows } from '../output.ts'
+import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 
 export function define(webhook: Command, run: Run): void {
   const command = (spec: string, description: string): Command =>
@@ -22,10 +22,11 @@ export function define(webhook: Command, run: Run): void {
 async function create(url: string, command: CommandOptions & { readonly event?: readonly string[] }): Promise<void> {
   const { event: events, data, output } = command
   const client = await findCoordinator(data)
-  const { webhook, secret } = await client.post<{ readonly webhook: WebhookView; readonly secret: string }>(
-    '/v1/computing/webhooks',
-    { url, events }
-  )
+  const { webhook, secret, warning } = await client.post<{
+    readonly webhook: WebhookView
+    readonly secret: string
+    readonly warning?: string
+  }>('/v1/computing/webhooks', { url, events })
   printResult(
     output,
     { id: webhook.id, secret },
@@ -33,6 +34,7 @@ async function create(url: string, command: CommandOptions & { readonly event?: 
     `  its messages are signed with this secret, which is not shown again: ${secret}`,
     `  try it: nightshift webhook test ${webhook.id}`
   )
+  if (warning !== undefined) say(`warning: ${warning}`)
 }
 
 async function list({ data, output }: CommandOptions): Promise<void> {

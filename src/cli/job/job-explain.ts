@@ -20,6 +20,8 @@ import { untilInterrupted } from '../wait-controller.ts'
 import { TERMINAL } from '../terminal.ts'
 import { approveForCluster } from '../../sdk/approval/unsandboxed.ts'
 import { reuseLines } from '../../model/reuse.ts'
+import type { MachineView } from '../../coordinator/reports/views.ts'
+import type { Nightshift } from '../../sdk/client/nightshift.ts'
 
 interface PlanCommand extends JobOptions, CommandOptions {
   readonly chunks?: number
@@ -42,7 +44,7 @@ export async function planJob(command: PlanCommand): Promise<number> {
     command.output,
     plan,
     ...planLines(plan, uploadMs),
-    ...(command.explain === true ? workerLines(plan) : [])
+    ...(command.explain === true ? workerLines(plan, await workerNames(client)) : [])
   )
   return plan.placed ? EXIT.done : EXIT.notPlaced
 }
@@ -107,27 +109,39 @@ function totalTimeText({ eta, chunks }: JobPlan, uploadMs: number): string {
 }
 
 /** One line per worker: its score breakdown, or why it does not match. */
-function workerLines({ matching, refused }: JobPlan): string[] {
+function workerLines({ matching, refused }: JobPlan, nameOf: NameOf): string[] {
   return [
     ...matching.map(
-      worker =>
-        `  ${shortPeer(worker.worker)}  costs ${scoreText(worker)}; ${worker.free} of ${worker.slots} slots free`
+      worker => `  ${nameOf(worker.worker)}  costs ${scoreText(worker)}; ${worker.free} of ${worker.slots} slots free`
     ),
-    ...refused.map(({ worker, reasons }) => `  ${shortPeer(worker)}  does not match: ${reasonTexts(reasons)}`)
+    ...refused.map(({ worker, reasons }) => `  ${nameOf(worker)}  does not match: ${reasonTexts(reasons)}`)
   ]
 }
 
 /** `nightshift job explain`: the reason it waits, who may run it, and where its time and money went. */
 export async function printExplanation(id: string, command: CommandOptions): Promise<void> {
-  const explanation = await (await findCoordinator(command.data)).jobs.explain(id)
-  printResult(command.output, explanation, ...explanationLines(explanation))
+  const client = await findCoordinator(command.data)
+  const explanation = await client.jobs.explain(id)
+  printResult(command.output, explanation, ...explanationLines(explanation, await workerNames(client)))
 }
 
-function explanationLines({ state, waiting, chain, awarded, refused, times, costs }: Explanation): string[] {
+type NameOf = (peer: string) => string
+
+/** The end of the id stays, because a worker can take any name. */
+async function workerNames(client: Nightshift): Promise<NameOf> {
+  const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+  const names = new Map(machines.map(({ peer, name }) => [peer, name]))
+  return peer => [...new Set([names.get(peer) || shortPeer(peer), shortPeer(peer)])].join(' ')
+}
+
+function explanationLines(
+  { state, waiting, chain, awarded, refused, times, costs }: Explanation,
+  nameOf: NameOf
+): string[] {
   const lines = [
     `the job is ${jobStateText(state)}${waiting === undefined ? '' : `; it waits: ${reasonText(waiting)}`}`,
-    ...awarded.flatMap(awardedLines),
-    ...refused.map(refusedLine)
+    ...awarded.flatMap(view => awardedLines(view, nameOf)),
+    ...refused.map(view => refusedLine(view, nameOf))
   ]
   if (chain !== undefined) lines.push('its chain:', ...chain.map(chainLine))
   const phases = Object.entries(times).filter(([, ms]) => ms > 0)
@@ -136,7 +150,7 @@ function explanationLines({ state, waiting, chain, awarded, refused, times, cost
       'where its time went: ' +
         phases.map(([phase, ms]) => `${jobStateText(phase)} ${formatShortDuration(ms)}`).join(', ')
     )
-  if (costs !== undefined && costs.executions > 0) lines.push(...costLines(costs))
+  if (costs !== undefined && costs.executions > 0) lines.push(...costLines(costs, nameOf))
   return lines
 }
 
@@ -146,9 +160,9 @@ function chainLine(link: ChainLink): string {
   return `  ${id}  ${jobStatusText(link).padEnd(12)}  ${name}${follows === '' ? '' : `, after ${follows}`}`
 }
 
-function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: AwardedView): string[] {
+function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: AwardedView, nameOf: NameOf): string[] {
   const lines = [
-    `  ${shortPeer(worker)}  may run its chunks, ${slots} at a time, for ${roundedAmount(price)} BYC each; ` +
+    `  ${nameOf(worker)}  may run its chunks, ${slots} at a time, for ${roundedAmount(price)} BYC each; ` +
       `the next takes about ${formatShortDuration(expectedMs)}` +
       (leases === 0 ? '' : `, as it has ${counted(leases, 'chunk')} now`)
   ]
@@ -156,15 +170,15 @@ function awardedLines({ worker, price, slots, leases, expectedMs, outcome }: Awa
   return lines
 }
 
-function refusedLine({ worker, price, reasons }: Explanation['refused'][number]): string {
+function refusedLine({ worker, price, reasons }: Explanation['refused'][number], nameOf: NameOf): string {
   // PRICE_TOO_HIGH already includes the price.
   const isConfigured = price === undefined || reasons.some(({ code }) => code === 'PRICE_TOO_HIGH')
   const asks = isConfigured ? '' : `asks about ${roundedAmount(price)} BYC a chunk; `
   const why = reasons.length === 0 ? 'fits, and is asked soon' : `does not run its chunks: ${reasonTexts(reasons)}`
-  return `  ${shortPeer(worker)}  ${asks}${why}`
+  return `  ${nameOf(worker)}  ${asks}${why}`
 }
 
-function costLines(costs: JobCosts): string[] {
+function costLines(costs: JobCosts, nameOf: NameOf): string[] {
   const { executions, first, replicas, retries, own, queueMs, runMs, verifyMs, paid, workers } = costs
   const runs = [
     [first, 'for a first result'],
@@ -188,7 +202,7 @@ function costLines(costs: JobCosts): string[] {
       const ran = `${counted(worker.executions, 'run')}, ${formatShortDuration(worker.runMs)} in all`
       const pay =
         worker.results === 0 ? '' : `, ${roundedAmount(worker.paid)} BYC for ${counted(worker.results, 'result')}`
-      return `  ${shortPeer(worker.worker)}  ${ran}${pay}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
+      return `  ${nameOf(worker.worker)}  ${ran}${pay}${lost.length === 0 ? '' : `; ${lost.join(', ')}`}`
     })
   )
 }

@@ -84,8 +84,9 @@ async function accept(
   { coordinators }: Lending,
   command: LendCommand
 ): Promise<{ readonly borrower: Borrower; readonly spending: boolean }> {
-  const { checkInvitation } = await import('../../sdk/login.ts')
+  const { checkInvitation, moveLogin } = await import('../../sdk/login.ts')
   const { name, peer, addresses, spending } = await checkInvitation(text)
+  await moveLogin({ peer, addresses })
   const known = coordinators.find(borrower => borrower.peer === peer)
   const consent = await consentFor(coordinatorLabel(peer, name), known ?? {}, command)
   return { borrower: { name, peer, addresses: [...addresses], ...consent }, spending }

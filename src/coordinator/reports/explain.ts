@@ -19,6 +19,7 @@ import type { Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
 import { Turn } from '../turn.ts'
 import type { JobCosts } from './costs.ts'
+import { decidesItsClass } from '../verification/policy.ts'
 
 /** Terms of a chunk's expected cost, as decimal strings in ByteChips. */
 export type ScoreView = { readonly total: string } & Readonly<Record<keyof ScoreTerms, string>>
@@ -84,16 +85,19 @@ export function explainJob(state: CoordinatorState, job: Job, now: number): Expl
   const ended = jobEnded(record.state)
   const waiting = ended ? undefined : (record.reason ?? whyStalled(turn, job))
   const classes = decisiveClasses(turn, job)
+  const canBegin = (worker: WorkerView): boolean =>
+    classes.has(workerClass(job, worker)) || decidesItsClass(turn, job, worker.peer)
   const refused =
     ended || record.isWaiting === true
       ? unsuitedWorkers(state, job)
       : [...state.workers.values()]
-          .filter(worker => !job.live.awards.has(worker.peer) || !classes.has(workerClass(job, worker)))
+          .filter(worker => !job.live.awards.has(worker.peer) || !canBegin(worker))
           .flatMap(worker => refusedView(state, job, worker, now))
+  const refusedPeers = new Set(refused.map(({ worker }) => worker))
   return {
     state: record.state,
     ...(waiting === undefined ? {} : { waiting }),
-    awarded: ended ? [] : awardedViews(turn, job),
+    awarded: ended ? [] : awardedViews(turn, job).filter(({ worker }) => !refusedPeers.has(worker)),
     refused,
     times: timesOf(job, now)
   }
@@ -112,7 +116,7 @@ function refusedView(state: CoordinatorState, job: Job, worker: WorkerView, now:
   const { peer, offer } = worker
   const hasAward = job.live.awards.has(peer)
   const why = hasAward ? numericClassObstacles(job, worker) : reportedObstacles(state, job, worker, now)
-  const reasons = why.length > 0 ? why : (job.live.explanations.get(peer) ?? [])
+  const reasons = hasAward || why.length > 0 ? why : (job.live.explanations.get(peer) ?? [])
   if (hasAward && reasons.length === 0) return []
   const price = offer === undefined ? undefined : formatByc(askedPrice(state, job, worker))
   return [{ worker: peer, ...(price === undefined ? {} : { price }), reasons }]
