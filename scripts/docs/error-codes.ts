@@ -49,15 +49,15 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
   ],
   NS_E_CHUNK_FAILED: [
     'The job failed because chunks failed.',
-    'Test a fix with `app test DIR --chunk JOB/N`, then run `job retry JOB --app DIR`. Or submit with ' +
+    'Test a fix with `app test DIR --chunk JOB/N`, then run `job retry JOB --app DIR`. Or retry with ' +
       '`--allow-partial`.'
   ],
   NS_E_JOB_UNKNOWN: ['The job ID is unknown, ambiguous or shorter than three characters.', 'See `job list`.'],
   NS_E_JOB_STATE: ["The job's state does not allow this operation.", 'See `job describe`.'],
-  NS_E_JOB_TIMEOUT: ['The job exceeded `--job-timeout`.', 'Raise it or add workers, then resubmit.'],
+  NS_E_JOB_TIMEOUT: ['The job exceeded `--job-timeout`.', 'Run `job retry JOB --job-timeout SECONDS`.'],
   NS_E_ABORTED: [
     'The operation was cancelled by the user, a disconnect or a shutdown.',
-    'Repeat it, or resubmit the job.'
+    'Repeat it, or continue the job with `job retry`.'
   ],
   NS_E_NOT_PLACED: [
     'The job stalled for longer than `--placement-timeout`. It stays queued.',
