@@ -50,7 +50,11 @@ describe('a job that fails on one chunk', () => {
       expect.stringMatching(/:$/),
       `nightshift job logs ${id} --chunk 2`,
       `nightshift app test DIR --chunk ${id}/2`,
-      `nightshift job retry ${id} --app DIR`
+      `nightshift job retry ${id} --app DIR`,
+      expect.stringMatching(/:$/),
+      `nightshift job run --reuse ${id} --input INPUT`,
+      expect.stringMatching(/:$/),
+      `nightshift job retry ${id} --allow-partial`
     ])
   })
 
