@@ -2,7 +2,9 @@
 // The CLI adds --data, and replaces DIR and INPUT by the paths that the job was submitted with.
 import { formatByc } from '../model/bytechip.ts'
 import type { ReasonCode } from '../model/reasons.ts'
-import type { JobRecord } from './job-state.ts'
+import { type Attempt, attemptsIn } from './attempt.ts'
+import { termsOf } from './billing/terms.ts'
+import type { Chunk, JobRecord } from './job-state.ts'
 import { appLimits } from './scheduling/task.ts'
 
 const MAX_TASK_TIMEOUT_S = 86_400
@@ -22,8 +24,25 @@ export function jobTimeoutRemedy({ id, spec }: JobRecord): string {
   return `its results are kept; give the rest more time: nightshift job retry ${id} --job-timeout ${seconds}`
 }
 
-export function failedChunkRemedy(record: JobRecord, chunk: number, code: ReasonCode): string {
+/** For a run that a worker has stopped before the task timeout, because its pay had run out. */
+function paidTimeRemedy({ id, spec: { config }, budget }: JobRecord, attempt: Attempt): string | undefined {
+  const { price, mostMs = Infinity } = termsOf(attempt)
+  if (Math.max(mostMs, attempt.usage?.wallMs ?? 0) >= config.taskTimeout * 1000) return undefined
+  const factor = BigInt(Math.ceil((1000 * longer(mostMs / 1000, config.taskTimeout)) / Math.max(1, mostMs)))
+  const options = [
+    ...(config.maxPrice === undefined ? [] : [`--max-price ${suggestedAmount(factor * price)}`]),
+    ...(config.maxPrice === undefined || budget < factor * price
+      ? [`--budget ${suggestedAmount(factor * budget)}`]
+      : [])
+  ]
+  return `run only what is missing, and pay for longer runs: nightshift job retry ${id} ${options.join(' ')}`
+}
+
+export function failedChunkRemedy(record: JobRecord, { index: chunk, attempts }: Chunk, code: ReasonCode): string {
   const { id, spec } = record
+  const last = attemptsIn({ attempts }, 'FAILED').at(-1)
+  const forPay = code === 'TIMEOUT' && last !== undefined ? paidTimeRemedy(record, last) : undefined
+  if (forPay !== undefined) return forPay
   if (code === 'TIMEOUT' && spec.config.taskTimeout < MAX_TASK_TIMEOUT_S)
     return `run only what is missing, with more time: ${taskTimeoutRemedy(record)}`
   const memory = `${2 * appLimits(spec).memoryMiB}M`

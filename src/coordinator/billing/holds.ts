@@ -3,12 +3,13 @@ import { type AttemptContext, type Chunk, chunksAt, type Job } from '../job-stat
 import { progressMs } from '../scheduling/absence.ts'
 import { endAttempt } from '../scheduling/attempts.ts'
 import type { Turn } from '../turn.ts'
-import { type AgreedPay, cappedPay, payFor, priceFor } from '../../market/pricing.ts'
+import { cappedPay, payFor, priceFor } from '../../market/pricing.ts'
 import { reason } from '../../model/reasons.ts'
 import { escrowAccount, peerAccount } from '../../ledger/accounts.ts'
 import type { Transfer } from '../../ledger/journal-entry.ts'
 import { fundEscrow, fundsOf, withdrawable } from './funds.ts'
 import { billingOf } from './policy.ts'
+import { termsOf } from './terms.ts'
 
 // A lease promises a rate up to a *ceiling*, usually the task timeout, but holds only the pay for the expected run
 // time. The hold then grows with the run. If the job's funds cannot keep up, runs are recalled until the others are
@@ -16,11 +17,6 @@ import { billingOf } from './policy.ts'
 
 /** Holds that one ledger entry changes. */
 const TRANSFERS_PER_ENTRY = 256
-
-/** The terms that the worker was given. */
-export function termsOf({ price, mostMs, ceiling, ceilingMs }: Attempt): AgreedPay {
-  return ceiling === undefined ? { price, mostMs } : { price: ceiling, mostMs: ceilingMs }
-}
 
 /** A run whose hold can grow. */
 interface GrowingRun extends AttemptContext {

@@ -259,7 +259,7 @@ export function failChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, 
   chunk.error = {
     code: 'NS_E_APP_FAILED',
     message: `${code}: ${message}`,
-    remedy: failedChunkRemedy(job.record, chunk.index, code)
+    remedy: failedChunkRemedy(job.record, chunk, code)
   }
   job.needsAttempt.delete(chunk.index)
   job.active.delete(chunk.index)

@@ -9,6 +9,7 @@ import { reason } from '../../../src/model/reasons.ts'
 import { inputsOf, proveAll, reusableResults, simulatedJob, taskRef } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
+import { failedChunkRemedy } from '../../../src/coordinator/remedies.ts'
 
 const [ID, NEXT] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
 const CHUNKS = 40
@@ -51,6 +52,19 @@ describe('a running job', () => {
     expect(chunk).toMatchObject({ appFailures: [], excluded: [] })
     net.run(60_000)
     expect(job.record.state).toBe('COMPLETED')
+  })
+
+  it.each([
+    ['--task-timeout 240', { taskTimeout: 60 }],
+    ['--max-price', { taskTimeout: 3600, maxPrice: '0.001' }]
+  ])('suggests %s if that limit has ended the runs of a chunk', (option, config) => {
+    const { net, job } = started({ replicas: 1, ...config })
+    const chunk = job.chunks.find(({ attempts }) => attempts[0]?.state === 'LEASED') ?? expect.fail()
+    const { worker: peer, epoch } = chunk.attempts[0] ?? expect.fail()
+    const attempt = { jobId: ID, chunk: chunk.index, epoch }
+    const failed = { attempt, failureClass: 'app', reason: reason('TIMEOUT', 'too long'), exitCode: 0, stderrTail: '' }
+    net.onCoordinator({ kind: 'message', peer, message: { failed } })
+    expect(failedChunkRemedy(job.record, chunk, 'TIMEOUT')).toContain(`nightshift job retry ${ID} ${option}`)
   })
 
   it('keeps to a lowered budget, and goes on with the one that it suggests', () => {
