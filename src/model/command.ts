@@ -86,7 +86,16 @@ export const CommandJobSpecSchema = Type.Object(
   },
   closed
 )
-export type CommandJobSpec = Static<typeof CommandJobSpecSchema>
+
+/** Settings that are sent beside `spec`, where earlier coordinators ignore them instead of refusing the job. */
+export const SpecExtensionSchema = Type.Object({
+  /** how many runs of a command may connect to something outside it, whatever they are repeated for. Default: any */
+  maxOutsideRuns: Type.Optional(Type.Integer({ minimum: 1, maximum: 100 })),
+  /** the caller's soft resource limits, by their names in /proc/self/limits; -1 is unlimited */
+  resourceLimits: Type.Optional(Type.Record(Type.String(), Type.Integer({ minimum: -1 })))
+})
+export type SpecExtension = Static<typeof SpecExtensionSchema>
+export type CommandJobSpec = Static<typeof CommandJobSpecSchema> & SpecExtension
 
 export const SHARING_MODES = ['all', 'project', 'snapshot'] as const
 
@@ -98,6 +107,9 @@ export function sharingOf(env: CommandJobSpec['env']): (typeof SHARING_MODES)[nu
   const wanted = env['NIGHTSHIFT_SHARE'] || 'all'
   return SHARING_MODES.find(mode => mode === wanted) ?? 'snapshot'
 }
+
+/** From the SIGINT of an interrupted command to its SIGKILL. */
+export const INTERRUPT_GRACE_MS = 3000
 
 /** How programs usually complain of a missing file or program. */
 export const MISSING_FILE =
@@ -138,7 +150,7 @@ export const CommandSchema = Type.Object(
         {
           /** so far */
           attempts: Count,
-          /** the result that stops counting. Without one this is a trial, which does not count itself */
+          /** the result that stops counting. Without one, as from a client of release 0.4, this run does not count */
           replaces: Type.Optional(Choice(['succeeded', 'failed']))
         },
         closed
@@ -228,6 +240,23 @@ export type PathChange = { readonly path: string } & (
   | { readonly kind: 'remove' }
 )
 
+/** What a command was observed to do with a file that it changed. */
+export interface FileAccess {
+  /** `unknown`: it looked the file up before it wrote, and its reads were not traced */
+  readonly use: 'appended' | 'overwritten' | 'read' | 'unknown'
+  /** the version that it found; see `accessStamp` */
+  readonly seen?: string | undefined
+  /** set if that version was missing or empty; `checked` if the command may have tested for that */
+  readonly emptiness?: 'checked' | 'unchecked' | undefined
+  /** it held an exclusive lock when it wrote */
+  readonly wasGuarded?: boolean | undefined
+}
+
+/** Identifies a version of a file in every kind of view. A copy keeps neither the inode nor the exact time. */
+export function accessStamp(file: { readonly size: number; readonly mtimeMs: number } | undefined): string {
+  return file === undefined ? '' : `${file.size}:${Math.round(file.mtimeMs)}`
+}
+
 /** Why Nightshift ended a command, or could not run it. */
 export interface CommandFailure {
   readonly code:
@@ -238,11 +267,14 @@ export interface CommandFailure {
     | 'SANDBOX_CRASHED'
     | 'WORKER_LOST'
     | 'NEEDS_CALLER'
+    | 'NOT_REPEATED'
     // only in persistent jobs
     | 'START_FAILED'
     | 'PROCESS_EXITED'
   readonly message: string
   readonly remedy: string
+  /** with `NEEDS_CALLER`: what would let other machines run the command */
+  readonly advice?: string | undefined
 }
 
 /** The attempt of a command that counts. It succeeded if `exitCode` is 0. */
@@ -269,6 +301,12 @@ export interface CommandResult {
   readonly stderr: ContentRef
   /** empty in place, and with a `failure` */
   readonly changes: readonly PathChange[]
+  /** for each of `changes`, or null if no observed call explains it. Absent where commands cannot be observed */
+  readonly fileAccesses?: readonly (FileAccess | null)[] | undefined
+  /** how many of the command's runs so far may have had effects outside its files; absent if none */
+  readonly outsideRuns?: number | undefined
+  /** set if `stderr` is too large to be inline, and ends with a complaint of a missing file */
+  readonly missesFile?: boolean | undefined
   /** what differed from a run in the shell, for the user */
   readonly notes?: readonly string[]
   /** the first paths that it left in its private temporary directory; with a `failure`, the first files it wrote */
@@ -363,6 +401,8 @@ export interface CreatedCommandJob {
   readonly isReopened?: boolean
   /** it takes commands with `rerun`; absent from release 0.3 */
   readonly hasReruns?: boolean
+  /** its results have `outsideRuns`; absent up to release 0.4 */
+  readonly countsOutsideRuns?: boolean
 }
 
 /** The own machines that are connected. */

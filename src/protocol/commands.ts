@@ -95,9 +95,20 @@ export interface FileAnswer {
   readonly error?: string
 }
 
+/** What a command is about to do, and needs the scheduler's permit for. */
+export type Intent =
+  /** its first connection to a loopback address, or to anything else */
+  { readonly kind: 'loopback' | 'outside' } | { readonly kind: 'lock'; readonly path: string }
+
 export interface Assignment {
   readonly command: CommandSpec
   readonly attempt: number
+  /** the coordinator answers `intent` */
+  readonly needsPermits?: boolean | undefined
+  /** commands of the job have conflicted, so it matters which files they read */
+  readonly tracesReads?: boolean | undefined
+  /** its view must show everything that the client has committed */
+  readonly seesCommits?: boolean | undefined
   /** for a machine with the view: see `CallerRoot` */
   readonly epoch?: number
   /** likewise: the caller's machine has a worker, to which the command can move */
@@ -132,6 +143,7 @@ export interface HeldCommand extends RunProgress {
   readonly digest: string
   readonly attempt: number
   readonly isFinished: boolean
+  readonly hasActedOutside?: boolean
 }
 
 /** What a worker has of a job that is opened again. It sends nothing about these commands until they are adopted. */
@@ -158,6 +170,8 @@ export interface WorkerOffer {
   readonly resumes?: boolean
   /** absent from releases that would ignore the message `timeout` */
   readonly adjustsTimeouts?: boolean
+  /** absent from releases that would ignore `Assignment.needsPermits` */
+  readonly asksPermits?: boolean
   /** why it takes no work at the moment */
   readonly reason?: string
   /** its slots are an allocation, which `spec.parallel` must not oversubscribe */
@@ -187,8 +201,10 @@ export type SchedulingMessage =
   | { readonly type: 'timeout'; readonly ms: number }
   /** return those that have not started */
   | { readonly type: 'recall'; readonly seqs: readonly number[] }
-  /** kill the command and return it */
-  | { readonly type: 'cancel'; readonly seq: number }
+  /** kill the command and return it; with `isInterrupt` it gets SIGINT and a moment to handle it */
+  | { readonly type: 'cancel'; readonly seq: number; readonly isInterrupt?: boolean }
+  /** answers `intent`. `isBehind`: an earlier holder of the lock has committed changes */
+  | { readonly type: 'permit'; readonly seq: number; readonly id: string; readonly isBehind?: boolean }
   /** report these held commands like assigned ones */
   | { readonly type: 'adopt'; readonly seqs: readonly number[] }
   /** delete these results, and kill those of the commands that were not adopted */
@@ -234,6 +250,15 @@ export type WorkerJobMessage =
     }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
+  /** answered with `permit` or `cancel`, and sent again after a disconnection. `run` identifies one run of the command */
+  | {
+      readonly type: 'intent'
+      readonly seq: number
+      readonly id: string
+      readonly run: string
+      readonly intent: Intent
+    }
+  | { readonly type: 'unlocked'; readonly seq: number; readonly path: string }
   /** the worker's lifetime is over, and this command is still running */
   | { readonly type: 'cut-off'; readonly seq: number; readonly ranMs: number }
   /** with `wasAttempt`, they count as attempts */

@@ -12,6 +12,7 @@ import { MemoryPool } from '../../src/commands/runtime/memory.ts'
 import { ResultContent } from '../../src/commands/runtime/result-content.ts'
 import { Slot } from '../../src/commands/runtime/slot.ts'
 import type { ViewKind } from '../../src/commands/runtime/slot-view.ts'
+import { RunPermits } from '../../src/commands/worker/run-permits.ts'
 import { folder } from '../support/folder.ts'
 import { text } from './cluster.ts'
 
@@ -53,6 +54,7 @@ async function stoppedCommand(viewKind: ViewKind, line: string, given: Partial<C
       gate: { isOpen: true, onChange: () => () => undefined },
       memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
       pool: new MemoryPool(() => 512),
+      permits: new RunPermits(1, undefined),
       onOutput: () => (isStopped ? stop.abort() : undefined),
       checkpoints: { checkpointer, patterns: ['*.ckpt', 'a [1].state'], stop: stop.signal }
     })

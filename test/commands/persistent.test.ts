@@ -3,6 +3,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { resultOfFailure, needsCallerFailure } from '../../src/commands/scheduler/results.ts'
 import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
 import { SeqSet } from '../../src/commands/scheduler/seq-set.ts'
+import { RunPermits } from '../../src/commands/worker/run-permits.ts'
 import { JobLogs } from '../../src/coordinator/io/job-logs.ts'
 import type { CoordinatorMessage } from '../../src/protocol/commands.ts'
 import { jobDirectories } from '../../src/commands/shared/environment.ts'
@@ -131,6 +132,7 @@ async function openSlot(viewKind: ViewKind) {
         gate: { isOpen: true, onChange: () => () => undefined },
         memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
         pool: new MemoryPool(() => 512),
+        permits: new RunPermits(1, undefined),
         onOutput: () => undefined
       },
       { data: btoa(line), valuePath: () => undefined, replies: new Replies(content) }

@@ -6,6 +6,7 @@ import { jobDirectories } from '../../src/commands/shared/environment.ts'
 import { MemoryPool } from '../../src/commands/runtime/memory.ts'
 import { ResultContent } from '../../src/commands/runtime/result-content.ts'
 import { Slot } from '../../src/commands/runtime/slot.ts'
+import { RunPermits } from '../../src/commands/worker/run-permits.ts'
 import { folder } from '../support/folder.ts'
 
 it.runIf(process.getuid?.() === 0)('fails a command that fills the staging disk, and names that disk', async () => {
@@ -32,6 +33,7 @@ it.runIf(process.getuid?.() === 0)('fails a command that fills the staging disk,
       gate: { isOpen: true, onChange: () => () => undefined },
       memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
       pool: new MemoryPool(() => 512),
+      permits: new RunPermits(1, undefined),
       onOutput: () => undefined
     })
   const full = { exitCode: 1, changes: [], failure: { code: 'DISK_FULL', message: expect.stringContaining(disk) } }

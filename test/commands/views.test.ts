@@ -18,6 +18,7 @@ import { Slot } from '../../src/commands/runtime/slot.ts'
 import type { ViewKind } from '../../src/commands/runtime/slot-view.ts'
 import { StagingArea } from '../../src/commands/runtime/staging-area.ts'
 import { listEntries } from '../../src/commands/shared/tree.ts'
+import { RunPermits } from '../../src/commands/worker/run-permits.ts'
 import { removeTree } from '../../src/fs/remove-tree.ts'
 import { applyResult, createFixture, LINES, NAMED, runInShell, SNAPSHOT } from './shell-oracle.ts'
 
@@ -54,6 +55,7 @@ async function openSlot(viewKind: ViewKind, source: 'directory' | 'snapshot') {
       gate: { isOpen: true, onChange: () => () => undefined },
       memory: { reservedMiB: 512, isLimit: false, usedMiB: 0 },
       pool: new MemoryPool(() => 512),
+      permits: new RunPermits(1, undefined),
       onOutput: () => undefined
     })
   return { cwd, dir, run }

@@ -7,6 +7,7 @@ import {
   CommandSchema,
   ProcessRequestSchema,
   ResumptionSchema,
+  SpecExtensionSchema,
   ValueHash
 } from '../../model/command.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -25,6 +26,7 @@ import { ById, type Routes, streams } from './common-schemas.ts'
 
 const Batch = Type.Object({
   commands: Type.Optional(Type.Array(CommandSchema, { maxItems: LIMITS.commandBatch })),
+  oneAtATime: Type.Optional(Type.Boolean({ description: 'from now on, each command sees what all before it did' })),
   close: Type.Optional(Type.Boolean({ description: 'no more commands follow' }))
 })
 const Progress = Type.Object(
@@ -34,6 +36,7 @@ const Progress = Type.Object(
 const NewJob = Type.Object({
   spec: CommandJobSpecSchema,
   progress: Type.Optional(Progress),
+  ...SpecExtensionSchema.properties,
   ...ResumptionSchema.properties,
   ...Batch.properties
 })
@@ -87,14 +90,17 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
     '/commands',
     { bodyLimit, schema: { summary: "Run commands in a directory of the coordinator's machine", body: NewJob } },
     async ({ body }) => {
-      const created = await commands.create(body.spec, body)
+      const { spec, maxOutsideRuns, resourceLimits } = body
+      const created = await commands.create({ ...spec, maxOutsideRuns, resourceLimits }, body)
       if ((body.id ?? body.progress) !== undefined) commands.history.markResumable(created.id, body.progress)
+      if (body.oneAtATime === true) commands.job(created.id).runOneAtATime()
       commands.job(created.id).submit(body.commands ?? [], body.close === true)
       return {
         ...created,
         commitLog: commands.history.commitLogOf(created.id),
         hasRequestStream: true,
-        hasReruns: true
+        hasReruns: true,
+        countsOutsideRuns: true
       }
     }
   )
@@ -102,7 +108,16 @@ export function commandRoutes(server: Routes, { commands, pools }: NodeService):
     '/commands/:id/tasks',
     { bodyLimit, schema: { summary: 'Add commands to an open job', params: ById, body: Batch } },
     async ({ params, body }) => {
+      if (body.oneAtATime === true) commands.job(params.id).runOneAtATime()
       commands.job(params.id).submit(body.commands ?? [], body.close === true)
+      return {}
+    }
+  )
+  server.post(
+    '/commands/:id/interrupt',
+    { schema: { summary: 'Send SIGINT to the running commands, and start no more', params: ById } },
+    async ({ params }) => {
+      await commands.job(params.id).interrupt()
       return {}
     }
   )

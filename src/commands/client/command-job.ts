@@ -10,12 +10,12 @@ import { deadline } from '../../util/deadline.ts'
 import { directExec } from './template/direct-exec.ts'
 import { ConflictResolver } from './conflicts/resolver.ts'
 import { eventGroups } from './event-groups.ts'
-import { jobSpec } from './job-spec.ts'
+import { jobSpec, specExtension } from './job-spec.ts'
 import type { CommandSession } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
 import { type FilledCommand, type CommandRequest, SHELL } from './types.ts'
 import { canWriteWithin, commandFiles, listSnapshot } from './view.ts'
-import { addNotices, endingOf, observedEffects, receiveResult } from './wire-results.ts'
+import { addNotices, commandLabel, endingOf, observedEffects, receiveResult } from './wire-results.ts'
 
 const ROUTE = '/v1/computing/commands'
 /** The coordinator keeps submitted commands in memory, so they go in pages as results come back. */
@@ -24,7 +24,7 @@ const MAX_OUTSTANDING = { commands: 4000, bytes: 48 * 1024 ** 2 } as const
 /** Results share a journal write and an acknowledgement, which cost several times as much as a small commit. */
 const GROUP_WINDOW_MS = 100
 const MAX_FAILED_REOPENINGS = 5
-const CANCEL_TIMEOUT_MS = 5000
+const CANCEL_TIMEOUT_MS = 8000
 /** How long the commands of a detached job are kept for a process that continues it. */
 const DETACHED_READER_TIMEOUT_MS = 7 * 86_400_000
 
@@ -60,6 +60,8 @@ export class CommandJob<C extends FilledCommand> {
   #isTaking = false
   #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
+  /** the coordinator has been told so */
+  #isOneAtATime = false
   #isInputOpen: boolean
   /** those of the current spec */
   #writable: readonly string[] = []
@@ -84,7 +86,7 @@ export class CommandJob<C extends FilledCommand> {
     this.#client = client
     this.#request = request
     this.#session = session
-    this.#resolver = new ConflictResolver(session, request.template)
+    this.#resolver = new ConflictResolver(session, specExtension(request).maxOutsideRuns)
     this.#tasks = new Map(tasks.map(task => [task.command.seq, task]))
     const connect = async (): Promise<JobClient> => (this.#client = await client.reconnect())
     this.#following = { connect, signal: session.signal, onAway: session.events.onAway }
@@ -169,6 +171,8 @@ export class CommandJob<C extends FilledCommand> {
     const page = this.#nextPage()
     const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
       spec,
+      ...specExtension(this.#request),
+      oneAtATime: this.#isOneAtATime,
       id,
       readerTimeoutMs: isDetached === true ? DETACHED_READER_TIMEOUT_MS : undefined,
       progress: { ...counts, total: this.#total },
@@ -253,37 +257,41 @@ export class CommandJob<C extends FilledCommand> {
     this.#submittedAt.delete(seq)
     this.#decoders.delete(seq)
     const isInPlace = this.#request.inPlace === true
-    if (!this.#resolver.isOnTrial(seq)) addNotices(session.context, result, isInPlace)
+    addNotices(session.context, result, isInPlace)
     try {
       const received = {
         ...(await receiveResult(session.context, result, this.#job.blobDir)),
         wasSent: result.usedSnapshot && ((path: string) => this.#wasSent(task, path)),
         effects: isInPlace ? observedEffects(session.context, task) : undefined
       }
-      if (this.#job.hasReruns === true) await this.#resolver.take(task, received, submittedAt)
+      // A coordinator of release 0.4 does not count them.
+      const assumedRuns = this.#job.countsOutsideRuns !== true && Boolean(this.#request.network) ? result.attempts : 0
+      const { fileAccesses: accesses, outsideRuns = assumedRuns } = result
+      if (outsideRuns > 1) session.context.notices.file('repeated', commandLabel(task))
+      if (this.#job.hasReruns === true)
+        await this.#resolver.take({ task, result: received, accesses, outsideRuns, submittedAt })
       else await session.take(task, received)
     } catch (error) {
       // A restart takes the blobs with it. Then this throws, and the command is resubmitted.
       await this.#post(`${ROUTE}/${this.#job.id}/ack`, { seqs: [] })
-      session.lose(task, `its result could not be written: ${errorMessage(error)}`, endingOf(result))
-      await this.#resolver.abandon(seq)
+      const remedy = error instanceof NightshiftError ? `; ${error.remedy}` : ''
+      session.lose(task, `its result could not be written: ${errorMessage(error)}${remedy}`, endingOf(result))
+      this.#resolver.release(seq)
     }
   }
 
-  /** Submits the trials and reruns that are due. That also releases the results that they follow. */
+  /** Submits the reruns that are due. That also releases the results that they follow. */
   async #submitReruns(): Promise<void> {
     let commands: Wire.CommandSpec[] = []
     let bytes = 0
-    const runs = this.#resolver.waiting === 0 ? [] : await this.#resolver.next()
-    for (const [i, { task, attempts, replaces, prefix, files }] of runs.entries()) {
-      const { argv, files: named = [], checkpointPatterns, ...command } = this.#commandOf(task)
-      const rerun = {
-        ...command,
-        argv: [...prefix, ...argv],
-        files: [...new Set([...named, ...files])],
-        checkpointPatterns: replaces === undefined ? undefined : checkpointPatterns,
-        rerun: { attempts, replaces }
-      }
+    const runs = await this.#resolver.next()
+    if (this.#resolver.needsOneAtATime && !this.#isOneAtATime) {
+      this.#isOneAtATime = true
+      await this.#post(`${ROUTE}/${this.#job.id}/tasks`, { oneAtATime: true })
+    }
+    for (const [i, { task, attempts, replaces, files }] of runs.entries()) {
+      const { files: named = [], ...command } = this.#commandOf(task)
+      const rerun = { ...command, files: [...new Set([...named, ...files])], rerun: { attempts, replaces } }
       commands.push(rerun)
       bytes += this.#countOutstanding(rerun)
       if (commands.length < PAGE.commands && bytes < PAGE.bytes && i < runs.length - 1) continue
@@ -302,7 +310,7 @@ export class CommandJob<C extends FilledCommand> {
 
   #showOutput({ seq, attempt, stream, data }: EventOf<'output'>): void {
     const task = this.#tasks.get(seq)
-    if (task === undefined || this.#session.hasResult(task) || this.#resolver.isOnTrial(seq)) return
+    if (task === undefined || this.#session.hasResult(task)) return
     const decoders = this.#decoders.get(seq) ?? new Map<string, StringDecoder>()
     const decoder = decoders.get(`${stream}${attempt}`) ?? new StringDecoder()
     this.#decoders.set(seq, decoders.set(`${stream}${attempt}`, decoder))
@@ -401,6 +409,7 @@ export class CommandJob<C extends FilledCommand> {
   async #cancel(): Promise<void> {
     const id = this.wasAccepted ? this.#job.id : this.#session.context.journal.job.id
     const client = this.#client.within(deadline(CANCEL_TIMEOUT_MS))
+    await client.post(`${ROUTE}/${id}/interrupt`, {}).catch(() => undefined)
     await client.post(`/v1/computing/jobs/${id}/abort`, {}).catch(() => undefined)
   }
 

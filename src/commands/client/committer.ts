@@ -123,9 +123,9 @@ export class Committer {
     return this.#deferred.has(path) || this.#unflushed.has(path)
   }
 
-  async hasDeferredAppend(path: string): Promise<boolean> {
+  async firstDeferredAppend(path: string): Promise<DeferredWrite | undefined> {
     await this.flush()
-    return this.#deferred.get(path)?.some(({ kind }) => kind === 'append') === true
+    return this.#deferred.get(path)?.find(({ kind }) => kind === 'append')
   }
 
   /** Declares that a file which a command has created was its append, so that others may yet go before it. */
@@ -219,13 +219,15 @@ export class Committer {
     const first =
       !isRead && head?.stamp === stampOf(current) ? { ...head, content: { file: path, start: 0, size } } : undefined
     const parts = first === undefined ? writes : [first, ...writes].sort(inOrder)
+    // A running command that has found the file empty must go on seeing it so, or it would add a second header unnoticed.
+    const isInPlace = first === undefined ? !(isRead && current?.size === 0) : first === parts[0]
     const contentOf = ({ content }: Pick<DeferredWrite, 'content'>): DeferredWrite['content'] => content
     return {
       keys: writes.map(({ key }) => key),
       settles: writes.map(({ id }) => id),
       effects: [{ path, kind: 'appended' }],
       operations: [
-        first === undefined || first === parts[0]
+        isInPlace
           ? { op: 'append', path, offset: size, parts: writes.map(contentOf) }
           : rewrite(journal, path, parts.map(contentOf)),
         { op: 'attributes', path, mode: writes.at(-1)?.mode }

@@ -1,7 +1,8 @@
 import { statSync } from 'node:fs'
 import { delimiter } from 'node:path'
-import type { CommandJobSpec } from '../../model/command.ts'
+import type { CommandJobSpec, SpecExtension } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { softLimits } from '../shared/resource-limits.ts'
 import { NESTING_VARIABLE } from './nesting.ts'
 import type { CommandSession } from './session.ts'
 import type { CommandRequest, FilledCommand } from './types.ts'
@@ -52,6 +53,12 @@ export function jobSpec<C extends FilledCommand>(
     checkpoint: hasCheckpoints ? { intervalMs: scaled(request.checkpointIntervalS, 1000) } : undefined,
     liveOutput: events.onLiveOutput !== undefined
   }
+}
+
+/** A workflow's engine retries failures itself, so its single try is no limit that the user has set. */
+export function specExtension(request: Pick<CommandRequest, 'tries' | 'isChained' | 'resourceLimits'>): SpecExtension {
+  const { tries, isChained, resourceLimits = softLimits() } = request
+  return { maxOutsideRuns: isChained === true ? undefined : tries, resourceLimits }
 }
 
 /** See `sharingOf`. */

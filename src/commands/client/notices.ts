@@ -16,6 +16,15 @@ const TEXTS = {
   reranInTurn: (files: string) =>
     `several commands read and changed ${files}, so they ran again, one after the other; ` +
     'if they lock what they share, --in-place is faster',
+  reranForContent: (files: string) =>
+    `several commands found ${files} missing or empty, so all but the first ran again`,
+  tookTurns: (files: string) =>
+    `several commands changed ${files} under a lock, which each held until it ended; --in-place is faster`,
+  sameOpening: (files: string) =>
+    `several commands began ${files} with the same line; if that is a header, write it before the job`,
+  repeated: (_: string, commands: ReadonlySet<string>) =>
+    `the requests of ${counted(commands.size, 'command')} may have been sent more than once, which --retries 1 ` +
+    `prevents: ${[...commands].slice(0, MAX_LINES).join(', ')}${commands.size > MAX_LINES ? ', …' : ''}`,
   reranForEdit: (files: string) => `${files} changed while a command was changing it too, so that command ran again`,
   keptEdit: (files: string) => `${files} changed after a command had written it; that version is kept as .old`,
   keptRemoved: (files: string) => `kept the removed ${files} as .old, as files that the command wrote were discarded`,
@@ -83,7 +92,7 @@ export class Notices {
   all(): readonly string[] {
     const more = this.#lines.size - MAX_LINES
     return [
-      ...[...this.#paths].map(([kind, paths]) => TEXTS[kind](listed(paths))),
+      ...[...this.#paths].map(([kind, paths]) => TEXTS[kind](listed(paths), paths)),
       ...[...this.#lines].slice(-MAX_LINES),
       ...(more > 0 ? [`and ${counted(more, 'more notice')}`] : [])
     ]

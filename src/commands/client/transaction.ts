@@ -1,6 +1,7 @@
 import * as fs from 'node:fs'
 import { dirname, extname, resolve } from 'node:path'
 import { stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
+import { lockHolder } from '../../fs/file-locks.ts'
 import { osPath } from '../../util/os-string.ts'
 import { backupName, type Operation, readRange, removal, setAttributes, withSuffix } from '../../fs/operations.ts'
 import { isInRepositoryMetadata } from '../../fs/repository.ts'
@@ -128,6 +129,7 @@ export class FileTransaction {
       case 'append':
         return await this.#write(path, change)
       case 'symlink': {
+        this.#refuseIfLocked(path)
         const staged = this.#stagingPath(path)
         fs.symlinkSync(osPath(change.target), osPath(staged))
         return await this.#install(path, staged)
@@ -150,9 +152,16 @@ export class FileTransaction {
     const { key, seq, origin, rank, isSettling } = this.author
     const change = origin === 'own' && isSettling !== true ? this.#asIntended(path, given) : given
     const { kind, mode, modifiedMs } = change
+    // Even a read-only connection rebuilds SQLite's index in its view. The real one is up to date.
+    if (path.endsWith('-shm') && this.#holderOf(path) !== undefined) return
+    const isLockFile = change.content.size === 0 && this.#current(path)?.size === 0
+    if (kind === 'file' && !isLockFile) this.#refuseIfLocked(path)
+    // SQLite locks the database, and not its write-ahead log.
+    if (path.endsWith('-wal') && !isLockFile) this.#refuseIfLocked(path.slice(0, -'-wal'.length))
     // A shared file stays as it is during the run, so that every command starts from the same version.
     const isShared = origin === 'own' && !isSequential && (list.paths.get(path)?.users ?? 0) > 1
-    if (change.kind === 'append' || (isShared && isSettling !== true && uses.get(path) !== 'read')) {
+    const staysEmpty = change.content.size + (this.#current(path)?.size ?? 0) === 0
+    if (change.kind === 'append' || (isShared && !staysEmpty && isSettling !== true && uses.get(path) !== 'read')) {
       const content = await journal.spool(change.content)
       const expected = kind === 'file' ? stampOf(this.#current(path)) : undefined
       this.deferred.push({ id: journal.newId(), key, seq, kind, path, content, mode, modifiedMs, rank, expected })
@@ -241,6 +250,21 @@ export class FileTransaction {
     writers.set(path, seq)
   }
 
+  #holderOf(path: string): number | undefined {
+    const current = this.#current(path)
+    return current && lockHolder(path, current)
+  }
+
+  /** The holder would go on with the old inode, and all that it writes afterwards would be lost. */
+  #refuseIfLocked(path: string): void {
+    const pid = this.#holderOf(path)
+    if (pid === undefined) return
+    const holder = pid > 0 ? `process ${pid}` : 'another process'
+    throw new NightshiftError('NS_E_DATA_LOCKED', `${this.#root.display(path)} is in use by ${holder}`, {
+      remedy: 'use --in-place, where commands share its locks'
+    })
+  }
+
   /** Gives a staged file the group of the one that it replaces, and reports what it cannot take over. */
   #inherit(path: string, { gid, nlink }: fs.Stats, staged: string): void {
     if (nlink > 1) this.#notice('links', path)
@@ -284,6 +308,7 @@ export class FileTransaction {
         this.#notice('notRemoved', path)
         continue
       }
+      for (const entry of [path, ...inside]) this.#refuseIfLocked(entry)
       const backup = await this.#backUpRemoved(path, inside)
       if (backup !== undefined) moved.add(path)
       this.#last.set(path, removal(path, current, backup))
@@ -399,7 +424,7 @@ function haveSameContent(a: string, b: string): boolean {
 }
 
 /** `logs/all.txt` of command 3 as `logs/all_3.txt`. */
-function withNumber(path: string, seq: number): string {
+export function withNumber(path: string, seq: number): string {
   const extension = extname(path)
   return withSuffix(path.slice(0, path.length - extension.length), `_${seq}${extension}`)
 }

@@ -76,7 +76,7 @@ export interface CommandRunOptions {
   readonly jobs?: number | undefined
   /** commands per batch; never changes a result */
   readonly chunk?: number | undefined
-  /** runs of a failing command, including the first; default 2 */
+  /** runs of a failing command, including the first; default 2. If given, no more runs may have outside effects */
   readonly tries?: number | undefined
   readonly timeoutS?: number | undefined
   /** instead of `timeoutS`: a multiple of the median time of successful commands; not in isolated mode */
@@ -137,6 +137,8 @@ export interface CommandRequest<C extends FilledCommand = FilledCommand> extends
   readonly template: { readonly words: readonly string[]; readonly mark?: string | undefined }
   /** of the job */
   readonly name: string
+  /** see `SpecExtension`; default: those of this process */
+  readonly resourceLimits?: Readonly<Record<string, number>> | undefined
   /** default: a new one */
   readonly job?: JobRun | undefined
   /** files that every command reads */

@@ -7,9 +7,11 @@ import { LIMITS } from '../../model/limits.ts'
 import type { Effect, StoredCommandOutcome } from './journal.ts'
 import type { BackendResult } from './session.ts'
 import type { PlannedTask } from './tasks.ts'
+import { commandText } from './template/replacement.ts'
 import type { Change, CommitContext, Content } from './transaction.ts'
 
 const TIMED_OUT = 124
+const MAX_LABEL_CHARS = 60
 
 /** Without its output. */
 export function endingOf(result: Wire.CommandResult): StoredCommandOutcome {
@@ -51,6 +53,12 @@ export function addNotices({ notices, list }: CommitContext, result: Wire.Comman
   // Workers of earlier releases do not name the files.
   if (failure?.code === 'TIMEOUT' && !isInPlace && discarded.every(isAbsolute))
     notices.file('cutShort', 'any files that a timed-out command wrote')
+}
+
+/** Names a command in a notice, by its number and its line. */
+export function commandLabel({ command: { seq, words } }: PlannedTask): string {
+  const text = commandText(words)
+  return `${seq} (${text.length > MAX_LABEL_CHARS ? `${text.slice(0, MAX_LABEL_CHARS)}…` : text})`
 }
 
 /** In place there is no change set: a change to what the command names counts as its own. */

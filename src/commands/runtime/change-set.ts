@@ -1,8 +1,9 @@
 import { closeSync, openSync, readSync, type Stats } from 'node:fs'
-import { basename } from 'node:path'
-import type { PathChange } from '../../model/command.ts'
+import { basename, resolve } from 'node:path'
+import { accessStamp, type FileAccess, type PathChange } from '../../model/command.ts'
 import { LIMITS } from '../../model/limits.ts'
 import { osPath } from '../../util/os-string.ts'
+import type { ObservedFile } from './observer/file-accesses.ts'
 import type { ResultContent } from './result-content.ts'
 import { makeAccessible, permissions, readTarget } from '../shared/tree.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
@@ -23,14 +24,31 @@ export class ChangeSet {
   readonly notes: string[] = []
   readonly discarded: string[] = []
   readonly uncarried: { readonly path: string; readonly what: 'links' | 'xattrs' }[] = []
+  /** by absolute path; undefined if the command was not observed */
+  readonly observed: ReadonlyMap<string, ObservedFile> | undefined
+  /** paths whose lower version may not be the one that the command saw */
+  readonly outdated = new Set<string>()
   readonly #prefix: string
   readonly #argv: readonly string[]
   readonly #content: ResultContent
 
-  constructor(cwd: string, argv: readonly string[], content: ResultContent) {
+  constructor(cwd: string, argv: readonly string[], content: ResultContent, observed?: ChangeSet['observed']) {
+    this.observed = observed
     this.#argv = argv
     this.#prefix = `${cwd}/`
     this.#content = content
+  }
+
+  /** See `CommandResult`. */
+  get accesses(): (FileAccess | null)[] | undefined {
+    const { observed } = this
+    if (observed === undefined) return undefined
+    return this.changes.map(({ path }) => {
+      const file = observed.get(resolve(this.#prefix, path))
+      if (file === undefined) return null
+      const { use, seen, emptiness, wasGuarded } = file
+      return { use, seen, emptiness, wasGuarded }
+    })
   }
 
   get hasRemovals(): boolean {
@@ -71,19 +89,27 @@ export class ChangeSet {
     if (stats.isFile() && stats.nlink > 1) this.uncarried.push({ path: absolute, what: 'links' })
     if (stats.isDirectory()) {
       if (before?.stats.mode !== stats.mode) this.#add({ kind: 'directory', ...attributes })
-    } else if (before?.stats.isFile() !== true || !(await startsWith(after, before))) {
+      return
+    }
+    const baseSize = await this.#keptBytes(absolute, after, before)
+    if (baseSize === undefined) {
       this.#add({ kind: 'file', ...attributes, content: await this.#content.takeFile(file, stats) })
-    } else if (stats.size > before.stats.size) {
-      const baseSize = before.stats.size
-      this.#add({
-        kind: 'append',
-        ...attributes,
-        baseSize,
-        content: await this.#content.takeFile(file, stats, baseSize)
-      })
-    } else if (stats.mode !== before.stats.mode || stats.mtimeMs !== before.stats.mtimeMs) {
+    } else if (stats.size > baseSize) {
+      const content = await this.#content.takeFile(file, stats, baseSize)
+      this.#add({ kind: 'append', ...attributes, baseSize, content })
+    } else if (stats.mode !== before?.stats.mode || stats.mtimeMs !== before.stats.mtimeMs) {
       this.#add({ kind: 'attributes', ...attributes })
     }
+  }
+
+  /** The size of the earlier version, if the file still begins with it. Undefined if the whole file is the change. */
+  async #keptBytes(path: string, after: Version, before: Version | undefined): Promise<number | undefined> {
+    const { use, seen, baseSize = 0 } = this.observed?.get(path) ?? {}
+    if (seen === accessStamp(undefined)) return undefined
+    if (use === 'appended') return after.stats.size < baseSize ? undefined : baseSize
+    if (before?.stats.isFile() !== true || this.outdated.has(path)) return undefined
+    if (use === 'overwritten' && after.stats.size !== before.stats.size) return undefined
+    return (await startsWith(after, before)) ? before.stats.size : undefined
   }
 
   #add(change: PathChange): void {

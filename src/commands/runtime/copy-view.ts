@@ -21,7 +21,7 @@ import {
   makeAccessible,
   readTarget
 } from '../shared/tree.ts'
-import type { CommandInputs, ViewLayout, View } from './view.ts'
+import { type CommandInputs, MAX_VIEW_AGE_MS, type View, type ViewLayout } from './view.ts'
 
 /** Beyond these limits the caller's files appear as symlinks, unless the command names them. */
 const MAX_COPIED_ENTRIES = 2000
@@ -44,6 +44,7 @@ export class CopyView implements View {
   readonly #temporaries: PrivateTemporaries | undefined
   #baseline: Map<string, SourcedEntry> | undefined
   #isPartial = false
+  #listedAt = 0
 
   constructor(layout: ViewLayout, dir: string, isSandboxed: boolean) {
     this.#layout = layout
@@ -66,7 +67,10 @@ export class CopyView implements View {
       await this.#copy.update([...directoryEntries(this.#mountPoints), ...shared, ...entries])
       return
     }
-    if (this.#baseline === undefined || seesCommits) this.#baseline = this.#listBaseline()
+    if (this.#baseline === undefined || seesCommits || performance.now() - this.#listedAt > MAX_VIEW_AGE_MS) {
+      this.#baseline = this.#listBaseline()
+      this.#listedAt = performance.now()
+    }
     // what the last command changed is copied again, and the client may have replaced or removed it since
     for (const { path, kind } of this.#baseline.values())
       if (kind === 'file' && !this.#copy.staged.has(path) && lstatIfExists(path)?.isFile() !== true)

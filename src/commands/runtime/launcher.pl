@@ -4,30 +4,54 @@
 # A request is a 32-bit length and NUL-separated fields; a reply is a letter, a 32-bit length and a payload. See
 # launcher.ts. When its input closes it kills the running command, so none outlives the worker.
 use strict;
-my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR, $LSETXATTR) = map { $_ + 0 } @ARGV;
+use warnings;
+
+# The numbers of system calls, and the marks of observer/filter.ts. There are none except on Linux.
+my %constant = @ARGV;
+$_ += 0 for values %constant;
+my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR, $LSETXATTR) =
+  @constant{qw(mount umount2 unshare prctl llistxattr lsetxattr)};
+my ($SECCOMP_SET_MODE_FILTER, $SPEC_ALLOW, $NEW_LISTENER, $WAIT_KILLABLE_RECV) = (1, 4, 8, 32);
+my ($AF_UNIX, $SOCK_STREAM) = (1, 1);
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
-my ($child, $killed, $reaps, $root);
+my ($child, $killed, $reaps, $root, $observer, @observed, %limits);
 # A persistent process inherits descriptor 3 for its requests, and answers through a pipe on 4.
 my $is_persistent = $ENV{PERSISTENT};
 $0 = 'nightshift-launcher';
 
-sub names { opendir(my $dir, $_[0]) or return; grep { $_ ne '.' && $_ ne '..' } readdir $dir }
-sub slurp { open(my $file, '<', $_[0]) or return ''; local $/; scalar <$file> }
+sub names {
+  opendir(my $dir, $_[0]) or return;
+  grep { $_ ne '.' && $_ ne '..' } readdir $dir;
+}
+
+sub slurp {
+  sysopen(my $file, $_[0], $constant{own_open} // 0) or return '';
+  local $/;
+  <$file> // '';
+}
 
 # The worker's database leaves its descriptors open across exec.
 my $last_fd = $is_persistent ? 3 : 2;
-for my $fd (grep { $_ > $last_fd } names('/dev/fd')) { my $file; open($file, '<&=', $fd) and close $file }
+for my $fd (grep { $_ > $last_fd } names('/dev/fd')) {
+  open(my $file, '<&=', $fd) or next;
+  close $file;
+}
 
 # When memory runs out, the kernel should end a command rather than the user's other programs.
-if (open my $score, '>', '/proc/self/oom_score_adj') { print $score 500 }
+if (open my $score, '>', '/proc/self/oom_score_adj') {
+  syswrite $score, 500;
+}
 
 sub descendants {
   my %children;
   my $has_proc = -e "/proc/$$/task/$$/children";
   local $ENV{PATH} = '/bin:/usr/bin';
   if (!$has_proc && (my $ps = open(my $list, '-|', qw(ps -A -o pid= -o ppid=)))) {
-    while (<$list>) { my ($pid, $parent) = split; push @{ $children{$parent} }, $pid if $pid != $ps }
+    while (<$list>) {
+      my ($pid, $parent) = split;
+      push @{ $children{$parent} }, $pid if $pid != $ps;
+    }
   }
   my @found = ($$);
   for (my $i = 0; $i < @found; $i++) {
@@ -45,29 +69,91 @@ sub signal_all {
   kill $_[0], (grep { getpgrp($_) != $child } descendants()), -$child;
 }
 
-sub quit { signal_all('STOP'); signal_all('KILL'); exit }
+sub quit {
+  signal_all('STOP');
+  signal_all('KILL');
+  exit;
+}
+
 $SIG{$_} = \&quit for qw(PIPE TERM HUP INT);
 # Interrupts select.
 $SIG{CHLD} = sub { };
 
-sub reply {
-  my $bytes = pack 'a N/a*', @_;
+sub write_all {
+  my ($to, $bytes) = @_;
   while (length $bytes) {
-    my $count = syswrite STDOUT, $bytes;
-    if (defined $count) { substr $bytes, 0, $count, '' } elsif ($! != $EINTR) { quit() }
+    my $count = syswrite $to, $bytes;
+    quit() if !defined $count && $! != $EINTR;
+    substr $bytes, 0, $count // 0, '';
   }
 }
 
+sub reply { write_all(\*STDOUT, pack 'a N/a*', @_) }
+
 sub take {
+  my ($from, $size) = @_;
   my $bytes = '';
-  while (length $bytes < $_[0]) {
-    my $count = sysread STDIN, $bytes, $_[0] - length $bytes, length $bytes;
+  while (length $bytes < $size) {
+    my $count = sysread $from, $bytes, $size - length $bytes, length $bytes;
     quit() if defined $count ? !$count : $! != $EINTR;
   }
   $bytes;
 }
 
-sub set_env { for (@_) { my ($name, $value) = split /=/, $_, 2; $ENV{$name} = $value } }
+sub set_env {
+  for (@_) {
+    my ($name, $value) = split /=/, $_, 2;
+    $ENV{$name} = $value;
+  }
+}
+
+# Splits this process in two: the parent becomes the observer, and the child goes on as the launcher. Returns false if
+# the kernel does not allow it.
+sub observe {
+  my ($source, $hex, $traces_reads, @directories) = @_;
+  return 0 if syscall($constant{process_vm_readv}, $$ + 0, 0, 0, 0, 0, 0) < 0;
+  # The kernels that lack openat2 cannot let an observed call go on either.
+  my ($path, $how) = ('/', "\0" x $constant{own_how_bytes});
+  my $probe = syscall $constant{openat2}, 0, $path, $how, length $how;
+  return 0 if $probe < 0;
+  syscall $constant{close}, $probe;
+  my $filter = pack 'H*', $hex;
+  my $program = pack 'S x6 P', length($filter) / 8, $filter;
+  my $fd = -1;
+  for my $flag ($WAIT_KILLABLE_RECV, 0) {
+    $fd = syscall $constant{seccomp}, $SECCOMP_SET_MODE_FILTER, $SPEC_ALLOW | $NEW_LISTENER | $flag, $program if $fd < 0;
+  }
+  return 0 if $fd < 0;
+  open(my $listener, '+<&=', $fd) or die "cannot open the seccomp listener: $!\n";
+  socketpair($observer, my $launcher, $AF_UNIX, $SOCK_STREAM, 0) or die "socketpair: $!\n";
+  my $pid = fork // die "fork: $!\n";
+  @observed = @directories;
+  return 1 if !$pid;
+  close $observer;
+  $0 = 'nightshift-observer';
+  eval $source or die $@;
+  !$root or chroot $root or die "cannot enter the view: $!\n";
+  Observer::run($listener, $launcher, $pid, \%constant, $traces_reads, @directories);
+  waitpid $pid, 0;
+  exit($? & 127 ? 128 + ($? & 127) : $? >> 8);
+}
+
+# See has_forgotten_lookups in observer.pl.
+sub canary { '.nightshift-canary' }
+
+# The observer's next message, as a reply.
+sub take_observed {
+  my $header = take($observer, 5);
+  $header . take($observer, unpack 'x N', $header);
+}
+
+sub take_report {
+  write_all($observer, pack 'Q', 0);
+  while (1) {
+    my $message = take_observed();
+    return $message if $message =~ /^u/;
+  }
+}
 
 sub remove {
   for my $path (@_) {
@@ -80,16 +166,25 @@ sub remove {
 # Removes paths through an overlay. Returns the first one that is not gone from the upper layer, such as a whiteout.
 sub undo {
   my ($merged, $upper, @paths) = @_;
-  for (@paths) { (unlink "$merged/$_" or rmdir "$merged/$_") && !lstat "$upper/$_" or return $_ }
+  for (@paths) {
+    my $is_removed = unlink("$merged/$_") || rmdir "$merged/$_";
+    return $_ if !$is_removed || lstat "$upper/$_";
+  }
   '';
 }
 
 # Creates an entry of a checkpoint as the command would have. The source of a symlink is its target.
 sub place {
   my ($kind, $source, $path, $mode, $mtime) = @_;
-  if ($kind eq 'directory') { -d $path or mkdir $path or die "cannot create $path: $!\n"; return }
+  if ($kind eq 'directory') {
+    -d $path or mkdir $path or die "cannot create $path: $!\n";
+    return;
+  }
   remove($path);
-  if ($kind eq 'symlink') { symlink $source, $path or die "cannot create $path: $!\n"; return }
+  if ($kind eq 'symlink') {
+    symlink $source, $path or die "cannot create $path: $!\n";
+    return;
+  }
   open(my $in, '<:raw', $source) or die "cannot read $source: $!\n";
   open(my $out, '>:raw', $path) or die "cannot create $path: $!\n";
   while (1) {
@@ -124,7 +219,10 @@ sub held {
   } descendants();
 }
 
-sub children_cpu_ms { my @seconds = times; int(($seconds[2] + $seconds[3]) * 1000 + 0.5) }
+sub children_cpu_ms {
+  my @seconds = times;
+  int(($seconds[2] + $seconds[3]) * 1000 + 0.5);
+}
 
 sub read_if_ready {
   my ($pipes, $name, $ready) = @_;
@@ -142,14 +240,37 @@ sub forward {
     vec($ready, fileno $_, 1) = 1 for values %$pipes;
     last if select($ready, undef, undef, 0) >= 0;
   }
-  for my $name (qw(o e)) { my $bytes = read_if_ready($pipes, $name, $ready); reply($name, $bytes) if length $bytes }
+  for my $name (qw(o e)) {
+    my $bytes = read_if_ready($pipes, $name, $ready);
+    reply($name, $bytes) if length $bytes;
+  }
   reply('f', $frames) if length $frames;
+}
+
+sub fail_start {
+  my ($code, $message) = @_;
+  print STDERR "$message\n";
+  exit $code;
+}
+
+sub become_command {
+  my ($cwd, @argv) = @_;
+  !$root or chroot $root or fail_start(126, "cannot enter the view: $!");
+  chdir $cwd or fail_start(126, "$cwd: $!");
+  lstat "$_/" . canary() for @observed;
+  syscall $constant{prlimit64}, 0, $_ + 0, $limits{$_}, 0 for keys %limits;
+  {
+    no warnings 'exec';
+    exec { $argv[0] } @argv;
+  }
+  fail_start(126, "$argv[0]: $!") if $! != $ENOENT;
+  fail_start(127, "$argv[0]: " . ($argv[0] =~ m{/} ? $! : 'command not found'));
 }
 
 sub run {
   my ($cwd, $stdin, $variables, @argv) = @_;
   my @env = splice @argv, 0, $variables;
-  open(my $in, '<', $stdin) or die "cannot open $stdin: $!\n";
+  sysopen(my $in, $stdin, $constant{own_open} // 0) or die "cannot open $stdin: $!\n";
   pipe(my $out, my $child_out) && pipe(my $err, my $child_err) or die "pipe: $!\n";
   my ($frames, $child_frames);
   pipe($frames, $child_frames) or die "pipe: $!\n" if $is_persistent;
@@ -158,39 +279,45 @@ sub run {
   if (!$child) {
     setpgrp;
     set_env(@env);
-    open STDIN, '<&', $in; open STDOUT, '>&', $child_out; open STDERR, '>&', $child_err;
-    if ($frames) { require POSIX; POSIX::dup2(fileno $child_frames, 4) }
-    !$root or chroot $root or print(STDERR "cannot enter the view: $!\n"), exit 126;
-    chdir $cwd or print(STDERR "$cwd: $!\n"), exit 126;
-    { exec { $argv[0] } @argv }
-    my $missing = $! == $ENOENT;
-    print STDERR "$argv[0]: ", $missing && $argv[0] !~ m{/} ? 'command not found' : $!, "\n";
-    exit($missing ? 127 : 126);
+    open STDIN, '<&', $in;
+    open STDOUT, '>&', $child_out;
+    open STDERR, '>&', $child_err;
+    if ($frames) {
+      require POSIX;
+      POSIX::dup2(fileno $child_frames, 4);
+    }
+    become_command($cwd, @argv);
   }
-  close $child_out; close $child_err;
-  my %pipes = (o => $out, e => $err);
-  if ($frames) { close $child_frames; $pipes{f} = $frames }
+  close $_ for $child_out, $child_err, $child_frames // ();
+  my %pipes = (o => $out, e => $err, $frames ? (f => $frames) : ());
   my ($status, $lingers);
   my $pause = 0.001;
   $killed = 0;
   while (1) {
     my $ready = '';
-    vec($ready, fileno $_, 1) = 1 for \*STDIN, values %pipes;
+    vec($ready, fileno $_, 1) = 1 for \*STDIN, $observer // (), values %pipes;
     # A child that exits just before select does not interrupt it, hence the short pauses at the end.
     my $count = select $ready, undef, undef, %pipes || $pause > 0.1 ? 0.1 : ($pause *= 2);
     if ($count > 0) {
       forward(\%pipes, $ready);
+      write_all(\*STDOUT, take_observed()) if $observer && vec $ready, fileno $observer, 1;
       serve() if vec $ready, 0, 1;
     }
     my $pid;
-    while (($pid = waitpid -1, $WNOHANG) > 0) { $status = $? if $pid == $child }
+    while (($pid = waitpid -1, $WNOHANG) > 0) {
+      $status = $? if $pid == $child;
+    }
     next if !defined $status;
     last if !%pipes && !($reaps && ($pid == 0 || kill 0, -$child));
-    if ($killed) { signal_all('KILL'); last if $count == 0 && $pid != 0 }
+    if ($killed) {
+      signal_all('KILL');
+      last if $count == 0 && $pid != 0;
+    }
     reply('b', '') if $count == 0 && !$lingers++;
   }
   $child = 0;
-  reply('x', join ' ', $status, children_cpu_ms() - $cpu_before);
+  my $report = $observer ? take_report() : '';
+  write_all(\*STDOUT, $report . pack 'a N/a*', 'x', join ' ', $status, children_cpu_ms() - $cpu_before);
 }
 
 my %requests = (
@@ -200,8 +327,19 @@ my %requests = (
   place => \&place,
   ping => sub { reply('r', '') },
   pids => sub { reply('p', join ' ', descendants()) if $child },
-  env => sub { umask shift; setpriority 0, 0, shift; %ENV = (); set_env(@_) },
-  reap => sub { $reaps = 1; syscall $PRCTL, $PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0 if $PRCTL },
+  observe => sub { reply('r', observe(@_)) },
+  resume => sub { write_all($observer, pack 'Q', $_[0]) },
+  limit => sub { $limits{ $_[0] } = pack 'q q', @_[1, 2] },
+  env => sub {
+    umask shift;
+    setpriority 0, 0, shift;
+    %ENV = ();
+    set_env(@_);
+  },
+  reap => sub {
+    $reaps = 1;
+    syscall $PRCTL, $PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0 if $PRCTL;
+  },
   unshare => sub {
     syscall($UNSHARE, $CLONE_NEWNS) == 0 or die "unshare: $!\n";
     # Commands must not inherit the capabilities.
@@ -223,5 +361,9 @@ my %requests = (
   read => sub { reply('r', slurp($_[0])) },
 );
 
-sub serve { my ($name, @fields) = split /\0/, take(unpack 'N', take(4)), -1; $requests{$name}->(@fields) }
+sub serve {
+  my ($name, @fields) = split /\0/, take(\*STDIN, unpack 'N', take(\*STDIN, 4)), -1;
+  $requests{$name}->(@fields);
+}
+
 serve() while 1;

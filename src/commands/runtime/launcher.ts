@@ -6,18 +6,15 @@ import type { LogStream } from '../../model/task.ts'
 import { decodeOsString, encodeOsString } from '../../util/os-string.ts'
 import { cachedProgramSource } from '../../util/program-files.ts'
 import { signalProcess, reniceProcess } from '../../runtime/processes.ts'
+import { OBSERVER_CONSTANTS, observerFilter, type ObserverScope } from './observer/filter.ts'
+import { SYSCALLS } from './syscalls.ts'
 
-/** Linux's numbers for mount, umount2, unshare, prctl, llistxattr and lsetxattr. */
-const GENERIC_SYSCALLS = [40, 39, 97, 167, 12, 6]
-const SYSCALLS_BY_ARCH: Partial<Record<string, readonly number[]>> = {
-  x64: [165, 166, 272, 157, 195, 189],
-  arm64: GENERIC_SYSCALLS,
-  riscv64: GENERIC_SYSCALLS,
-  loong64: GENERIC_SYSCALLS
-}
-const SYSCALLS = process.platform === 'linux' ? SYSCALLS_BY_ARCH[process.arch] : undefined
-export const CAN_MOUNT = SYSCALLS !== undefined
-export const MOUNT_SYSCALL = SYSCALLS?.[0]
+export const CAN_MOUNT = SYSCALLS.mount !== undefined
+const CONSTANTS = CAN_MOUNT
+  ? Object.entries({ ...SYSCALLS, ...OBSERVER_CONSTANTS })
+      .flat()
+      .map(String)
+  : []
 
 const REPLY_HEADER_BYTES = 5
 
@@ -30,7 +27,11 @@ type Request =
   | readonly ['env', umask: number, niceness: number, ...assignments: string[]]
   /** `reap`: a command ends only when all its descendants have */
   | readonly ['reap' | 'unshare' | 'pids']
-  | readonly ['signal', 'STOP' | 'CONT' | 'TERM' | 'KILL']
+  | readonly ['signal', 'STOP' | 'CONT' | 'INT' | 'TERM' | 'KILL']
+  /** lets a call go on that the observer holds */
+  | readonly ['resume', id: string]
+  /** a resource limit for commands; -1 is unlimited */
+  | readonly ['limit', resource: number, soft: number, hard: number]
   | readonly ['mount', type: string, target: string, flags: number, options: string]
   /** `chroot`: commands get this root. `setxattr` fails where the file system has no user attributes */
   | readonly ['umount' | 'remove' | 'chroot' | 'setxattr', path: string]
@@ -45,6 +46,8 @@ type Request =
 
 type Query =
   | readonly ['ping']
+  /** answered with 1 if commands will be observed */
+  | readonly ['observe', source: string, filter: string, tracesReads: number, ...directories: string[]]
   /** answered with the files that processes have open or mapped, separated by NUL */
   | readonly ['held']
   /** answered with a relative path and a name for each extended attribute, all separated by NUL */
@@ -55,7 +58,14 @@ type Query =
   /** answered with the wait status and the CPU milliseconds */
   | readonly ['run', cwd: string, stdin: string, assignments: number, ...assignmentsThenArgv: string[]]
 
+/** Takes the messages of observer.pl. */
+export interface ObserverListener {
+  readonly onCall: (fields: readonly string[]) => void
+  readonly onReport: (report: string) => void
+}
+
 export interface RunListener {
+  readonly observer?: ObserverListener | undefined
   readonly onOutput: (stream: LogStream, bytes: Buffer) => void
   /** what a persistent process writes to descriptor 4 */
   readonly onFrames?: ((bytes: Buffer) => void) | undefined
@@ -78,14 +88,14 @@ export class Launcher {
   readonly closed: Promise<void>
   readonly #child: ChildProcessWithoutNullStreams
   #unread: Buffer = Buffer.alloc(0)
-  readonly #pending: Partial<Record<'run' | 'other', Omit<PromiseWithResolvers<string>, 'promise'>>> = {}
+  readonly #pending: Record<'run' | 'other', Omit<PromiseWithResolvers<string>, 'promise'>[]> = { run: [], other: [] }
   #listener: RunListener | undefined
   #pids: readonly number[] = []
   #error: Error | undefined
 
   /** @param sandbox the command line that it runs under, if any */
   constructor(sandbox: readonly string[], cwd: string, { niceness, isPersistent = false }: LauncherOptions) {
-    const perl = [findPerl() ?? 'perl', '-e', 'eval $ENV{LAUNCHER}; die $@', ...(SYSCALLS ?? []).map(String)]
+    const perl = [findPerl() ?? 'perl', '-e', 'eval $ENV{LAUNCHER}; die $@', ...CONSTANTS]
     const [file = '', ...args] = [...sandbox, ...perl]
     // in the environment, because the sandbox may hide the installation
     const script = cachedProgramSource('static/launcher.pl').toString()
@@ -110,7 +120,7 @@ export class Launcher {
         // a launcher that was killed could not end its command
         if (code !== 0) for (const pid of this.#pids) signalProcess(pid, 'SIGKILL')
         this.#error = new Error(stderr.trim() || `the launcher ended with ${signal ?? `exit code ${code}`}`)
-        for (const { reject } of Object.values(this.#pending)) reject(this.#error)
+        for (const { reject } of Object.values(this.#pending).flat()) reject(this.#error)
         resolve()
       })
     })
@@ -121,17 +131,29 @@ export class Launcher {
     return this.#child.pid ?? 0
   }
 
+  get isRunning(): boolean {
+    return this.#pending.run.length > 0
+  }
+
   send(request: Request): void {
     this.#write(request)
   }
 
-  /** One `run` and one other at a time. Rejects if this or an earlier request failed. */
+  /** One `run` at a time. Rejects if this or an earlier request failed. */
   async ask(question: Query, listener?: RunListener): Promise<string> {
     if (this.#error !== undefined) throw this.#error
     const kind = question[0] === 'run' ? 'run' : 'other'
     if (kind === 'run') this.#listener = listener
     this.#write(question)
-    return await new Promise((resolve, reject) => (this.#pending[kind] = { resolve, reject }))
+    return await new Promise((resolve, reject) => this.#pending[kind].push({ resolve, reject }))
+  }
+
+  /** Observes how commands use the files of these directories. Resolves with false where that is not possible. */
+  async observe(directories: readonly string[], scope: ObserverScope): Promise<boolean> {
+    if (!CAN_MOUNT) return false
+    const source = cachedProgramSource('static/observer.pl').toString()
+    const filter = observerFilter(scope).toString('hex')
+    return (await this.ask(['observe', source, filter, Number(scope.tracesReads), ...directories])) === '1'
   }
 
   async close(): Promise<void> {
@@ -164,14 +186,16 @@ export class Launcher {
   #handle(type: string, payload: Buffer): void {
     if (type === 'o' || type === 'e') this.#listener?.onOutput(type === 'o' ? 'stdout' : 'stderr', payload)
     else if (type === 'f') this.#listener?.onFrames?.(payload)
-    else if (type === 'r') this.#pending.other?.resolve(decodeOsString(payload))
+    else if (type === 'r') this.#pending.other.shift()?.resolve(decodeOsString(payload))
+    else if (type === 'q') this.#listener?.observer?.onCall(decodeOsString(payload).split('\0'))
+    else if (type === 'u') this.#listener?.observer?.onReport(decodeOsString(payload))
     else if (type === 'b') this.#listener?.onBackground()
     else if (type === 'p') {
       this.#pids = (payload.toString().match(/\d+/g) ?? []).map(Number)
       this.#listener?.onPids(this.#pids)
     } else {
       this.#pids = []
-      this.#pending.run?.resolve(payload.toString())
+      this.#pending.run.shift()?.resolve(payload.toString())
     }
   }
 }

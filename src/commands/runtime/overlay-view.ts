@@ -8,7 +8,7 @@ import { mountPoints, sandboxArgs } from './sandbox.ts'
 import { directoryEntries, isSameEntry, StagingArea } from './staging-area.ts'
 import { type FoundFile, listNames, permissions } from '../shared/tree.ts'
 import { directoryLayer } from './upper-layer.ts'
-import type { CommandInputs, ViewLayout, View } from './view.ts'
+import { type CommandInputs, MAX_VIEW_AGE_MS, type View, type ViewLayout } from './view.ts'
 
 /** Whether this machine's own directory is the lowest layer. */
 const showsReal = ({ lower }: OverlayMount): boolean => lower.includes('real')
@@ -70,8 +70,16 @@ export class OverlayView implements View {
     const restaged = new Set(changed?.map(path => mounts.findLast(({ target }) => isWithin(path, [target]))))
     // a bytecode cache may belong to inputs that are gone now
     for (const mount of restaged) if (mount?.role === 'recorded') mount.dirty = listNames(this.#overlays.upperOf(mount))
-    const isStale = (mount: OverlayMount): boolean => restaged.has(mount) || (seesCommits && mount.role === 'recorded')
+    const isOld = (mount: OverlayMount): boolean =>
+      showsReal(mount) && Math.abs(Date.now() - (mount.mountedAt ?? 0)) > MAX_VIEW_AGE_MS
+    const isStale = (mount: OverlayMount): boolean =>
+      restaged.has(mount) || isOld(mount) || (seesCommits && mount.role === 'recorded')
     for (const mount of this.#overlays.remount(this.launcher, isStale)) this.#bindSockets(mount)
+  }
+
+  async refresh(): Promise<void> {
+    const recorded = this.#overlays.mounts.filter(({ role }) => role === 'recorded')
+    await this.#overlays.dropCachedNames(this.launcher, recorded)
   }
 
   written(): FoundFile[] {

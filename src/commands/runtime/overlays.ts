@@ -10,6 +10,7 @@ import type { ViewLayout } from './view.ts'
 
 export const MS_RDONLY = 1
 export const MS_BIND = 4096
+const MS_REMOUNT = 32
 
 /**
  * A new mount costs more than a quick command. So the files of one that has only added some are removed through the
@@ -74,6 +75,12 @@ export class Overlays {
       if (mountedAt !== undefined) launcher.send(['umount', this.#pathPrefix + target])
     for (const mount of affected) this.#mount(launcher, mount)
     return affected
+  }
+
+  /** A remount empties the directory cache of a file system that is in use. */
+  async dropCachedNames(launcher: Launcher, mounts: readonly OverlayMount[]): Promise<void> {
+    for (const { target } of mounts) launcher.send(['mount', 'overlay', this.#pathPrefix + target, MS_REMOUNT, ''])
+    await launcher.ask(['ping'])
   }
 
   written(): FoundFile[] {

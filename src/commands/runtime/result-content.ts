@@ -44,6 +44,7 @@ export class ResultContent {
   }
 
   discard(): void {
+    this.#pack = undefined
     for (const blob of this.blobs.splice(0)) removeEntry(this.pathOf(blob))
   }
 

@@ -3,6 +3,9 @@ import { statfsSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import type { CommandFailure, CommandJobSpec } from '../../model/command.ts'
+import { isWithin } from '../../runtime/host/machine-programs.ts'
+import { lineage } from '../shared/tree.ts'
+import type { ObservedFile } from './observer/file-accesses.ts'
 import type { OpenView } from './slot-view.ts'
 import type { Exit } from './supervise.ts'
 import type { View, ViewLayout } from './view.ts'
@@ -13,6 +16,7 @@ const NO_SPACE = /No space left on device|ENOSPC/
 const NO_QUOTA = /Disk quota exceeded|EDQUOT/
 const NETWORK_ERROR =
   /Network is unreachable|Could not resolve|name resolution|Connection refused|(Couldn't|Failed to) connect|EAI_AGAIN/i
+const OVERLAY_ERROR = /[Ii]nvalid cross-device link|[Vv]alue too large for defined data type|\b(EXDEV|EOVERFLOW)\b/
 const OWNERSHIP_ERROR = /\b(chgrp|chown|setfacl)\b.*Invalid argument/
 /** Counters of /proc/net/snmp that grow when a connection or a name lookup fails. */
 const FAILED_CONNECTIONS = new Set(['OutNoRoutes', 'AttemptFails', 'NoPorts'])
@@ -63,11 +67,31 @@ function freeBytes(path: string): number {
   return blocks === 0 ? Infinity : (process.getuid?.() === 0 ? bfree : bavail) * bsize
 }
 
+/**
+ * Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. It takes two
+ * of three signs to conclude that: the command has failed, has printed the error, or was observed to try such a thing.
+ */
+export function hasMetOverlayLimit(
+  { exitCode }: Exit,
+  errors: string,
+  written: ReadonlyMap<string, ObservedFile>,
+  { recorded, caller, snapshot }: ViewLayout
+): boolean {
+  const signs = Number(exitCode !== 0) + Number(OVERLAY_ERROR.test(errors))
+  if (signs !== 1) return signs === 2
+  const hasOwners = (caller ?? snapshot) === undefined && process.getuid?.() !== 0
+  const isForeign = (path: string): boolean => {
+    const stats = isWithin(dirname(path), recorded) ? tryStat(path) : undefined
+    return stats !== undefined && (stats.uid !== process.getuid?.() || stats.gid !== process.getgid?.())
+  }
+  return [...written].some(([path, file]) => file.hasFailedRename || (hasOwners && lineage(path).some(isForeign)))
+}
+
 /** Remedies for errors that the sandbox may have caused. */
 export async function sandboxHints(
-  { view, kind }: OpenView,
+  { view, kind, isObserved }: OpenView,
   { network }: ViewLayout,
-  { exitCode }: Exit,
+  { exitCode, wantedNetwork }: Exit & { readonly wantedNetwork: boolean },
   errors: string
 ): Promise<string[]> {
   if (kind !== 'overlay' && kind !== 'copy') return []
@@ -78,10 +102,10 @@ export async function sandboxHints(
     )
   if (OWNERSHIP_ERROR.test(errors)) hints.push('commands can change owners, groups and ACLs only with --in-place')
   if (network) return hints
-  const isChecked = exitCode !== 0 || Date.now() - (countersReadAt.get(view) ?? 0) >= CHECK_INTERVAL_MS
+  const isChecked = !isObserved && (exitCode !== 0 || Date.now() - (countersReadAt.get(view) ?? 0) >= CHECK_INTERVAL_MS)
   if (isChecked) countersReadAt.set(view, Date.now())
   const counters = isChecked ? await view.launcher.ask(['read', '/proc/self/net/snmp']) : ''
-  if (NETWORK_ERROR.test(errors) || hasFailedConnections(counters))
+  if (wantedNetwork || NETWORK_ERROR.test(errors) || hasFailedConnections(counters))
     hints.push('commands have no network access without --network')
   return hints
 }

@@ -4,6 +4,7 @@ import type { CommandJobSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { Variables } from '../../model/task.ts'
 import { isWithin, outermost } from '../../runtime/host/machine-programs.ts'
+import { limitChanges } from '../shared/resource-limits.ts'
 import { CallerView } from './caller/caller-view.ts'
 import { CopyView } from './copy-view.ts'
 import { Launcher } from './launcher.ts'
@@ -21,6 +22,8 @@ export interface SlotContext {
   readonly dir: string
   /** the best view that has not failed */
   viewKind: ViewKind
+  /** see `ObserverScope`; once it is set, it stays so */
+  tracesReads?: boolean
   /** replaces that of the spec, and may change while commands run */
   timeoutMs?: number
   readonly notify: (message: string) => void
@@ -33,6 +36,8 @@ export interface OpenView {
   readonly kind: ViewKind
   readonly dir: string
   readonly imported: readonly string[]
+  readonly tracesReads: boolean
+  isObserved: boolean
 }
 
 /** Opens the best view that works for a slot, and reuses it for as long as it can. */
@@ -61,7 +66,13 @@ export class SlotView {
     const imported = outermost(outside.map(({ path }) => dirname(path)).filter(path => path !== '/'))
     const isPersistent = spec.persistent !== undefined
     const open = this.#open
-    if (open?.kind === kind && imported.every(path => isWithin(path, open.imported))) {
+    // A command with the network cannot be run again to find out more, and in a copy the kernel's cache tells nothing.
+    const tracesReads = this.#context.tracesReads === true || spec.network === true || kind !== 'overlay'
+    if (
+      open?.kind === kind &&
+      open.tracesReads === tracesReads &&
+      imported.every(path => isWithin(path, open.imported))
+    ) {
       await open.view.reset(inputs)
       return open
     }
@@ -69,7 +80,10 @@ export class SlotView {
     try {
       const dir = mkdtempSync(join(this.#context.dir, 'slot-'))
       const view = createView(kind, { ...layout, imported, isPersistent, writableMounts: this.#writableMounts }, dir)
-      const opened = (this.#open = { view, kind, dir, imported })
+      const opened: OpenView = (this.#open = { view, kind, dir, imported, tracesReads, isObserved: false })
+      opened.isObserved = await this.#observe(opened)
+      for (const { resource, soft, hard } of limitChanges(spec.resourceLimits))
+        view.launcher.send(['limit', resource, soft, hard])
       if (kind !== 'in-place' || isPersistent) view.launcher.send(['reap'])
       const variables =
         view.cwd === spec.cwd && layout.snapshot === undefined
@@ -84,6 +98,14 @@ export class SlotView {
       this.fallBack(errorMessage(error))
       return await this.prepare(inputs)
     }
+  }
+
+  async #observe({ view, kind, tracesReads }: OpenView): Promise<boolean> {
+    const { spec, layout } = this.#context
+    if (kind === 'in-place' || spec.persistent !== undefined || spec.env['NIGHTSHIFT_OBSERVE'] === 'off') return false
+    const isSandboxed = kind !== 'unsandboxed-copy'
+    const directories = isSandboxed ? layout.recorded : [view.pathPrefix]
+    return await view.launcher.observe(directories, { hasNetwork: layout.network || !isSandboxed, tracesReads })
   }
 
   fallBack(why: string): void {

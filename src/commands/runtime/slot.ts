@@ -2,13 +2,15 @@ import { writeFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
+import { abortable } from '../../util/deadline.ts'
 import { CallerView } from './caller/caller-view.ts'
-import { CallerVerdicts, NEEDS_COPY } from './caller/verdict.ts'
+import { CallerVerdicts, NEEDS_COPY, withIllegalInstructionTrap } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
 import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
+import { Observation, type Permits } from './observer/observation.ts'
 import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
-import { sandboxHints, stagingFailure } from './sandbox-effects.ts'
+import { hasMetOverlayLimit, sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
 import { isLogFile } from '../shared/log-files.ts'
@@ -16,8 +18,6 @@ import { type FoundFile, permissions, readTarget } from '../shared/tree.ts'
 import type { CommandInputs } from './view.ts'
 
 const MAX_LISTED_FILES = 16
-/** Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. */
-const OVERLAY_LIMIT = /Invalid cross-device link|EXDEV|Value too large for defined data type|EOVERFLOW/i
 
 export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'memory' | 'pool'> {
   readonly argv: readonly string[]
@@ -27,6 +27,7 @@ export interface CommandAttempt extends Pick<Supervision, 'signal' | 'gate' | 'm
   readonly content: ResultContent
   readonly onOutput: (stream: LogStream, offset: number, bytes: Buffer) => void
   readonly checkpoints?: AttemptCheckpoints | undefined
+  readonly permits: Permits
 }
 
 export interface AttemptCheckpoints {
@@ -56,6 +57,7 @@ export class Slot {
   readonly #context: SlotContext
   readonly #view: SlotView
   readonly #verdicts: CallerVerdicts | undefined
+  #wasRestarted = false
 
   constructor(context: SlotContext) {
     this.#context = context
@@ -85,14 +87,16 @@ export class Slot {
   async #run(open: OpenView, attempt: CommandAttempt): Promise<AttemptOutcome | 'rerun'> {
     const { view, kind, dir } = open
     const { spec } = this.#context
-    const { argv, content, signal, memory, pool, checkpoints } = attempt
+    const { argv, signal, memory, pool, checkpoints } = attempt
     if (attempt.stdin !== undefined) await writeFile(join(dir, 'stdin'), attempt.stdin())
+    const observation = new Observation(open, this.#context.layout, attempt.permits, !this.#wasRestarted)
+    if (!open.isObserved && spec.network === true) await abortable(observation.connect('outside'), signal)
     const { output, print } = captureOutput(attempt)
     const command = {
       cwd: view.cwd,
       stdin: attempt.stdin === undefined ? '/dev/null' : 'stdin',
       env: envAssignments(attempt.env),
-      argv
+      argv: view instanceof CallerView ? withIllegalInstructionTrap(argv) : argv
     }
     const start = async (gate: RunGate, spentMs = 0): Promise<Exit> =>
       await supervise(view.launcher, command, {
@@ -103,16 +107,31 @@ export class Slot {
         timeoutMs: () => this.#context.timeoutMs ?? spec.timeoutMs ?? Infinity,
         spentMs,
         backgroundMs: kind === 'in-place' ? Infinity : BACKGROUND_GRACE_MS,
-        onOutput: print
+        onOutput: print,
+        observer: observation
       })
-    await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files), print)
+    await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files, observation), print)
     const ended = await (checkpoints === undefined
       ? start(attempt.gate)
       : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, start }))
+    this.#context.tracesReads ||= observation.hasActedOutside
+    this.#wasRestarted = observation.needsNewView
+    return observation.needsNewView ? 'rerun' : await this.#conclude(open, attempt, { ended, output, observation })
+  }
+
+  /** Decides whether a run counts, and collects its changes. */
+  async #conclude(
+    open: OpenView,
+    attempt: CommandAttempt,
+    { ended, output, observation }: { ended: Exit; output: CapturedOutput; observation: Observation }
+  ): Promise<AttemptOutcome | 'rerun'> {
+    const { view, kind, isObserved } = open
+    const { spec } = this.#context
+    const { argv, content, checkpoints } = attempt
     const errors = output.stderr.tail + (ended.exitCode === 0 ? '' : output.stdout.tail)
     const failure = ended.failure ?? stagingFailure(open, spec, ended, errors)
     const exit = failure === undefined ? ended : { ...ended, failure, exitCode: ended.exitCode || 1 }
-    if (kind === 'overlay' && OVERLAY_LIMIT.test(errors)) {
+    if (kind === 'overlay' && hasMetOverlayLimit(exit, errors, observation.files, this.#context.layout)) {
       // better than a snapshot for all of this machine's commands
       if (view instanceof CallerView && attempt.inputs.hasCaller === true) {
         content.discard()
@@ -124,10 +143,19 @@ export class Slot {
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
     const isComplete = exit.failure === undefined && obstacle() === undefined
     if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'rerun'
-    const changeSet = new ChangeSet(spec.cwd, argv, content)
+    const changeSet = new ChangeSet(spec.cwd, argv, content, isObserved ? observation.files : undefined)
     if (isComplete) await view.collect(changeSet)
-    const complaint = isComplete && (exit.exitCode !== 0 || MISSING_FILE.test(errors)) ? errors : undefined
-    const verdict = this.#verdicts?.judge({ obstacle: obstacle(), exitCode: exit.exitCode, errors: complaint })
+    const missesFile = MISSING_FILE.test(errors)
+    // A caller without a worker may well lack the programs, and `missing | wc -l` succeeds.
+    const mayLackProgram = missesFile && attempt.inputs.hasCaller !== true && !observation.hasActedOutside
+    const complaint = isComplete && (exit.exitCode !== 0 || mayLackProgram) ? errors : undefined
+    const { hasCaller } = attempt.inputs
+    const verdict = this.#verdicts?.judge({
+      obstacle: obstacle(),
+      exitCode: exit.exitCode,
+      errors: complaint,
+      hasCaller
+    })
     if (verdict !== undefined) {
       content.discard()
       return verdict === 'rerun' ? verdict : voidOutcome(exit, verdict)
@@ -135,11 +163,25 @@ export class Slot {
     const { changes } = changeSet
     const lost = exit.failure === undefined ? undefined : await keepLogs(view.written(), attempt.env, changeSet)
     const discarded = lost === undefined ? changeSet.discarded : firstFiles(lost, spec.cwd)
-    const hints = await sandboxHints(open, this.#context.layout, exit, errors)
+    const { wantedNetwork } = observation
+    const hints = await sandboxHints(open, this.#context.layout, { ...exit, wantedNetwork }, errors)
     const notes = [...exit.notes, ...changeSet.notes, ...hints]
     const uncarried = changeSet.uncarried.length === 0 ? undefined : changeSet.uncarried.slice(0, MAX_LISTED_FILES)
     const { stdout, stderr } = output
-    return { changes, ...exit, stdout: stdout.content, stderr: stderr.content, notes, discarded, uncarried }
+    const observed = {
+      fileAccesses: changeSet.accesses,
+      missesFile: (missesFile && 'blob' in stderr.content) || undefined
+    }
+    return {
+      changes,
+      ...exit,
+      ...observed,
+      stdout: stdout.content,
+      stderr: stderr.content,
+      notes,
+      discarded,
+      uncarried
+    }
   }
 
   /** A command that asks for a restart gets it in the same view, and its output continues. */
@@ -169,8 +211,9 @@ export class Slot {
   }
 
   /** The launcher writes a checkpoint's files through the view, so that they become part of the change set. */
-  async #place({ view, dir }: OpenView, files: readonly FoundFile[]): Promise<void> {
+  async #place({ view, dir }: OpenView, files: readonly FoundFile[], observation: Observation): Promise<void> {
     for (const { path, file, stats } of files) {
+      observation.addRestored(path)
       const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
       const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
       view.launcher.send([

@@ -1,8 +1,8 @@
 import { isScratchFullSince } from '../../fs/scratch-limit.ts'
-import type { CommandFailure, CommandResources } from '../../model/command.ts'
+import { type CommandFailure, type CommandResources, INTERRUPT_GRACE_MS } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
 import type { LogStream, RunGate } from '../../model/task.ts'
-import type { Launcher } from './launcher.ts'
+import type { Launcher, ObserverListener } from './launcher.ts'
 import { measureMemoryMiB, type MemoryClaim, type MemoryPool } from './memory.ts'
 
 const POLL_MS = 100
@@ -18,6 +18,9 @@ const SCRATCH_FULL: CommandFailure = {
   remedy: 'raise its --disk, or workers.scratch in the Helm chart'
 }
 
+/** As the reason of an abort, it gives the command SIGINT and a moment to handle it before it is killed. */
+export class Interrupted extends Error {}
+
 export interface Supervision {
   readonly signal: AbortSignal
   readonly gate: RunGate
@@ -29,6 +32,7 @@ export interface Supervision {
   readonly memory: MemoryClaim
   readonly pool: MemoryPool
   readonly onOutput: (stream: LogStream, bytes: Buffer) => void
+  readonly observer?: ObserverListener | undefined
   readonly onFrames?: (bytes: Buffer) => void
   /** a persistent process without a request, whose memory is sampled less often */
   readonly isIdle?: () => boolean
@@ -71,6 +75,12 @@ export async function supervise(
   let polls = 0
   const elapsedMs = (): number => countedMs + (isRunning ? performance.now() - countedAt : 0)
   const kill = (): void => launcher.send(['signal', 'KILL'])
+  let interruptTimer: NodeJS.Timeout | undefined
+  const onAbort = (): void => {
+    if (!(signal.reason instanceof Interrupted) || !isRunning) return kill()
+    launcher.send(['signal', 'INT'])
+    interruptTimer = setTimeout(kill, INTERRUPT_GRACE_MS)
+  }
   const followGate = (): void => {
     if (gate.isOpen === isRunning) return
     countedMs = elapsedMs()
@@ -115,13 +125,14 @@ export async function supervise(
         kill()
       }
     },
+    observer: limits.observer,
     onFrames: limits.onFrames,
     onPids: pids => void checkMemory(pids),
     onBackground: () => (killAtMs = Math.min(killAtMs, elapsedMs() + backgroundMs))
   })
   const unsubscribe = gate.onChange(followGate)
   followGate()
-  signal.addEventListener('abort', kill)
+  signal.addEventListener('abort', onAbort)
   pool.claims.add(memory)
   try {
     const [status = 0, cpuMs = 0] = (await response).split(' ').map(Number)
@@ -139,8 +150,9 @@ export async function supervise(
   } finally {
     hasEnded = true
     clearInterval(poll)
+    clearTimeout(interruptTimer)
     unsubscribe()
-    signal.removeEventListener('abort', kill)
+    signal.removeEventListener('abort', onAbort)
     pool.claims.delete(memory)
   }
 }

@@ -4,6 +4,9 @@ import type { Launcher, LauncherOptions } from './launcher.ts'
 import type { SourcedEntry, StagingArea } from './staging-area.ts'
 import type { FoundFile } from '../shared/tree.ts'
 
+/** A view that is older is renewed before the next command, which so sees what was written before it started. */
+export const MAX_VIEW_AGE_MS = 1000
+
 /** A job's access to the caller's file system, on another machine. */
 export interface CallerAccess {
   readonly root: CallerRoot
@@ -64,6 +67,8 @@ export interface View {
   readonly pathPrefix: string
   /** Undoes the last command's changes and adds the next one's inputs. */
   readonly reset: (inputs: CommandInputs) => Promise<void>
+  /** Shows a running command what has been committed since it started, except in the files that it has open. */
+  readonly refresh?: () => Promise<void>
   /** What the command has written so far, parents first. Changes nothing. */
   readonly written: () => FoundFile[]
   /** Records what the command changed. A view whose changes were not collected cannot be used again. */

@@ -94,6 +94,7 @@ export class Adoption {
     machine.offer = { ...machine.offer, slots: 0, isSuspended: false }
     machine.blocked = undefined
     machine.recalled.clear()
+    machine.cancelled.clear()
     this.#job.toForget.delete(machine)
     // its commands go on under these numbers
     for (const slot of machine.slots) machine.revoked.add(slot)
@@ -151,6 +152,7 @@ export class Adoption {
       if (!isIntact && task.state !== 'done') this.#job.countLoss(machine, task, now)
       this.#job.unassign(machine, seq)
       if (isIntact) task.attempts--
+      if (isIntact) this.#job.outsideRuns.refund(machine, seq)
       if (mayHaveRunInPlace && task.state !== 'done') this.#job.failInPlace(task, machine, now)
       else this.#job.requeueIfUnheld(task)
     }
@@ -177,9 +179,12 @@ export class Adoption {
       if (task.state !== 'assigned' || !task.holders.every(({ isAbsent }) => isAbsent)) continue
       // a worker that loses its connection drops the commands that it has not started
       const isOverdue = (holder: JobMachine): boolean =>
-        (holder.awaySince !== undefined && !holder.runs.has(seq)) || isCopySooner(holder, task, outlook)
+        (holder.awaySince !== undefined && !holder.runs.has(seq) && task.actingOn !== holder) ||
+        isCopySooner(holder, task, outlook)
       if (!task.holders.every(isOverdue)) isAwaited = true
+      else if (this.#job.outsideRuns.isExhausted(seq)) this.#job.failUnrepeated(task)
       else if (!this.#job.isDraining) {
+        this.#job.locks.releaseAll(seq)
         task.moveTo('stranded')
         this.#job.queue.requeued.push(task)
       } else if (isAway) this.#job.abandon(task)
@@ -243,12 +248,14 @@ export class Adoption {
     else if (task.state === 'stranded') task.moveTo('assigned')
     task.attempts = Math.max(task.attempts, held.attempt)
     machine.runs.set(seq, runFrom(held, now))
+    if (held.hasActedOutside === true) task.actingOn ??= machine
     this.#job.send(machine, { type: 'adopt', seqs: [seq] })
     if (rival === undefined || held.isFinished || machine.isAbsent || machine.offer.isSuspended) return
-    // of two running copies, only the one that is further along continues
-    const loser = now - rival.runOf(task).startedAt > held.ranMs ? machine : rival
+    // of two running copies, only the one that has acted outside or is further along continues
+    const winner = task.actingOn ?? (now - rival.runOf(task).startedAt > held.ranMs ? rival : machine)
+    const loser = winner === machine ? rival : machine
     this.#job.countLoss(loser, task, now)
     loser.runs.delete(seq)
-    this.#job.send(loser, { type: 'cancel', seq })
+    this.#job.cancelRun(loser, seq)
   }
 }

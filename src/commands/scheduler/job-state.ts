@@ -1,9 +1,11 @@
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
 import type { SchedulingMessage, WorkerOffer } from '../../protocol/commands.ts'
 import { LifetimeFilter } from './lifetimes.ts'
+import { LockTable } from './locks.ts'
 import { Losses } from './losses.ts'
 import { MachineIndex } from './machine-index.ts'
-import { LOST_IN_PLACE, resultOfFailure } from './results.ts'
+import { OutsideRuns } from './outside-runs.ts'
+import { LOST_IN_PLACE, NOT_REPEATED, resultOfFailure } from './results.ts'
 import { SeqSet } from './seq-set.ts'
 import { type CommandTask, JobMachine } from './task.ts'
 import { TaskQueue } from './task-queue.ts'
@@ -12,6 +14,9 @@ export type SchedulerEffect =
   | { readonly kind: 'send'; readonly machine: JobMachine; readonly message: SchedulingMessage }
   /** each result is either delivered or discarded */
   | { readonly kind: 'deliver' | 'discard'; readonly result: CommandResult }
+  /** must be on disk before the messages that follow it are sent */
+  | { readonly kind: 'outside-run'; readonly machine: JobMachine; readonly command: CommandSpec; readonly run: string }
+  | { readonly kind: 'notice'; readonly message: string }
   /** only in a job with checkpoints: the command is done, so its checkpoint can go */
   | { readonly kind: 'done'; readonly command: CommandSpec }
 
@@ -36,12 +41,19 @@ export class CommandTable {
   readonly unacknowledged = new Map<number, Delivery>()
   readonly toForget = new Map<JobMachine, number[]>()
   readonly effects: SchedulerEffect[] = []
+  readonly outsideRuns: OutsideRuns
+  /** A command keeps its locks until the client has committed its result, unless it gives them up unused. */
+  readonly locks = new LockTable<{ seq: number; id: string; machine: JobMachine }>(({ seq, id, machine }, isBehind) =>
+    this.send(machine, { type: 'permit', seq, id, isBehind })
+  )
+  isOneAtATime = false
   isClosed = false
   isDraining = false
   readonly #spec: CommandJobSpec
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
+    this.outsideRuns = new OutsideRuns(spec)
     this.lifetimes = new LifetimeFilter(spec.checkpoint !== undefined)
   }
 
@@ -64,16 +76,18 @@ export class CommandTable {
   }
 
   /** The caller prunes the queue if the command was waiting. */
-  finish(task: CommandTask, result: CommandResult | undefined): void {
+  finish(task: CommandTask, result: CommandResult | undefined, isInterrupt?: true): void {
     const { seq } = task.command
     task.moveTo('done')
     this.tasks.delete(seq)
     if (task.bestFailure !== undefined && task.bestFailure.result !== result)
       this.effects.push({ kind: 'discard', result: task.bestFailure.result })
-    if (result !== undefined) this.effects.push({ kind: 'deliver', result: { ...result, attempts: task.attempts } })
+    const counts = { attempts: task.attempts, outsideRuns: this.outsideRuns.of(seq) || undefined }
+    if (result !== undefined) this.effects.push({ kind: 'deliver', result: { ...result, ...counts } })
+    if (result === undefined || !this.unacknowledged.has(seq)) this.locks.releaseAll(seq)
     if (this.#spec.checkpoint !== undefined) this.effects.push({ kind: 'done', command: task.command })
     for (const machine of task.holders) {
-      if (machine.awaySince === undefined) this.send(machine, { type: 'cancel', seq })
+      if (machine.awaySince === undefined) this.send(machine, { type: 'cancel', seq, isInterrupt })
       else this.unassign(machine, seq)
     }
   }
@@ -85,6 +99,40 @@ export class CommandTable {
 
   failInPlace(task: CommandTask, machine: JobMachine, now: number): void {
     this.finish(task, resultOfFailure(task.command.seq, machine.offer.name, LOST_IN_PLACE, now))
+  }
+
+  /** Ends a command that may not act outside again. The caller prunes the queue if the command was waiting. */
+  failUnrepeated(task: CommandTask): void {
+    const { command, bestFailure, assignedAt, lastMachine } = task
+    const earlier = bestFailure?.result.exitCode === 0 ? undefined : bestFailure?.result
+    const moved = earlier?.failure?.code === 'NEEDS_CALLER' ? earlier.failure : undefined
+    const failure = { ...NOT_REPEATED, message: [moved?.message ?? [], NOT_REPEATED.message].flat().join('; ') }
+    const isOwnFailure = earlier !== undefined && moved === undefined
+    this.finish(task, isOwnFailure ? earlier : resultOfFailure(command.seq, lastMachine, failure, assignedAt))
+  }
+
+  /** From here on this run is the only one: copies that have not acted are dropped. */
+  recordOutsideRun(machine: JobMachine, task: CommandTask, run: string): void {
+    const { command } = task
+    task.actingOn = machine
+    this.outsideRuns.add(command.seq, run)
+    this.effects.push({ kind: 'outside-run', machine, command, run })
+    for (const other of task.holders) if (other !== machine && !other.isAbsent) this.cancelRun(other, command.seq)
+    if (task.state !== 'stranded') return
+    task.moveTo('assigned')
+    this.queue.prune()
+  }
+
+  /** Kills one run. The machine then returns the command. */
+  cancelRun(machine: JobMachine, seq: number): void {
+    machine.cancelled.add(seq)
+    this.send(machine, { type: 'cancel', seq })
+  }
+
+  /** Call when a command moves to the caller's machine. If that repeats its effects, the next ones start there. */
+  spareFromMoves(machine: JobMachine, { command }: CommandTask): void {
+    if (this.outsideRuns.of(command.seq) > 0 && this.active.some(({ isLocal }) => isLocal))
+      machine.dropped ??= 'a command had connected to something there before it turned out to need this machine'
   }
 
   /** Keeps the failure of the highest rank, and returns it. */
@@ -111,6 +159,7 @@ export class CommandTable {
   assign(machine: JobMachine, task: CommandTask, now: number): void {
     if (task.state !== 'assigned') task.moveTo('assigned')
     task.assignedAt = now
+    task.lastMachine = machine.offer.name
     task.holders.push(machine)
     machine.assigned.set(task.command.seq, task)
   }
@@ -121,6 +170,8 @@ export class CommandTable {
     machine.assigned.delete(seq)
     machine.runs.delete(seq)
     machine.recalled.delete(seq)
+    machine.cancelled.delete(seq)
+    if (task?.actingOn === machine) task.actingOn = undefined
     this.index.wake(machine)
     return task
   }
@@ -128,6 +179,11 @@ export class CommandTable {
   requeueIfUnheld(task: CommandTask): void {
     if (task.state === 'done' || task.holders.length > 0) return
     if (this.isDraining) return this.abandon(task)
+    this.locks.releaseAll(task.command.seq)
+    if (this.outsideRuns.isExhausted(task.command.seq)) {
+      this.failUnrepeated(task)
+      return this.queue.prune()
+    }
     if (task.state !== 'stranded') this.queue.requeued.push(task)
     task.moveTo('queued')
   }

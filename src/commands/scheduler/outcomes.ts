@@ -18,6 +18,8 @@ interface Attempt {
   readonly machine: JobMachine
   readonly task: CommandTask
   readonly result: CommandResult
+  /** each run with outside effects has used a try */
+  readonly outsideRuns: number
 }
 
 /** Judges a result, and counts it for or against the command and the machines that have tried it. */
@@ -43,7 +45,8 @@ export function judge(spec: CommandJobSpec, machines: readonly JobMachine[], att
   const tries = spec.tries ?? (spec.inPlace === true ? 1 : DEFAULT_TRIES)
   const isPermanent = !isExcused && result.failure?.code === 'MEMORY_EXCEEDED'
   const rank = isExcused ? 0 : machine.isLocal ? LOCAL_RANK : 1
-  return { kind: task.failures < tries && !isPermanent ? 'retry' : 'fail', rank }
+  const used = isExcused ? task.failures : Math.max(task.failures, attempt.outsideRuns)
+  return { kind: used < tries && !isPermanent ? 'retry' : 'fail', rank }
 }
 
 /** What happens on the caller's machine is final, as in a process pool. Elsewhere only a clean run counts. */

@@ -7,6 +7,12 @@ export const LOST_IN_PLACE: CommandFailure = {
   remedy: 'check its files, then use --resume-failed'
 }
 
+export const NOT_REPEATED: CommandFailure = {
+  code: 'NOT_REPEATED',
+  message: 'it was cut short after it had connected to something, and --retries allows no further run',
+  remedy: 'check what it has done there, then use --resume-failed'
+}
+
 /** Empty for a blob. */
 export function inlineText(content: ContentRef): string {
   return 'data' in content ? Buffer.from(content.data, 'base64').toString() : ''
@@ -16,8 +22,8 @@ export function inlineText(content: ContentRef): string {
  * Whether it missed a file or program that another machine may have. The exit code does not tell:
  * `cat missing | wc -l` succeeds.
  */
-export function missedSomething({ stderr, exitCode, usedView }: CommandResult): boolean {
-  return usedView !== true && (exitCode === 127 || MISSING_FILE.test(inlineText(stderr)))
+export function missedSomething({ stderr, exitCode, usedView, missesFile }: CommandResult): boolean {
+  return usedView !== true && (exitCode === 127 || missesFile === true || MISSING_FILE.test(inlineText(stderr)))
 }
 
 /** Explains a missing file or program on a machine that has only the snapshot. */
@@ -32,6 +38,15 @@ export function withRemoteHint(result: CommandResult): CommandResult {
 export function describeFailure({ failure, error, exitCode, stderr }: CommandResult): string {
   const line = errorLine(inlineText(stderr))
   return failure?.message ?? error ?? `exit code ${exitCode}${line === '' ? '' : `: ${line}`}`
+}
+
+/** Whether it has done more than append, which other commands see only after the job, and create empty lock files. */
+export function hasVisibleChanges({ changes, fileAccesses }: CommandResult): boolean {
+  return changes.some((change, i) => {
+    const access = fileAccesses?.[i] ?? undefined
+    const isLockFile = access === undefined && change.kind === 'file' && change.content.size === 0
+    return access?.use !== 'appended' && !isLockFile
+  })
 }
 
 export function contentsOf({ stdout, stderr, replies, changes }: CommandResult): ContentRef[] {

@@ -5,8 +5,10 @@ import { Adoption, type SavedMachine } from './adoption.ts'
 import { CommandTable, type SchedulerEffect } from './job-state.ts'
 import type { Losses } from './losses.ts'
 import { judge } from './outcomes.ts'
+import { decideIntent, type IntentMessage } from './permits.ts'
 import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { RelativeTimeout } from './relative-timeout.ts'
+import { hasVisibleChanges } from './results.ts'
 import { resizeSlots, unusedSlots } from './slots.ts'
 import { CommandTask, type JobMachine, runFrom } from './task.ts'
 
@@ -35,6 +37,7 @@ export class CommandScheduler {
   readonly #adoption: Adoption
   readonly #timeout: RelativeTimeout | undefined
   #callerSeenAt: number | undefined
+  #hasConflicts = false
 
   constructor(spec: CommandJobSpec) {
     this.#spec = spec
@@ -81,10 +84,37 @@ export class CommandScheduler {
     const { seq } = command
     if (!this.has(seq) || this.#job.tasks.has(seq) || this.#job.isDraining) return false
     const task = new CommandTask(command)
+    this.#hasConflicts = true
     task.attempts = command.rerun?.attempts ?? 0
     this.#job.tasks.set(seq, task)
     this.#job.queue.requeued.push(task)
     return true
+  }
+
+  /** From now on a command starts only when all earlier results are acknowledged. */
+  runOneAtATime(): void {
+    if (this.#job.isOneAtATime) return
+    this.#job.isOneAtATime = this.#hasConflicts = true
+    for (const machine of this.machines) this.#job.recall(machine, [...machine.assigned.keys()])
+  }
+
+  intent(machine: JobMachine, message: IntentMessage): void {
+    decideIntent(this.#job, machine, message)
+  }
+
+  unlocked(seq: number, path: string): void {
+    this.#job.locks.release(path, seq)
+  }
+
+  /** Counts a run of the job's earlier incarnation. */
+  restoreOutsideRun(seq: number, run: string): void {
+    this.#job.outsideRuns.add(seq, run)
+  }
+
+  /** Like `cancel` for all commands, but running ones get SIGINT first. */
+  interrupt(): void {
+    this.drain()
+    for (const task of this.#job.tasks.values()) this.#job.finish(task, undefined, true)
   }
 
   /** No more commands will be submitted. */
@@ -155,9 +185,13 @@ export class CommandScheduler {
 
   returned(machine: JobMachine, seqs: readonly number[], wasAttempt = false): void {
     for (const seq of seqs) {
+      const hasRun = wasAttempt || machine.cancelled.has(seq)
       const task = this.#job.unassign(machine, seq)
       if (task === undefined) continue
-      if (!wasAttempt) task.attempts--
+      if (!hasRun) {
+        task.attempts--
+        this.#job.outsideRuns.refund(machine, seq)
+      }
       this.#job.requeueIfUnheld(task)
     }
   }
@@ -171,6 +205,7 @@ export class CommandScheduler {
   acknowledge(seq: number): void {
     const machine = this.#job.unacknowledged.get(seq)?.machine
     if (machine === undefined) return
+    this.#job.locks.releaseAll(seq)
     this.#job.unacknowledged.delete(seq)
     this.#job.forget(machine, seq)
     if (machine.unacknowledged.delete(seq)) this.#job.index.wake(machine)
@@ -187,7 +222,9 @@ export class CommandScheduler {
     this.#job.lifetimes.record(result.wallMs)
     task.attempts = Math.max(task.attempts, result.attempts)
     machine.meanMs = busyMs * SMOOTHING + (machine.meanMs ?? busyMs) * (1 - SMOOTHING)
-    const verdict = judge(this.#spec, this.machines, { machine, task, result })
+    const outsideRuns = this.#job.outsideRuns.of(result.seq)
+    const verdict = judge(this.#spec, this.machines, { machine, task, result, outsideRuns })
+    if (result.failure?.code === 'NEEDS_CALLER') this.#job.spareFromMoves(machine, task)
     if (verdict.kind === 'accept' && !isTrial(task.command)) this.#timeout?.recordSuccess(result.wallMs)
     const reported = verdict.kind === 'accept' ? result : this.#job.keepBestFailure(task, result, verdict.rank)
     if (verdict.kind === 'retry') {
@@ -197,12 +234,13 @@ export class CommandScheduler {
       return
     }
     for (const other of task.holders) this.#job.countLoss(other, task, now)
+    if (hasVisibleChanges(result)) this.#job.locks.markUsed(result.seq)
+    if (this.#spec.lockstep === true) machine.unacknowledged.add(result.seq)
+    if (this.#spec.lockstep === true || this.#job.isOneAtATime || machine.keepsWork)
+      this.#job.unacknowledged.set(result.seq, { machine, command: task.command, wallMs: result.wallMs })
     const wasWaiting = task.isWaiting
     this.#job.finish(task, reported)
     if (wasWaiting) this.#job.queue.prune()
-    if (this.#spec.lockstep === true) machine.unacknowledged.add(result.seq)
-    if (this.#spec.lockstep === true || machine.keepsWork)
-      this.#job.unacknowledged.set(result.seq, { machine, command: task.command, wallMs: result.wallMs })
   }
 
   /** @param mayStart false while the client is behind */
@@ -241,6 +279,8 @@ export class CommandScheduler {
     const local = this.machines.filter(({ isLocal, state }) => isLocal && state === 'ready')
     if (this.#callerSeenAt === undefined || local.some(({ slots }) => slots.size > 0)) this.#callerSeenAt = now
     if (now - this.#callerSeenAt < MAX_CALLER_ABSENCE_MS) return
+    if (local.every(({ dropped }) => dropped !== undefined))
+      for (const task of this.#job.queue.requeued) task.usesLoopback = false
     const unconfirmed = this.#job.queue.requeued.filter(
       ({ needsCaller, bestFailure }) =>
         needsCaller &&
@@ -288,15 +328,33 @@ export class CommandScheduler {
     const { active } = this.#job.index
     for (const machine of machines) {
       while (machine.idleSlots + machine.revoked.size + depth(machine) > 0 && now >= this.nextStartAt) {
-        const task = this.#next(machine, active, now)
+        const task = this.#job.isOneAtATime && !this.#isQuiet ? undefined : this.#next(machine, active, now)
         if (task === undefined) break
-        this.#job.assign(machine, task, now)
-        task.attempts++
-        const assignment = { command: task.command, attempt: task.attempts, maxCalls: task.maxCalls }
-        this.#job.send(machine, { type: 'run', assignment })
+        this.#start(machine, task, now)
         if (this.#spec.delayMs !== undefined) this.nextStartAt = now + this.#spec.delayMs
       }
     }
+  }
+
+  /** No command runs, apart from those that wait for a copy, and the client has committed every result. */
+  get #isQuiet(): boolean {
+    const isIdle = ({ assigned }: JobMachine): boolean => [...assigned.values()].every(({ isWaiting }) => isWaiting)
+    return this.#job.unacknowledged.size === 0 && this.machines.every(isIdle)
+  }
+
+  #start(machine: JobMachine, task: CommandTask, now: number): void {
+    const { outsideRuns, isOneAtATime } = this.#job
+    const { command, maxCalls } = task
+    this.#job.assign(machine, task, now)
+    task.startedAlone = isOneAtATime
+    const attempt = ++task.attempts
+    if (outsideRuns.isAssumedOn(machine)) this.#job.recordOutsideRun(machine, task, `attempt-${attempt}`)
+    const flags = {
+      needsPermits: outsideRuns.areCounted || undefined,
+      tracesReads: this.#hasConflicts || undefined,
+      seesCommits: isOneAtATime || undefined
+    }
+    this.#job.send(machine, { type: 'run', assignment: { command, attempt, maxCalls, ...flags } })
   }
 
   #next(machine: JobMachine, active: readonly JobMachine[], now: number): CommandTask | undefined {

@@ -25,6 +25,8 @@ export class CommandTask {
   holders: JobMachine[] = []
   attempts = 0
   assignedAt = 0
+  /** the name of the machine that got it then */
+  lastMachine = ''
   /** its longest run that the end of a worker's lifetime cut off */
   cutOffMs = 0
   /** failures that count against its tries */
@@ -37,6 +39,12 @@ export class CommandTask {
   bestFailure: { readonly result: CommandResult; readonly rank: number } | undefined
   /** it needs a withheld file, or is a request that went wrong on another machine */
   needsCaller = false
+  /** it has tried to connect to `localhost` on another machine */
+  usesLoopback = false
+  /** the holder whose run may have had outside effects */
+  actingOn: JobMachine | undefined
+  /** its latest run began while the job ran one command at a time */
+  startedAlone = false
   /** see `Assignment` */
   maxCalls: number | undefined
   #state: CommandState = 'queued'
@@ -105,6 +113,8 @@ export class JobMachine {
   /** until then, other machines are preferred because commands were blocked here */
   busyUntil = 0
   readonly recalled = new Set<number>()
+  /** assigned commands that it was told to kill, and that get no more permits */
+  readonly cancelled = new Set<number>()
   /** in lockstep: results that still occupy a slot */
   readonly unacknowledged = new Set<number>()
   meanMs: number | undefined

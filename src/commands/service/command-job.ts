@@ -1,3 +1,5 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import { deadline } from '../../util/deadline.ts'
 import type { SchedulerEffect } from '../scheduler/job-state.ts'
 import { offerForJob, whatReleaseLacks } from '../scheduler/placement.ts'
 import { CommandScheduler } from '../scheduler/scheduler.ts'
@@ -6,10 +8,11 @@ import type { JobMachine } from '../scheduler/task.ts'
 import { commandDemand, type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
 import { removeEntry } from '../shared/tree.ts'
 import {
-  type CommandSpec,
   type CommandEvent,
   type CommandJobSpec,
   type CommandResult,
+  type CommandSpec,
+  INTERRUPT_GRACE_MS,
   isTrial,
   type RunningOutput
 } from '../../model/command.ts'
@@ -34,6 +37,7 @@ import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 /** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
 const RECONNECTION_MS = 15_000
 const SAVE_INTERVAL_MS = 1000
+const INTERRUPT_POLL_MS = 20
 
 type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
@@ -65,7 +69,7 @@ export class RunningCommandJob {
   #awaitedCaller: string | undefined
   #savedAt = -Infinity
   /** `ended`: workers still keep the unacknowledged results. `released`: they keep nothing */
-  #phase: 'open' | 'closed' | 'draining' | 'ended' | 'released' = 'open'
+  #phase: 'open' | 'closed' | 'draining' | 'interrupted' | 'ended' | 'released' = 'open'
   #planning: NodeJS.Immediate | undefined
   #delay: NodeJS.Timeout | undefined
 
@@ -132,6 +136,20 @@ export class RunningCommandJob {
     if (replaces === undefined) return
     this.#recorder.record[replaces]--
     this.#recorder.lines.add([command])
+  }
+
+  runOneAtATime(): void {
+    this.#scheduler.runOneAtATime()
+  }
+
+  /** Resolves when the commands have handled SIGINT. Until then, other machines can still read the caller's files. */
+  async interrupt(): Promise<void> {
+    if (this.hasEnded) return
+    this.#phase = 'interrupted'
+    this.#scheduler.interrupt()
+    this.#planSoon()
+    const timeout = deadline(2 * INTERRUPT_GRACE_MS)
+    while (!timeout.aborted && this.machines.some(({ assigned }) => assigned.size > 0)) await delay(INTERRUPT_POLL_MS)
   }
 
   async *read(signal: AbortSignal): AsyncGenerator<string> {
@@ -222,7 +240,8 @@ export class RunningCommandJob {
   }
 
   #restore(): void {
-    const { machines, lost } = this.#directory.loadProgress()
+    const { machines, lost, outsideRuns } = this.#directory.loadProgress()
+    for (const { seq, run } of outsideRuns) this.#scheduler.restoreOutsideRun(seq, run)
     for (const machine of machines) this.#scheduler.restore(machine, this.#createdAt)
     for (const { machine, cause, ms, attempts } of lost) this.#scheduler.losses.add(machine, cause, ms, attempts)
     this.#awaitedCaller = machines.find(({ isLocal }) => isLocal)?.peer
@@ -287,6 +306,12 @@ export class RunningCommandJob {
         break
       case 'released':
         machine.revoked.delete(message.slot)
+        break
+      case 'intent':
+        this.#scheduler.intent(machine, message)
+        break
+      case 'unlocked':
+        this.#scheduler.unlocked(message.seq, message.path)
         break
       case 'cut-off':
         return machine.recordCutOff(message.seq, message.ranMs)
@@ -382,12 +407,12 @@ export class RunningCommandJob {
     const isUnsafe = this.spec.inPlace === true && (!this.events.hasReader || this.#remote.isProbing(now))
     if (this.#recorder.record.isPaused) scheduler.recallWaiting()
     const effects = scheduler.plan(now, !this.#recorder.record.isPaused && !this.events.isFull && !isUnsafe)
-    if (this.spec.inPlace === true) this.#directory.recordStarts(effects)
+    this.#directory.recordStarts(effects, this.spec.inPlace === true)
     for (const effect of effects) this.#apply(effect)
     clearTimeout(this.#delay)
     if (scheduler.nextStartAt > now)
       this.#delay = setTimeout(() => this.#planSoon(), Math.min(scheduler.nextStartAt - now, 1000))
-    if (this.#planning !== undefined) return
+    if (this.#planning !== undefined || this.#phase === 'interrupted') return
     // the client of a persistent job has dealt with each failure
     const hasFailed = this.#recorder.record.failed > 0 && this.persistent === undefined
     if (this.#phase !== 'open' && scheduler.unfinished === 0)
@@ -405,6 +430,10 @@ export class RunningCommandJob {
         return this.#send(effect.machine, effect.message)
       case 'discard':
         return this.#directory.removeBlobs(blobsOf(effect.result))
+      case 'outside-run':
+        return
+      case 'notice':
+        return this.events.push({ type: 'notice', message: effect.message })
       case 'done':
         return removeEntry(this.#directory.checkpointPath(effect.command))
       case 'deliver':

@@ -1,6 +1,7 @@
 import { hash, randomUUID } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
+import { syncPathsNow } from '../../fs/sync.ts'
 import type { SavedMachine } from '../scheduler/adoption.ts'
 import type { SchedulerEffect } from '../scheduler/job-state.ts'
 import { contentsOf } from '../scheduler/results.ts'
@@ -21,6 +22,9 @@ interface Identity {
   readonly specDigest: string
   readonly key: string
 }
+
+/** `run` is empty for a start in place. */
+type Start = HeldCommand & { readonly peer: string; readonly run: string }
 
 /** It may be a few seconds old, or missing: that costs a second copy of a command, never a second result. */
 export interface SavedProgress {
@@ -47,6 +51,7 @@ export class JobScratch {
   /** why a blob is incomplete */
   readonly #brokenBlobs = new Map<string, string>()
   #savedProgress = ''
+  #isDurable = false
 
   static canReopen(path: string): boolean {
     return existsSync(join(path, IDENTITY))
@@ -102,27 +107,38 @@ export class JobScratch {
     }
   }
 
-  /** In place a command must never run twice, so each start is recorded before it is sent. */
-  recordStarts(effects: readonly SchedulerEffect[]): void {
+  /** Durably records the runs that cannot be undone, before they are sent: all in place, and those that act outside. */
+  recordStarts(effects: readonly SchedulerEffect[], isInPlace: boolean): void {
     const lines = effects.flatMap(effect => {
-      if (effect.kind !== 'send' || effect.message.type !== 'run') return []
+      if (effect.kind === 'outside-run')
+        return `${effect.command.seq} ${effect.command.digest} ${effect.machine.peer} ${effect.run}\n`
+      if (!isInPlace || effect.kind !== 'send' || effect.message.type !== 'run') return []
       const { seq, digest } = effect.message.assignment.command
       return `${seq} ${digest} ${effect.machine.peer}\n`
     })
-    if (lines.length > 0 && this.key !== undefined) appendFileSync(join(this.path, STARTS), lines.join(''))
+    if (lines.length === 0 || this.key === undefined) return
+    // The first newline ends a line that a power cut has torn.
+    appendFileSync(join(this.path, STARTS), `\n${lines.join('')}`, { flush: true })
+    if (!this.#isDurable) syncPathsNow([join(this.path, IDENTITY), this.path, dirname(this.path)])
+    this.#isDurable = true
   }
 
-  /** The saved progress, in which each machine also holds the commands that were started on it in place. */
-  loadProgress(): SavedProgress {
+  /** The saved progress, in which each machine also holds the commands of `recordStarts`. */
+  loadProgress(): SavedProgress & { readonly outsideRuns: readonly Start[] } {
     const { machines = [], lost = [] } = this.read<SavedProgress>(PROGRESS) ?? {}
     const byPeer = new Map(machines.map(machine => [machine.peer, machine]))
-    const starts = [...this.#loadStarts()]
+    const all = this.#loadStarts()
+    const starts = [...new Map(all.map(start => [start.seq, start])).values()]
     for (const peer of new Set(starts.map(start => start.peer))) {
       const offer = { name: 'a machine', slots: 0, memoryMiB: 0, isSuspended: false }
       const saved = byPeer.get(peer) ?? { peer, offer, isLocal: false, slots: [], commands: [] }
-      byPeer.set(peer, { ...saved, commands: [...starts.filter(start => start.peer === peer), ...saved.commands] })
+      const commands = new Map<number, HeldCommand>(
+        starts.flatMap(start => (start.peer === peer ? [[start.seq, start]] : []))
+      )
+      for (const command of saved.commands) commands.set(command.seq, { ...commands.get(command.seq), ...command })
+      byPeer.set(peer, { ...saved, commands: [...commands.values()] })
     }
-    return { machines: [...byPeer.values()], lost }
+    return { machines: [...byPeer.values()], lost, outsideRuns: all.filter(({ run }) => run !== '') }
   }
 
   blobPath(name: string): string {
@@ -183,21 +199,19 @@ export class JobScratch {
     renameSync(`${path}.new`, path)
   }
 
-  /** The latest start of each command. */
-  #loadStarts(): Iterable<HeldCommand & { readonly peer: string }> {
+  #loadStarts(): Start[] {
     const path = join(this.path, STARTS)
-    const starts = new Map<number, HeldCommand & { readonly peer: string }>()
     const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
-    for (const [, number, digest = '', peer = ''] of text.matchAll(/^(\d+) (\S+) (\S+)\n/gm)) {
-      const seq = Number(number)
-      starts.set(seq, { seq, digest, peer, attempt: 1, ranMs: 0, unsavedMs: 0, isFinished: false })
-    }
-    return starts.values()
+    return [...text.matchAll(/^(\d+) (\S+) (\S+)(?: (\S+))?\n/gm)].map(([, seq, digest = '', peer = '', run = '']) => {
+      const progress = { attempt: 1, ranMs: 0, unsavedMs: 0, isFinished: false }
+      return { seq: Number(seq), digest, peer, run, hasActedOutside: run !== '', ...progress }
+    })
   }
 }
 
 /** Covers what can change a command's result. */
-function digestOfSpec({ name: _name, priority: _priority, liveOutput: _live, env, ...rest }: CommandJobSpec): string {
+function digestOfSpec({ maxOutsideRuns: _runs, resourceLimits: _limits, ...spec }: CommandJobSpec): string {
+  const { name: _name, priority: _priority, liveOutput: _live, env, ...rest } = spec
   const sorted = (object: object): unknown[] => Object.entries(object).sort(([a], [b]) => (a < b ? -1 : 1))
   return hash('sha256', JSON.stringify([sorted(env), sorted(rest)]))
 }

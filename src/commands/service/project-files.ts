@@ -96,8 +96,8 @@ export class ProjectFiles {
   }
 
   /** An assignment as another machine needs it. */
-  attach({ command: { stdin, files = [], ...command }, attempt }: Assignment, needsFiles: boolean): Assignment {
-    const assignment = { command, attempt, entries: needsFiles ? this.offer(files, true) : [] }
+  attach({ command: { stdin, files = [], ...command }, ...rest }: Assignment, needsFiles: boolean): Assignment {
+    const assignment = { ...rest, command, entries: needsFiles ? this.offer(files, true) : [] }
     if (stdin === undefined) return assignment
     const stdinKey = `${this.#id}-${command.seq}`
     this.#stdins.set(stdinKey, stdin)

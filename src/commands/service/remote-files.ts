@@ -176,7 +176,7 @@ export class RemoteFiles {
   send(member: JobMember, message: SchedulingMessage): CommandResult | undefined {
     const { to, machine } = member
     if (member.hasView && message.type === 'run') {
-      if (message.assignment.command.rerun !== undefined) this.#view.epoch++
+      if (message.assignment.command.rerun !== undefined || message.assignment.seesCommits === true) this.#view.epoch++
       const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
       const hasCaller = this.#hooks.hasCaller()
       const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
@@ -232,10 +232,11 @@ export class RemoteFiles {
     return error && `a checkpoint did not reach the coordinator: ${error}`
   }
 
-  #announceMove({ message, remedy }: CommandFailure): void {
+  #announceMove({ message, advice }: CommandFailure): void {
     const task = this.#spec.persistent === undefined ? 'command' : 'call'
-    const advice = /^share .*(?=, or start)/.exec(remedy)?.[0]
-    this.#notifyOnce(`a ${task} moves to this machine: ${message}${advice === undefined ? '' : `; ${advice}`}`)
+    this.#notifyOnce(
+      `a ${task} moves to this machine, where it starts again: ${message}${advice === undefined ? '' : `; ${advice}`}`
+    )
   }
 
   #notifyOnce(notice: string): void {

@@ -3,6 +3,7 @@ import type { Holdings, SchedulingMessage } from '../../protocol/commands.ts'
 import { PersistentSlot } from '../runtime/persistent/persistent-slot.ts'
 import { ResultContent } from '../runtime/result-content.ts'
 import { Slot } from '../runtime/slot.ts'
+import { Interrupted } from '../runtime/supervise.ts'
 import type { Downloads } from './downloads.ts'
 import { type HeldResults, sendResult } from './held-results.ts'
 import { QueuedCommand } from './queued-task.ts'
@@ -72,6 +73,8 @@ export class CommandQueue {
         break
       case 'run':
         context.layout.caller?.root.expect(message.assignment.epoch ?? 1)
+        context.tracesReads ||=
+          message.assignment.tracesReads === true || message.assignment.command.rerun !== undefined
         this.#waiting.push(new QueuedCommand(message.assignment, this.#downloads))
         if (this.#stopping.signal.aborted) this.#returnTasks(task => task.startedAt === undefined)
         break
@@ -82,7 +85,11 @@ export class CommandQueue {
         this.#returnTasks(task => task.startedAt === undefined && message.seqs.includes(task.seq))
         break
       case 'cancel':
+        if (message.isInterrupt === true) this.#interrupt(message.seq)
         this.#returnTasks(task => task.seq === message.seq)
+        break
+      case 'permit':
+        this.#laneOf(message.seq)?.task?.permits?.grant(message.id, message.isBehind)
         break
       case 'adopt':
         for (const seq of message.seqs) this.#adopt(seq)
@@ -113,6 +120,7 @@ export class CommandQueue {
       ...task.progress,
       digest: task.assignment.command.digest ?? '',
       attempt: task.attempt,
+      hasActedOutside: task.permits?.hasActedOutside === true,
       isFinished: false
     }))
     return {
@@ -150,6 +158,16 @@ export class CommandQueue {
     )
   }
 
+  #laneOf(seq: number): Lane | undefined {
+    return [...this.#lanes.values()].find(({ task }) => task?.seq === seq)
+  }
+
+  #interrupt(seq: number): void {
+    const lane = this.#laneOf(seq)
+    lane?.task?.permits?.stopAsking()
+    lane?.abort.abort(new Interrupted())
+  }
+
   #adopt(seq: number): void {
     const { link, host } = this.#job
     const finished = this.#held?.get(seq)
@@ -157,6 +175,7 @@ export class CommandQueue {
     const warn = (err: unknown): void => host.log.warn({ err }, 'an adopted command could not be reported')
     if (task !== undefined) {
       task.isUnclaimed = false
+      task.permits?.resend()
       task.resendCheckpoint?.().catch(warn)
     } else if (finished !== undefined) sendResult(link, finished).catch(warn)
     // it was evicted since it was listed

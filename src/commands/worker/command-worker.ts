@@ -133,6 +133,7 @@ export class CommandWorker implements CommandServer {
         runsPersistent: true,
         resumes: true,
         adjustsTimeouts: true,
+        asksPermits: true,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
         ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
       }

@@ -4,6 +4,7 @@ import type { LogStream } from '../../model/task.ts'
 import type { Assignment, RunProgress } from '../../protocol/commands.ts'
 import type { Checkpointer } from '../runtime/checkpoints/checkpointer.ts'
 import type { Downloads, FileLease, WantedFile } from './downloads.ts'
+import type { RunPermits } from './run-permits.ts'
 
 interface Tail {
   offset: number
@@ -25,6 +26,8 @@ export class QueuedCommand {
   /** while it waits for admission */
   waiting: { readonly since: number; readonly reason: () => string | undefined } | undefined
   checkpointer: Checkpointer | undefined
+  /** of its latest attempt */
+  permits: RunPermits | undefined
   /** passes on a checkpoint that has not reached the coordinator */
   resendCheckpoint: (() => Promise<void>) | undefined
   /** The connection that it came on has ended. Nothing is sent about it until the coordinator adopts it. */

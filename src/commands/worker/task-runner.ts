@@ -30,6 +30,7 @@ import { isPreempted } from '../../worker/owner/restrictions.ts'
 import type { CommandHost } from './command-host.ts'
 import type { JobLink } from './job-link.ts'
 import type { QueuedCommand } from './queued-task.ts'
+import { RunPermits } from './run-permits.ts'
 
 /** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
@@ -37,6 +38,7 @@ const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
 const EVICTION_PAUSE_MS = 500
 /** A signal to a whole allocation may reach a command before its worker. */
 const SIGNAL_LAG_MS = 300
+const ENDED_BY_SIGTERM = 143
 /** A shorter loss is not worth a line in the summary. */
 const MIN_REPORTED_LOSS_MS = 1000
 
@@ -129,7 +131,8 @@ export class CommandRunner {
       try {
         const outcome = await this.#runAdmitted(permit, memory, replies)
         if (typeof outcome !== 'string') {
-          if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || memory.isLimit || hasAllMemory)
+          const isLastRun = spec.maxOutsideRuns === 1 && task.permits?.hasActedOutside === true
+          if (outcome.failure?.code !== 'MEMORY_EXCEEDED' || memory.isLimit || hasAllMemory || isLastRun)
             return {
               seq: task.seq,
               ...outcome,
@@ -221,13 +224,21 @@ export class CommandRunner {
         pool: host.memory,
         gate,
         memory,
-        checkpoints
+        checkpoints,
+        permits: this.#newPermits()
       }
       task.beginAttempt()
       return await slot.run(attempt, this.#batch(replies))
     } finally {
       gpus?.release()
     }
+  }
+
+  #newPermits(): RunPermits {
+    const task = this.#task
+    const send: JobLink['send'] = message => (task.isUnclaimed ? undefined : this.#job.link.send(message))
+    task.permits = new RunPermits(task.seq, task.assignment.needsPermits === true ? send : undefined)
+    return task.permits
   }
 
   async #afterInterruption(error: unknown, permit: AdmissionPermit): Promise<CommandResult | undefined> {
@@ -247,18 +258,22 @@ export class CommandRunner {
   /** Undefined if the worker's stop signal may have ended the command. In place it cannot run again, so it fails. */
   async #unlessPreempted(result: CommandResult): Promise<CommandResult | undefined> {
     const { exitCode, failure } = result
-    if (this.#job.host.state.config.ephemeral === undefined) return result
-    if (!(await this.#wasPreempted(exitCode, failure !== undefined))) return result
+    if (!(await this.#wasPreempted(exitCode, failure))) return result
     if (this.#job.context.spec.inPlace === true)
       return exitCode === 0 ? { ...result, exitCode: 1, failure: LOST_IN_PLACE } : result
     this.#reportLoss('WORKER_STOPPED')
     return undefined
   }
 
-  async #wasPreempted(exitCode: number, hasFailure = false): Promise<boolean> {
+  async #wasPreempted(exitCode: number, failure?: CommandResult['failure']): Promise<boolean> {
     const { host } = this.#job
-    if (host.state.config.ephemeral === undefined) return false
-    if (exitCode > 128 || hasFailure) await delay(SIGNAL_LAG_MS)
+    if (host.state.config.ephemeral === undefined) {
+      // At shutdown every process of the session gets SIGTERM, the launcher too.
+      if (failure?.code !== 'SANDBOX_CRASHED' && (failure !== undefined || exitCode !== ENDED_BY_SIGTERM)) return false
+      await delay(SIGNAL_LAG_MS)
+      return host.state.draining === 'stopping'
+    }
+    if (exitCode > 128 || failure !== undefined) await delay(SIGNAL_LAG_MS)
     await host.beforeResult?.()
     return isPreempted(host.state, exitCode === 0)
   }
@@ -327,7 +342,7 @@ export class CommandRunner {
         entries: paths === undefined ? [] : withSources(entries, paths),
         epoch,
         hasCaller,
-        seesCommits: command.rerun !== undefined
+        seesCommits: command.rerun !== undefined || task.assignment.seesCommits === true
       },
       stdin: fetchedStdin === undefined ? stdin && (() => readStdin(stdin, cwd)) : () => createReadStream(fetchedStdin),
       onOutput: (stream, offset, bytes) => {

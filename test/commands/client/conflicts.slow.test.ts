@@ -61,6 +61,12 @@ it('gives the files of some serial order', async () => {
   await expectSerialOutcomes(client, folder, { seed: 74, numRuns: 12 })
 })
 
+it('does so where commands cannot be observed', async () => {
+  vi.stubEnv('NIGHTSHIFT_OBSERVE', 'off')
+  onTestFinished(() => void vi.stubEnv('NIGHTSHIFT_OBSERVE', undefined))
+  await expectSerialOutcomes(client, folder, { seed: 75, numRuns: 6 })
+})
+
 describe('a file that several commands change', () => {
   it.each([
     ['keeps its header first', '[ -s rows ] || echo head >>rows; echo $1 >>rows', /^head\n(1\n2|2\n1)\n$/],
@@ -71,6 +77,11 @@ describe('a file that several commands change', () => {
     ],
     ['keeps a header of numbers first', '[ -s rows ] || echo 0 >>rows; echo $1 >>rows', /^0\n(1\n2|2\n1)\n$/],
     ['keeps its opening bracket first', 'c=[; [ -s rows ] && c=,; echo $c$1 >>rows', /^\[\d\n,\d\n$/],
+    [
+      'keeps a header first that depends on the open file',
+      '{ [ -s rows ] || echo head; echo $1; } >>rows',
+      /^head\n2\n1\n$/
+    ],
     ['has plain appends in input order', 'echo $1 >>rows', /^1\n2\n$/],
     ['has appends of different lengths in input order', 'yes $1 | head -$1 >>rows', /^1\n2\n2\n$/],
     ['has timed appends in input order', 'date +$1.%N >>rows', /^1\.\d+\n2\.\d+\n$/]
@@ -107,21 +118,43 @@ describe('a file that several commands change', () => {
   })
 
   it.each(['date +%N$1 >log', 'echo $1 >log; cat log', 'echo $1 >new; mv new log'])(
-    'keeps each version if they only overwrite it, after at most one trial: %s',
+    'keeps each version if they only overwrite it, and runs each once: %s',
     async script => {
       const { visit, count } = await rendezvous()
       const request = { command: 'sh go.sh {}', values: numbers(4), network: true }
       const { map, tree } = await project({ 'go.sh': `${visit}; ${script}` }, request)
       await map()
-      expect([Object.keys(tree()).filter(name => name.startsWith('log')).length, count()]).toEqual([4, 5])
+      expect([Object.keys(tree()).filter(name => name.startsWith('log')).length, count()]).toEqual([4, 4])
     }
   )
 
-  it('needs no trial if the line only redirects to it', async () => {
+  it('runs each once if the line only redirects to it', async () => {
     const { visit, count } = await rendezvous()
     const command = `${visit}; echo {} >>all; echo {} >last`
     await (await project({}, { command, values: numbers(3), network: true })).map()
     expect(count()).toBe(3)
+  })
+
+  it('keeps each version that was copied over an existing file', async () => {
+    const request = { command: 'sh go.sh {}', files: ['?'], overwrite: true }
+    const { map, sh } = await project({ a: '1\n', b: '2\n', c: '3\n', last: '0\n', 'go.sh': 'cp $1 last' }, request)
+    await map()
+    expect(sh('sort last*')).toBe('1\n2\n3\n')
+  })
+
+  it('is read in turn by commands that append first', async () => {
+    const files = { 'go.sh': 'echo $1 >>rows; sleep 0.3; cat rows | wc -l' }
+    const { results } = await (await project(files, { command: 'sh go.sh', values: numbers(3), jobs: 3 })).map()
+    expect(results.map(({ stdout }) => Number(stdout)).sort((a, b) => a - b)).toEqual(numbers(3))
+  })
+
+  it.each(['', 'log'])('repeats no request for a log where commands cannot be observed: %j exists', async existing => {
+    const { visit, count } = await rendezvous()
+    const files = { 'go.sh': `${visit}; echo $1 >>log`, ...(existing === '' ? {} : { log: '' }) }
+    const request = { command: 'sh go.sh', values: numbers(4), jobs: 4, network: true, tries: undefined }
+    const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
+    await map()
+    expect([count(), sh('sort log*')]).toEqual([4, '1\n2\n3\n4\n'])
   })
 
   it('leaves no copies of a growing archive with one job at a time', async () => {

@@ -1,19 +1,7 @@
-import { createHash } from 'node:crypto'
-import { lstatSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { UserMachines } from '../../support/user-machines.ts'
+import { fixture, linesOf, runWith } from './differential.ts'
 
-const fixture = (name: string): string => readFileSync(new URL(name, import.meta.url), 'utf8')
-
-const linesOf = (name: string) =>
-  fixture(name)
-    .split('\n')
-    .filter(line => /^[^#]/.test(line))
-    .map(line => {
-      const [script = '', only, message] = line.split(/ #!(\w*) /)
-      return { script, only, message }
-    })
 const EVERYDAY = linesOf('everyday-lines.txt')
 
 /** The desktop has none of the caller's files or programs. With a snapshot it needs the programs, so it gets them. */
@@ -31,27 +19,6 @@ beforeAll(async () => {
   await machines.up()
 })
 afterAll(async () => await machines.close())
-
-/** Type, mode and content of everything below a directory. */
-function treeOf(root: string, directory = ''): readonly string[] {
-  return readdirSync(join(root, directory)).flatMap(name => {
-    const path = join(root, directory, name)
-    const info = lstatSync(path)
-    const entry = `${join(directory, name)} ${info.mode.toString(8)}`
-    if (info.isDirectory()) return [entry, ...treeOf(root, join(directory, name))]
-    return `${entry} ${info.isFile() ? createHash('md5').update(readFileSync(path)).digest('hex') : readlinkSync(path)}`
-  })
-}
-
-let runs = 0
-
-/** Runs a line in a fresh copy of the files. */
-async function runWith(program: string, script: string) {
-  const cwd = `runs/${++runs}`
-  const setup = `cp -a ~/template/. . && cd project || exit; set -o pipefail; P() { timeout 120 ${program} "$@"; }`
-  const { code, stdout, stderr } = await machines.run(`${setup}\n${script}`, { cwd })
-  return { code, stdout: stdout.replaceAll(cwd + '/project', ''), stderr, tree: treeOf(machines.path(cwd)) }
-}
 
 const oracle = new Map<string, Awaited<ReturnType<typeof runWith>>>()
 
@@ -78,14 +45,15 @@ describe.each(PLACES)('on $place', ({ place, lines }) => {
     expect(await machines.output(script, { cwd: `ignored-${place}` })).toBe('1\n2\n3\n')
   })
 
-  for (const { script, only, message } of lines)
+  for (const { script, only, code, message } of lines)
     it.concurrent(`${script}`, async () => {
-      const { stderr, ...actual } = await runWith(`${map} --overwrite`, script)
+      const { stderr, ...actual } = await runWith(machines, `${map} --overwrite`, script)
       if (message !== undefined && (only === '' || only === place)) {
         expect(stderr).toMatch(new RegExp(message))
+        expect(actual.code, stderr).toBe(code)
         return
       }
-      const expected = oracle.get(script) ?? (await runWith('parallel --will-cite -k', script))
+      const expected = oracle.get(script) ?? (await runWith(machines, 'parallel --will-cite -k', script))
       oracle.set(script, expected)
       // GNU parallel exits with the number of failures, map with 3
       expect(actual, stderr).toEqual({

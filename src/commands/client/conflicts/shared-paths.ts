@@ -1,230 +1,220 @@
 import type { Stats } from 'node:fs'
 import { resolve } from 'node:path'
-import { ABSENT, stampAt, tryLstat } from '../../../fs/entries.ts'
+import { stampAt, tryLstat } from '../../../fs/entries.ts'
 import { readRange } from '../../../fs/operations.ts'
-import { changedDefaults } from '../../../util/changed-defaults.ts'
+import { accessStamp, type FileAccess } from '../../../model/command.ts'
 import { CommandCode } from '../command-code.ts'
-import type { CommandSession } from '../session.ts'
+import type { BackendResult, CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import type { Change, PathUse } from '../transaction.ts'
-import type { CommandRequest, FilledCommand } from '../types.ts'
-import { type Candidate, type SharedPath, type Sighting, versionOf } from './candidate.ts'
-import { appendShapeOf, type PathFinding, redirectedUse, startsWith } from './path-use.ts'
+import type { FilledCommand } from '../types.ts'
+import { mayBeHeader, openingOf, redirectedUse, repeatsHeader } from './path-use.ts'
 
-/** One change to a file, and what must happen before it can be committed. */
-export interface Assessment {
+/** One run of a command, whose result is yet to be committed. */
+export interface Run<C extends FilledCommand = FilledCommand> {
+  readonly task: PlannedTask<C>
+  readonly result: BackendResult
+  /** see `CommandResult` */
+  readonly accesses: readonly (FileAccess | null)[] | undefined
+  readonly outsideRuns: number
+  readonly submittedAt: number
+  /** for a rerun: the version of each of its files when it was submitted, and the command that had changed it last */
+  readonly shown?: ReadonlyMap<string, { readonly version: string; readonly last: number | undefined }> | undefined
+}
+
+interface Subject {
   readonly path: string
   readonly change: Change
   readonly current: Stats | undefined
-  /**
-   * - `trial`: another command has changed the file, and it is not known whether this one reads it.
-   * - `rerun`: the change builds on a version that another command has replaced.
-   * - `edited`: the same, but something outside the job has replaced it.
-   */
-  readonly needs: 'nothing' | 'trial' | 'rerun' | 'edited'
-  /** the command created the file by appending to it */
-  readonly isAppend?: boolean
+  readonly access: FileAccess
 }
 
-/** The last writer of a path that an earlier run has changed. */
+export interface Assessment extends Subject {
+  /**
+   * - `stale`: the command has read a version that another command has replaced.
+   * - `edited`: the same, but something outside the job has replaced it.
+   * - `filled`: it has acted on the file being missing or empty, which it no longer is.
+   * - `unknown`: it may have read the file, and a run with its reads traced will tell.
+   */
+  readonly conflict: 'stale' | 'edited' | 'filled' | 'unknown' | undefined
+}
+
+/** A file that a command of this job has changed. */
+interface SharedPath {
+  /** the command that changed it first, until a second one has. Unknown if that was in an earlier run */
+  first?: { readonly task: PlannedTask; readonly rank: number; readonly access: FileAccess } | undefined
+  /** the command that changed it last */
+  last: number
+  /** the stamps of the versions that commands have replaced. If one of them returns, it identifies nothing */
+  readonly replaced: Set<string>
+}
+
 const EARLIER_RUN = -1
+/** Goes before every other append; see `DeferredWrite`. */
+const HEADER_RANK = -1
+const TABLE = /\.([ct]sv|json)$/i
 
 /** Knows which commands have changed which files and how they use them, and so whether a change conflicts. */
 export class SharedPaths<C extends FilledCommand> {
   readonly #session: CommandSession<C>
   readonly #paths = new Map<string, SharedPath>()
   readonly #code: CommandCode
-  /** the inputs are whole command lines, which need not resemble each other */
-  readonly #isMixed: boolean
   #lastRank = 0
 
-  constructor(session: CommandSession<C>, { words }: CommandRequest['template']) {
+  constructor(session: CommandSession<C>) {
     this.#session = session
     this.#code = new CommandCode(session.context.list)
-    this.#isMixed = words.every(word => word === '{}')
   }
 
-  get(path: string): SharedPath | undefined {
-    return this.#paths.get(path)
-  }
-
-  /** Forgets which runs are under way. */
-  releaseAll(): void {
-    for (const shared of this.#paths.values()) Object.assign(shared, { owner: undefined, isOnTrial: false })
-  }
-
-  /** Undefined for a change that cannot conflict: one to a directory, a symlink or mere attributes. */
-  async assess(candidate: Candidate<C>, change: Change): Promise<Assessment | undefined> {
-    if (change.kind === 'directory' || change.kind === 'symlink') return undefined
-    if (!changedDefaults.rerunsConflicts && !this.#session.isChained) return undefined
+  /** Leaves out the changes that cannot conflict: those to directories, symlinks, attributes and empty lock files. */
+  async assess(run: Run<C>): Promise<Assessment[]> {
     const { list, sync, uses } = this.#session.context
-    const path = resolve(list.root.path, change.path)
-    // A worker reports only attributes if another command has just committed the same content, as for a counter.
-    const isUpdated = uses.get(path) === 'read' && this.#paths.get(path)?.hasHeader !== true
-    if (change.kind === 'attributes' && !isUpdated) return undefined
-    const shared = this.#paths.get(path) ?? this.#inherit(path)
-    if (shared !== undefined) await sync(path)
-    const current = tryLstat(path)
-    if (current?.isDirectory() === true) return undefined
-    const subject = { path, change, current }
-    if (shared !== undefined) return { ...subject, ...(await this.#assessShared(candidate, subject, shared)) }
-    const isEdited = this.#wasEdited(candidate, subject) && !this.#isBlind(candidate.task, subject)
-    return { ...subject, needs: isEdited ? 'edited' : 'nothing' }
+    const assessments: Assessment[] = []
+    for (const [i, change] of run.result.changes.entries()) {
+      if (change.kind === 'directory' || change.kind === 'symlink') continue
+      const path = resolve(list.root.path, change.path)
+      // A command may have written the content that the file had, as for a maximum.
+      if (change.kind === 'attributes' && uses.get(path) !== 'read') continue
+      if (this.#find(path) !== undefined) await sync(path)
+      const current = tryLstat(path)
+      const isLock = change.kind === 'file' && change.content.size === 0 && current !== undefined && this.#isEmpty(path)
+      if (isLock || current?.isDirectory() === true) continue
+      const access = run.accesses?.[i] ?? { use: await this.#assumedUse(run, path, change) }
+      const subject = { path, change, current, access }
+      assessments.push({ ...subject, conflict: await this.#conflictOf(run, subject) })
+    }
+    return assessments
   }
 
-  /** The rank of a command with these changes; see `DeferredWrite`. */
-  rankOf(task: PlannedTask, assessments: readonly Assessment[]): number {
-    let rank = 0
-    for (const { path } of assessments) {
-      if (this.#session.context.uses.get(path) === 'read')
-        return (this.#lastRank = Math.max(this.#lastRank + 1, Date.now()))
-      // No trial has shown that the first command did not read the file.
-      const first = this.#paths.get(path)?.first
-      if (first === undefined || this.#kindOf(first.task) === this.#kindOf(task)) continue
-      if (this.#redirectedUse(first.task, path) === undefined) rank = Math.max(rank, first.rank + 1)
-    }
-    return rank
+  /** Call before a run is committed. Tells the committer how its files are used, and returns its rank. */
+  async admit(assessments: readonly Assessment[]): Promise<number> {
+    const { committer, context } = this.#session
+    for (const assessment of assessments) await this.#learn(assessment)
+    const ordered = assessments.filter(({ path }) => context.uses.get(path) === 'read')
+    if (ordered.length === 0) return 0
+    const replaced = ordered.filter(({ path, access }) => access.use !== 'appended' && committer.isDeferred(path))
+    if (replaced.length > 0) await committer.settle(new Set(replaced.map(({ path }) => path)))
+    return (this.#lastRank = Math.max(this.#lastRank + 1, Date.now()))
   }
 
   /** Call when a command's changes are on their way to the files. */
   record(task: PlannedTask, rank: number, assessments: readonly Assessment[]): void {
     const last = task.command.seq
-    for (const { path, change, current } of assessments) {
-      const isEmpty = change.kind === 'file' && change.content.size === 0
-      const shared = this.#paths.get(path)
-      if (shared !== undefined) Object.assign(shared, { last, isEmpty: shared.isEmpty && isEmpty })
-      else this.#paths.set(path, { original: versionOf(current), first: { task, rank }, last, isEmpty })
+    for (const { path, access, current, change } of assessments) {
+      const shared = this.#paths.get(path) ?? { last, replaced: new Set() }
+      shared.first = this.#paths.has(path) ? undefined : { task, rank, access }
+      shared.last = last
+      if (current !== undefined && change.kind === 'file' && useOf(access) === 'read')
+        shared.replaced.add(accessStamp(current))
+      this.#paths.set(path, shared)
     }
   }
 
   /**
-   * Whether a trial on a missing file must follow one that found an append. The file's creator may have written a
-   * header, and this command has not shown what it writes into a new file.
+   * Applies the deferred writes that a rerun must see, and returns the versions that it will see.
+   * @param needed paths that it must see even if commands do not read them
    */
-  async mayHaveHeader(path: string, change: Change, { use }: PathFinding): Promise<boolean> {
-    const shared = this.#paths.get(path)
-    if (use !== 'appended' || shared === undefined || this.#session.context.uses.has(path)) return false
-    const subject = { path, change, current: tryLstat(path) }
-    return this.#isAsCreated(path, shared) && !(await this.#startsFromEmpty(subject, shared))
-  }
-
-  /**
-   * Takes the outcome of a trial.
-   * @param onMissing that of the second trial, if there was one
-   */
-  async learn(
-    { task }: Candidate<C>,
-    { path, change }: Pick<Assessment, 'path' | 'change'>,
-    { use, shape }: PathFinding,
-    onMissing?: PathFinding
-  ): Promise<void> {
-    const shared = this.#paths.get(path)
-    if (shared === undefined) return
-    const wasEmpty = await this.#startsFromEmpty({ path, change, current: tryLstat(path) }, shared)
-    const onEmpty = wasEmpty && 'content' in change ? { shape: await appendShapeOf(change.content) } : onMissing
-    const kind = this.#kindOf(task)
-    shared.checked ??= new Set()
-    shared.checked.add(kind)
-    if (onEmpty !== undefined || use !== 'appended') shared.checked.add(fromEmpty(kind))
-    const addsHeader = use === 'appended' && onEmpty !== undefined && onEmpty.shape !== shape
-    await this.#setUse(path, shared, use)
-    const { uses } = this.#session.context
-    if (!addsHeader || uses.get(path) !== 'appended') return
-    shared.hasHeader = true
-    uses.set(path, 'read')
-  }
-
-  /** Applies the deferred writes that a rerun must see, and notes what it will see. */
-  async show(paths: ReadonlySet<string>): Promise<ReadonlyMap<string, Sighting>> {
+  async show(paths: ReadonlySet<string>, needed: ReadonlySet<string>): Promise<Run['shown']> {
     const { committer, context } = this.#session
-    const isNeeded = (path: string): boolean =>
-      context.uses.get(path) === 'read' && (this.#paths.get(path)?.hasHeader !== true || isEmpty(tryLstat(path)))
-    await committer.settle(new Set([...paths].filter(isNeeded)))
-    const sighting = (path: string): Sighting => ({ version: versionOf(tryLstat(path)), last: this.get(path)?.last })
-    return new Map([...paths].map(path => [path, sighting(path)]))
+    await committer.settle(new Set([...paths].filter(path => context.uses.get(path) === 'read' || needed.has(path))))
+    return new Map(
+      [...paths].map(path => [path, { version: versionOf(tryLstat(path)), last: this.#paths.get(path)?.last }])
+    )
   }
 
-  async #assessShared(
-    candidate: Candidate<C>,
-    subject: Subject,
-    shared: SharedPath
-  ): Promise<Pick<Assessment, 'needs' | 'isAppend'>> {
-    const { path, change, current } = subject
-    const { context, committer } = this.#session
-    const { task, seen } = candidate
-    const sighting = seen?.get(path)
-    const isInOrder = sighting === undefined ? this.#follows(candidate, path, shared) : sighting.last === shared.last
-    if (isInOrder && this.#wasEdited(candidate, subject) && !this.#isBlind(task, subject)) return { needs: 'edited' }
-    const isFresh = isInOrder && !committer.isDeferred(path)
-    const isLock = shared.isEmpty && change.kind === 'file' && change.content.size === 0
-    // Then the use would only decide whether to keep the file's earlier version.
-    const keepsNothing =
-      this.#session.isChained || (context.isSequential && (context.overwrite || change.kind !== 'file'))
-    if (isLock || (isFresh && keepsNothing)) return { needs: 'nothing' }
-
-    const wasEmpty = await this.#startsFromEmpty(subject, shared)
-    if (context.uses.get(path) !== 'read' || shared.hasHeader === true) {
-      const kind = this.#kindOf(task)
-      const evident = this.#redirectedUse(task, path)
-      if (evident !== undefined) await this.#setUse(path, shared, evident)
-      else if (shared.checked?.has(wasEmpty ? fromEmpty(kind) : kind) !== true) return { needs: 'trial' }
+  async #conflictOf(run: Run<C>, subject: Subject): Promise<Assessment['conflict']> {
+    const { path, change, current, access } = subject
+    const { context, committer, isChained } = this.#session
+    if (access.use === 'appended' || access.use === 'overwritten') {
+      // What an earlier release takes for an append lacks the file's first part, which must still be there.
+      if (access.use === 'overwritten' && change.kind === 'append' && current?.size !== change.baseSize) return 'stale'
+      return (await this.#reliesOnEmptiness(run, subject)) ? 'filled' : undefined
     }
-    const use = context.uses.get(path)
-    const isUnchanged = versionOf(current) === (sighting?.version ?? shared.original)
-    // What looks like an append lacks the file's first part, which must still be there.
-    if (use === 'overwritten')
-      return { needs: change.kind !== 'append' || isUnchanged || isFresh ? 'nothing' : 'rerun' }
-    if (use === 'appended' || shared.hasHeader === true) {
-      const commutes = use === 'appended' ? change.kind === 'append' || wasEmpty : change.kind === 'append' && !wasEmpty
-      if (commutes) return { needs: 'nothing', isAppend: change.kind === 'file' }
-      // This command does not just append, although the one on trial did.
-      if (isUnchanged && !isEmpty(current)) await this.#setUse(path, shared, 'read')
-    }
-    const hasTurn = (shared.owner ?? task.command.seq) === task.command.seq
-    return { needs: isFresh && hasTurn ? 'nothing' : 'rerun' }
+    const shared = this.#paths.get(path)
+    const isDeferred = committer.isDeferred(path)
+    const stamp = accessStamp(current)
+    if (!isDeferred && access.seen === stamp && shared?.replaced.has(stamp) !== true) return undefined
+    if (shared === undefined) return this.#wasEdited(run, subject) ? 'edited' : undefined
+    // Otherwise the use decides whether the earlier version is kept.
+    const keepsNothing = isChained || (context.isSequential && (context.overwrite || change.kind !== 'file'))
+    if (access.use === 'unknown' && !keepsNothing && run.outsideRuns === 0) return 'unknown'
+    const shown = run.shown?.get(path)
+    const isInOrder = shown === undefined ? this.#follows(run, path, shared) : shown.last === shared.last
+    if (isDeferred || !isInOrder) return 'stale'
+    return this.#wasEdited(run, subject) ? 'edited' : undefined
   }
 
-  /** Commands that use a file in different ways must take turns, like those that read it. */
-  async #setUse(path: string, shared: SharedPath, use: PathUse): Promise<void> {
-    const { context, committer } = this.#session
+  async #reliesOnEmptiness({ outsideRuns, result }: Run<C>, { path, change, access }: Subject): Promise<boolean> {
+    if (access.emptiness === undefined || !('content' in change) || this.#isEmpty(path)) return false
+    const wasChecked = access.emptiness === 'checked'
+    if (access.use === 'overwritten') return wasChecked && (this.#paths.has(path) || result.wasSent?.(path) !== false)
+    if (wasChecked && outsideRuns === 0) return true
+    if (!repeatsHeader(await this.#openingAt(path), await openingOf(change.content))) return false
+    // The entries of a log may begin alike too, and a log is no reason to repeat a request.
+    if (wasChecked || outsideRuns === 0 || TABLE.test(path)) return true
+    const { notices, list } = this.#session.context
+    notices.file('sameOpening', list.root.display(path))
+    return false
+  }
+
+  /** Commands that use a file in different ways change it in the order of their commits, like those that read it. */
+  async #learn({ path, change, current, access }: Assessment): Promise<void> {
+    const { committer, context } = this.#session
+    const shared = this.#paths.get(path)
+    const use = useOf(access)
+    if (shared === undefined) {
+      // Something outside the job has appended too, or the next holder of a lock has to see this version.
+      const hasGrown = use === 'appended' && access.seen !== undefined && access.seen !== accessStamp(current)
+      if (hasGrown || access.wasGuarded === true) context.uses.set(path, use)
+      return
+    }
+    if (access.wasGuarded === true) context.notices.file('tookTurns', context.list.root.display(path))
     const { first } = shared
-    const known = shared.hasHeader === true ? 'appended' : context.uses.get(path)
-    if (known === use) return
-    const others = known ?? (first && this.#redirectedUse(first.task, path)) ?? use
-    shared.hasHeader = false
-    context.uses.set(path, others === use ? use : 'read')
-    if (others !== use) return
-    if (use === 'appended' && first !== undefined && this.#isAsCreated(path, shared))
-      committer.startedByAppend(path, { key: first.task.key, seq: first.task.command.seq, rank: first.rank })
+    const isKnown = first !== undefined && first.access.use !== 'unknown'
+    const others = context.uses.get(path) ?? (isKnown ? useOf(first.access) : use)
+    const mayHaveHeader = use === 'appended' && first?.access.emptiness === 'checked' && access.emptiness === undefined
+    context.uses.set(path, others === use && !mayHaveHeader ? use : 'read')
     // An append that is still deferred would end up behind the versions that follow it.
-    if (use === 'overwritten' && (await committer.hasDeferredAppend(path))) await committer.settle(new Set([path]))
+    if (use === 'overwritten' && (await committer.firstDeferredAppend(path))) await committer.settle(new Set([path]))
+    const isAsCreated = first?.access.seen === '' && context.placed.isReplaceable(path, current?.mtimeMs ?? 0)
+    if (!isAsCreated || use !== 'appended' || !('content' in change)) return
+    const staysFirst =
+      access.emptiness === undefined && mayBeHeader(await this.#openingAt(path), await openingOf(change.content))
+    const { key, command } = first.task
+    committer.startedByAppend(path, { key, seq: command.seq, rank: staysFirst ? HEADER_RANK : first.rank })
   }
 
-  /** Whether the command is known to have found the file empty or missing, assuming that it only appends. */
-  async #startsFromEmpty({ path, change, current }: Subject, shared: SharedPath): Promise<boolean> {
-    if (change.kind !== 'file') return change.kind === 'append' && change.baseSize === 0
-    if (current === undefined || current.size === 0) return true
-    if (!this.#isAsCreated(path, shared)) return false
-    const { size } = current
-    return !(await startsWith(change.content, { size, read: () => readRange({ file: path, start: 0, size }) }))
+  /** Without observation it is safest to assume a read, but no outside effect is repeated for the sake of a log. */
+  async #assumedUse({ task, accesses, outsideRuns }: Run<C>, path: string, change: Change): Promise<PathUse> {
+    const { list, uses } = this.#session.context
+    const evident = accesses === undefined ? redirectedUse(list, this.#code, task, path) : 'read'
+    if (evident !== undefined || outsideRuns === 0 || uses.get(path) === 'read') return evident ?? 'read'
+    if (change.kind !== 'file') return change.kind === 'append' ? 'appended' : 'read'
+    const isNew = (this.#paths.get(path)?.replaced.size ?? 0) === 0 && (this.#paths.has(path) || this.#isEmpty(path))
+    if (!isNew || (await openingOf(change.content)).includes('\0')) return 'read'
+    return uses.get(path) ?? 'overwritten'
   }
 
-  #isAsCreated(path: string, { original }: SharedPath): boolean {
-    const current = original === ABSENT ? tryLstat(path) : undefined
-    return current?.isFile() === true && this.#session.context.placed.isReplaceable(path, current.mtimeMs)
+  #isEmpty(path: string): boolean {
+    return (tryLstat(path)?.size ?? 0) === 0 && !this.#session.committer.isDeferred(path)
+  }
+
+  async #openingAt(path: string): Promise<string> {
+    const size = tryLstat(path)?.size ?? 0
+    const deferred = size === 0 ? await this.#session.committer.firstDeferredAppend(path) : undefined
+    return await openingOf({ read: () => readRange(deferred?.content ?? { file: path, start: 0, size }) })
   }
 
   /** Whether a command's first run saw what the last command did to a file. */
-  #follows({ task, result }: Candidate<C>, path: string, { last }: SharedPath): boolean {
+  #follows({ task, result }: Run<C>, path: string, { last }: SharedPath): boolean {
     const hasOldCopy = result.wasSent !== undefined && !task.named.some(named => named.path === path)
     return !hasOldCopy && (this.#session.context.isSequential || this.#session.hasEndedBefore(last, task))
   }
 
   /** Whether something outside the job may have changed a file while the command ran. */
-  #wasEdited({ result, submittedAt, seen }: Candidate<C>, { path, change, current }: Subject): boolean {
-    const { isSequential, placed } = this.#session.context
-    const sighting = seen?.get(path)
-    if (sighting !== undefined) return sighting.version !== versionOf(current)
+  #wasEdited({ result, submittedAt, shown }: Run<C>, { path, change, current }: Subject): boolean {
+    const { isSequential, placed, list } = this.#session.context
+    if (shown?.has(path) === true) return shown.get(path)?.version !== versionOf(current)
     if (change.kind === 'append' && current?.size === change.baseSize) return false
     if (current !== undefined && this.#paths.has(path) && placed.isReplaceable(path, current.mtimeMs)) return false
     if (current === undefined && change.kind === 'remove') return false
@@ -232,44 +222,25 @@ export class SharedPaths<C extends FilledCommand> {
     const since = 1 + (isSequential && result.wasSent === undefined ? result.ending.startedAt : submittedAt)
     if (current !== undefined && current.ctimeMs > since) return true
     // This finds a removal, and an edit on a file server whose clock is behind.
-    const named = this.#paths.has(path) ? undefined : this.#session.context.list.paths.get(path)
+    const named = this.#paths.has(path) ? undefined : list.paths.get(path)
     return named?.type === 'file' && named.stamp !== stampAt(path)
   }
 
-  /** Whether a change is right whatever the file holds now. */
-  #isBlind(task: PlannedTask, { path, change }: Subject): boolean {
-    const { uses } = this.#session.context
-    const use = uses.get(path) ?? this.#redirectedUse(task, path)
-    return change.kind === 'append' ? use === 'appended' : use === 'overwritten'
-  }
-
-  #redirectedUse(task: PlannedTask, path: string): PathUse | undefined {
-    return redirectedUse(this.#session.context.list, this.#code, task, path)
-  }
-
-  /** Commands of one kind are taken to use a file in the same way. */
-  #kindOf({ command }: PlannedTask): string {
-    return this.#isMixed ? command.words.join(' ').replaceAll(/\d+/g, '0') : ''
-  }
-
-  /** Its commands may have run at the same time as those that workers have kept for this run. */
-  #inherit(path: string): SharedPath | undefined {
+  /** The commands of an earlier run may have run at the same time as those that workers have kept for this one. */
+  #find(path: string): SharedPath | undefined {
     const { context, committer } = this.#session
-    if (!context.writers.has(path) && !committer.isDeferred(path)) return undefined
-    const current = tryLstat(path)
-    const shared = { original: versionOf(current), last: EARLIER_RUN, isEmpty: isEmpty(current) }
-    this.#paths.set(path, shared)
-    return shared
+    if (!this.#paths.has(path) && (context.writers.has(path) || committer.isDeferred(path)))
+      this.#paths.set(path, { last: EARLIER_RUN, replaced: new Set() })
+    return this.#paths.get(path)
   }
 }
 
-type Subject = Pick<Assessment, 'path' | 'change' | 'current'>
-
-function isEmpty(info: Stats | undefined): boolean {
-  return info === undefined || info.size === 0
+/** A write under a lock is meant to replace the version before it. */
+function useOf({ use, wasGuarded }: FileAccess): PathUse {
+  return use === 'unknown' || wasGuarded === true ? 'read' : use
 }
 
-/** Only a command that found a file empty shows whether it then writes something else. */
-function fromEmpty(kind: string): string {
-  return `${kind}\0empty`
+/** Identifies a version of a file on this machine, more strictly than a stamp. */
+function versionOf(info: Stats | undefined): string {
+  return info === undefined ? '' : `${info.ino}:${info.size}:${info.mtimeMs}:${info.ctimeMs}`
 }

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { deserialize, serialize } from 'node:v8'
 import { type Stamp, stampAt, tryStat } from '../../../fs/entries.ts'
 import { NightshiftError } from '../../../model/errors.ts'
+import { softLimits } from '../../shared/resource-limits.ts'
 import type { CommandRequest, FilledCommand, LocalFile } from '../types.ts'
 import type { JobDirectory } from './job-directory.ts'
 
@@ -38,7 +39,7 @@ export function saveRequest<C extends FilledCommand>(
 ): void {
   const { mode, isDetached } = job.record
   const stored: StoredRequest<C, unknown> = {
-    request,
+    request: { ...request, resourceLimits: softLimits() },
     settings,
     outputs: mode === 'isolated' ? request.commands.map(command => declaredOutputs?.(command) ?? []) : [],
     splitFiles: splitFilesOf(request.commands).map(path => [path, stampAt(path)]),

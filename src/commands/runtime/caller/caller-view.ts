@@ -10,11 +10,11 @@ import { type OverlayMount, MS_BIND, Overlays } from '../overlays.ts'
 import { sandboxArgs } from '../sandbox.ts'
 import { type FoundFile, listNames, removeEntry } from '../../shared/tree.ts'
 import { OPAQUE, parseXattrs } from '../upper-layer.ts'
-import type { CallerAccess, CommandInputs, View, ViewLayout } from '../view.ts'
+import { type CallerAccess, type CommandInputs, MAX_VIEW_AGE_MS, type View, type ViewLayout } from '../view.ts'
 import { CallerLowerLayer } from './lower-layer.ts'
 import { type Obstacle, obstacleOf, SlotWatch } from './slot-watch.ts'
 
-const [MS_REMOUNT, MS_REC] = [32, 16384]
+const MS_REC = 16384
 const MACHINE_MOUNTS = ['/proc', '/sys', '/dev']
 
 /**
@@ -44,7 +44,11 @@ export class CallerView implements View {
       .map((mount, id): OverlayMount => ({ ...mount, id, lower: ['real'], dirty: [] }))
     this.#overlays = new Overlays(layout, dir, mounts, this.pathPrefix)
     const overlaid = mounts.map(({ target }) => target)
-    this.#watch = new SlotWatch(overlaid, () => this.launcher.send(['signal', 'KILL']))
+    this.#watch = new SlotWatch(
+      overlaid,
+      () => this.launcher.send(['signal', 'KILL']),
+      async () => await this.#forgetStale()
+    )
     mkdirSync(join(dir, 'root'))
     for (const { id, target } of mounts) symlinkSync(`../root${target}`, `${dir}/${id}/real`)
     const writable = [...(layout.writableMounts ?? [])]
@@ -71,7 +75,7 @@ export class CallerView implements View {
 
   async reset({ epoch = 1 }: CommandInputs): Promise<void> {
     const { root } = this.#caller
-    await root.catchUp(epoch)
+    await root.catchUp(epoch, MAX_VIEW_AGE_MS)
     for (const mount of this.#overlays.mounts) {
       if (mount.mountedAt !== undefined) continue
       // with its listing, a command can create files there while the caller is unreachable
@@ -95,7 +99,7 @@ export class CallerView implements View {
     const changed = [...this.#watch.changed].filter(path => this.#caller.root.tree.known(path)?.children === undefined)
     this.#watch.clear()
     if (hasRemovedDirectory || obstacle !== undefined || (await this.#holdsAny(changed))) return false
-    for (const mount of stale) await this.#dropCachedNames(mount)
+    if (stale.length > 0) await this.#overlays.dropCachedNames(this.launcher, stale)
     return true
   }
 
@@ -109,10 +113,15 @@ export class CallerView implements View {
     for (const mount of this.#overlays.mounts.filter(({ role }) => role === 'recorded')) {
       const own = paths.filter(path => isWithin(path, [mount.target]))
       for (const path of own) removeEntry(this.#overlays.upperOf(mount) + path.slice(mount.target.length))
-      if (own.length > 0) await this.#dropCachedNames(mount)
+      if (own.length > 0) await this.#overlays.dropCachedNames(this.launcher, [mount])
     }
     this.#caller.root.expire()
     return true
+  }
+
+  async refresh(): Promise<void> {
+    await this.#caller.root.catchUp(1, 0)
+    await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
   }
 
   written(): FoundFile[] {
@@ -131,8 +140,12 @@ export class CallerView implements View {
           .catch((error: unknown) => {
             this.#watch.obstacle ??= obstacleOf(lower.current, errorMessage(error))
           })
-      // the version that the command saw is gone
-      const path = [...lower.dependencies].find(dependency => this.#watch.changed.has(dependency))
+      // The version that the command saw is gone. For an observed file, the client decides whether that matters.
+      const outdated = [...lower.dependencies].filter(dependency => this.#watch.changed.has(dependency))
+      for (const dependency of outdated) changes.outdated.add(dependency)
+      const path = outdated.find(
+        dependency => changes.observed?.has(dependency) !== true && !lower.isEmptyFile(dependency)
+      )
       if (path !== undefined) this.#watch.obstacle ??= { kind: 'changed', path }
       if (this.#watch.obstacle === undefined) await this.#overlays.collect(this.launcher, changes, () => lower)
     } finally {
@@ -163,17 +176,26 @@ export class CallerView implements View {
     return this.#overlays.mounts.filter(({ target }) => changed.some(path => isWithin(path, [target])))
   }
 
-  /** A remount empties the directory cache of a file system that is in use. */
-  async #dropCachedNames({ target }: OverlayMount): Promise<void> {
-    this.launcher.send(['mount', 'overlay', this.pathPrefix + target, MS_REMOUNT, ''])
-    await this.launcher.ask(['ping'])
+  /** Another slot's refresh must not end this one's command, unless that has the replaced file open. */
+  async #forgetStale(): Promise<void> {
+    const { stale } = this.#watch
+    if (stale.size === 0 || this.#isPersistent || !this.launcher.isRunning) return
+    const forget = async (): Promise<void> => {
+      const held = await this.#heldPaths()
+      await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
+      for (const path of stale) if (!held.has(path)) stale.delete(path)
+    }
+    // It fails only if the launcher has ended, which the command's run reports.
+    await forget().catch(() => undefined)
   }
 
-  /** Whether a process has one of these files open or mapped. */
   async #holdsAny(paths: readonly string[]): Promise<boolean> {
-    if (paths.length === 0) return false
-    const held = (await this.launcher.ask(['held'])).split('\0').map(path => path.replace(/ \(deleted\)$/, ''))
-    const wanted = new Set(paths)
-    return held.some(path => wanted.has(path))
+    const held = paths.length === 0 ? undefined : await this.#heldPaths()
+    return paths.some(path => held?.has(path))
+  }
+
+  /** The files that processes have open or mapped. */
+  async #heldPaths(): Promise<ReadonlySet<string>> {
+    return new Set((await this.launcher.ask(['held'])).split('\0').map(path => path.replace(/ \(deleted\)$/, '')))
   }
 }

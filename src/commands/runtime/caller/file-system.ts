@@ -107,7 +107,7 @@ export class CallerFileSystem {
     this.#parts.onLookup(pid, join(directory.path, name), node !== undefined)
     if (node === undefined) return fuse.entryReply()
     // a socket or FIFO leads to a process on the caller's machine
-    if (![fs.S_IFDIR, fs.S_IFREG, fs.S_IFLNK].includes(node.type)) throw new Error('WITHHELD')
+    if (![fs.S_IFDIR, fs.S_IFREG, fs.S_IFLNK].includes(node.type)) throw new Error('ENXIO')
     node.references++
     return fuse.entryReply(node)
   }

@@ -39,6 +39,11 @@ export class CallerLowerLayer implements LowerLayer {
 
   readonly names = (path: string): string[] => this.#names.get(path) ?? []
 
+  isEmptyFile(path: string): boolean {
+    const stats = this.#versions.get(path)?.stats
+    return stats?.isFile() === true && stats.size === 0
+  }
+
   /**
    * Loads what is below the entries of `upper`, which is mounted at `target`.
    * @param isOpaque whether a directory of the upper layer hides the lower one

@@ -21,8 +21,9 @@ export interface RootOptions {
  * The caller's file system, mounted on this machine. It serves one job at a time, with all its slots, and the next job
  * finds the kernel's caches warm.
  *
- * Nothing expires. A task carries the job's *epoch*, a counter that rises whenever the client may have written
+ * A task carries the job's *epoch*, a counter that rises whenever the client may have written
  * something that the task must see. Before a task of a newer epoch starts, the tree is compared with the caller's.
+ * For what others write, that also happens before a command starts if the last comparison is not recent.
  */
 export class CallerRoot {
   readonly tree: CallerTree
@@ -37,6 +38,8 @@ export class CallerRoot {
   #epoch = -1
   #refreshing: Promise<void> | undefined
   #refreshedAt = 0
+  /** when the last comparison that skipped nothing has ended */
+  #caughtUpAt = 0
 
   /** Rejects with the reason if this machine cannot mount it. */
   static async open(parent: string, options: RootOptions): Promise<CallerRoot> {
@@ -95,11 +98,11 @@ export class CallerRoot {
   }
 
   /** @param epoch from 1 */
-  async catchUp(epoch: number): Promise<void> {
+  async catchUp(epoch: number, maxAgeMs = Infinity): Promise<void> {
     this.expect(epoch)
     // One in progress may have begun too early for this task, or be invalidating what it would use.
     while (this.#refreshing !== undefined) await this.#refreshing.catch(() => undefined)
-    if (this.#epoch >= epoch) return
+    if (this.#epoch >= epoch && performance.now() - this.#caughtUpAt <= maxAgeMs) return
     const isThorough = this.#epoch < 0
     this.#epoch = this.#wantedEpoch
     this.#refreshing = this.#refresh({ isThorough })
@@ -137,7 +140,9 @@ export class CallerRoot {
     } finally {
       for (const watch of this.watches.values()) watch.record(changes)
       await this.mount.invalidate(changes.invalidations)
+      await Promise.all([...this.watches.values()].map(async watch => await watch.recover()))
       this.#refreshedAt = performance.now()
+      if (scope.skipped === undefined) this.#caughtUpAt = this.#refreshedAt
       this.#refreshing = undefined
     }
   }

@@ -6,7 +6,7 @@ import type { TreeChanges } from './tree.ts'
 /** Why an attempt on another machine may not have the result that it has on the caller's. */
 export interface Obstacle {
   /** `write`: of a persistent process, outside the directories whose changes are recorded */
-  readonly kind: 'withheld' | 'changed' | 'write' | 'failed'
+  readonly kind: 'withheld' | 'socket' | 'changed' | 'write' | 'failed'
   readonly path: string
   readonly message?: string
 }
@@ -14,6 +14,7 @@ export interface Obstacle {
 /** @param message why the caller's machine has refused a request about the path */
 export function obstacleOf(path: string, message: string): Obstacle {
   const code = refusalCode(message)
+  if (code === 'ENXIO') return { kind: 'socket', path }
   if (code === 'WITHHELD') return { kind: 'withheld', path }
   return code === 'ESTALE' || code === 'ENOENT' ? { kind: 'changed', path } : { kind: 'failed', path, message }
 }
@@ -30,7 +31,11 @@ export class SlotWatch {
   readonly #overlaid: readonly string[]
   readonly #onObstacle: () => void
 
-  constructor(overlaid: readonly string[], onObstacle: () => void) {
+  /** empties the overlays' caches, and so `stale`, as far as a running command allows */
+  readonly recover: () => Promise<void>
+
+  constructor(overlaid: readonly string[], onObstacle: () => void, recover: () => Promise<void>) {
+    this.recover = recover
     this.#overlaid = overlaid
     this.#onObstacle = onObstacle
   }

@@ -13,11 +13,30 @@ export const NEEDS_COPY: CommandFailure = {
   remedy: START_WORKER
 }
 
+const ENDED_BY_SIGILL = 132
+const ILLEGAL_INSTRUCTION: CommandFailure = {
+  code: 'NEEDS_CALLER',
+  message: "it met an illegal instruction on another machine's CPU",
+  remedy: START_WORKER,
+  advice: 'build its program without -march=native'
+}
+
+/** The caller's programs may be built for its CPU. Makes a bash line end when any part of a pipeline dies of that. */
+export function withIllegalInstructionTrap(argv: readonly string[]): readonly string[] {
+  const [shell, option, line = '', ...rest] = argv
+  // A trace would show the trap.
+  if (shell !== 'bash' || option !== '-c' || !/[|;\n]/.test(line) || /\bset -\w*x|xtrace/.test(line)) return argv
+  const check = `case " \${PIPESTATUS[@]-} " in *" ${ENDED_BY_SIGILL} "*) exit ${ENDED_BY_SIGILL};; esac`
+  return [shell, option, `trap '${check}' DEBUG EXIT; ${line}`, ...rest]
+}
+
 interface Attempt {
   readonly obstacle: Obstacle | undefined
   readonly exitCode: number
   /** what it printed, if it failed or complained of something missing */
   readonly errors: string | undefined
+  /** see `Assignment` */
+  readonly hasCaller?: boolean | undefined
 }
 
 /** Decides what becomes of the attempts of one slot in the caller's file system. */
@@ -30,7 +49,7 @@ export class CallerVerdicts {
   }
 
   /** Returns undefined if the outcome counts, and throws once the job has given up the view on this machine. */
-  judge({ obstacle, exitCode, errors }: Attempt): CommandFailure | 'rerun' | undefined {
+  judge({ obstacle, exitCode, errors, hasCaller }: Attempt): CommandFailure | 'rerun' | undefined {
     const { root, giveUp } = this.#caller
     if (root.mount.isClosed) return giveUp('its FUSE mount has ended')
     if (obstacle?.kind === 'changed' && ++this.#staleRuns <= MAX_STALE_RUNS) {
@@ -39,6 +58,7 @@ export class CallerVerdicts {
     }
     this.#staleRuns = 0
     if (obstacle !== undefined) return failureOf(obstacle)
+    if (exitCode === ENDED_BY_SIGILL && hasCaller === true) return ILLEGAL_INSTRUCTION
     const program = errors === undefined ? undefined : root.ownPrograms.blamedBy(errors, exitCode)
     return program === undefined ? undefined : giveUp(`a command needs ${program}, which only that machine has`)
   }
@@ -47,11 +67,12 @@ export class CallerVerdicts {
 function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
+    socket: `needs ${path}, which is a socket or FIFO of this machine`,
     changed: `needs ${path}, which keeps changing`,
     write: `writes ${path}, which is outside the project`,
     failed: `needs ${path}, which could not be fetched (${message})`
   }
-  const remedy =
-    kind === 'withheld' ? `share it with --basefile or NIGHTSHIFT_BASEFILES, or ${START_WORKER}` : START_WORKER
-  return { code: 'NEEDS_CALLER', message: `it ${problems[kind]}`, remedy }
+  const advice = kind === 'withheld' ? 'share it with --basefile or NIGHTSHIFT_BASEFILES' : undefined
+  const remedy = advice === undefined ? START_WORKER : `${advice}, or ${START_WORKER}`
+  return { code: 'NEEDS_CALLER', message: `it ${problems[kind]}`, remedy, advice }
 }

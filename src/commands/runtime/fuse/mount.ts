@@ -1,7 +1,8 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import type { Duplex } from 'node:stream'
 import { cachedProgramSource } from '../../../util/program-files.ts'
-import { findPerl, MOUNT_SYSCALL } from '../launcher.ts'
+import { findPerl } from '../launcher.ts'
+import { SYSCALLS } from '../syscalls.ts'
 import { type FuseRequest, initReply, OPCODE, parseFuseRequest, replyHeader } from './messages.ts'
 
 const [MS_RDONLY, MS_NOSUID, MS_NODEV] = [1, 2, 4]
@@ -22,7 +23,7 @@ export class FuseMount {
   constructor(path: string, isReadOnly: boolean, onRequest: (request: FuseRequest) => void) {
     this.path = path
     const flags = MS_NOSUID | MS_NODEV | (isReadOnly ? MS_RDONLY : 0)
-    const relay = [findPerl() ?? 'perl', '-e', 'eval $ENV{RELAY}; die $@', String(MOUNT_SYSCALL), path, String(flags)]
+    const relay = [findPerl() ?? 'perl', '-e', 'eval $ENV{RELAY}; die $@', String(SYSCALLS.mount), path, String(flags)]
     this.#child = spawn('unshare', ['--map-root-user', '--mount', '--propagation', 'slave', ...relay], {
       cwd: '/',
       env: { PATH: process.env['PATH'] ?? '', RELAY: cachedProgramSource('static/fuse-relay.pl').toString() },

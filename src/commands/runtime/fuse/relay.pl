@@ -1,13 +1,18 @@
 # Mounts a FUSE file system in the current namespace, and relays its messages, which Node can neither mount nor poll.
 # Requests go to standard output and replies come from standard input. It ends when its input closes.
 use strict;
+use warnings;
+
 my ($MOUNT, $target, $flags) = @ARGV;
 my ($O_RDWR_NONBLOCK, $ENODEV, $EINTR) = (2 | 0x800, 19, 4);
 $0 = 'nightshift-files';
 
 # The worker's database leaves its descriptors open across exec.
 opendir my $fds, '/dev/fd';
-for my $fd (grep { $_ > 3 } readdir $fds) { my $file; open($file, '<&=', $fd) and close $file }
+for my $fd (grep { /^\d+$/ && $_ > 3 && $_ != fileno $fds } readdir $fds) {
+  open(my $file, '<&=', $fd) or next;
+  close $file;
+}
 
 sysopen my $fuse, '/dev/fuse', $O_RDWR_NONBLOCK or die "cannot open /dev/fuse: $!\n";
 my ($type, $options) = ('fuse', 'rootmode=40000,user_id=0,group_id=0,allow_other,fd=' . fileno $fuse);
@@ -32,7 +37,8 @@ sub relay {
 open my $invalidations, '+<&=', 3 or die "no descriptor 3: $!\n";
 my $unread = '';
 if (!(fork // die "fork: $!\n")) {
-  close STDIN; close STDOUT;
+  close STDIN;
+  close STDOUT;
   syswrite $invalidations, '.' x relay($invalidations, \$unread) while 1;
 }
 close $invalidations;
@@ -46,5 +52,6 @@ while (1) {
   next if !vec $ready, fileno $fuse, 1;
   my $size = sysread $fuse, $request, 1 << 17;
   exit if !defined $size && $! == $ENODEV;
-  for (my $at = 0; $at < $size;) { $at += syswrite(STDOUT, $request, $size - $at, $at) // exit }
+  my $sent = 0;
+  $sent += syswrite(STDOUT, $request, $size - $sent, $sent) // exit while $sent < ($size // 0);
 }

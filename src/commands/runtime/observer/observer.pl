@@ -1,0 +1,368 @@
+# Observes the commands of one slot. The filter of filter.ts stops a process before it opens, renames or locks a file or
+# connects to something, and this program takes note and lets the call go on. It is the launcher's parent, because Yama
+# lets a process read only the memory of its descendants. Its messages reach the worker through the launcher:
+#
+#   q ID connect ADDRESS IS_OWN_PORT PROGRAM   a call waits until the worker sends its ID back
+#   q ID lock PATH                             likewise
+#   q 0 unlock PATH                            the command has released a lock under which it changed nothing
+#   u ...                                      what the command did to each file that it wrote; see file-accesses.ts
+package Observer;
+use strict;
+use warnings;
+
+my ($RECEIVE, $SEND, $SET_FLAGS, $CONTINUE, $SYNC_WAKE_UP) = (0xc0502100, 0xc0182101, 0x40082104, 1, 1);
+my ($O_WRONLY, $O_RDWR, $O_CREAT, $O_NOCTTY, $O_TRUNC, $O_APPEND) = (1, 2, 0x40, 0x100, 0x200, 0x400);
+my ($O_EXCL, $O_NONBLOCK, $O_PATH, $AT_FDCWD, $AT_SYMLINK_NOFOLLOW) = (0x80, 0x800, 0x200000, -100, 0x100);
+my ($RESOLVE_CACHED, $RENAME_EXCHANGE, $STATX_BASIC_STATS, $IN_ACCESS_ONCE) = (0x20, 2, 0x7ff, 0x80000001);
+my ($S_IFMT, $S_IFREG, $S_IFDIR, $S_IFLNK) = (0xf000, 0x8000, 0x4000, 0xa000);
+my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
+my ($AF_UNIX, $AF_INET, $AF_INET6, $EAGAIN) = (1, 2, 10, 11);
+my $TOUCH_FLAGS = $O_WRONLY | $O_CREAT | $O_NOCTTY | $O_NONBLOCK;
+my ($PATH_MAX, $SHORT_PATH_BYTES, $MAX_ADDRESS_BYTES) = (4096, 256, 128);
+my ($MAX_SYMLINK_DEPTH, $MAX_FILES) = (40, 100_000);
+my $LOCK_POLL_SECONDS = 0.05;
+# A process that was allowed to take a lock may not have been scheduled yet.
+my $MIN_LOCK_SECONDS = 0.25;
+my $INSTALLED = qr{^/(?:usr|lib\w*|etc|proc|sys|dev)/};
+my $MODULE = qr{/(?:site-packages|__pycache__)/};
+
+my ($listener, $launcher, $launcher_pid, $recorded, $traces_reads, %constant);
+# The state of the current command.
+my (%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches, $inotify);
+
+sub tell_worker {
+  my ($letter, @fields) = @_;
+  main::write_all($launcher, pack 'a N/a*', $letter, join "\0", @fields);
+}
+
+sub resume {
+  my $response = pack 'Q q l L', $_[0], 0, 0, $CONTINUE;
+  # It fails if the process has been killed meanwhile.
+  ioctl $listener, $SEND, $response;
+}
+
+sub read_memory {
+  my ($pid, $address, $size) = @_;
+  my $bytes = "\0" x $size;
+  my ($local, $remote) = (pack('P Q', $bytes, $size), pack('Q Q', $address, $size));
+  my $count = syscall $constant{process_vm_readv}, $pid, $local, 1, $remote, 1, 0;
+  substr $bytes, 0, $count < 0 ? 0 : $count;
+}
+
+sub descriptor_path {
+  my ($pid, $argument) = @_;
+  my $fd = unpack 'l', pack 'L', $argument & 0xffffffff;
+  $fd == $AT_FDCWD ? "/proc/$pid/cwd" : "/proc/$pid/fd/$fd";
+}
+
+# A path argument, spelled so that it leads this process to the same file.
+sub path_at {
+  my ($pid, $directory, $address) = @_;
+  my $bytes = read_memory($pid, $address, $SHORT_PATH_BYTES);
+  $bytes = read_memory($pid, $address, $PATH_MAX) if index($bytes, "\0") < 0;
+  my $path = unpack 'Z*', $bytes;
+  return descriptor_path($pid, $directory) . "/$path" if $path !~ m{^/};
+  return "/proc/$pid/fd/$1" if $path =~ m{^/(?:dev|proc/self)/fd/(.*)}s;
+  return "/proc/$pid/fd/" . ($1 eq 'out' ? 1 : 2) if $path =~ m{^/dev/std(out|err)\z};
+  $path =~ $INSTALLED && $path !~ $recorded ? '' : $path;
+}
+
+# Tracing stat would be slow, and a signal could make it fail. But a command's overlay is newly mounted, so a name is in
+# the kernel's cache only if the command has looked it up.
+sub was_looked_up {
+  my ($directory, $name) = @_;
+  my $how = pack "a$constant{own_how_bytes}", pack 'Q3', $O_PATH | $constant{no_follow}, 0, $RESOLVE_CACHED;
+  my $fd = syscall $constant{openat2}, $directory, "$name", $how, length $how;
+  return $! == $EAGAIN ? 0 : 1 if $fd < 0;
+  syscall $constant{close}, $fd;
+  1;
+}
+
+# Each command starts by looking up a canary. Once the kernel has dropped that name, it may have dropped others.
+sub has_forgotten_lookups {
+  my ($top) = $_[0] =~ $recorded;
+  my $directory = syscall $constant{openat}, $AT_FDCWD, "$top", $O_PATH;
+  my $is_cached = was_looked_up($directory, main::canary());
+  syscall $constant{close}, $directory;
+  $is_cached ? 0 : 1;
+}
+
+# The type, size and modification time in milliseconds.
+sub inspect {
+  my ($directory, $name) = @_;
+  my $stats = "\0" x 256;
+  return (0, -1, 0) if syscall($constant{statx}, $directory, "$name", $AT_SYMLINK_NOFOLLOW, $STATX_BASIC_STATS, $stats);
+  my ($mode, $size, $seconds, $nanoseconds) = unpack '@28 S @40 Q @112 q L', $stats;
+  ($mode & $S_IFMT, $size, sprintf '%.6f', $seconds * 1000 + $nanoseconds / 1e6);
+}
+
+# The real path of a file, and its state before the call.
+sub locate {
+  my ($path, $follows) = @_;
+  for (1 .. $MAX_SYMLINK_DEPTH) {
+    my ($parent, $name) = $path =~ m{^(.*/)([^/]+)/*\z}s or return;
+    my $directory = syscall $constant{openat}, $AT_FDCWD, $parent, $O_PATH;
+    return if $directory < 0;
+    my $real = (readlink("/proc/self/fd/$directory") // '') =~ s{/?\z}{/}r;
+    my @state = (was_looked_up($directory, $name), inspect($directory, $name));
+    syscall $constant{close}, $directory;
+    return ("$real$name", @state) if !$follows || $state[1] != $S_IFLNK;
+    my $target = readlink("$real$name") // return;
+    $path = $target =~ m{^/} ? $target : "$real$target";
+  }
+  return;
+}
+
+# Copies the file up first, after which nobody else can change its size.
+sub size_before_append {
+  my ($path, $size) = @_;
+  sysopen(my $file, $path, $O_WRONLY | $O_APPEND | $constant{own_open}) or return $size;
+  (stat $file)[7];
+}
+
+# Creates a file as the waiting call is about to, so that it can be watched.
+sub create_for {
+  my ($path, $pid, $flags, $mode) = @_;
+  my $parent_mode = (stat $path =~ s{[^/]*\z}{}r)[2] // 0;
+  return if ($flags & ($O_CREAT | $O_EXCL)) != $O_CREAT || !($mode & $parent_mode & 0200);
+  my ($mask) = main::slurp("/proc/$pid/status") =~ /^Umask:\s*(\d+)/m or return;
+  umask oct $mask;
+  sysopen my $file, $path, $O_WRONLY | $O_CREAT | $constant{own_open}, $mode & 07777;
+}
+
+# Notices reads that no observed call announces.
+sub watch_reads {
+  my ($path) = @_;
+  if (!$inotify) {
+    my $fd = syscall $constant{inotify_init1}, $O_NONBLOCK;
+    open $inotify, '<&=', $fd if $fd >= 0;
+  }
+  my $watch = $inotify ? syscall $constant{inotify_add_watch}, fileno $inotify, "$path", $IN_ACCESS_ONCE : -1;
+  if ($watch < 0) {
+    $files{$path}{calls} .= 'r';
+  } else {
+    $watches{$watch} = $path;
+  }
+}
+
+# Records a call by its letter in file-accesses.ts.
+sub note {
+  my ($call, $given, $follows, @opening) = @_;
+  return if $given eq '' || $call eq 'r' && ($unrecorded{$given} || $given =~ $MODULE);
+  my ($path, $was_checked, $type, $size, $modified) = locate($given, $follows) or return;
+  if ($path !~ $recorded) {
+    $unrecorded{$given} = 1 if $given !~ m{^/proc/} && keys %unrecorded < $MAX_FILES;
+    return;
+  }
+  my @guards = $call =~ /[ra+]/ || $locks{$path} || $path =~ $MODULE ? () : grep { is_held($_) } values %locks;
+  $_->{has_changes} = 1 for @guards;
+  return if $call eq 'k' || !$files{$path} && keys %files >= $MAX_FILES;
+  $call = 'd' if $call eq 'm' && $type == $S_IFDIR;
+  my $file = $files{$path} //= {
+    calls  => '',
+    before => join(' ', $was_checked, $call eq 'r' ? 0 : has_forgotten_lookups($path), $size, $modified),
+  };
+  return if index($file->{calls}, $call) >= 0;
+  $file->{calls} .= @guards ? "${call}g" : $call;
+  return if $call !~ /[a+]/;
+  $file->{base} //= $type == $S_IFREG ? size_before_append($path, $size) : 0;
+  return if $traces_reads && $call eq 'a' || $file->{calls} =~ /[^a+l]/;
+  create_for($path, @opening) if !$type;
+  watch_reads($path);
+}
+
+sub on_open {
+  my ($pid, $path, $flags, $mode) = @_;
+  # flock(1) opens its file in this way, and does not read it.
+  return if !defined $flags || ($flags & ($O_WRONLY | $O_RDWR | $O_CREAT | $O_TRUNC)) == $O_CREAT && $flags & $O_NOCTTY;
+  my $call =
+      $flags & $O_TRUNC                       ? 't'
+    : $flags & $O_APPEND                      ? ($flags & $O_RDWR ? '+' : 'a')
+    : ($flags & $TOUCH_FLAGS) == $TOUCH_FLAGS ? 'a'
+    : $flags & $O_RDWR                        ? 'u'
+    : $flags & $O_WRONLY                      ? 'w'
+    :                                           'r';
+  note($call, $path, 1, $pid, $flags, $mode);
+}
+
+sub on_rename {
+  my ($from, $to, $flags) = @_;
+  note('m', $from, 0);
+  note($flags & $RENAME_EXCHANGE ? 'm' : 't', $to, 0);
+}
+
+sub is_held {
+  my $file = $_[0]{file} or return 1;
+  flock $file, $LOCK_SH_NB or return 1;
+  flock $file, $LOCK_UN;
+  my $range = pack 's x30', $F_WRLCK;
+  !fcntl($file, $F_GETLK, $range) || unpack('s', $range) != $F_UNLCK;
+}
+
+sub now { (split ' ', main::slurp('/proc/uptime'))[0] // time }
+
+sub on_lock {
+  my ($id, $descriptor) = @_;
+  my $path = readlink($descriptor) // return;
+  return if !-f $descriptor && !-d _;
+  $files{$path}{calls} .= 'l' if $files{$path} && $files{$path}{calls} !~ /l/;
+  if ($locks{$path}) {
+    $locks{$path}{since} = now();
+    return;
+  }
+  $waiting{$id} = sub {
+    my $is_open = sysopen my $file, $descriptor, $constant{own_open};
+    $locks{$path} //= { file => $is_open && $file, since => now() };
+  };
+  tell_worker('q', $id, 'lock', $path);
+}
+
+sub release_locks {
+  my $now = now();
+  for my $path (keys %locks) {
+    my $lock = $locks{$path};
+    next if $lock->{has_changes} || $now - $lock->{since} < $MIN_LOCK_SECONDS || is_held($lock);
+    delete $locks{$path};
+    tell_worker('q', 0, 'unlock', $path);
+  }
+}
+
+sub address_at {
+  my ($pid, $pointer, $size) = @_;
+  $size &= 0xffffffff;
+  read_memory($pid, $pointer, $size > $MAX_ADDRESS_BYTES ? $MAX_ADDRESS_BYTES : $size);
+}
+
+# The real path of a Unix socket, or its abstract name with the NUL in front.
+sub socket_name {
+  my ($pid, $address) = @_;
+  my $name = substr $address, 2;
+  return $name if $name =~ /^\0/;
+  $name = unpack 'Z*', $name;
+  (locate($name =~ m{^/} ? $name : "/proc/$pid/cwd/$name", 1))[0] // '';
+}
+
+sub on_bind {
+  my ($pid, $fd, $address) = @_;
+  my $is_unix = (unpack('S', $address) // 0) == $AF_UNIX;
+  $own_sockets{ $is_unix ? socket_name($pid, $address) : readlink(descriptor_path($pid, $fd)) // '' } = 1;
+}
+
+sub is_own_port {
+  my $suffix = sprintf ':%04X', $_[0];
+  return 0 if !%own_sockets;
+  for my $line (map { split /\n/, main::slurp("/proc/self/net/$_") } qw(tcp tcp6 udp udp6)) {
+    my ($local, $inode) = (split ' ', $line)[1, 9];
+    return 1 if $local =~ /$suffix\z/ && $own_sockets{"socket:[$inode]"};
+  }
+  0;
+}
+
+# An address that cannot be read is empty, and is left to the worker like any other.
+sub on_connect {
+  my ($id, $pid, $address) = @_;
+  return if $permitted{$address};
+  my ($family, $port) = unpack 'S n', "$address\0\0\0\0";
+  my $is_own = 0;
+  if ($family == $AF_UNIX) {
+    my $name = socket_name($pid, $address);
+    return if $own_sockets{$name} || $name !~ /^\0/ && !-S $name;
+  } elsif ($family == $AF_INET || $family == $AF_INET6) {
+    $is_own = is_own_port($port);
+  } elsif (length $address) {
+    return;
+  }
+  $waiting{$id} = sub { $permitted{$address} = 1 };
+  tell_worker('q', $id, 'connect', unpack('H*', $address), $is_own, main::slurp("/proc/$pid/comm") =~ s/\n//r);
+}
+
+sub on_message {
+  my ($id, $pid, undef, $header) = @_;
+  my ($pointer, $size) = unpack 'Q L', read_memory($pid, $header, 12);
+  on_connect($id, $pid, address_at($pid, $pointer, $size)) if $pointer && $size;
+}
+
+sub on_fcntl {
+  my ($id, $pid, $fd, undef, $range) = @_;
+  on_lock($id, descriptor_path($pid, $fd)) if read_memory($pid, $range, 2) eq pack 's', $F_WRLCK;
+}
+
+# Each gets the id of the notification, the thread, and the call's arguments.
+my %handlers = (
+  open      => sub { on_open($_[1], path_at($_[1], $AT_FDCWD, $_[2]), @_[3, 4]) },
+  creat     => sub { on_open($_[1], path_at($_[1], $AT_FDCWD, $_[2]), $O_TRUNC) },
+  openat    => sub { on_open($_[1], path_at(@_[1, 2, 3]), @_[4, 5]) },
+  openat2   => sub { on_open($_[1], path_at(@_[1, 2, 3]), unpack 'Q2', read_memory(@_[1, 4], 16)) },
+  truncate  => sub { note($_[3] ? 'w' : 't', path_at($_[1], $AT_FDCWD, $_[2]), 1) },
+  ftruncate => sub { note($_[3] ? 'w' : 't', descriptor_path(@_[1, 2]), 1) },
+  rename    => sub { on_rename(path_at($_[1], $AT_FDCWD, $_[2]), path_at($_[1], $AT_FDCWD, $_[3]), 0) },
+  renameat  => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), 0) },
+  renameat2 => sub { on_rename(path_at(@_[1, 2, 3]), path_at(@_[1, 4, 5]), $_[6]) },
+  unlink    => sub { note('t', path_at($_[1], $AT_FDCWD, $_[2]), 0) },
+  unlinkat  => sub { note('t', path_at(@_[1, 2, 3]), 0) },
+  mkdir     => sub { note('k', path_at($_[1], $AT_FDCWD, $_[2]), 0) if %locks },
+  mkdirat   => sub { note('k', path_at(@_[1, 2, 3]), 0) if %locks },
+  bind      => sub { on_bind(@_[1, 2], address_at(@_[1, 3, 4])) },
+  connect   => sub { on_connect(@_[0, 1], address_at(@_[1, 3, 4])) },
+  sendto    => sub { on_connect(@_[0, 1], address_at(@_[1, 6, 7])) },
+  sendmsg   => \&on_message,
+  sendmmsg  => \&on_message,
+  flock     => sub { on_lock($_[0], descriptor_path(@_[1, 2])) },
+  fcntl     => \&on_fcntl,
+);
+
+sub report {
+  while ($inotify && sysread $inotify, my $events, 65536) {
+    my @fields = unpack '(l L x8)*', $events;
+    while (my ($watch, $mask) = splice @fields, 0, 2) {
+      $files{ $watches{$watch} }{calls} =~ s/[a+]\K/r/ if $watches{$watch} && $mask & $IN_ACCESS_ONCE;
+    }
+  }
+  my @written = grep { $files{$_}{calls} ne 'r' } keys %files;
+  $files{$_}{calls} =~ s/d/m/ for grep { $files{$_}{calls} =~ /d/ && !-d } @written;
+  my @fields = map { ($_, join ' ', @{ $files{$_} }{qw(calls before)}, $files{$_}{base} // -1) } @written;
+  %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
+  tell_worker('u', @fields);
+}
+
+# The launcher sends the id of a call that may go on, or 0 when the command has ended. Returns false once it has exited.
+sub serve_launcher {
+  sysread($launcher, my $bytes, 8) or return 0;
+  my $id = unpack 'Q', $bytes;
+  if (!$id) {
+    report();
+  } elsif (my $on_permit = delete $waiting{$id}) {
+    $on_permit->();
+    resume($id);
+  }
+  1;
+}
+
+sub run {
+  ($listener, $launcher, $launcher_pid, my $constants, $traces_reads, my @directories) = @_;
+  %constant = %$constants;
+  my $alternatives = join '|', map { quotemeta } @directories;
+  $recorded = qr{^($alternatives)/};
+  my %by_number = map { $constant{$_} => $handlers{$_} } grep { $constant{$_} } keys %handlers;
+  # From Linux 6.6 on, the two processes can then take turns on one CPU.
+  ioctl $listener, $SET_FLAGS, $SYNC_WAKE_UP;
+  my $wanted = '';
+  vec($wanted, fileno $_, 1) = 1 for $listener, $launcher;
+  my $polled_at = 0;
+  while (1) {
+    my $count = select my $ready = $wanted, undef, undef, %locks ? $LOCK_POLL_SECONDS : undef;
+    if (%locks && ($count == 0 || time != $polled_at)) {
+      release_locks();
+      $polled_at = time;
+    }
+    next if $count < 1;
+    return if vec($ready, fileno $launcher, 1) && !serve_launcher();
+    my $notification = "\0" x 256;
+    next if !vec($ready, fileno $listener, 1) || !ioctl $listener, $RECEIVE, $notification;
+    my ($id, $pid, $number, @arguments) = unpack 'Q L x4 l x12 Q6', $notification;
+    $by_number{$number}->($id, $pid, @arguments) if $pid != $launcher_pid;
+    resume($id) if !$waiting{$id};
+  }
+}
+
+1;

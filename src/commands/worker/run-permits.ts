@@ -1,0 +1,64 @@
+import { randomUUID } from 'node:crypto'
+import type { Intent } from '../../protocol/commands.ts'
+import type { Permits } from '../runtime/observer/observation.ts'
+import type { JobLink } from './job-link.ts'
+
+interface Request {
+  readonly intent: Intent
+  readonly resolve: (isBehind: boolean) => void
+  isGranted: boolean
+}
+
+/** The permits of one run of a command. While the coordinator is unreachable, the command waits for them. */
+export class RunPermits implements Permits {
+  readonly #seq: number
+  readonly #run = randomUUID()
+  readonly #requests = new Map<string, Request>()
+  #send: JobLink['send'] | undefined
+
+  /** @param send undefined if everything is permitted */
+  constructor(seq: number, send: JobLink['send'] | undefined) {
+    this.#seq = seq
+    this.#send = send
+  }
+
+  get hasActedOutside(): boolean {
+    return [...this.#requests.values()].some(({ intent, isGranted }) => isGranted && intent.kind !== 'lock')
+  }
+
+  async ask(intent: Intent): Promise<boolean> {
+    if (this.#send === undefined) return false
+    const id = randomUUID()
+    const permit = new Promise<boolean>(resolve => this.#requests.set(id, { intent, resolve, isGranted: false }))
+    this.#request(id, intent)
+    return await permit
+  }
+
+  unlock(path: string): void {
+    for (const [id, { intent }] of this.#requests)
+      if (intent.kind === 'lock' && intent.path === path) this.#requests.delete(id)
+    this.#send?.({ type: 'unlocked', seq: this.#seq, path })
+  }
+
+  grant(id: string, isBehind = false): void {
+    const request = this.#requests.get(id)
+    if (request === undefined) return
+    request.isGranted = true
+    request.resolve(isBehind)
+  }
+
+  /** For a coordinator that has adopted the command, and may know nothing of its requests and locks. */
+  resend(): void {
+    for (const [id, { intent, isGranted }] of this.#requests)
+      if (!isGranted || intent.kind === 'lock') this.#request(id, intent)
+  }
+
+  /** Lets the handler of an interrupted command do its work, though the scheduler is done with the command. */
+  stopAsking(): void {
+    this.#send = undefined
+  }
+
+  #request(id: string, intent: Intent): void {
+    this.#send?.({ type: 'intent', seq: this.#seq, id, run: this.#run, intent })
+  }
+}
