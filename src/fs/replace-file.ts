@@ -6,6 +6,7 @@ import { errorMessage, NightshiftError } from '../model/errors.ts'
 import { removeFile } from './remove-tree.ts'
 import { makeDirectory, resolveOutput } from './ownership.ts'
 import { SHELL_DESCRIPTOR } from './read-file.ts'
+import { syncPaths } from './sync.ts'
 
 const DEVICE = /^\/dev\/(pts\/)?[^/]+$/
 
@@ -57,7 +58,9 @@ async function saveStream(path: string, data: AsyncIterable<Uint8Array>, modeMas
   const part = `${path}.part`
   try {
     await pipeline(data, (await openNew(part, replacementMode(existing) & modeMask)).createWriteStream())
+    await syncPaths([part])
     await rename(part, path)
+    await syncPaths([dirname(path)])
   } catch (error) {
     await removeFile(part)
     throw error

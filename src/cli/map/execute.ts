@@ -1,5 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import { constants } from 'node:os'
+import { resolve } from 'node:path'
+import { syncFileSystems } from '../../fs/sync.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { Nightshift } from '../../sdk/client/nightshift.ts'
 import { haltedSuccessfully } from '../../commands/client/halt.ts'
@@ -119,7 +121,7 @@ async function runPlan(
       onEarlier: async outcome => {
         count(outcome)
         progress.earlier++
-        await printer.noteCause(outcome)
+        await printer.noteEarlier(outcome)
       },
       onAdded: () => {
         progress.total = plan.total
@@ -127,6 +129,11 @@ async function runPlan(
       onOutcome: async outcome => {
         await printer.print(outcome)
         job.delivered(outcome.command.seq)
+      },
+      onDelivered: async () => {
+        if (options.results !== undefined) await syncFileSystems([resolve(options.results)])
+        joblog?.sync()
+        job.syncOutput()
       },
       onLiveOutput: isLive ? live => printer.showLive(live) : undefined,
       onEnded: outcome => {

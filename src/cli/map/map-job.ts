@@ -1,7 +1,9 @@
+import { fstatSync } from 'node:fs'
 import { isatty } from 'node:tty'
 import { JobDirectory, type MapJobRecord } from '../../commands/client/jobs/job-directory.ts'
 import { RecordingWriter } from '../../commands/client/jobs/recording.ts'
 import type { JobRun } from '../../commands/client/types.ts'
+import { syncPathsNow } from '../../fs/sync.ts'
 import { divertOutput, type StreamName, surviveHangup } from './hangup.ts'
 import { writeOutput } from './printing.ts'
 import type { Progress } from './progress.ts'
@@ -78,6 +80,12 @@ export class MapJob {
   /** Notes that all output of a command is written. */
   delivered(seq: number): void {
     if (this.record.isDetached) this.#record().write('delivered', new Uint8Array(), seq)
+  }
+
+  /** Syncs what has been printed, if it went to the recording or was redirected to a file. */
+  syncOutput(): void {
+    if (this.#recording !== undefined) this.#directory.syncOutput()
+    if (!this.record.isDetached && fstatSync(1).isFile()) syncPathsNow(['/dev/fd/1'])
   }
 
   /** Records the progress now, for a caller that waits for it. */

@@ -55,6 +55,13 @@ export class Printer {
   }
 
   /** Prints what was not shown live. */
+  /** For a command that an earlier run has printed. A power cut may have lost what that run saved of it. */
+  async noteEarlier(outcome: Outcome): Promise<void> {
+    const { results } = this.#options
+    if (results !== undefined && outcome.stdout.size + outcome.stderr.size > 0) await saveResults(results, outcome)
+    await this.noteCause(outcome)
+  }
+
   async print(outcome: Outcome): Promise<void> {
     const { command, isUntrusted } = outcome
     const { results, output, lineBuffer, v, verbose } = this.#options

@@ -1,9 +1,10 @@
 // Joins the appends of several commands, and takes those of single commands out again.
 import { createHash } from 'node:crypto'
-import { closeSync, fdatasyncSync, openSync, writeFileSync } from 'node:fs'
+import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { stampOf, tryLstat } from '../../fs/entries.ts'
 import { type FileRange, type Operation, readRange, setAttributes } from '../../fs/operations.ts'
+import { syncPathsNow } from '../../fs/sync.ts'
 import { orUndefined } from '../../util/fallible.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { AppendedRange, Commit, Journal } from './journal.ts'
@@ -30,11 +31,11 @@ export function rewrite(journal: Journal, path: string, parts: readonly FileRang
   const fd = openSync(osPath(staged), 'wx', 0o600)
   try {
     for (const part of parts) for (const bytes of readRange(part)) writeFileSync(fd, bytes)
-    fdatasyncSync(fd)
   } finally {
     closeSync(fd)
   }
   setAttributes(staged, { mode: current === undefined ? undefined : current.mode & 0o7777 })
+  syncPathsNow([staged, dirname(staged)])
   return { op: 'install', path, from: staged, expected: stampOf(current) }
 }
 

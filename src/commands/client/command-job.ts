@@ -7,6 +7,7 @@ import { realLocation } from '../../fs/rooted-dir.ts'
 import type * as Wire from '../../model/command.ts'
 import { asNightshiftError, type ErrorCode, errorMessage, NightshiftError } from '../../model/errors.ts'
 import { deadline } from '../../util/deadline.ts'
+import { interruptedInPlace, reportUnknownEffects } from './interruptions.ts'
 import { directExec } from './template/direct-exec.ts'
 import { ConflictResolver } from './conflicts/resolver.ts'
 import { eventGroups } from './event-groups.ts'
@@ -60,6 +61,8 @@ export class CommandJob<C extends FilledCommand> {
   #isTaking = false
   #sentToAll: ReadonlySet<string> = new Set()
   #isDraining = false
+  /** commands were submitted to a job that has not ended in order */
+  #wasCutShort = false
   /** the coordinator has been told so */
   #isOneAtATime = false
   #isInputOpen: boolean
@@ -121,6 +124,7 @@ export class CommandJob<C extends FilledCommand> {
     const { journal, notices } = session.context
     let spec = jobSpec(this.#request, session)
     const wasSubmitted = journal.runsOfJob.some(run => journal.isOfRound(run) && run.submitted !== undefined)
+    this.#wasCutShort = wasSubmitted
     for (;;) {
       this.#takesCommands = false
       await this.#submitting.catch(() => undefined)
@@ -168,7 +172,8 @@ export class CommandJob<C extends FilledCommand> {
     this.#outstandingBytes = 0
     const { events, context, committer, counts } = this.#session
     const { id, isDetached } = context.journal.job
-    const page = this.#nextPage()
+    const mayHaveActed = spec.network === true && spec.inPlace !== true && tasks.length > 0 && this.#wasCutShort
+    const page = mayHaveActed ? { close: false } : this.#nextPage()
     const created = await this.#post<Wire.CreatedCommandJob & { readonly commitLog?: string }>(ROUTE, {
       spec,
       ...specExtension(this.#request),
@@ -183,12 +188,16 @@ export class CommandJob<C extends FilledCommand> {
     this.#takesCommands = !page.close
     context.journal.add([{ type: 'submitted', commitLog }])
     if (commitLog !== undefined) committer.log.open(commitLog)
+    if (spec.network === true) context.journal.sync()
+    if (mayHaveActed && created.isReopened !== true) reportUnknownEffects(this.#request, context.notices)
+    this.#wasCutShort = true
     events.onStatus?.({ jobId: this.#job.id })
     // Commands may have been added during the request.
-    if (this.#request.more !== undefined) this.add([])
+    if (this.#request.more !== undefined || mayHaveActed) this.add([])
     const onDrain = (): void => void this.#drain().catch(() => undefined)
     events.drain?.addEventListener('abort', onDrain)
     const end = await this.#follow(spec).finally(() => events.drain?.removeEventListener('abort', onDrain))
+    this.#wasCutShort = false
     this.#session.lost = end.lost ?? this.#session.lost
     for (const { name, dropped } of end.machines)
       if (dropped !== undefined) context.notices.line(`${name} was dropped from this job: ${dropped}`)
@@ -422,13 +431,6 @@ export class CommandJob<C extends FilledCommand> {
       client.within(signal).post<T>(path, body)
     )
   }
-}
-
-function interruptedInPlace(cause: unknown): NightshiftError {
-  return new NightshiftError('NS_E_JOB_STATE', 'the coordinator restarted while commands ran in place', {
-    remedy: 'run the same line with --resume; it names the commands that may have been cut short',
-    cause
-  })
 }
 
 /** The event stream tells whether the job has ended or was forgotten. */

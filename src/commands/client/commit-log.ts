@@ -1,6 +1,7 @@
 import { hash } from 'node:crypto'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { type Stamp, stampOf, tryLstat } from '../../fs/entries.ts'
+import { syncPathsNow } from '../../fs/sync.ts'
 import type { CommitLine, CommitLogLine, CommittedFile } from '../../model/commit-log.ts'
 import { processMark } from '../../runtime/processes.ts'
 import { orUndefined } from '../../util/fallible.ts'
@@ -22,6 +23,7 @@ interface LoggedCommit {
 export class CommitLog {
   readonly #cwd: string
   #path: string | undefined
+  #hasFiles = false
   #repeated: readonly CommitLine[] = []
 
   constructor(cwd: string) {
@@ -49,11 +51,13 @@ export class CommitLog {
 
   /** Call right after the commits were applied. */
   add(commits: readonly LoggedCommit[]): void {
+    this.#hasFiles ||= commits.some(({ effects }) => effects.length > 0)
     if (this.#path !== undefined) this.#write(commits.map(commit => lineOf(commit, describe)))
   }
 
   close(isComplete: boolean, succeeded?: number): void {
     this.#write([{ type: 'closed', isComplete, succeeded }])
+    if (this.#path !== undefined && this.#hasFiles) syncPathsNow([this.#path])
     this.#path = undefined
   }
 

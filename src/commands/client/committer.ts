@@ -1,16 +1,13 @@
-import { open } from 'node:fs/promises'
+import { homedir } from 'node:os'
 import { dirname } from 'node:path'
 import { type Stamp, stampOf, tryLstat, tryStat } from '../../fs/entries.ts'
-import { createSemaphore, mapLimited } from '../../util/limits/semaphore.ts'
-import { osPath } from '../../util/os-string.ts'
+import { syncFileSystems, syncPaths } from '../../fs/sync.ts'
 import { type Operation, readRange, removal, withSuffix } from '../../fs/operations.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { rangesOf, rewrite } from './appends.ts'
 import { CommitLog } from './commit-log.ts'
 import type { Commit, DeferredWrite } from './journal.ts'
 import { type Author, type Change, FileTransaction, type CommitContext } from './transaction.ts'
-
-const CONCURRENT_FSYNCS = 16
 
 interface Prepared {
   readonly transaction: FileTransaction
@@ -78,19 +75,20 @@ export class Committer {
     this.#prepared = []
     this.#claimed.clear()
     this.#unflushed.clear()
-    const { journal, placed } = this.context
-    // Resume can recreate a new file after a power loss, but cannot redo an edit, so edits are fsynced first.
-    const edits = group.filter(({ transaction }) =>
-      transaction.effects.some(({ kind }) => kind === 'replaced' || kind === 'removed')
-    )
-    await mapLimited(
-      createSemaphore(CONCURRENT_FSYNCS),
-      edits.flatMap(({ transaction }) => transaction.staged),
-      fsync
-    )
+    const { journal, placed, list, isInPlace } = this.context
+    const commits = group.map(({ commit }) => commit)
+    // The journal must not say that a command is done before all that it has written is on disk.
+    const staged = group.flatMap(({ transaction }) => transaction.staged)
+    await syncPaths([...staged, ...staged.map(path => dirname(path))])
+    if (isInPlace)
+      await syncFileSystems([
+        list.root.path,
+        homedir(),
+        ...commits.flatMap(({ effects }) => effects.map(({ path }) => path))
+      ])
     const problems = journal.commit(
-      group.map(({ commit }) => commit),
-      edits.length > 0
+      commits,
+      isInPlace || group.some(({ transaction }) => transaction.author.hasActedOutside)
     )
     for (const { transaction } of group) this.#defer(transaction.deferred)
     placed.add(
@@ -156,16 +154,13 @@ export class Committer {
       const change = { ...write, kind: write.kind, content: { size: content.size, read: () => readRange(content) } }
       await this.prepare(author, [change], { settles: [id] }, problem => problems.push(problem)).catch(error => {
         problems.push(errorMessage(error))
-        journal.commit([{ keys: [], operations: [], effects: [], settles: [id] }], false)
+        journal.commit([{ keys: [], operations: [], effects: [], settles: [id] }])
         journal.add([{ type: 'failed', keys: [key], problem: errorMessage(error) }])
       })
     }
     await this.flush()
     const joins = [...appends].map(([path, parts]) => ({ last: parts.at(-1), commit: this.#join(path, parts) }))
-    const failures = journal.commit(
-      joins.map(({ commit }) => commit),
-      true
-    )
+    const failures = journal.commit(joins.map(({ commit }) => commit))
     for (const { last, commit } of joins)
       if (last !== undefined && !failures.has(last.id)) this.log.add([{ ...last, effects: commit.effects }])
     const [failure] = failures.values()
@@ -247,13 +242,6 @@ export class Committer {
     })
     this.filesWritten -= operations.length
     const effects = operations.map(({ path }) => ({ path, kind: 'removed' }) as const)
-    journal.commit([{ keys: [key], operations, effects }], false)
+    journal.commit([{ keys: [key], operations, effects }])
   }
-}
-
-async function fsync(path: string): Promise<void> {
-  const info = tryLstat(path)
-  if (info?.isFile() !== true || (info.mode & 0o400) === 0) return
-  const file = await open(osPath(path))
-  await file.sync().finally(async () => await file.close())
 }

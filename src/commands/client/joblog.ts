@@ -1,4 +1,4 @@
-import { appendFileSync, closeSync, fstatSync, openSync } from 'node:fs'
+import { appendFileSync, closeSync, fstatSync, fsyncSync, openSync } from 'node:fs'
 import { textLines } from '../../fs/text-lines.ts'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import type { CommandOutcome } from './types.ts'
@@ -77,6 +77,10 @@ export class Joblog {
       commandText(command.words)
     ]
     appendFileSync(this.#fd, `${fields.join('\t').replaceAll(LINE_END, '\0')}\n`)
+  }
+
+  sync(): void {
+    if (fstatSync(this.#fd).isFile()) fsyncSync(this.#fd)
   }
 
   close(): void {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
-import { closeSync, fdatasyncSync, openSync, readdirSync, writeSync } from 'node:fs'
-import { join } from 'node:path'
+import { closeSync, openSync, readdirSync, writeSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { syncPathsNow } from '../../fs/sync.ts'
 import { isAlive, processMark } from '../../runtime/processes.ts'
 import { type Stamp, stampAt, tryStat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
@@ -167,6 +168,8 @@ export class Journal {
   readonly #staging = new Set<string>()
   #spool: { readonly file: string; readonly fd: number; size: number } | undefined
   #ids = 0
+  #syncedSpoolBytes = 0
+  #hasSynced = false
 
   private constructor(notes: JsonLinesLog<Note>, job: JobRun) {
     this.#notes = notes
@@ -315,11 +318,13 @@ export class Journal {
     for (const id of this.#runs.keys()) await removeFile(this.#spoolOf(id))
   }
 
-  add(notes: readonly RunNote[], options?: { readonly flush: boolean }): void {
-    this.#notes.add(
-      notes.map(note => ({ run: this.#run, ...note })),
-      options
-    )
+  add(notes: readonly RunNote[]): void {
+    this.#notes.add(notes.map(note => ({ run: this.#run, ...note })))
+  }
+
+  sync(): void {
+    this.#notes.sync()
+    this.#hasSynced = true
   }
 
   noteJob(note: JobNote): void {
@@ -327,16 +332,16 @@ export class Journal {
   }
 
   /**
-   * Logs the commits, then applies them.
-   * @param flush the log reaches the disk first
+   * Logs the commits, then applies them. If they change files, each step is on disk before the next begins.
+   * @param hasOtherEffects their commands must not run again, even if they change no file
    * @returns why operations failed, by the key of the command or the id of the postponed write
    */
-  commit(commits: readonly Commit[], flush: boolean): ReadonlyMap<string, string> {
-    if (flush && this.#spool !== undefined) fdatasyncSync(this.#spool.fd)
-    this.add(
-      commits.map(commit => ({ type: 'commit', ...commit })),
-      { flush }
-    )
+  commit(commits: readonly Commit[], hasOtherEffects = false): ReadonlyMap<string, string> {
+    const isDurable =
+      hasOtherEffects || commits.some(({ operations, deferred = [] }) => operations.length + deferred.length > 0)
+    if (isDurable) this.#syncSpool()
+    this.add(commits.map(commit => ({ type: 'commit', ...commit })))
+    if (isDurable) this.sync()
     const notes = apply(commits)
     this.add(notes)
     const problems = new Map<string, string>()
@@ -346,13 +351,23 @@ export class Journal {
     return problems
   }
 
+  #syncSpool(): void {
+    const spool = this.#spool
+    if (spool === undefined || spool.size === this.#syncedSpoolBytes) return
+    syncPathsNow(this.#syncedSpoolBytes === 0 ? [spool.file, dirname(spool.file)] : [spool.file])
+    this.#syncedSpoolBytes = spool.size
+  }
+
   newId(): string {
     return `${this.#run}-${this.#ids++}`
   }
 
   /** A temporary name that the next run cleans up if this one is killed. */
   stagingPath(directory: string): string {
-    if (!this.#staging.has(directory)) this.add([{ type: 'staging', directory }])
+    if (!this.#staging.has(directory)) {
+      this.add([{ type: 'staging', directory }])
+      if (this.#staging.size < MAX_SYNCED_STAGING_NOTES) this.sync()
+    }
     this.#staging.add(directory)
     return join(directory, STAGED_PREFIX + this.newId())
   }
@@ -374,6 +389,7 @@ export class Journal {
   async close(isSettled: boolean): Promise<void> {
     if (this.#spool !== undefined) closeSync(this.#spool.fd)
     this.add([{ type: 'closed' }])
+    if (this.#hasSynced) this.sync()
     if (!isSettled) return
     const needed = new Set([...this.deferred.values()].map(({ content }) => content.file))
     for (const { ending, isDelivered } of this.entries.values())
@@ -398,6 +414,8 @@ function moveEntry<T>(key: string, from: Map<string, T>, to: Map<string, T>): vo
 }
 
 const STAGED_PREFIX = '.nightshift-'
+/** Beyond this many directories, a power cut may leave a temporary file in the latest ones. */
+const MAX_SYNCED_STAGING_NOTES = 16
 
 async function removeStaged(run: string, directories: readonly string[]): Promise<void> {
   for (const directory of directories.filter(path => tryStat(path)?.isDirectory() === true))
@@ -417,6 +435,8 @@ function apply(commits: readonly Commit[]): readonly RunNote[] {
       const isAppend = operations[0]?.op === 'append'
       failures.push(isAppend ? { type: 'postponed', ids: settles, problem } : { type: 'failed', keys, problem })
     }
+  const applied = commits.flatMap(({ operations }) => operations)
+  syncPathsNow(applied.map(({ op, path }) => (op === 'attributes' ? path : dirname(path))))
   const stamps = commits.flatMap(({ effects }) => effects.map(({ path }) => [path, stampAt(path)] as const))
   return [...failures, { type: 'applied', stamps }]
 }

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { tryStat } from '../../fs/entries.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
+import { syncPathsNow } from '../../fs/sync.ts'
 import { textLines } from '../../fs/text-lines.ts'
 import { mapRecords } from '../../util/paths.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
@@ -20,6 +21,8 @@ export class JsonLinesLog<T extends object> {
   readonly #name: string
   /** ends a line that a crash may have cut off */
   #separator = '\n'
+  #isSynced = true
+  #isNameSynced = false
 
   private constructor(directory: string, name: string) {
     this.#directory = new RootedDir(directory).ownerGuardedPath()
@@ -52,19 +55,28 @@ export class JsonLinesLog<T extends object> {
       }
   }
 
-  /** Survives a kill when this returns; with `flush`, a power loss too. */
-  add(notes: readonly T[], { flush = false } = {}): void {
+  /** Survives a kill when this returns; after `sync`, a power cut too. */
+  add(notes: readonly T[]): void {
     if (notes.length === 0) return
     const text = this.#separator + linesOf(notes)
     this.#separator = '\n'
-    appendFileSync(this.path, text, { mode: 0o600, flush })
+    appendFileSync(this.path, text, { mode: 0o600 })
     this.#separator = ''
+    this.#isSynced = false
+  }
+
+  sync(): void {
+    if (this.#isSynced) return
+    const directory = this.#directory()
+    syncPathsNow(this.#isNameSynced ? [this.path] : [this.path, directory, dirname(directory)])
+    this.#isSynced = this.#isNameSynced = true
   }
 
   replace(notes: readonly T[]): void {
     const temporary = `${this.path}.${process.pid}.spool`
     writeFileSync(temporary, linesOf(notes), { mode: 0o600 })
     renameSync(temporary, this.path)
+    this.#isNameSynced = false
   }
 }
 

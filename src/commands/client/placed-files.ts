@@ -39,6 +39,10 @@ export class PlacedFiles {
     return this.#placed.get(file)?.isBackup === true
   }
 
+  sync(): void {
+    this.#notes.sync()
+  }
+
   add(notes: readonly ResultNote[]): void {
     for (const note of notes) this.#placed.set(note.file, note)
     this.#notes.add(notes)

@@ -203,7 +203,8 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const isSequential = jobs === 1 && this.#mode !== 'isolated'
     const store = (notice: CommandNotice): void => journal.add([{ type: 'notice', notice }])
     const notices = new Notices(journal.notices, journal.job.isDetached === true ? store : undefined)
-    return new Committer({ list, journal, placed, notices, overwrite, isSequential, writers, creators })
+    const isInPlace = this.#mode === 'in-place'
+    return new Committer({ isInPlace, list, journal, placed, notices, overwrite, isSequential, writers, creators })
   }
 
   /** Continues the list of the job's files. An earlier run may have been killed between a commit and its line there. */
@@ -226,7 +227,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     if (this.#resumption === undefined && !journal.isShared) {
       // What an interrupted call had yet to write is set aside, except for the commands that now run again.
       const settles = session.committer.dropDeferred(new Set(list.tasks.map(({ key }) => key)))
-      if (settles.length > 0) journal.commit([{ keys: [], operations: [], effects: [], settles }], false)
+      if (settles.length > 0) journal.commit([{ keys: [], operations: [], effects: [], settles }])
       await session.committer.setDeferredAside()
       session.context.writers.clear()
       await journal.clear()
@@ -256,6 +257,8 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
       const page = tasks.slice(first, first + NOTES_PER_WRITE)
       this.#journal.add(page.map(task => ({ type: 'started', key: task.key, reads: readsOf(task) })))
     }
+    // In place, these notes are all that tells a later run that a command may have done its work.
+    if (this.#mode === 'in-place' || this.#journal.job.isDetached === true) this.#journal.sync()
     for (const { key } of tasks) this.#journal.entries.delete(key)
   }
 
@@ -290,7 +293,7 @@ export class CommandPlan<C extends FilledCommand = FilledCommand> {
     const shared = resumption.undoShared(tasks)
     for (const path of shared.left) session.context.notices.file('notUndone', this.#list.root.display(path))
     const all = [...commits, ...shared.commits]
-    this.#journal.commit([...all, { keys: [], operations: [], effects: [], settles }], all.length > 0)
+    this.#journal.commit([...all, { keys: [], operations: [], effects: [], settles }])
     for (const { key, operations } of undos) session.cleanups.set(key, operations.flatMap(backupRemovals))
     for (const task of tasks) this.#list.refresh(task)
   }

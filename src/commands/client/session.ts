@@ -13,6 +13,7 @@ export interface BackendResult {
   readonly origin: Author['origin']
   readonly wasSent?: Author['wasSent']
   readonly hasDiscarded?: Author['hasDiscarded']
+  readonly hasActedOutside?: Author['hasActedOutside']
   readonly rank?: Author['rank']
   readonly changes: readonly Change[]
   /** what the command has done to the real directory itself */
@@ -167,6 +168,8 @@ export class CommandSession<C extends FilledCommand = FilledCommand> {
       this.#deliverLater(true)
       await this.#delivering
     }
+    this.context.placed.sync()
+    await this.events.onDelivered?.()
     if (this.#error !== undefined) throw this.#error
     return {
       succeeded: this.counts.succeeded,

@@ -46,6 +46,7 @@ export interface CommitContext {
   readonly placed: PlacedFiles
   readonly notices: Notices
   readonly overwrite: boolean
+  readonly isInPlace: boolean
   /** each command saw what the ones before it did */
   readonly isSequential: boolean
   /** the key of the command that created each path in an earlier run: writing it again is no edit */
@@ -68,6 +69,7 @@ export interface Author {
   readonly wasSent?: ((path: string) => boolean) | undefined
   /** files that it wrote were thrown away, and may be the only copies of those that it removed */
   readonly hasDiscarded?: boolean | undefined
+  readonly hasActedOutside?: boolean | undefined
   /** see `DeferredWrite` */
   readonly rank?: number | undefined
   /** the file of its deferred write has been changed since */

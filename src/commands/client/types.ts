@@ -203,6 +203,8 @@ export interface CommandEvents<C extends FilledCommand = FilledCommand> {
    * the job is aborted and the run rejects with that error.
    */
   readonly onOutcome?: ((outcome: CommandOutcome<C>) => Promise<void> | void) | undefined
+  /** after the last `onOutcome`: the time to sync what was printed, before the journal lets go of it */
+  readonly onDelivered?: (() => Promise<void>) | undefined
   /** default: `input` */
   readonly order?: 'input' | 'completion' | undefined
   /** setting it turns live output on */

@@ -40,6 +40,7 @@ export async function receiveResult(
     ending: { ...endingOf(result), stdout, stderr },
     origin: 'own',
     changes: result.changes.map(change => changeOf(change, blobDir)),
+    hasActedOutside: result.outsideRuns !== undefined,
     hasDiscarded: result.discarded?.some(isAbsolute)
   }
 }

@@ -3,6 +3,7 @@ import { lstat, realpath, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
+import { syncPaths } from '../../fs/sync.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import type { ChunkView } from '../../coordinator/access/chunks.ts'
 import { NightshiftError } from '../../model/errors.ts'
@@ -106,6 +107,7 @@ export async function saveLogs(client: Nightshift, path: string, target: string)
   await pipeline(async function* () {
     for await (const line of client.textLines(path)) yield `${line}\n`
   }, file)
+  await syncPaths([target, dirname(target)])
 }
 
 /** Saves the receipt next to the output directory, and returns its path. */

@@ -1,7 +1,8 @@
 import { constants, existsSync } from 'node:fs'
 import { chmod, lstat, open, readdir, rename, rmdir, stat } from 'node:fs/promises'
-import { join, posix } from 'node:path'
+import { dirname, join, posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { syncPaths } from '../../fs/sync.ts'
 import type { Nightshift } from '../client/nightshift.ts'
 import { backupName } from '../../fs/operations.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
@@ -27,6 +28,8 @@ import { containsApprovedPath } from '../approval/protected-files.ts'
 
 /** Unrelated files listed by name in the warning. */
 const MAX_LISTED_NAMES = 3
+/** Downloads are synced together, and then get their names. A large one ends its group. */
+const SYNC_GROUP = { files: 128, largeBytes: 1024 ** 2 } as const
 
 /**
  * Saves a job's output below `dir`.
@@ -210,20 +213,33 @@ export async function downloadFiles(
   if (results === undefined) for (const { path } of files) times.set(path, await modifiedMsOf(join(dir, path)))
   const root = new RootedDir(dir)
   const total = files.reduce((sum, { size }) => sum + size, 0)
-  await frontend.transfer(`fetching ${what}`, total, async counter => {
+  const pending: { path: string; target: string; downloaded: string }[] = []
+  const install = async (): Promise<void> => {
+    const group = pending.splice(0)
+    await syncPaths(group.map(({ downloaded }) => downloaded))
+    for (const { path, target, downloaded } of group) {
+      // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
+      if (![undefined, times.get(path)].includes(await modifiedMsOf(target)))
+        await backUpUserFile(frontend, join(dir, path))
+      const time = await modifiedMsOf(downloaded)
+      await rename(downloaded, target)
+      times.set(path, time)
+    }
+    await syncPaths(group.map(({ target }) => dirname(target)))
+  }
+  const download = async (counter: TransferCounter): Promise<void> => {
     for (const file of files) {
       const target = await root.prepare(checkRelativePath(file.path))
+      // Two names may lead to one file, and so to one temporary file.
+      if (pending.some(other => other.target.toLowerCase() === target.toLowerCase())) await install()
       const downloaded = await downloadToTemp(client, file, target, counter, signal)
       if (downloaded === undefined) continue
       if (file.isExecutable === true) await makeExecutable(downloaded)
-      // A malicious coordinator can list thousands of likely names and stall until the user creates one (TOCTOU).
-      if (![undefined, times.get(file.path)].includes(await modifiedMsOf(target)))
-        await backUpUserFile(frontend, join(dir, file.path))
-      const time = await modifiedMsOf(downloaded)
-      await rename(downloaded, target)
-      times.set(file.path, time)
+      pending.push({ path: file.path, target, downloaded })
+      if (pending.length >= SYNC_GROUP.files || file.size >= SYNC_GROUP.largeBytes) await install()
     }
-  })
+  }
+  await frontend.transfer(`fetching ${what}`, total, download).finally(install)
 }
 
 /** Whoever may read the file may then run it. A result cannot choose any other bit of its mode. */

@@ -2,6 +2,7 @@ import * as fs from 'node:fs'
 import { hostname } from 'node:os'
 import { dirname, join } from 'node:path'
 import { tryStat } from '../../../fs/entries.ts'
+import { syncPathsNow } from '../../../fs/sync.ts'
 import { JOB_ID_PATTERN } from '../../../model/ids.ts'
 import { isAlive, processMark } from '../../../runtime/processes.ts'
 import { orUndefined } from '../../../util/fallible.ts'
@@ -119,6 +120,7 @@ export class JobDirectory {
     const temporary = `${this.file(name)}.${process.pid}`
     fs.writeFileSync(temporary, data, { mode: 0o600, flush })
     fs.renameSync(temporary, this.file(name))
+    if (flush) syncPathsNow([this.path, dirname(this.path)])
   }
 
   delete(...names: readonly FileName[]): void {
@@ -171,8 +173,13 @@ export class JobDirectory {
     }
   }
 
+  syncOutput(): void {
+    syncPathsNow([this.file('output')])
+  }
+
   /** Records the end of the job, and deletes its environment. */
   end(exitCode: number): void {
+    this.syncOutput()
     this.write('exit-code', String(exitCode), { flush: this.has('environment') })
     this.#forgetEnvironment()
     if (exitCode === 0) this.delete('request', 'stdin', 'deferred', 'input')
