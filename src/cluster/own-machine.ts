@@ -23,9 +23,9 @@ import {
 } from '../node/own-cluster.ts'
 import { readLending } from '../node/lending.ts'
 import { ownerFile, writeOwnerSettings, readRawSettings } from '../node/owner-watch.ts'
-import { dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
+import { commandScratch, dataDirectory, machineRoot, unisolatedMark } from '../util/paths.ts'
 import { ensurePrivateDirectory } from '../fs/private-directory.ts'
-import { removeFile } from '../fs/remove-tree.ts'
+import { removeFile, removeTree } from '../fs/remove-tree.ts'
 import { localMachineRole, runsWithoutWorker } from './machine-role.ts'
 import type { OutsideAddresses } from './outside-addresses.ts'
 import { runningNode, startBackgroundNode, stopBackgroundNode, stopNodeProcess } from './node-process.ts'
@@ -266,6 +266,8 @@ export async function leaveCluster(): Promise<void> {
   const workerDir = dataDirectory('worker')
   const { coordinator, before } = (await readOwnCluster(workerDir)) ?? {}
   await forgetOwnCluster(workerDir)
+  // A worker that has crashed leaves the files that it had fetched.
+  if (existsSync(commandScratch(workerDir))) await removeTree(commandScratch(workerDir))
   await removeFile(unisolatedMark(machineRoot()))
   if (coordinator === undefined) return
   await changeRules(workerDir, ({ profile, coordinators = {}, ...settings }) => {

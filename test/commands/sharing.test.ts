@@ -3,9 +3,11 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, expect, it } from 'vitest'
 import { CommandTask, JobMachine } from '../../src/commands/scheduler/task.ts'
+import { LiveSnapshot } from '../../src/commands/service/persistent/live-snapshot.ts'
 import { blockKey, type FileEntry, type FileQuery, formatStamp, refusalCode } from '../../src/protocol/caller-files.ts'
 import { ProjectFiles } from '../../src/commands/service/project-files.ts'
 import { SharedView } from '../../src/commands/service/sharing/shared-view.ts'
+import type { SnapshotEntry } from '../../src/protocol/commands.ts'
 
 const KEY = `-----BEGIN OPENSSH ${'PRIVATE'} KEY-----\nAAAA\n`
 const home = realpathSync(mkdtempSync(join(tmpdir(), 'nightshift-sharing-')))
@@ -18,19 +20,31 @@ const SHARED = [
   'project/.gitignore',
   'project/.env.d/lib',
   'project/ca.pem',
+  'project/data.old',
+  'project/token_1.json',
+  '.profile',
   'notes'
+]
+const CREDENTIALS = [
+  ...['.bashrc', '.Rhistory', '.ipython/profile_default/history.sqlite', '.pg_service.conf', '.dbt/profiles.yml'],
+  ...['.gradle/gradle.properties', '.config/wandb/settings', '.docker.bak/config.json', 'project/kubeconfig'],
+  ...['project/terraform.tfstate.backup', 'project/prod.tfstate', 'project/terraform.tfvars', 'project/prod.env~'],
+  ...['project/credentials.json.old', 'project/secrets.yaml.old-2', 'project/secrets_3.yaml', 'project/deploy.pem'],
+  ...['project/key-owner-only', 'project/deep/unversioned-owner-only']
 ]
 const WITHHELD = [
   ...['project/.env', 'project/.env.local', 'project/deep/id_rsa', 'project/deploy.pem', 'project/ignored/file'],
   ...['project/.git/config', '.ssh/config', '.aws/credentials', '.netrc', '.cache/huggingface/token', 'state/key'],
-  ...['owner-only', 'closed/file']
+  ...['owner-only', 'closed/file', ...CREDENTIALS]
 ]
 const CONTENT: Record<string, string> = {
+  '.bashrc': 'export OPENAI_API_KEY="abc"',
+  'project/deep/.gitignore': 'unversioned*',
   'project/deploy.pem': KEY,
   'project/.git/config': 'url = https://me:word@example.org/x',
   'project/.nightshiftignore': 'ignored/'
 }
-for (const name of [...SHARED, ...WITHHELD, 'project/.nightshiftignore']) {
+for (const name of [...SHARED, ...WITHHELD, 'project/.nightshiftignore', 'project/deep/.gitignore']) {
   mkdirSync(dirname(join(home, name)), { recursive: true })
   writeFileSync(join(home, name), CONTENT[name] ?? 'text')
   chmodSync(dirname(join(home, name)), name.startsWith('closed/') ? 0o700 : 0o755)
@@ -121,4 +135,27 @@ it('narrows sharing to the project, named paths and the system', async () => {
   expect(await Promise.all(['project/data', 'closed/file', 'notes'].map(read))).toEqual(['text', 'text', 'WITHHELD'])
   expect(await ask({ op: 'names', path: home })).toBe('WITHHELD')
   expect(await read('/etc/passwd')).toContain('root')
+})
+
+const filesOf = (entries: readonly SnapshotEntry[]): string[] =>
+  entries.flatMap(({ kind, path }) => (kind === 'file' ? path.slice(home.length + 1) : [])).sort()
+
+it('keeps the same credentials out of a snapshot, also behind a symlink, unless they are basefiles', () => {
+  const files = new ProjectFiles(cwd, [], [join(cwd, '.env')])
+  const listed = [...SHARED, ...CREDENTIALS, 'project/.env', 'project/file-link'].map(name => join(home, name))
+  expect(filesOf(files.offerSnapshot(listed))).toEqual([...SHARED, 'project/.env'].sort())
+  expect([...files.withheld]).toEqual([...CREDENTIALS, '.netrc'].map(name => join(home, name)))
+})
+
+it('keeps them out of the snapshot for function calls', async () => {
+  const files = new ProjectFiles(cwd, [])
+  const { entries } = await new LiveSnapshot([cwd], [], path => files.withholds(path)).list()
+  expect(filesOf(entries)).toEqual(SHARED.filter(name => /^project\/\w/.test(name)).sort())
+})
+
+it('sends a credential that a command names, and asks about one in a directory that it names', () => {
+  const files = new ProjectFiles(cwd, [])
+  expect(filesOf(files.offerNamed(['.env', 'file-link'], () => false))).toEqual(['.netrc', 'project/.env'])
+  expect(files.offerNamed(['deep'], () => false)).toEqual([])
+  expect(filesOf(files.offerNamed(['deep'], () => true))).toContain('project/deep/id_rsa')
 })

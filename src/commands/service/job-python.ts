@@ -37,7 +37,9 @@ export class JobPython {
   async #describe(snapshot: readonly SnapshotEntry[]): Promise<void> {
     const { describePython } = await import('../python-env/request.ts')
     const paths = snapshot.map(({ path }) => path)
-    this.request = await describePython(this.#spec, this.#commands, paths, this.#ended.signal)
+    const request = await describePython(this.#spec, this.#commands, paths, this.#ended.signal)
+    // The sources of an editable install are a project like any other.
+    this.request = request && { ...request, files: request.files.filter(({ path }) => !this.#files.withholds(path)) }
     const { files = [], buildProducts = [], archives = [], originals = [] } = this.request ?? {}
     for (const entry of [...files, ...buildProducts, ...archives, ...originals.flatMap(original => original.files)])
       if (entry.kind === 'file') this.#files.share(entry.key, entry.path)

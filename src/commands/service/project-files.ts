@@ -1,8 +1,11 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync, statSync } from 'node:fs'
 import { access, constants, opendir, realpath, stat } from 'node:fs/promises'
-import { basename, join } from 'node:path'
+import { basename, join, resolve } from 'node:path'
+import { realLocation } from '../../fs/rooted-dir.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { isSameEntry } from '../runtime/staging-area.ts'
+import { MAX_VIEW_AGE_MS } from '../runtime/view.ts'
 import { entryAt, listEntries, readStdin } from '../shared/tree.ts'
 import { isWithin } from '../../runtime/host/machine-programs.ts'
 import { type CommandSpec, type CommandJobSpec } from '../../model/command.ts'
@@ -11,9 +14,14 @@ import type { Assignment, SnapshotEntry } from '../../protocol/commands.ts'
 import { osPath } from '../../util/os-string.ts'
 import type { PackEntry } from '../../protocol/tracker.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
+import { isCredential } from './sharing/credentials.ts'
 
 const READ_BYTES = 256 * 1024
 const MAX_LINKED_DIRECTORIES = 16
+/** They travel with every command. */
+const MAX_EDITED_FILES = 100
+/** Keeps the comparison of a large snapshot to about a tenth of the coordinator's time. */
+const COMPARED_FILES_PER_MS = 10
 
 /**
  * Replaces a job's directories by their real paths. A symlink in `cwd` to a directory, such as `results` on a scratch
@@ -77,14 +85,66 @@ export class ProjectFiles {
   readonly #stdins = new Map<string, NonNullable<CommandSpec['stdin']>>()
   readonly #id = randomUUID()
 
-  constructor(cwd: string, hidden: readonly string[]) {
+  /** the credentials that the snapshot lacks */
+  readonly withheld = new Set<string>()
+  readonly #basefiles: readonly string[]
+  /** the snapshot's files that have not changed, and the paths of those that have */
+  #unchanged: readonly SnapshotEntry[] = []
+  readonly #edited: string[] = []
+  #comparedAt = 0
+
+  constructor(cwd: string, hidden: readonly string[], basefiles: readonly string[] = []) {
     this.#scope = { cwd, hidden }
+    this.#basefiles = basefiles.map(path => realLocation(path))
   }
 
-  offer(paths: readonly string[], isRecursive: boolean): readonly SnapshotEntry[] {
-    const entries = listEntries(paths, { ...this.#scope, isRecursive })
+  /** Whether a file stays out of the snapshot. */
+  withholds(path: string): boolean {
+    const isWithheld = this.#isCredential(path)
+    if (isWithheld) this.withheld.add(path)
+    return isWithheld
+  }
+
+  offerSnapshot(paths: readonly string[]): readonly SnapshotEntry[] {
+    const listed = listEntries(paths, { ...this.#scope, isRecursive: false })
+    const entries = listed.filter(({ kind, path }) => kind !== 'file' || !this.withholds(path))
+    this.#unchanged = entries.filter(({ kind }) => kind === 'file')
+    this.#comparedAt = performance.now()
+    return this.#offer(entries)
+  }
+
+  /**
+   * A command's files, and those of the snapshot that were edited since.
+   * @param mayShare decides on a credential in a directory that the command names. After a refusal, nothing is offered
+   */
+  offerNamed(named: readonly string[], mayShare: (credential: string) => boolean): readonly SnapshotEntry[] {
+    const entries = listEntries([...named, ...this.#findEdited()], { ...this.#scope, isRecursive: true })
+    const exact = new Set(named.map(path => realLocation(resolve(this.#scope.cwd, path))))
+    const credentials = entries.filter(
+      ({ kind, path }) => kind === 'file' && !exact.has(path) && this.#isCredential(path)
+    )
+    return credentials.every(({ path }) => mayShare(path)) ? this.#offer(entries) : []
+  }
+
+  #isCredential(path: string): boolean {
+    return !isWithin(path, this.#basefiles) && isCredential(path, this.#scope.cwd)
+  }
+
+  #offer(entries: readonly SnapshotEntry[]): readonly SnapshotEntry[] {
     for (const entry of entries) if (entry.kind === 'file') this.#paths.set(entry.key, entry.path)
     return entries
+  }
+
+  #findEdited(): readonly string[] {
+    const intervalMs = Math.max(MAX_VIEW_AGE_MS, this.#unchanged.length / COMPARED_FILES_PER_MS)
+    if (performance.now() - this.#comparedAt < intervalMs) return this.#edited
+    this.#unchanged = this.#unchanged.filter(entry => {
+      if (this.#edited.length >= MAX_EDITED_FILES || isSameEntry(entry, entryAt(entry.path))) return true
+      if (!this.withholds(entry.path)) this.#edited.push(entry.path)
+      return false
+    })
+    this.#comparedAt = performance.now()
+    return this.#edited
   }
 
   share(key: string, path: string): void {
@@ -96,8 +156,11 @@ export class ProjectFiles {
   }
 
   /** An assignment as another machine needs it. */
-  attach({ command: { stdin, files = [], ...command }, ...rest }: Assignment, needsFiles: boolean): Assignment {
-    const assignment = { ...rest, command, entries: needsFiles ? this.offer(files, true) : [] }
+  attach(
+    { command: { stdin, files: _, ...command }, ...rest }: Assignment,
+    entries: readonly SnapshotEntry[] = []
+  ): Assignment {
+    const assignment = { ...rest, command, entries }
     if (stdin === undefined) return assignment
     const stdinKey = `${this.#id}-${command.seq}`
     this.#stdins.set(stdinKey, stdin)

@@ -1,5 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
+import { relative } from 'node:path'
+import { failureOf } from '../runtime/caller/verdict.ts'
 import { resultOfFailure, transferFailure, withRemoteHint } from '../scheduler/results.ts'
 import type { JobMachine } from '../scheduler/task.ts'
 import type { CommandFailure, CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
@@ -20,10 +22,12 @@ import { JobPython } from './job-python.ts'
 import { PersistentJob } from './persistent/persistent-job.ts'
 import { type FileSource, ProjectFiles } from './project-files.ts'
 import { SharedView, type SharingHooks } from './sharing/shared-view.ts'
+import { basefilesOf } from './sharing/sharing-rules.ts'
 
 /** How long an in-place job waits for other machines to look for their nonce files. */
 const MAX_PROBE_MS = 1000
 const MAX_NOTICES_OF_FILES = 5
+const MAX_NAMED_CREDENTIALS = 20
 
 type FileMessage = Extract<WorkerJobMessage, { type: 'file-query' | 'fetch' | 'blob' | 'checkpoint' }>
 
@@ -61,12 +65,11 @@ export class RemoteFiles {
     this.#spec = spec
     this.#hooks = hooks
     this.#directory = directory
-    this.#files = new ProjectFiles(spec.cwd, hidden)
+    this.#files = new ProjectFiles(spec.cwd, hidden, basefilesOf(spec))
     this.#python = new JobPython(spec, this.#files)
     this.#view = new SharedView(spec, dataDir, {
       hasCaller: hooks.hasCaller,
-      onCredential: path =>
-        this.#notifyOnce(`the credential ${path} is shared, because a command names it and this machine has no worker`)
+      onCredential: path => this.#announceShared(path)
     })
     this.persistent = spec.persistent && new PersistentJob(spec, directory, hidden, this.#files)
   }
@@ -109,7 +112,7 @@ export class RemoteFiles {
 
   setSnapshot({ paths = [], refused }: { readonly paths?: readonly string[]; readonly refused?: string }): void {
     if (this.#snapshot === undefined && this.persistent === undefined)
-      this.#useSnapshot(refused ?? this.#files.offer([...paths, ...(this.#spec.writable ?? [])], false))
+      this.#useSnapshot(refused ?? this.#files.offerSnapshot([...paths, ...(this.#spec.writable ?? [])]))
   }
 
   viewFor(peer: string): ViewOffer | undefined {
@@ -177,7 +180,7 @@ export class RemoteFiles {
     const { to, machine } = member
     if (member.hasView && message.type === 'run') {
       if (message.assignment.command.rerun !== undefined || message.assignment.seesCommits === true) this.#view.epoch++
-      const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment, false)
+      const assignment = this.persistent?.describe(message.assignment) ?? this.#files.attach(message.assignment)
       const hasCaller = this.#hooks.hasCaller()
       const forView = { entries: [], epoch: this.#view.epoch, hasCaller, prefetch: this.#view.prefetchFor(machine) }
       to.send({ type: 'run', assignment: { ...this.#withCheckpoint(assignment), ...forView } })
@@ -188,15 +191,29 @@ export class RemoteFiles {
       member.outbox = Promise.all([prepared, member.outbox]).then(([next]) => to.send(next))
     } else if (message.type !== 'run') to.send(message)
     else {
-      try {
-        const assignment = this.#files.attach(message.assignment, this.#spec.inPlace !== true)
-        to.send({ type: 'run', assignment: this.#withCheckpoint(assignment) })
-      } catch (error) {
-        const { seq } = message.assignment.command
-        return resultOfFailure(seq, machine.offer.name, transferFailure(errorMessage(error)), Date.now())
-      }
+      const failure = this.#sendWithFiles(member, message.assignment)
+      return failure && resultOfFailure(message.assignment.command.seq, machine.offer.name, failure, Date.now())
     }
     return undefined
+  }
+
+  /** As in the view, a command that needs a credential moves to this machine if it can. */
+  #sendWithFiles({ to }: JobMember, assignment: Assignment): CommandFailure | undefined {
+    let failure: CommandFailure | undefined
+    const mayShare = (path: string): boolean => {
+      if (this.#hooks.hasCaller()) failure = failureOf({ kind: 'withheld', path })
+      else this.#announceShared(path)
+      return failure === undefined
+    }
+    try {
+      const entries =
+        this.#spec.inPlace === true ? [] : this.#files.offerNamed(assignment.command.files ?? [], mayShare)
+      if (failure === undefined)
+        to.send({ type: 'run', assignment: this.#withCheckpoint(this.#files.attach(assignment, entries)) })
+      return failure
+    } catch (error) {
+      return transferFailure(errorMessage(error))
+    }
   }
 
   /** Returns the result as it counts, or undefined if its content is gone and the command has to run again. */
@@ -214,9 +231,9 @@ export class RemoteFiles {
   #checkRemote({ machine, hasView }: JobMember, result: CommandResult): CommandResult {
     if (this.#spec.inPlace === true) return result
     const isWanted = (machine.assigned.get(result.seq)?.state ?? 'done') !== 'done'
+    if (result.failure?.code === 'NEEDS_CALLER') this.#announceMove(result.failure)
     if (!hasView)
       return { ...(this.persistent?.settle(result, isWanted) ?? withRemoteHint(result)), usedSnapshot: true }
-    if (result.failure?.code === 'NEEDS_CALLER') this.#announceMove(result.failure)
     return { ...(this.persistent?.settle(result, isWanted, this.#view) ?? result), usedView: true }
   }
 
@@ -235,7 +252,21 @@ export class RemoteFiles {
   #announceMove({ message, advice }: CommandFailure): void {
     const task = this.#spec.persistent === undefined ? 'command' : 'call'
     this.#notifyOnce(
-      `a ${task} moves to this machine, where it starts again: ${message}${advice === undefined ? '' : `; ${advice}`}`
+      `a ${task} moves to this machine: ${message}, so it starts again here${advice === undefined ? '' : `; ${advice}`}`
+    )
+  }
+
+  #announceShared(path: string): void {
+    this.#notifyOnce(`the credential ${path} is shared, because a command names it and this machine has no worker`)
+  }
+
+  #announceWithheld(): void {
+    const names = [...this.#files.withheld].map(path => relative(this.#spec.cwd, path))
+    if (names.length === 0) return
+    const more = names.length > MAX_NAMED_CREDENTIALS ? ` and ${names.length - MAX_NAMED_CREDENTIALS} more` : ''
+    this.#hooks.notify(
+      `the snapshot leaves out well-known credentials: ${names.slice(0, MAX_NAMED_CREDENTIALS).join(', ')}${more}; ` +
+        '--basefile or NIGHTSHIFT_BASEFILES shares a file'
     )
   }
 
@@ -266,6 +297,7 @@ export class RemoteFiles {
     if (member.isClosed || member.machine.state !== 'preparing') return
     if (refusal !== undefined) return this.#hooks.refuse(member, refusal)
     this.#announceSnapshot(member)
+    this.#announceWithheld()
     member.to.send({ type: 'snapshot', entries, python: this.#python.request })
   }
 

@@ -92,7 +92,7 @@ export async function startSwarm({ hasTracker = true, timeoutScale = 20 } = {}) 
     addBlob: async () => await coordinator.blobs.put(randomBytes(1_100_000)),
     addFiles: (sizes: readonly number[]) => {
       sizes.forEach((size, i) => writeFileSync(join(cwd, String(i)), randomBytes(size)))
-      return files.offer(Object.keys(sizes), false).filter(entry => entry.kind === 'file')
+      return files.offerNamed(Object.keys(sizes), () => true).filter(entry => entry.kind === 'file')
     }
   }
 }

@@ -64,7 +64,7 @@ export class CallerVerdicts {
   }
 }
 
-function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
+export function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
     socket: `needs ${path}, which is a socket or FIFO of this machine`,

@@ -31,6 +31,7 @@ export interface Listing {
 export class LiveSnapshot {
   readonly #roots: readonly string[]
   readonly #hidden: readonly string[]
+  readonly #withholds: (path: string) => boolean
   /** without placeholders */
   readonly #sent = new Map<string, SnapshotEntry>()
   readonly #childCounts = new Map<string, number>()
@@ -40,7 +41,8 @@ export class LiveSnapshot {
   #isScanQueued = false
   #nextScanAt = 0
 
-  constructor(roots: readonly string[], hidden: readonly string[]) {
+  constructor(roots: readonly string[], hidden: readonly string[], withholds: (path: string) => boolean) {
+    this.#withholds = withholds
     this.#roots = roots
     this.#hidden = hidden
   }
@@ -121,7 +123,8 @@ export class LiveSnapshot {
     return directory.walk(entry => {
       const { hostPath: path, type } = entry
       if (this.#hidden.includes(path)) return false
-      if (isOfProject(entry) && (type !== 'symlink' || isWithin(realLocation(path), this.#roots))) return true
+      const isWanted = isOfProject(entry) && (type !== 'symlink' || isWithin(realLocation(path), this.#roots))
+      if (isWanted && (type !== 'file' || !this.#withholds(path))) return true
       if (basename(path).startsWith('.') || BYTECODE.test(path) || (type !== 'file' && isEnvironment(path)))
         return false
       // an empty ignored directory is often where results go

@@ -50,7 +50,7 @@ export class PersistentJob {
     this.#cwd = cwd
     this.#directory = directory
     this.#files = files
-    this.#snapshot = new LiveSnapshot([cwd, ...writable], hidden)
+    this.#snapshot = new LiveSnapshot([cwd, ...writable], hidden, path => files.withholds(path))
     for (const [slot, taint] of directory.read<[number, Taint][]>(SAVED_TAINTS) ?? []) this.#tainted.set(slot, taint)
     const listing = directory.read<Listing>(SAVED_LISTING)
     if (listing === undefined) return

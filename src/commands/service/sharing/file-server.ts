@@ -35,7 +35,7 @@ import { readTarget } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
 import { orUndefined } from '../../../util/fallible.ts'
 import { decodeOsString, osPath } from '../../../util/os-string.ts'
-import { hasCredentialContent, MAX_CREDENTIAL_BYTES } from './credentials.ts'
+import { hasCredentialContent, isKeptSecret, MAX_CREDENTIAL_BYTES } from './credentials.ts'
 import { SharingRules, type Standing } from './sharing-rules.ts'
 
 /** A larger directory is not listed for the sake of one lookup. Those of installed programs are rarely compared. */
@@ -56,6 +56,7 @@ const [DT_UNKNOWN, DT_DIR, DT_REG, DT_LNK] = [0, 4, 8, 10]
  */
 export class FileServer {
   readonly rules: SharingRules
+  readonly #cwd: string
   /** the client is a live process, which may write through memory maps */
   readonly #hasMemoryMaps: boolean
   readonly #projectDevice: bigint
@@ -68,6 +69,7 @@ export class FileServer {
   constructor(spec: CommandJobSpec, directories: JobDirectories, onCredential: (path: string) => void) {
     this.#onCredential = onCredential
     this.rules = new SharingRules(spec, directories)
+    this.#cwd = spec.cwd
     this.#hasMemoryMaps = spec.persistent !== undefined
     this.#projectDevice = lstatSync(osPath(spec.cwd), { bigint: true }).dev
   }
@@ -100,7 +102,7 @@ export class FileServer {
     const { path, stamp, index } = block
     // from another offset, a key would not be recognized
     if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
-    const { isBasefile, isCredential, isRequired } = this.#shared(path)
+    const { isBasefile, isCredential, isRequired, isNamed } = this.#shared(path)
     const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
     try {
       const before = this.#verify(fd, block)
@@ -111,7 +113,9 @@ export class FileServer {
       const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
       this.#verify(fd, { path, stamp })
       const isExamined = !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
-      if (!isBasefile && (isCredential || (isExamined && hasCredentialContent(path, bytes)))) {
+      const isSecret = (): boolean =>
+        hasCredentialContent(path, bytes) || (!isNamed && isKeptSecret(path, Number(before.mode), this.#cwd))
+      if (!isBasefile && (isCredential || (isExamined && isSecret()))) {
         if (!isRequired) throw withheld(path)
         this.#onCredential(path)
       }

@@ -10,14 +10,13 @@ import type { JobDirectories } from '../../../protocol/commands.ts'
 import { lineage } from '../../shared/tree.ts'
 import { isWithin } from '../../../runtime/host/machine-programs.ts'
 import { BoundedMap } from '../../../util/bounded-map.ts'
-import { hasCredentialName } from './credentials.ts'
+import { hasCredentialName, READABLE_BY_OTHERS } from './credentials.ts'
 
 /** Like the home and its parents, these may be owner-only by convention, whatever they hold. */
 const CONVENTIONALLY_PRIVATE = ['.cache', '.local', '.local/share']
 const SYSTEM = /^\/(usr|s?bin|lib\w*|etc|opt|nix|snap|var\/cache\/fontconfig|var\/lib\/texmf)(\/|$)/
 /** Mount points, and where the C library looks for the services of a machine. */
 const ALWAYS_PASSED = ['/proc', '/sys', '/dev', '/var/run/nscd', '/run/systemd', '/var/lib/sss/pipes', '/var/cache']
-const READABLE_BY_OTHERS = constants.S_IRGRP | constants.S_IROTH
 const MAX_CACHED_RULES = 10_000
 
 /** What applies to a path, and is handed down to its entries. */
@@ -62,8 +61,7 @@ export class SharingRules {
     this.#conventional = new Set([...lineage(this.#home), ...home, ...temporary, ...caches])
     for (const path of [cwd, env['PWD'] ?? cwd, ...recorded, ...temporary, ...caches, ...ALWAYS_PASSED])
       this.#allowWayTo(resolve(cwd, path))
-    const basefiles = (env['NIGHTSHIFT_BASEFILES'] ?? '').split(delimiter).filter(path => path !== '')
-    for (const path of basefiles) this.#add(this.#basefiles, resolve(cwd, path))
+    for (const path of basefilesOf(spec)) this.#add(this.#basefiles, path)
     this.addNamed([...programDirectories(spec), ...(spec.persistent === undefined ? [] : (spec.writable ?? []))])
     this.root = {
       path: '/',
@@ -149,4 +147,9 @@ function programDirectories({ env, python, persistent }: CommandJobSpec): string
       isEnvironment(dirname(bin)) ? [dirname(bin), dirname(dirname(realLocation(join(bin, 'python'))))] : [bin]
     )
     .filter(path => !SYSTEM.test(path))
+}
+
+/** The absolute paths that the user shares, whatever they are. */
+export function basefilesOf({ cwd, env }: Pick<CommandJobSpec, 'cwd' | 'env'>): string[] {
+  return (env['NIGHTSHIFT_BASEFILES'] ?? '').split(delimiter).flatMap(path => (path === '' ? [] : resolve(cwd, path)))
 }
