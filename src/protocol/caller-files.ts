@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { BigIntStats } from 'node:fs'
+import type { BigIntStats, StatsFs } from 'node:fs'
 
 // How a worker reads the file system of the caller's machine. Paths are absolute, and have no symlink before their last
 // component: the worker's kernel follows symlinks. The caller's machine keeps no state between queries.
@@ -14,14 +14,21 @@ export type EntryStamp = string
 
 export type Attributes = Pick<BigIntStats, 'mode' | 'size' | 'nlink' | 'ino' | 'mtimeNs' | 'ctimeNs'>
 
-/** A symlink that is withheld has no target. */
-export type FileEntry = readonly [stamp: EntryStamp, target?: string]
+/**
+ * A symlink that is withheld has no target. Earlier releases send neither `blocks` nor `rights`, which are the bits of
+ * `access` that the caller has. They are not in the stamp, because they can change while the content does not.
+ */
+export type FileEntry = readonly [stamp: EntryStamp, target?: string | null, blocks?: number, rights?: number]
 
 export interface DirectoryListing {
   readonly digest: string
   /** `type` is a `DT_` constant. A name without an entry has to be looked up */
   readonly names: readonly (readonly [name: string, type: number, entry?: FileEntry])[]
+  /** its file system may answer to names that it does not list, as an automounter or one that ignores case does */
+  readonly isPartial?: true | undefined
 }
+
+export type FileSystemSpace = Pick<StatsFs, 'blocks' | 'bfree' | 'bavail' | 'files' | 'ffree' | 'bsize'>
 
 export interface Check {
   readonly stamps: readonly (readonly [path: string, stamp: EntryStamp])[]
@@ -33,7 +40,9 @@ export interface FileQueries {
   readonly lookup: (query: { readonly path: string }) => FileEntry | null
   /** null for a directory that is large, withheld or unreadable */
   readonly list: (query: { readonly path: string }) => DirectoryListing | null
-  /** without entries, whatever the directory's size */
+  /** undefined from an earlier release */
+  readonly space: (query: { readonly path: string }) => FileSystemSpace | undefined
+  /** whatever the directory's size; without entries if it is very large */
   readonly names: (query: { readonly path: string }) => DirectoryListing['names']
   /** what has changed */
   readonly check: (query: Check) => {

@@ -85,6 +85,8 @@ export interface ViewOffer {
   readonly system: string
   readonly uid: number
   readonly gid: number
+  /** by path: the content that commands find there instead of the caller's */
+  readonly accountFiles?: Readonly<Record<string, string>>
   readonly directories: JobDirectories
 }
 
@@ -246,6 +248,8 @@ export type WorkerJobMessage =
       readonly gpus?: number
       readonly hasPython?: boolean
       readonly hasView?: boolean
+      /** with the view: see `readCpuLevel` */
+      readonly cpuLevel?: string | undefined
       readonly holdings?: Holdings | undefined
     }
   | { readonly type: 'refused'; readonly reason: string }

@@ -144,7 +144,8 @@ export class Overlays {
     mount.dirty = []
     mount.leftovers = undefined
     if (role === 'hidden') return launcher.send(['mount', 'tmpfs', target, MS_RDONLY, 'mode=700'])
-    const options = `userxattr,lowerdir=${lower.map(name => `${id}/${name}`).join(':')}`
+    // Without xino, files are on another device than their directory if the layers are on two file systems.
+    const options = `userxattr,xino=on,lowerdir=${lower.map(name => `${id}/${name}`).join(':')}`
     if (role === 'imported') return launcher.send(['mount', 'overlay', target, MS_RDONLY, options])
     for (const name of dirty) launcher.send(['remove', `${id}/upper/${name}`])
     // Without "volatile" each unmount would sync the disk. It leaves a marker that prevents the next mount.

@@ -79,7 +79,8 @@ export class SlotView {
     await this.close()
     try {
       const dir = mkdtempSync(join(this.#context.dir, 'slot-'))
-      const view = createView(kind, { ...layout, imported, isPersistent, writableMounts: this.#writableMounts }, dir)
+      const writableMounts = new Map([...(layout.writableMounts ?? []), ...(this.#writableMounts ?? [])])
+      const view = createView(kind, { ...layout, imported, isPersistent, writableMounts }, dir)
       const opened: OpenView = (this.#open = { view, kind, dir, imported, tracesReads, isObserved: false })
       opened.isObserved = await this.#observe(opened)
       for (const { resource, soft, hard } of limitChanges(spec.resourceLimits))

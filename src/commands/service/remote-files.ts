@@ -13,6 +13,7 @@ import type {
   ViewOffer,
   WorkerJobMessage
 } from '../../protocol/commands.ts'
+import { isLowerLevel, ownCpuLevel } from '../shared/cpu-level.ts'
 import { hiddenDirectories } from '../shared/environment.ts'
 import { machineFailure } from '../runtime/supervise.ts'
 import { blobsOf } from './event-queue.ts'
@@ -173,6 +174,16 @@ export class RemoteFiles {
       return 'its release cannot assign GPUs; upgrade Nightshift there'
     if (isLocal || hasView || this.#python.request === undefined || hasPython === true) return undefined
     return 'its release cannot match your Python environment; upgrade Nightshift there'
+  }
+
+  /** A machine with the view runs the caller's programs, which may be built for the caller's CPU. */
+  async compareCpu({ machine }: JobMember, level: string): Promise<void> {
+    const own = await ownCpuLevel()
+    if (!isLowerLevel(level, own)) return
+    this.#hooks.notify(
+      `${machine.offer.name} has a CPU of level ${level}, and this machine ${own}: ` +
+        'a program built with -march=native may die there of an illegal instruction'
+    )
   }
 
   /** Sends an assignment with its files. Returns a failed result if they cannot be listed. */

@@ -27,6 +27,8 @@ const SOFTWARE_VARIABLE = new RegExp(
 const HOST_VARIABLE = /^(HOSTNAME|HOST|DISPLAY|WAYLAND_DISPLAY|\w+_VISIBLE_DEVICES|(SLURMD?|NIGHTSHIFT)_.*)$/
 /** Where commands find this machine's GPU driver in the caller's file system. */
 export const VIEW_DRIVER_DIRECTORY = '/nightshift-gpu'
+/** Where that driver keeps the kernels that it has compiled. */
+export const VIEW_CUDA_CACHE = `${VIEW_DRIVER_DIRECTORY}/cache`
 
 /** The environment of a job's commands on another machine that shows the caller's file system. */
 export function viewEnvironment(spec: CommandJobSpec, hasGpuDriver: boolean): Variables {
@@ -36,7 +38,12 @@ export function viewEnvironment(spec: CommandJobSpec, hasGpuDriver: boolean): Va
   const env: Variables = { ...Object.fromEntries([...own, ...callers]), NIGHTSHIFT_JOB_DIR: spec.cwd }
   if (!hasGpuDriver) return env
   const withDriver = (name: string, list = ''): string => `${VIEW_DRIVER_DIRECTORY}/${name}${list && ':'}${list}`
-  return { ...env, LD_LIBRARY_PATH: withDriver('lib', env['LD_LIBRARY_PATH']), PATH: withDriver('bin', env['PATH']) }
+  return {
+    ...env,
+    CUDA_CACHE_PATH: VIEW_CUDA_CACHE,
+    LD_LIBRARY_PATH: withDriver('lib', env['LD_LIBRARY_PATH']),
+    PATH: withDriver('bin', env['PATH'])
+  }
 }
 
 /** The environment of a job's commands on this machine. */

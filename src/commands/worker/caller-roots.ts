@@ -1,8 +1,10 @@
-import { existsSync } from 'node:fs'
-import { isAbsolute, join } from 'node:path'
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { basename, dirname, isAbsolute, join } from 'node:path'
+import { tryStat } from '../../fs/entries.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
+import type { ViewOffer } from '../../protocol/commands.ts'
 import { CallerRoot } from '../runtime/caller/root.ts'
-import { VIEW_DRIVER_DIRECTORY } from '../shared/environment.ts'
+import { VIEW_CUDA_CACHE, VIEW_DRIVER_DIRECTORY } from '../shared/environment.ts'
 import { SANDBOX_STATE_DIRECTORY } from '../runtime/persistent/persistent-slot.ts'
 import { lineage } from '../shared/tree.ts'
 
@@ -75,6 +77,34 @@ function ownPaths(gpus: readonly GpuAccess[]): Map<string, string | null> {
     const path = isAbsolute(name) ? name : join(VIEW_DRIVER_DIRECTORY, name)
     if (!isAbsolute(name)) for (const directory of lineage(path)) own.set(directory, null)
     own.set(path, file)
+    for (const directory of lineage(VIEW_CUDA_CACHE)) own.set(directory, null)
   }
+  for (const path of driverDirectories(gpus)) own.set(dirname(path), null).set(path, null)
   return own
+}
+
+/** WSL's driver is a whole directory. */
+function driverDirectories(gpus: readonly GpuAccess[]): string[] {
+  const names = gpus.flatMap(({ driverFiles }) => Object.keys(driverFiles))
+  return names.filter(name => isAbsolute(name) && tryStat(name)?.isDirectory() === true)
+}
+
+/** What is mounted over the caller's file system for one job, by source. Creates its files in `jobDir`. */
+export function ownMounts(
+  { accountFiles = {} }: ViewOffer,
+  gpus: readonly GpuAccess[],
+  jobDir: string
+): Map<string, string> {
+  const mounts = new Map(driverDirectories(gpus).map(path => [path, path]))
+  for (const [path, content] of Object.entries(accountFiles)) {
+    const source = join(jobDir, basename(path))
+    writeFileSync(source, content, { mode: 0o444 })
+    mounts.set(source, path)
+  }
+  if (gpus.some(({ driverFiles }) => Object.keys(driverFiles).length > 0)) {
+    const cache = join(dirname(jobDir), 'cuda-cache')
+    mkdirSync(cache, { recursive: true })
+    mounts.set(cache, VIEW_CUDA_CACHE)
+  }
+  return mounts
 }

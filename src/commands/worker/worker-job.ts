@@ -2,6 +2,8 @@ import { existsSync, mkdirSync, mkdtempSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
+import { sshConfigMounts } from '../runtime/ssh-config.ts'
+import { ownCpuLevel } from '../shared/cpu-level.ts'
 import { commandEnvironment, jobDirectories, viewEnvironment, withAllocatedGpus } from '../shared/environment.ts'
 import { CAN_MOUNT } from '../runtime/launcher.ts'
 import type { ViewKind } from '../runtime/slot-view.ts'
@@ -25,7 +27,7 @@ import type {
 import { removeDirectory } from '../../fs/remove-tree.ts'
 import { commandScratch } from '../../util/paths.ts'
 import { CallerLink } from './caller-link.ts'
-import type { RootLease } from './caller-roots.ts'
+import { ownMounts, type RootLease } from './caller-roots.ts'
 import type { CommandHost } from './command-host.ts'
 import { CommandQueue } from './command-queue.ts'
 import { Downloads, type FileLease, type PackSource } from './downloads.ts'
@@ -144,13 +146,21 @@ export class WorkerJob {
 
   async #prepare(access: FileAccess): Promise<void> {
     const { isLocal = false, python, view } = access
+    const cpuLevel = view && (await ownCpuLevel())
     try {
       await this.#openQueue(access)
     } catch (error) {
       return this.#to.send({ type: 'refused', reason: errorMessage(error) })
     }
     const gpus = this.#gpuCount(isLocal)
-    this.#ready = { type: 'ready', isLocal, gpus, hasPython: python !== undefined, hasView: view !== undefined }
+    this.#ready = {
+      type: 'ready',
+      isLocal,
+      gpus,
+      hasPython: python !== undefined,
+      hasView: view !== undefined,
+      cpuLevel
+    }
     this.#sendReady()
   }
 
@@ -202,9 +212,11 @@ export class WorkerJob {
     const wantsNetwork = spec.network ?? spec.persistent !== undefined
     const isSandboxed = viewKind === 'overlay' || viewKind === 'copy'
     const canBlockNetwork = !isSandboxed || (await bubblewrapFeatures()).unshareNet
+    const needsSshConfig = wantsNetwork && isSandboxed && view === undefined
     const layout = {
       ...directories,
-      mounts: venv?.mounts,
+      mounts: new Map([...(venv?.mounts ?? []), ...(needsSshConfig ? sshConfigMounts(dir) : [])]),
+      writableMounts: view && ownMounts(view.offer, host.gpus.devices(), dir),
       imported: [],
       snapshot,
       caller: view?.caller,

@@ -12,11 +12,13 @@ import type { CallerContent } from './content.ts'
 import { type Obstacle, obstacleOf } from './slot-watch.ts'
 import type { CallerNode, CallerTree } from './tree.ts'
 
-const { EACCES, EINTR, EIO, ENOSYS, EROFS, ESTALE } = constants.errno
+const { EACCES, EINTR, EIO, ENOSYS, ENOTTY, EROFS, ESTALE } = constants.errno
 const DT_DIR = 4
 const O_ACCMODE = 3
 const KILL_CHECK_MS = 100
 const NO_BODY = Buffer.alloc(0)
+/** Python and NVIDIA's driver do without them. */
+const OPTIONAL_CACHES = ['__pycache__', '.nv']
 const WRITES: ReadonlySet<number> = new Set(
   (
     ['setattr', 'symlink', 'mknod', 'mkdir', 'unlink', 'rmdir', 'rename', 'link', 'write', 'create', 'rename2'] as const
@@ -75,7 +77,7 @@ export class CallerFileSystem {
       case OPCODE.getattr:
         return fuse.attributesReply(node.attributes)
       case OPCODE.readlink:
-        if (node.entry[1] === undefined) throw new Error('WITHHELD')
+        if (typeof node.entry[1] !== 'string') throw new Error('WITHHELD')
         return encodeOsString(node.entry[1])
       case OPCODE.open:
         // after ENOSYS, the kernel opens files without asking
@@ -96,7 +98,13 @@ export class CallerFileSystem {
       case OPCODE.release:
         return NO_BODY
       case OPCODE.statfs:
-        return fuse.statfsReply()
+        // Mounting an overlay asks too, and must not wait for the caller's machine.
+        return fuse.statfsReply(isLauncher(request.pid) ? undefined : await this.#parts.tree.space(node))
+      case OPCODE.access:
+        return (body.readUInt32LE() & ~node.rights) === 0 ? NO_BODY : EACCES
+      case OPCODE.ioctl:
+        // With ENOSYS, early 5.15 kernels fail to copy a file up.
+        return ENOTTY
       default:
         return WRITES.has(opcode) ? this.#write(request, node) : ENOSYS
     }
@@ -115,15 +123,14 @@ export class CallerFileSystem {
   async #readDirectory(node: CallerNode, body: Buffer): Promise<Buffer> {
     const { handle, offset, size } = fuse.parseRead(body)
     const known = offset === 0 ? undefined : this.#openDirectories.get(handle)
-    const names = known ?? [['.', DT_DIR], ['..', DT_DIR], ...(await this.#parts.tree.names(node))]
+    const names = known ?? [['.', DT_DIR, node.entry], ['..', DT_DIR], ...(await this.#parts.tree.names(node))]
     this.#openDirectories.set(handle, names)
     return fuse.directoryReply(names, offset, size)
   }
 
   #write(request: FuseRequest, node: CallerNode): number {
     const path = pathOf(request, node)
-    // Python does without its bytecode cache
-    if (![path, node.path].some(written => basename(written) === '__pycache__'))
+    if (![path, node.path].some(written => OPTIONAL_CACHES.includes(basename(written))))
       this.#parts.onObstacle(request.pid, { kind: 'write', path })
     return EROFS
   }
@@ -151,6 +158,10 @@ export class CallerFileSystem {
 function pathOf({ opcode, body }: FuseRequest, { path }: CallerNode): string {
   const offset = NAME_OFFSETS[opcode]
   return offset === undefined ? path : join(path, fuse.nameAt(body, offset))
+}
+
+function isLauncher(pid: number): boolean {
+  return tryReadText(`/proc/${pid}/cmdline`)?.startsWith('nightshift-launcher') === true
 }
 
 function isBeingKilled(pid: number): boolean {

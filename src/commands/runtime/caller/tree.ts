@@ -3,10 +3,11 @@ import { basename, dirname, join } from 'node:path'
 import {
   type Attributes,
   type Check,
+  type DirectoryListing,
   type FileEntry,
+  type FileSystemSpace,
   formatStamp,
   isInstalledPath,
-  type DirectoryListing,
   parseStamp
 } from '../../../protocol/caller-files.ts'
 import { invalidation } from '../fuse/messages.ts'
@@ -42,8 +43,13 @@ export class CallerNode {
     if (typeOf(entry) === constants.S_IFDIR) this.children = new Map()
   }
 
-  get attributes(): Attributes {
-    return parseStamp(this.entry[0])
+  get attributes(): Attributes & { readonly blocks: number | undefined } {
+    return { ...parseStamp(this.entry[0]), blocks: this.entry[2] }
+  }
+
+  /** The bits of `access` that the caller has. */
+  get rights(): number {
+    return this.entry[3] ?? (parseInt(this.entry[0]) >> 6) & 0o7
   }
 
   get type(): number {
@@ -130,6 +136,10 @@ export class CallerTree {
     return directory.listing?.names ?? (await this.#source().ask({ op: 'names', path: directory.path }))
   }
 
+  async space({ path }: CallerNode): Promise<FileSystemSpace | undefined> {
+    return this.#own.has(path) ? undefined : await this.#source().ask({ op: 'space', path })
+  }
+
   /**
    * Catches up with the caller's machine.
    * @param changes has to be passed on to the kernel even if this rejects
@@ -171,7 +181,7 @@ export class CallerTree {
     if (this.#own.has(directory.path)) return undefined
     await this.#list(directory)
     const entries = directory.listing?.entries
-    if (entries?.has(name) === false) return undefined
+    if (entries?.has(name) === false && directory.listing?.isPartial !== true) return undefined
     return entries?.get(name) ?? (await this.#source().ask({ op: 'lookup', path })) ?? undefined
   }
 

@@ -1,4 +1,9 @@
-import type { Attributes } from '../../../protocol/caller-files.ts'
+import {
+  type Attributes,
+  type DirectoryListing,
+  type FileSystemSpace,
+  parseStamp
+} from '../../../protocol/caller-files.ts'
 import { decodeOsString, encodeOsString } from '../../../util/os-string.ts'
 
 // The messages of FUSE 7.31, as <linux/fuse.h> defines them. Every supported architecture is little-endian.
@@ -25,8 +30,10 @@ export const OPCODE = {
   opendir: 27,
   readdir: 28,
   releasedir: 29,
+  access: 34,
   create: 35,
   interrupt: 36,
+  ioctl: 39,
   batchForget: 42,
   rename2: 45
 } as const
@@ -41,6 +48,8 @@ const [ASYNC_READ, PARALLEL_DIROPS, MAX_PAGES, CACHE_SYMLINKS] = [1, 1 << 18, 1 
 const [KEEP_CACHE, NO_FLUSH] = [2, 32]
 const [INVALIDATE_INODE, INVALIDATE_ENTRY] = [2, 3]
 const UNKNOWN_INODE = 0xffffffffn
+
+type NodeAttributes = Attributes & { readonly blocks: number | undefined }
 
 export interface FuseRequest {
   readonly opcode: number
@@ -96,7 +105,7 @@ export function initReply(): Buffer {
 }
 
 /** Without a node, it says that the name is absent. */
-export function entryReply(found?: { readonly id: number; readonly attributes: Attributes }): Buffer {
+export function entryReply(found?: { readonly id: number; readonly attributes: NodeAttributes }): Buffer {
   const reply = Buffer.alloc(40 + ATTRIBUTE_BYTES)
   reply.writeBigUInt64LE(BigInt(found?.id ?? 0))
   reply.writeBigUInt64LE(VALID_S, 16)
@@ -105,7 +114,7 @@ export function entryReply(found?: { readonly id: number; readonly attributes: A
   return reply
 }
 
-export function attributesReply(attributes: Attributes): Buffer {
+export function attributesReply(attributes: NodeAttributes): Buffer {
   const reply = Buffer.alloc(16 + ATTRIBUTE_BYTES)
   reply.writeBigUInt64LE(VALID_S)
   writeAttributes(reply.subarray(16), attributes)
@@ -119,28 +128,26 @@ export function openReply(handle: number, isFile: boolean): Buffer {
   return reply
 }
 
-export function statfsReply(): Buffer {
+export function statfsReply(space: FileSystemSpace | undefined): Buffer {
   const reply = Buffer.alloc(80)
-  reply.writeUInt32LE(4096, 40)
+  for (const [index, name] of (['blocks', 'bfree', 'bavail', 'files', 'ffree'] as const).entries())
+    reply.writeBigUInt64LE(BigInt.asUintN(64, BigInt(space?.[name] ?? 0)), 8 * index)
+  reply.writeUInt32LE(space?.bsize ?? 4096, 40)
   reply.writeUInt32LE(255, 44)
-  reply.writeUInt32LE(4096, 48)
+  reply.writeUInt32LE(space?.bsize ?? 4096, 48)
   return reply
 }
 
 /** As many of the names from `offset` on as fit in `size` bytes. */
-export function directoryReply(
-  names: readonly (readonly [name: string, type: number, ...unknown[]])[],
-  offset: number,
-  size: number
-): Buffer {
+export function directoryReply(names: DirectoryListing['names'], offset: number, size: number): Buffer {
   const reply = Buffer.alloc(size)
   let at = 0
   for (let index = offset; index < names.length; index++) {
-    const [name = '', type = 0] = names[index] ?? []
+    const [name = '', type = 0, entry] = names[index] ?? []
     const bytes = encodeOsString(name)
     const length = 24 + 8 * Math.ceil(bytes.length / 8)
     if (at + length > size) break
-    reply.writeBigUInt64LE(UNKNOWN_INODE, at)
+    reply.writeBigUInt64LE(entry === undefined ? UNKNOWN_INODE : parseStamp(entry[0]).ino, at)
     reply.writeBigUInt64LE(BigInt(index + 1), at + 8)
     reply.writeUInt32LE(bytes.length, at + 16)
     reply.writeUInt32LE(type, at + 20)
@@ -168,10 +175,10 @@ export function splitTime(ns: bigint): readonly [seconds: bigint, nanoseconds: n
 }
 
 /** The owner stays 0, which is the only user of the mount's namespace. */
-function writeAttributes(to: Buffer, { ino, size, mode, nlink, mtimeNs, ctimeNs }: Attributes): void {
+function writeAttributes(to: Buffer, { ino, size, mode, nlink, mtimeNs, ctimeNs, blocks }: NodeAttributes): void {
   to.writeBigUInt64LE(ino)
   to.writeBigUInt64LE(size, 8)
-  to.writeBigUInt64LE((size + 511n) / 512n, 16)
+  to.writeBigUInt64LE(BigInt(blocks ?? (size + 511n) / 512n), 16)
   for (const [index, time] of [mtimeNs, mtimeNs, ctimeNs].entries()) {
     const [seconds, nanoseconds] = splitTime(time)
     to.writeBigInt64LE(seconds, 24 + 8 * index)

@@ -30,20 +30,24 @@ import {
   withoutMark
 } from '../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../protocol/commands.ts'
+import { isMachineService } from '../../runtime/observer/addresses.ts'
 import { mountPoints } from '../../runtime/sandbox.ts'
 import { readTarget } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
 import { orUndefined } from '../../../util/fallible.ts'
 import { decodeOsString, osPath } from '../../../util/os-string.ts'
+import { rightsOn } from './caller-account.ts'
 import { hasCredentialContent, isKeptSecret, MAX_CREDENTIAL_BYTES } from './credentials.ts'
 import { SharingRules, type Standing } from './sharing-rules.ts'
 
 /** A larger directory is not listed for the sake of one lookup. Those of installed programs are rarely compared. */
-const MAX_LISTED = { installed: 5000, other: 1000 } as const
-/** The kernel's files, and sockets that the C library would use for this machine's users and names. */
-const OF_THE_MACHINE = /^\/(proc|sys)\/|^\/dev\/(?!shm(\/|$))|^\/run\/(nscd|systemd|dbus)\/|^\/var\/lib\/sss\/pipes\//
+const MAX_LISTED = { installed: 5000, other: 1000, read: 20_000 } as const
+/** The kernel's files, the system's sockets, and the cache of NVIDIA's driver. */
+const OF_THE_MACHINE = /^\/(proc|sys)\/|^\/dev\/(?!shm(\/|$))|^\/run\/(systemd|dbus)\/|\/\.nv(\/|$)/
 const KERNEL_FILE_SYSTEMS = new Set([0x9fa0, 0x62656572])
 const TMPFS = 0x01021994
+/** ext4, XFS, Btrfs, F2FS, SquashFS, overlayfs and tmpfs have no names but those that they list. */
+const LISTS_ALL_NAMES = new Set([0xef53, 0x58465342, 0x9123683e, 0xf2f52010, 0x73717368, 0x794c7630, TMPFS])
 /** Two writes within one tick of a file system's clock get the same time. Some count whole seconds. */
 const CLOCK_TICK_MS = { fine: 20, coarse: 2000 } as const
 /** By then the kernel has written a memory map's pages, and notices the next write to them. */
@@ -81,7 +85,9 @@ export class FileServer {
       case 'list':
         return this.#list(query.path)
       case 'names':
-        return this.#readDirectory(this.#shared(query.path)).map(([name, type]) => [name, type])
+        return this.#names(this.#shared(query.path))
+      case 'space':
+        return statfsSync(osPath(this.#standing(query.path, false).path))
       case 'check':
         return await this.#check(query)
       case 'compare':
@@ -143,7 +149,7 @@ export class FileServer {
   #lookup(path: string): FileEntry | null {
     if (!isCanonical(path)) throw withheld(path)
     const parent = this.#standing(dirname(path), true)
-    const stats = OF_THE_MACHINE.test(path) ? undefined : lstat(path)
+    const stats = isOfTheMachine(path) ? undefined : lstat(path)
     if (stats === undefined) return null
     const standing = path === '/' ? parent : this.rules.standingOf(parent, basename(path), Number(stats.mode))
     if (parent.isWithheld && standing.isWithheld && path !== '/' && !this.rules.isOnTheWay(path)) throw withheld(path)
@@ -154,15 +160,28 @@ export class FileServer {
     const directory = this.#standing(path, true)
     const found = directory.isWithheld ? undefined : orUndefined(() => this.#readDirectory(directory))
     if (found === undefined || found.length > MAX_LISTED[isInstalledPath(path) ? 'installed' : 'other']) return null
+    const names = this.#withEntries(directory, found)
+    const digest = createHash('sha256').update(JSON.stringify(names)).digest('base64url').slice(0, 22)
+    // Python looks for many absent modules, which are not worth a request each.
+    const isComplete = isInstalledPath(path) || LISTS_ALL_NAMES.has(statfsSync(osPath(path)).type)
+    return { digest, names, isPartial: isComplete ? undefined : true }
+  }
+
+  #names(directory: Standing): DirectoryListing['names'] {
+    const found = this.#readDirectory(directory)
+    return found.length > MAX_LISTED.read ? found : this.#withEntries(directory, found)
+  }
+
+  #withEntries(directory: Standing, found: DirectoryListing['names']): DirectoryListing['names'] {
+    const { path } = directory
     const entryOf = (name: string): FileEntry | undefined => {
       const stats = this.#mountPoints.has(join(path, name)) ? undefined : lstat(join(path, name))
       return stats && this.#entry(this.rules.standingOf(directory, name, Number(stats.mode)), stats)
     }
-    const names = found.map(([name, type]): DirectoryListing['names'][number] => {
+    return found.map(([name, type]): DirectoryListing['names'][number] => {
       const entry = orUndefined(() => entryOf(name))
       return entry === undefined ? [name, type] : [name, type, entry]
     })
-    return { digest: createHash('sha256').update(JSON.stringify(names)).digest('base64url').slice(0, 22), names }
   }
 
   async #check({ stamps, digests }: Check): Promise<ReturnType<FileQueries['check']>> {
@@ -185,7 +204,7 @@ export class FileServer {
     const found = readdirSync(osPath(path), { encoding: 'buffer', withFileTypes: true })
     return found
       .map((entry): [string, number] => [decodeOsString(entry.name), typeOf(entry)])
-      .filter(([name]) => !OF_THE_MACHINE.test(join(path, name)))
+      .filter(([name]) => !isOfTheMachine(join(path, name)))
   }
 
   #shared(path: string): Standing {
@@ -196,7 +215,7 @@ export class FileServer {
 
   #standing(path: string, isDirectory: boolean): Standing {
     if (path === '/') return this.rules.root
-    if (!isCanonical(path) || OF_THE_MACHINE.test(path)) throw withheld(path)
+    if (!isCanonical(path) || isOfTheMachine(path)) throw withheld(path)
     const parent = this.#standing(dirname(path), true)
     const stats = lstatSync(osPath(path), { bigint: true })
     if (isDirectory ? !stats.isDirectory() : stats.isSymbolicLink()) throw new Error(`ESTALE: ${path} has changed`)
@@ -207,13 +226,13 @@ export class FileServer {
   #entry({ path, isWithheld }: Standing, stats: BigIntStats): FileEntry {
     const mark = this.#canChangeUnnoticed(path, stats) ? randomUUID().slice(0, 8) : isWithheld ? 'withheld' : ''
     const stamp = this.#stampOf(stats, mark)
-    const hasTarget = stats.isSymbolicLink() && (!isWithheld || this.rules.isOnTheWay(path))
-    return hasTarget ? [stamp, readTarget(path)] : [stamp]
+    if (!stats.isSymbolicLink()) return [stamp, null, Number(stats.blocks), rightsOn(path, stats)]
+    return !isWithheld || this.rules.isOnTheWay(path) ? [stamp, readTarget(path)] : [stamp]
   }
 
-  /** Other machines see one file system, in which inode numbers must not repeat. */
+  /** Other machines see one file system, in which inode numbers must not repeat. An overlay needs the top bits. */
   #stampOf({ dev, ino, mode, size, nlink, mtimeNs, ctimeNs }: BigIntStats, mark: string): EntryStamp {
-    const device = BigInt.asUintN(15, (dev ^ this.#projectDevice) % 32749n)
+    const device = (dev ^ this.#projectDevice) % 4093n
     return formatStamp({ ino: ino ^ (device << 48n), mode, size, nlink, mtimeNs, ctimeNs }, mark)
   }
 
@@ -233,6 +252,11 @@ export class FileServer {
 function isCanonical(path: string): boolean {
   const bytes = osPath(path)
   return path === resolve('/', path) && (typeof bytes === 'string' || decodeOsString(bytes) === path)
+}
+
+/** Such a path looks absent, so that a library which probes for it goes on without it. */
+function isOfTheMachine(path: string): boolean {
+  return OF_THE_MACHINE.test(path) || isMachineService(`${path}/`)
 }
 
 function withheld(path: string): Error {

@@ -10,6 +10,7 @@ import { yieldIfBusy } from '../../../util/yield.ts'
 import { isWithin, outermost } from '../../../runtime/host/machine-programs.ts'
 import { cacheDirectory } from '../../../util/paths.ts'
 import type { FileSource } from '../project-files.ts'
+import { completedAccountFiles } from './caller-account.ts'
 import { FileServer } from './file-server.ts'
 
 const SHARED_MEMORY = '/dev/shm'
@@ -45,6 +46,7 @@ export class SharedView {
       system: `${process.platform} ${process.arch}`,
       uid,
       gid,
+      accountFiles: completedAccountFiles(uid, gid),
       directories: viewDirectories(spec, dataDir)
     }
   }
