@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { Reason } from '../../model/reasons.ts'
 import { findPerl } from '../runtime/launcher.ts'
 import { MemoryPool } from '../runtime/memory.ts'
 import { listNamesIfReadable } from '../shared/tree.ts'
@@ -38,6 +39,13 @@ const IDLE_POLL_MS = 50
 const MAX_HANDOVER_MS = 30_000
 /** The part of the scratch directory that outlasts a restart. */
 const HELD_DIRECTORY = 'held'
+const STALE_COORDINATOR: readonly Reason['code'][] = [
+  'STALE_INCARNATION',
+  'TWO_COORDINATORS',
+  'COORDINATOR_BEHIND',
+  'CLAIM_INVALID',
+  'EQUIVOCATION'
+]
 
 /** What a worker has of a job. */
 interface JobEntry {
@@ -55,6 +63,8 @@ interface Session {
   readonly peer: string
   readonly channel: ChannelToCoordinator
   readonly unsupported: string | undefined
+  /** the worker's core has accepted this start of the coordinator; until then its messages are ignored */
+  isAdmitted?: boolean
   /** the last one sent, as JSON */
   offer?: string
 }
@@ -107,7 +117,6 @@ export class CommandWorker implements CommandServer {
     const session: Session = { peer, channel, unsupported: this.#whyUnsupported() }
     this.#sessions.add(session)
     this.updateOffers()
-    for (const { jobId } of this.#entriesOf(peer)) channel.send({ type: 'orphaned', jobId })
     void channel
       .receive((message, payload) => this.#handle(session, message, payload))
       .catch((error: unknown) => this.#host.log.debug({ peer, why: errorMessage(error) }, 'a command stream broke'))
@@ -122,6 +131,9 @@ export class CommandWorker implements CommandServer {
     // or files that nothing uses would keep the worker from taking work
     if (state.owner.allowance.reason?.code === 'DISK_QUOTA') this.#host.cache.evict(0)
     for (const session of this.#sessions) {
+      const refusal = this.#followAdmission(session)
+      if (refusal === undefined && session.isAdmitted !== true) continue
+      const unsupported = refusal ?? session.unsupported
       const why = whyNoNewWork(state) ?? coordinatorDenied(state, session.peer)
       const offer: WorkerOffer = {
         name: state.config.name ?? '',
@@ -135,7 +147,7 @@ export class CommandWorker implements CommandServer {
         adjustsTimeouts: true,
         asksPermits: true,
         ...(why === undefined ? { slots: tasks } : { slots: 0, reason: why.text }),
-        ...(session.unsupported === undefined ? {} : { unsupported: session.unsupported })
+        ...(unsupported === undefined ? {} : { unsupported })
       }
       const json = JSON.stringify(offer)
       if (json !== session.offer) session.channel.send({ type: 'offer', offer, sentAt: Date.now() })
@@ -197,8 +209,21 @@ export class CommandWorker implements CommandServer {
     return join(commandScratch(this.#host.dataDir), HELD_DIRECTORY)
   }
 
+  /** Takes over the core's verdict on the coordinator. Returns the reason if that is an old copy or a second process. */
+  #followAdmission(session: Session): string | undefined {
+    const { peer, channel } = session
+    const view = this.#host.state.coordinators.get(peer)
+    if (view === undefined || (!view.admitted && view.rejection === undefined)) return undefined
+    const { rejection } = view
+    const isStale = rejection !== undefined && STALE_COORDINATOR.includes(rejection.code)
+    if (!isStale && session.isAdmitted !== true)
+      for (const { jobId } of this.#entriesOf(peer)) channel.send({ type: 'orphaned', jobId })
+    session.isAdmitted = !isStale
+    return isStale ? `it refuses this coordinator (${rejection.code}): ${rejection.text}` : undefined
+  }
+
   #handle(session: Session, message: CoordinatorMessage, payload: Uint8Array): void {
-    if (!this.#sessions.has(session)) return
+    if (!this.#sessions.has(session) || session.isAdmitted !== true) return
     const entry = this.#entries.get(keyOf(session.peer, message.jobId))
     this.#hasNewWork ||= message.type === 'run' || message.type === 'blob'
     if (message.type === 'open') this.#open(session, message, entry)
