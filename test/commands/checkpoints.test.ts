@@ -84,6 +84,25 @@ it.each(['overlay', 'copy', 'unsandboxed-copy'] as const)(
   }
 )
 
+it.each(['overlay', 'copy', 'unsandboxed-copy'] as const)(
+  'continues its other outputs too in the view "%s"',
+  async kind => {
+    const { resume, notices } = await stoppedCommand(kind, `mkdir -p out; echo $WAIT >>out/rows; ${TWO_STEPS}`)
+    const rows = (await resume()).changes.find(({ path }) => path === 'out/rows')
+    expect([rows?.kind === 'file' && text(rows.content), notices]).toEqual(['600\n0\n', []])
+  }
+)
+
+it('knows after a restart that a command only appends to a file', async () => {
+  const { resume } = await stoppedCommand('overlay', `echo $WAIT >>input.ckpt; ${TWO_STEPS}`)
+  const { changes, fileAccesses } = await resume()
+  const index = changes.findIndex(({ path }) => path === 'input.ckpt')
+  expect([changes[index], fileAccesses?.[index]]).toMatchObject([
+    { content: { data: btoa('600\n0\n') } },
+    { use: 'appended' }
+  ])
+})
+
 it("does not use another command's checkpoint", async () => {
   const { resume, notices } = await stoppedCommand('overlay', `[ $WAIT = 0 ] && echo again; ${TWO_STEPS}`)
   expect(text((await resume({ identity: 'second' })).stdout)).toBe('again\nfirst\n1\n2\n')

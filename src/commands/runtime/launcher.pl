@@ -147,11 +147,15 @@ sub take_observed {
   $header . take($observer, unpack 'x N', $header);
 }
 
+# Returns the observer's report, and for a command that goes on also the messages before it.
 sub take_report {
-  write_all($observer, pack 'Q', 0);
+  my ($goes_on) = @_;
+  my $messages = '';
+  write_all($observer, pack 'Q', $goes_on);
   while (1) {
     my $message = take_observed();
-    return $message if $message =~ /^u/;
+    return $messages . $message if $message =~ /^u/;
+    $messages .= $message if $goes_on;
   }
 }
 
@@ -316,7 +320,7 @@ sub run {
     reply('b', '') if $count == 0 && !$lingers++;
   }
   $child = 0;
-  my $report = $observer ? take_report() : '';
+  my $report = $observer ? take_report(0) : '';
   write_all(\*STDOUT, $report . pack 'a N/a*', 'x', join ' ', $status, children_cpu_ms() - $cpu_before);
 }
 
@@ -328,6 +332,10 @@ my %requests = (
   ping => sub { reply('r', '') },
   pids => sub { reply('p', join ' ', descendants()) if $child },
   observe => sub { reply('r', observe(@_)) },
+  report => sub {
+    write_all(\*STDOUT, take_report(1)) if $observer;
+    reply('r', '');
+  },
   resume => sub { write_all($observer, pack 'Q', $_[0]) },
   limit => sub { $limits{ $_[0] } = pack 'q q', @_[1, 2] },
   env => sub {

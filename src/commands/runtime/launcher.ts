@@ -46,6 +46,8 @@ type Request =
 
 type Query =
   | readonly ['ping']
+  /** likewise, after the observer has reported on the running command */
+  | readonly ['report']
   /** answered with 1 if commands will be observed */
   | readonly ['observe', source: string, filter: string, tracesReads: number, ...directories: string[]]
   /** answered with the files that processes have open or mapped, separated by NUL */

@@ -1,20 +1,20 @@
 import { writeFile } from 'node:fs/promises'
-import { join, relative } from 'node:path'
+import { join } from 'node:path'
 import { type CommandFailure, type CommandResult, MISSING_FILE } from '../../model/command.ts'
 import type { LogStream, RunGate, Variables } from '../../model/task.ts'
 import { abortable } from '../../util/deadline.ts'
+import { isLogFile } from '../shared/log-files.ts'
 import { CallerView } from './caller/caller-view.ts'
 import { CallerVerdicts, NEEDS_COPY, withIllegalInstructionTrap } from './caller/verdict.ts'
 import { ChangeSet } from './change-set.ts'
 import type { Checkpointer } from './checkpoints/checkpointer.ts'
-import { type CapturedOutput, stateSelector } from './checkpoints/state.ts'
+import { type CapturedOutput, type CheckpointedFiles, placeFiles, stateSelector } from './checkpoints/state.ts'
 import { Observation, type Permits } from './observer/observation.ts'
 import { NO_CONTENT, OutputCapture, type ResultContent } from './result-content.ts'
 import { hasMetOverlayLimit, sandboxHints, stagingFailure } from './sandbox-effects.ts'
 import { envAssignments, type OpenView, type SlotContext, SlotView } from './slot-view.ts'
 import { BACKGROUND_GRACE_MS, type Exit, supervise, type Supervision } from './supervise.ts'
-import { isLogFile } from '../shared/log-files.ts'
-import { type FoundFile, permissions, readTarget } from '../shared/tree.ts'
+import type { FoundFile } from '../shared/tree.ts'
 import type { CommandInputs } from './view.ts'
 
 const MAX_LISTED_FILES = 16
@@ -110,10 +110,18 @@ export class Slot {
         onOutput: print,
         observer: observation
       })
-    await checkpoints?.checkpointer.restore(dir, async files => await this.#place(open, files, observation), print)
+    const place = async ({ files, outputs, accesses = [] }: CheckpointedFiles): Promise<undefined> => {
+      await placeFiles(view, dir, [...files, ...outputs])
+      observation.restore(
+        [...files, ...outputs].map(({ path }) => path),
+        new Map(accesses)
+      )
+    }
+    await checkpoints?.checkpointer.restore(dir, place, print)
     const ended = await (checkpoints === undefined
       ? start(attempt.gate)
-      : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, start }))
+      : this.#runWithRestarts(open, checkpoints, { gate: attempt.gate, output, observation, start }))
+    observation.hasEnded = true
     this.#context.tracesReads ||= observation.hasActedOutside
     this.#wasRestarted = observation.needsNewView
     return observation.needsNewView ? 'rerun' : await this.#conclude(open, attempt, { ended, output, observation })
@@ -142,7 +150,8 @@ export class Slot {
     }
     const obstacle = (): CallerView['obstacle'] => (view instanceof CallerView ? view.obstacle : undefined)
     const isComplete = exit.failure === undefined && obstacle() === undefined
-    if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint() === true) return 'rerun'
+    if (exit.exitCode !== 0 && isComplete && checkpoints?.checkpointer.blamesCheckpoint(exit.exitCode) === true)
+      return 'rerun'
     const changeSet = new ChangeSet(spec.cwd, argv, content, isObserved ? observation.files : undefined)
     if (isComplete) await view.collect(changeSet)
     const missesFile = MISSING_FILE.test(errors)
@@ -191,11 +200,18 @@ export class Slot {
     {
       gate,
       output,
+      observation,
       start
-    }: { gate: RunGate; output: CapturedOutput; start: (gate: RunGate, spentMs: number) => Promise<Exit> }
+    }: {
+      observation: Observation
+      gate: RunGate
+      output: CapturedOutput
+      start: (gate: RunGate, spentMs: number) => Promise<Exit>
+    }
   ): Promise<Exit> {
     const select = stateSelector(this.#context.spec.cwd, patterns)
-    const state = kind === 'in-place' ? undefined : () => select(view.written())
+    const state =
+      kind === 'in-place' ? undefined : () => ({ ...select(view.written()), accesses: [...observation.files] })
     const total = { startedAt: Date.now(), wallMs: 0, cpuMs: 0 }
     const startAndCount = async (inner: RunGate): Promise<Exit> => {
       const exit = await start(inner, total.wallMs)
@@ -208,24 +224,6 @@ export class Slot {
       const exit = await checkpointer.run(run)
       if (exit !== 'restart') return exit
     }
-  }
-
-  /** The launcher writes a checkpoint's files through the view, so that they become part of the change set. */
-  async #place({ view, dir }: OpenView, files: readonly FoundFile[], observation: Observation): Promise<void> {
-    for (const { path, file, stats } of files) {
-      observation.addRestored(path)
-      const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
-      const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
-      view.launcher.send([
-        'place',
-        kind,
-        source,
-        view.pathPrefix + path,
-        permissions(stats),
-        Math.floor(stats.mtimeMs / 1000)
-      ])
-    }
-    await view.launcher.ask(['ping'])
   }
 }
 

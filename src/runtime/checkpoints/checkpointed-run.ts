@@ -1,4 +1,3 @@
-import { constants } from 'node:os'
 import { CHECKPOINT_EXIT_CODE, type CheckpointSettings } from '../../model/checkpoint.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
@@ -6,6 +5,7 @@ import type { BlobRef } from '../../model/services.ts'
 import type { FailedOutcome, RunControl, RunGate, Task, TaskIo, TaskOutcome, Usage } from '../../model/task.ts'
 import { appFailure, cancelledFailure, type Failure, timeoutFailure, withoutRun } from '../failures.ts'
 import { watchPauses } from '../pause-watch.ts'
+import { CheckpointPolicy } from './policy.ts'
 import { createTaskState, type EarlierCheckpoint, type TaskState } from './task-state.ts'
 
 /** Where a task's checkpoints go, and what interrupts it. */
@@ -52,9 +52,6 @@ export async function runWithCheckpoints(
 
 /** Counted against the time limit for each part, since starting a sandbox is not free. */
 const MIN_PART_MS = 1000
-/** An app that one of these ended was stopped from outside, and did not fail on its checkpoint. */
-const STOP_SIGNALS = ['SIGHUP', 'SIGINT', 'SIGKILL', 'SIGTERM'] as const
-const SIGNAL_EXIT_BASE = 128
 const NO_PROGRESS = appFailure(
   'EXIT_NONZERO',
   `exited with code ${CHECKPOINT_EXIT_CODE}, but saved nothing new in CHECKPOINT_DIR to continue from`
@@ -75,8 +72,7 @@ class CheckpointedRun {
   /** of the parts that have ended */
   #usage: Usage
   #chargedMs: number
-  /** the current part started from a stored checkpoint */
-  #isRestored: boolean
+  readonly #policy = new CheckpointPolicy('app')
   /** fingerprints of the state when it was last saved, and when the current part began */
   #saved: string | undefined
   #atStart: string | undefined
@@ -91,7 +87,7 @@ class CheckpointedRun {
     this.#state = this.#createState(earlier)
     this.#chargedMs = earlier?.ranMs ?? 0
     this.#usage = { wallMs: this.#chargedMs, cpuMs: 0, peakMemoryBytes: 0 }
-    this.#isRestored = earlier !== undefined
+    this.#policy.begin(earlier !== undefined)
   }
 
   async run(): Promise<TaskOutcome> {
@@ -161,8 +157,7 @@ class CheckpointedRun {
     if (part.code === 'TIMEOUT') return fail(timeoutFailure(task.limits))
     if (part.code !== 'EXIT_NONZERO') return part
     if (part.exitCode === CHECKPOINT_EXIT_CODE) return (await this.#prepareNextPart()) ? undefined : fail(NO_PROGRESS)
-    const wasStopped = STOP_SIGNALS.some(name => part.exitCode === SIGNAL_EXIT_BASE + constants.signals[name])
-    if (!this.#isRestored || wasStopped) return part
+    if (!this.#policy.blamesCheckpoint(part.exitCode)) return part
     this.#startAfresh(`the app ${part.message}`)
     await this.#state.close()
     this.#state = this.#createState(undefined)
@@ -174,8 +169,8 @@ class CheckpointedRun {
     await this.#save()
     const before = this.#atStart ?? this.#state.initial
     this.#atStart = await this.#state.fingerprint().catch(() => before)
-    this.#isRestored = false
-    return this.#atStart !== before
+    this.#policy.prove()
+    return this.#policy.mayRestart(this.#atStart !== before)
   }
 
   #saveWhileRunning(): void {
@@ -214,7 +209,7 @@ class CheckpointedRun {
   }
 
   #startAfresh(why: string): void {
-    this.#isRestored = false
+    this.#policy.begin(false)
     this.#saved = undefined
     this.#chargedMs = 0
     this.#usage = { ...this.#usage, wallMs: 0 }

@@ -6,21 +6,21 @@ import type { CommandFailure } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import type { LogStream, RunGate } from '../../../model/task.ts'
 import { MIB } from '../../../model/units.ts'
+import { CheckpointPolicy, MAX_IDLE_EXITS } from '../../../runtime/checkpoints/policy.ts'
 import { SettableGate } from '../gate.ts'
 import type { Launcher } from '../launcher.ts'
-import { type FoundFile, removeEntry } from '../../shared/tree.ts'
+import { removeEntry } from '../../shared/tree.ts'
 import { extractCheckpointFile, findCheckpointFile, writeCheckpointFile } from './checkpoint-file.ts'
 import {
   type CapturedOutput,
+  type CheckpointedFiles,
   copyState,
   fingerprint,
   readState,
   replayOutput,
-  type CheckpointedFiles
+  whyIncomplete
 } from './state.ts'
 
-/** A task that keeps asking for a restart without getting anywhere fails instead. */
-const MAX_IDLE_RESTARTS = 10
 /** In place no state is visible, so a run of this length counts as progress. */
 const MIN_USEFUL_RUN_MS = 1000
 /** Lets a write that SIGSTOP has caught in the kernel finish. */
@@ -82,10 +82,7 @@ export class Checkpointer {
   #runningSince: number | undefined
   #savedMs = 0
   #savedFingerprint = ''
-  #idleRestarts = 0
-  /** it was restored, and has saved nothing since */
-  #isUnproven = false
-  #hasFreshStart = false
+  readonly #policy = new CheckpointPolicy('command')
   #ignoresCheckpoints = false
 
   constructor(options: CheckpointOptions) {
@@ -100,10 +97,13 @@ export class Checkpointer {
     return this.ranMs - this.#savedMs
   }
 
-  /** Begins an attempt with the intact checkpoint that is furthest along, if there is one. */
+  /**
+   * Begins an attempt with the intact checkpoint that is furthest along, if there is one.
+   * @param place resolves with the reason if it cannot use the state
+   */
   async restore(
     dir: string,
-    place: (files: readonly FoundFile[]) => Promise<void>,
+    place: (state: CheckpointedFiles) => Promise<string | undefined>,
     print: (stream: LogStream, bytes: Buffer) => void
   ): Promise<void> {
     const { path, fetchedPath, identity, label, notify, onUnusable } = this.#options
@@ -111,22 +111,21 @@ export class Checkpointer {
     const found = (await Promise.all(paths.map(findCheckpointFile))).filter(file => file !== undefined)
     const root = join(dir, 'restored')
     this.#earlierMs = this.#savedMs = 0
-    this.#isUnproven = false
+    this.#policy.begin(false)
     for (const file of found.sort((a, b) => b.ranMs - a.ranMs)) {
       try {
-        const error = await extractCheckpointFile(file, root, identity).then(() => undefined, errorMessage)
+        const error = await extractCheckpointFile(file, root, identity).then(
+          async () => whyIncomplete(root) ?? (await place(readState(root))),
+          errorMessage
+        )
         if (error !== undefined) {
           notify(`a checkpoint of ${label} is unusable and was ignored: ${error}`)
           onUnusable(file.ranMs)
           continue
         }
-        const { files, omitted } = readState(root)
-        if (omitted !== undefined)
-          notify(`${label} continues without ${omitted}, which it had written but which is not part of its checkpoint`)
-        await place(files)
         await replayOutput(root, print)
         this.#earlierMs = this.#savedMs = file.ranMs
-        this.#isUnproven = true
+        this.#policy.begin(true)
         return
       } finally {
         removeEntry(root)
@@ -142,7 +141,7 @@ export class Checkpointer {
     if (run.stop.aborted) throw new TaskStopped()
     const initial = this.#fingerprintOf(run)
     const startMs = this.ranMs
-    this.#savedFingerprint = this.#isUnproven ? (initial ?? '') : this.#savedFingerprint
+    this.#savedFingerprint = this.#policy.isUnproven ? (initial ?? '') : this.#savedFingerprint
     const end = await this.#supervise(run)
     const isStopped = run.stop.aborted || (await this.#options.wasPreempted(end.exitCode))
     const wantsRestart = end.exitCode === CHECKPOINT_EXIT_CODE && end.failure?.code !== 'TIMEOUT'
@@ -155,17 +154,16 @@ export class Checkpointer {
       run.state === undefined
         ? this.ranMs - startMs >= MIN_USEFUL_RUN_MS
         : this.#fingerprintOf(run) !== initial && (isSaved || run.keepsFiles)
-    this.#idleRestarts = hasProgress ? 0 : this.#idleRestarts + 1
-    if (this.#idleRestarts < MAX_IDLE_RESTARTS) return 'restart'
+    if (this.#policy.mayRestart(hasProgress)) return 'restart'
     const { label, notify } = this.#options
-    notify(`${label} exited with code ${CHECKPOINT_EXIT_CODE} ${MAX_IDLE_RESTARTS} times without a new checkpoint`)
+    notify(`${label} exited with code ${CHECKPOINT_EXIT_CODE} ${MAX_IDLE_EXITS.command} times without a new checkpoint`)
     return end
   }
 
   /** Call when the task has failed. True, once, if its checkpoint may be at fault: the next attempt starts afresh. */
-  blamesCheckpoint(): boolean {
-    if (!this.#isUnproven || this.#hasFreshStart) return false
-    this.#hasFreshStart = this.#ignoresCheckpoints = true
+  blamesCheckpoint(exitCode?: number): boolean {
+    if (!this.#policy.blamesCheckpoint(exitCode)) return false
+    this.#ignoresCheckpoints = true
     this.#savedFingerprint = ''
     this.#options.notify(`${this.#options.label} failed when it continued from its checkpoint, and starts afresh`)
     this.#options.onUnusable(this.ranMs)
@@ -238,7 +236,8 @@ export class Checkpointer {
       await writeCheckpointFile(path, root, { identity, maxBytes: maxBytes(), ranMs })
       this.#savedFingerprint = fingerprint(state)
       this.#savedMs = ranMs
-      this.#isUnproven = this.#ignoresCheckpoints = false
+      this.#policy.prove()
+      this.#ignoresCheckpoints = false
       await onSaved()
       return true
     } catch (error) {
@@ -261,10 +260,13 @@ export class Checkpointer {
         // the first answer follows the signal, and the second the last output
         await launcher.ask(['ping'])
         await delay(FREEZE_MS)
-        await launcher.ask(['ping'])
+        await launcher.ask(['report'])
       }
       const state = list()
-      const bytes = state.files.reduce((sum, { stats }) => sum + stats.size, output.stdout.size + output.stderr.size)
+      const bytes = [...state.files, ...state.outputs].reduce(
+        (sum, { stats }) => sum + stats.size,
+        output.stdout.size + output.stderr.size
+      )
       const maxBytes = this.#options.maxBytes()
       if (bytes > maxBytes) throw new Error(`it is larger than the ${Math.floor(maxBytes / MIB)} MiB allowed here`)
       // the copy and the archive exist together

@@ -1,25 +1,33 @@
-import { constants, createReadStream, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { constants, createReadStream, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { copyFile, lutimes, truncate } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import ignore from 'ignore'
 import type { LogStream } from '../../../model/task.ts'
 import { osPath } from '../../../util/os-string.ts'
+import { tryReadJson, tryReadText } from '../../../util/try-read.ts'
+import type { ObservedFile } from '../observer/file-accesses.ts'
 import type { OutputCapture } from '../result-content.ts'
-import { type FoundFile, listTree, readTarget } from '../../shared/tree.ts'
+import { type FoundFile, listTree, permissions, readTarget } from '../../shared/tree.ts'
+import type { View } from '../view.ts'
 
-// The state of a task as a directory: its files below `files/` under their absolute paths, what it has printed, and
-// the name of a file that it wrote and that is not part of the state.
+// The state of a task as a directory: its files and outputs under their absolute paths, how it has used them, and what
+// it has printed.
 
 const FILES = 'files'
+const OUTPUTS = 'outputs'
+const ACCESSES = 'accesses.json'
+/** Names an output. Release 0.4 saved none, and warns when it finds this. */
 const OMITTED = 'omitted'
 const STREAMS = ['stdout', 'stderr'] as const
 
 export type CapturedOutput = Readonly<Record<LogStream, OutputCapture>>
 
 export interface CheckpointedFiles {
+  /** those from which the task resumes; a new checkpoint is due when they change */
   readonly files: readonly FoundFile[]
-  /** one of the written files that are not in `files` */
-  readonly omitted: string | undefined
+  /** everything else that it has written, without which its result would lack the beginning */
+  readonly outputs: readonly FoundFile[]
+  readonly accesses?: readonly (readonly [path: string, ObservedFile])[] | undefined
 }
 
 /** Returns a function that picks a command's state from the files that it has written. */
@@ -37,10 +45,7 @@ export function stateSelector(
   const literals = new Set(normalized.map(pattern => pattern.replace(/^\//, '')))
   const isState = ({ path, stats }: FoundFile): boolean =>
     literals.has(nameOf(path)) || rules.ignores(nameOf(path) + (stats.isDirectory() ? '/' : ''))
-  return written => {
-    const omitted = written.find(entry => !entry.stats.isDirectory() && !isState(entry))
-    return { files: written.filter(isState), omitted: omitted && nameOf(omitted.path) }
-  }
+  return written => ({ files: written.filter(isState), outputs: written.filter(entry => !isState(entry)) })
 }
 
 /** Changes when the task writes to its state. Empty while there is none. */
@@ -52,12 +57,14 @@ export function fingerprint({ files }: CheckpointedFiles): string {
 
 /** Copies the state of a frozen or ended task into a new directory. */
 export async function copyState(
-  { files, omitted }: CheckpointedFiles,
+  { files, outputs, accesses = [] }: CheckpointedFiles,
   output: CapturedOutput,
   root: string
 ): Promise<void> {
   mkdirSync(root)
-  if (omitted !== undefined) writeFileSync(join(root, OMITTED), omitted)
+  const named = outputs.find(({ stats }) => !stats.isDirectory())
+  if (named !== undefined) writeFileSync(join(root, OMITTED), named.path)
+  writeFileSync(join(root, ACCESSES), JSON.stringify(accesses))
   for (const stream of STREAMS) {
     const { content } = output[stream]
     if ('data' in content) writeFileSync(join(root, stream), Buffer.from(content.data, 'base64'))
@@ -67,6 +74,7 @@ export async function copyState(
     }
   }
   await copyFiles(files, join(root, FILES))
+  await copyFiles(outputs, join(root, OUTPUTS))
 }
 
 /** Copies each entry to its `path` below `root`. */
@@ -83,8 +91,30 @@ export async function copyFiles(files: readonly FoundFile[], root: string): Prom
 
 /** The state in a directory that `copyState` made. */
 export function readState(root: string): CheckpointedFiles {
-  const omitted = existsSync(join(root, OMITTED)) ? readFileSync(join(root, OMITTED), 'utf8') : undefined
-  return { files: listTree(join(root, FILES), ''), omitted }
+  const accesses = tryReadJson<CheckpointedFiles['accesses']>(join(root, ACCESSES))
+  return { files: listTree(join(root, FILES), ''), outputs: listTree(join(root, OUTPUTS), ''), accesses }
+}
+
+export function whyIncomplete(root: string): string | undefined {
+  const omitted = existsSync(join(root, OUTPUTS)) ? undefined : tryReadText(join(root, OMITTED))
+  return omitted === undefined ? undefined : `it lacks ${omitted}, which the task had written`
+}
+
+/**
+ * The launcher writes a checkpoint's files through the view, so that they become part of the change set.
+ * @param dir the slot's directory, which must hold the files
+ */
+export async function placeFiles(
+  { launcher, pathPrefix }: View,
+  dir: string,
+  files: readonly FoundFile[]
+): Promise<void> {
+  for (const { path, file, stats } of files) {
+    const kind = stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'symlink' : 'file'
+    const source = kind === 'symlink' ? readTarget(file) : relative(dir, file)
+    launcher.send(['place', kind, source, pathPrefix + path, permissions(stats), Math.floor(stats.mtimeMs / 1000)])
+  }
+  await launcher.ask(['ping'])
 }
 
 /** Replays what the task had printed. */

@@ -17,6 +17,7 @@ export interface Permits {
 export class Observation implements ObserverListener {
   /** the files that it has written or tried to, by absolute path */
   readonly files = new Map<string, ObservedFile>()
+  hasEnded = false
   /** it has tried to connect to something that it cannot reach without the network */
   wantedNetwork = false
   /** it was killed at a lock, because its view could not show what the previous holder had changed */
@@ -26,7 +27,6 @@ export class Observation implements ObserverListener {
   readonly #permits: Permits
   readonly #connections = new Map<'loopback' | 'outside', Promise<unknown>>()
   readonly #mayRestart: boolean
-  #hasEnded = false
 
   /** @param mayRestart false for a run that follows `needsNewView`, and so has held the lock from its start */
   constructor(open: OpenView, layout: ViewLayout, permits: Permits, mayRestart: boolean) {
@@ -51,16 +51,16 @@ export class Observation implements ObserverListener {
     await permit
   }
 
-  /** What an earlier run did with the files of its checkpoint is not known. */
-  addRestored(path: string): void {
-    this.files.set(path, { use: 'read', baseSize: 0, hasFailedRename: false })
+  /** Takes over the files of a checkpoint. One whose use was not observed may have been read. */
+  restore(paths: readonly string[], known: ReadonlyMap<string, ObservedFile>): void {
+    for (const path of paths)
+      this.files.set(path, known.get(path) ?? { use: 'read', baseSize: 0, hasFailedRename: false })
   }
 
   onCall([id = '', kind, subject = '', isOwnPort, program = '']: readonly string[]): void {
     const { view, kind: viewKind } = this.#open
     const path = subject.startsWith(this.#pathPrefix) ? subject.slice(this.#pathPrefix.length) : subject
     const resume = (): void => view.launcher.send(['resume', id])
-    this.#hasEnded = false
     if (kind === 'unlock') return this.#permits.unlock(path)
     // A failed refresh means that the launcher or the job has ended, which the run reports.
     if (kind === 'lock') return void this.#lock(path).then(resume, () => this.#restart())
@@ -73,11 +73,10 @@ export class Observation implements ObserverListener {
   }
 
   onReport(report: string): void {
-    this.#hasEnded = true
     for (const [path, file] of parseAccesses(report, this.#pathPrefix, this.#open.tracesReads)) {
-      // After exit code 85 the command goes on with the files that it has written.
+      // After a checkpoint the command goes on with the files that it has written.
       const first = this.files.get(path) ?? file
-      this.files.set(path, first.use === 'appended' ? { ...first, use: file.use } : first)
+      this.files.set(path, first.use === 'appended' && file.use !== 'unknown' ? { ...first, use: file.use } : first)
     }
   }
 
@@ -85,14 +84,14 @@ export class Observation implements ObserverListener {
     // Each slot has its own caches, so their locks protect nothing that is shared.
     if (isWithin(path, this.#layout.caches)) return
     const isBehind = await this.#permits.ask({ kind: 'lock', path })
-    if (!isBehind || this.#hasEnded) return
+    if (!isBehind || this.hasEnded) return
     const { view } = this.#open
     if (view.refresh !== undefined) await view.refresh()
     else if (this.#mayRestart && !this.hasActedOutside) this.#restart()
   }
 
   #restart(): void {
-    if (this.#hasEnded) return
+    if (this.hasEnded) return
     this.needsNewView = true
     this.#open.view.launcher.send(['signal', 'KILL'])
   }

@@ -321,16 +321,18 @@ sub report {
   my @written = grep { $files{$_}{calls} ne 'r' } keys %files;
   $files{$_}{calls} =~ s/d/m/ for grep { $files{$_}{calls} =~ /d/ && !-d } @written;
   my @fields = map { ($_, join ' ', @{ $files{$_} }{qw(calls before)}, $files{$_}{base} // -1) } @written;
-  %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
   tell_worker('u', @fields);
 }
 
-# The launcher sends the id of a call that may go on, or 0 when the command has ended. Returns false once it has exited.
+# The launcher sends the id of a call that may go on, 1 for a report, or 0 for the last one of a command.
+# Returns false once it has exited.
 sub serve_launcher {
   sysread($launcher, my $bytes, 8) or return 0;
   my $id = unpack 'Q', $bytes;
-  if (!$id) {
+  if ($id <= 1) {
     report();
+    return 1 if $id == 1;
+    %$_ = () for \(%files, %unrecorded, %locks, %waiting, %permitted, %own_sockets, %watches);
   } elsif (my $on_permit = delete $waiting{$id}) {
     $on_permit->();
     resume($id);

@@ -1,5 +1,6 @@
 import { mkdtempSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { tryLstat } from '../../../fs/entries.ts'
 import { MISSING_FILE, type PathAccess } from '../../../model/command.ts'
 import type { RunGate } from '../../../model/task.ts'
 import { gpuSelection } from '../../../runtime/gpus/injection.ts'
@@ -8,7 +9,7 @@ import { isWithin } from '../../../runtime/host/machine-programs.ts'
 import { CallerView } from '../caller/caller-view.ts'
 import { CallerVerdicts } from '../caller/verdict.ts'
 import { ChangeSet } from '../change-set.ts'
-import { copyFiles, type CheckpointedFiles } from '../checkpoints/state.ts'
+import { type CheckpointedFiles, copyFiles, placeFiles } from '../checkpoints/state.ts'
 import { type AttemptOutcome, captureOutput, type CommandAttempt, voidOutcome } from '../slot.ts'
 import { envAssignments, type SlotContext, SlotView } from '../slot-view.ts'
 import { listNames, listTree, portableVersion, removeEntry } from '../../shared/tree.ts'
@@ -104,26 +105,17 @@ export class PersistentSlot {
   }
 
   async #run(attempt: CommandAttempt, batch: CallBatch): Promise<RequestOutcome> {
-    const { content, inputs, signal, gate, memory, checkpoints } = attempt
+    const { content, signal, gate, memory, checkpoints } = attempt
     const { output, print } = captureOutput(attempt)
     const stateDir = this.#stateDir ?? ''
+    const earlier = this.#warm
     // first, because the process must be alive when it gets the request
-    await checkpoints?.checkpointer.restore(stateDir, async files => await copyFiles(files, stateDir), print)
-    const warm = this.#warm
-    const isFresh = warm?.view instanceof CallerView ? await warm.view.catchUp(inputs) : true
-    const isUsable =
-      warm?.process.isAlive === true &&
-      isFresh &&
-      warm.entryCount >= inputs.entries.length &&
-      batch.retired?.includes(warm.process.id) !== true
-    const { process, view, dir } = isUsable ? warm : await this.#start(attempt)
+    await checkpoints?.checkpointer.restore(stateDir, async saved => await this.#restore(saved, attempt), print)
+    const { process, view, dir } = await this.#usableProcess(attempt, batch, this.#warm !== earlier)
     const [startedAt, begunAt] = [Date.now(), performance.now()]
     const start = async (inner: RunGate): Promise<BatchEnd> =>
       await process.request(batch, { signal, gate: inner, memory, onOutput: print })
-    const state = (): CheckpointedFiles => ({
-      files: listTree(stateDir, ''),
-      omitted: view.written().find(({ stats }) => !stats.isDirectory())?.path
-    })
+    const state = (): CheckpointedFiles => ({ files: listTree(stateDir, ''), outputs: view.written() })
     const ending = await (checkpoints === undefined
       ? start(gate)
       : checkpoints.checkpointer.run({
@@ -166,6 +158,36 @@ export class PersistentSlot {
       accesses: this.#accesses(paths),
       ...end
     }
+  }
+
+  /** @param hasOutputs its view holds the outputs of a checkpoint, so it must not be replaced */
+  async #usableProcess(attempt: CommandAttempt, batch: CallBatch, hasOutputs: boolean): Promise<Warm> {
+    const { inputs } = attempt
+    const warm = this.#warm
+    if (hasOutputs && warm !== undefined) return warm
+    const isFresh = warm?.view instanceof CallerView ? await warm.view.catchUp(inputs) : true
+    const isUsable =
+      warm?.process.isAlive === true &&
+      isFresh &&
+      warm.entryCount >= inputs.entries.length &&
+      batch.retired?.includes(warm.process.id) !== true
+    return isUsable ? warm : await this.#start(attempt)
+  }
+
+  /** Resolves with the reason if the checkpoint cannot be used. */
+  async #restore({ files, outputs }: CheckpointedFiles, attempt: CommandAttempt): Promise<string | undefined> {
+    const written = outputs.filter(({ stats }) => !stats.isDirectory())
+    // Without a view the files are the real ones, which others may have written since.
+    const taken = this.#context.viewKind === 'in-place' ? written.find(({ path }) => tryLstat(path)) : undefined
+    if (taken !== undefined) return `it has its own version of ${taken.path}`
+    await copyFiles(files, this.#stateDir ?? '')
+    if (written.length === 0) return undefined
+    const { view, dir } = await this.#start(attempt)
+    const copy = join(dir, 'outputs')
+    await copyFiles(outputs, copy)
+    await placeFiles(view, dir, listTree(copy, ''))
+    removeEntry(copy)
+    return undefined
   }
 
   async #start({ inputs, pool }: CommandAttempt): Promise<Warm> {
