@@ -37,7 +37,8 @@ export function nextMachineLines({
     `  echo ${code} | nightshift join -`,
     `  (for ${formatDuration(endsAt - Date.now())}, on as many machines as you like; ` +
       '"nightshift join --new" prints another)',
-    '  While it runs your commands it can read your files, except well-known credentials; "map --share project" narrows that.'
+    '  While it runs your commands it can read your files, except well-known credentials; ' +
+      '"map --share project" narrows that.'
   ]
 }
 

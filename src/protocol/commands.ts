@@ -254,7 +254,7 @@ export type WorkerJobMessage =
     }
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'released'; readonly slot: number }
-  /** answered with `permit` or `cancel`, and sent again after a disconnection. `run` identifies one run of the command */
+  /** answered with `permit` or `cancel`, and sent again after a disconnection. `run` identifies the attempt */
   | {
       readonly type: 'intent'
       readonly seq: number

@@ -214,7 +214,7 @@ export class Committer {
     const first =
       !isRead && head?.stamp === stampOf(current) ? { ...head, content: { file: path, start: 0, size } } : undefined
     const parts = first === undefined ? writes : [first, ...writes].sort(inOrder)
-    // A running command that has found the file empty must go on seeing it so, or it would add a second header unnoticed.
+    // A running command that has found the file empty must go on seeing it so, or a second header goes unnoticed.
     const isInPlace = first === undefined ? !(isRead && current?.size === 0) : first === parts[0]
     const contentOf = ({ content }: Pick<DeferredWrite, 'content'>): DeferredWrite['content'] => content
     return {

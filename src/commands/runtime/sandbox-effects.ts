@@ -68,8 +68,8 @@ function freeBytes(path: string): number {
 }
 
 /**
- * Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. It takes two
- * of three signs to conclude that: the command has failed, has printed the error, or was observed to try such a thing.
+ * Without root an overlay can neither rename a lower directory nor copy up a file of another user or group. It takes
+ * two of three signs to conclude that: the command has failed, has printed the error, or was observed to try it.
  */
 export function hasMetOverlayLimit(
   { exitCode }: Exit,

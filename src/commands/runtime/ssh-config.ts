@@ -9,8 +9,8 @@ const SYSTEM_CONFIG = '/etc/ssh/ssh_config'
 const WRITABLE_BY_OTHERS = 0o022
 
 /**
- * OpenSSH refuses a configuration file that belongs to neither root nor the user, and in a sandbox root's files belong to
- * `nobody`. This copies those that it would accept outside into `dir`, and returns the mounts that put them in place.
+ * OpenSSH refuses a configuration file that belongs to neither root nor the user, and in a sandbox root's files belong
+ * to `nobody`. This copies those that it would accept outside into `dir`, and returns their mounts.
  */
 export function sshConfigMounts(dir: string): Map<string, string> {
   const mounts = new Map<string, string>()

@@ -51,7 +51,7 @@ export const AUDIT_ARCH = process.platform === 'linux' ? AUDIT_ARCHES[process.ar
 
 export const SYSCALLS: Partial<Record<SyscallName, number>> = Object.fromEntries(
   Object.entries(AUDIT_ARCH === undefined ? {} : NUMBERS).flatMap(([name, numbers]) => {
-    const number = (numbers as number[])[process.arch === 'x64' ? 0 : 1]
+    const number = numbers[process.arch === 'x64' ? 0 : 1]
     return number === undefined ? [] : [[name, number]]
   })
 )

@@ -5,7 +5,7 @@ import type { WorkerJobMessage } from '../../protocol/commands.ts'
 import type { CommandTable } from './job-state.ts'
 import type { CommandTask, JobMachine } from './task.ts'
 
-export type IntentMessage = Extract<WorkerJobMessage, { type: 'intent' }>
+type IntentMessage = Extract<WorkerJobMessage, { type: 'intent' }>
 
 /** Permits what a command is about to do, or else ends that run of it. */
 export function decideIntent(job: CommandTable, machine: JobMachine, { seq, id, run, intent }: IntentMessage): void {

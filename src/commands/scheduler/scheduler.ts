@@ -1,11 +1,17 @@
-import { type CommandSpec, type CommandJobSpec, type CommandResult, isTrial } from '../../model/command.ts'
-import type { RunProgress } from '../../protocol/commands.ts'
+import {
+  type CommandJobSpec,
+  type CommandResult,
+  type CommandSpec,
+  isTrial,
+  type LostTime
+} from '../../model/command.ts'
+import type { RunProgress, WorkerJobMessage } from '../../protocol/commands.ts'
 import { MAX_SMALL_POOL } from '../../coordinator/scheduling/pool-scans.ts'
 import { Adoption, type SavedMachine } from './adoption.ts'
 import { CommandTable, type SchedulerEffect } from './job-state.ts'
 import type { Losses } from './losses.ts'
 import { judge } from './outcomes.ts'
-import { decideIntent, type IntentMessage } from './permits.ts'
+import { decideIntent } from './permits.ts'
 import { isEligibleFor, queueDepth, slotQuotas } from './placement.ts'
 import { RelativeTimeout } from './relative-timeout.ts'
 import { hasVisibleChanges } from './results.ts'
@@ -20,6 +26,18 @@ const MAX_CALLER_ABSENCE_MS = 15_000
 const BUSY_MS = 30_000
 /** Weight of the latest run time in a machine's mean. */
 const SMOOTHING = 0.2
+
+export interface EarlierProgress {
+  readonly machines: readonly SavedMachine[]
+  readonly lost: readonly LostTime[]
+  readonly outsideRuns: readonly { readonly seq: number; readonly run: string }[]
+}
+
+/** The messages of a worker that concern only the scheduler. */
+type WorkerReport = Extract<
+  WorkerJobMessage,
+  { type: 'released' | 'intent' | 'unlocked' | 'cut-off' | 'returned' | 'progress' | 'lost' }
+>
 
 /**
  * Decides where the commands of one job run, and which attempt counts. It does no I/O: the other methods record what
@@ -98,17 +116,30 @@ export class CommandScheduler {
     for (const machine of this.machines) this.#job.recall(machine, [...machine.assigned.keys()])
   }
 
-  intent(machine: JobMachine, message: IntentMessage): void {
-    decideIntent(this.#job, machine, message)
+  handle(machine: JobMachine, message: WorkerReport, now: number): void {
+    switch (message.type) {
+      case 'released':
+        return void machine.revoked.delete(message.slot)
+      case 'intent':
+        return decideIntent(this.#job, machine, message)
+      case 'unlocked':
+        return this.#job.locks.release(message.path, message.seq)
+      case 'cut-off':
+        return machine.recordCutOff(message.seq, message.ranMs)
+      case 'returned':
+        return this.returned(machine, message.seqs, message.wasAttempt)
+      case 'progress':
+        return this.progress(machine, message.running, message.blocked, now)
+      case 'lost':
+        return this.losses.add(machine.offer.name, message.cause, message.ms)
+    }
   }
 
-  unlocked(seq: number, path: string): void {
-    this.#job.locks.release(path, seq)
-  }
-
-  /** Counts a run of the job's earlier incarnation. */
-  restoreOutsideRun(seq: number, run: string): void {
-    this.#job.outsideRuns.add(seq, run)
+  /** Continues the job's earlier incarnation. Call it before `submit`. */
+  reopen({ machines, lost, outsideRuns }: EarlierProgress, now: number): void {
+    for (const { seq, run } of outsideRuns) this.#job.outsideRuns.add(seq, run)
+    for (const machine of machines) this.restore(machine, now)
+    for (const { machine, cause, ms, attempts } of lost) this.losses.add(machine, cause, ms, attempts)
   }
 
   /** Like `cancel` for all commands, but running ones get SIGINT first. */

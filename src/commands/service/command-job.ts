@@ -1,5 +1,3 @@
-import { setTimeout as delay } from 'node:timers/promises'
-import { deadline } from '../../util/deadline.ts'
 import type { SchedulerEffect } from '../scheduler/job-state.ts'
 import { offerForJob, whatReleaseLacks } from '../scheduler/placement.ts'
 import { CommandScheduler } from '../scheduler/scheduler.ts'
@@ -28,6 +26,7 @@ import {
 import { blobsOf, EventQueue } from './event-queue.ts'
 import { type JobScratch, withDigest } from './job-directory.ts'
 import { JobMember } from './job-member.ts'
+import { JobMembers } from './job-members.ts'
 import type { JobRecorder } from './job-recorder.ts'
 import type { PersistentJob } from './persistent/persistent-job.ts'
 import type { FileSource } from './project-files.ts'
@@ -37,7 +36,6 @@ import type { WorkerLink, WorkerLinks } from './worker-links.ts'
 /** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
 const RECONNECTION_MS = 15_000
 const SAVE_INTERVAL_MS = 1000
-const INTERRUPT_POLL_MS = 20
 
 type EndEvent = Extract<CommandEvent, { type: 'end' }>
 
@@ -60,8 +58,7 @@ export class RunningCommandJob {
   readonly #recorder: JobRecorder
   readonly #links: WorkerLinks
   readonly #remote: RemoteFiles
-  readonly #members = new Map<ChannelToWorker, JobMember>()
-  readonly #memberOf = new Map<JobMachine, JobMember>()
+  readonly #members = new JobMembers()
   readonly #createdAt = Date.now()
   /** the commands whose current run is a trial, which the job's record leaves out */
   readonly #trials = new Set<number>()
@@ -148,8 +145,7 @@ export class RunningCommandJob {
     this.#phase = 'interrupted'
     this.#scheduler.interrupt()
     this.#planSoon()
-    const timeout = deadline(2 * INTERRUPT_GRACE_MS)
-    while (!timeout.aborted && this.machines.some(({ assigned }) => assigned.size > 0)) await delay(INTERRUPT_POLL_MS)
+    await this.#members.untilIdle(2 * INTERRUPT_GRACE_MS)
   }
 
   async *read(signal: AbortSignal): AsyncGenerator<string> {
@@ -200,7 +196,7 @@ export class RunningCommandJob {
   }
 
   filesFor(peer: string): FileSource | undefined {
-    const machine = [...this.#memberOf.keys()].find(candidate => candidate.peer === peer)
+    const machine = this.#members.ofPeer(peer)?.[1].machine
     return machine && this.#remote.sourceFor(machine)
   }
 
@@ -210,15 +206,14 @@ export class RunningCommandJob {
 
   /** Asks the workers for what their commands have printed so far. */
   async runningOutput(): Promise<RunningOutput[]> {
-    const answers = await Promise.all([...this.#members.values()].map(async member => await member.runningOutput()))
-    return answers.flat().sort((a, b) => a.seq - b.seq)
+    return await this.#members.runningOutput()
   }
 
   /** Follows the workers that have come, gone or changed their offer. */
   syncWorkers(): void {
     if (this.hasEnded) return
     const usable = new Map(this.#links.usable.map(link => [link.channel, link]))
-    for (const channel of new Set([...this.#members.keys(), ...usable.keys()]))
+    for (const channel of new Set([...this.#members.channels, ...usable.keys()]))
       this.syncWorker(channel, usable.get(channel))
     this.#planSoon()
   }
@@ -231,20 +226,16 @@ export class RunningCommandJob {
       if (link !== undefined) this.#join(link)
     } else if (link !== undefined) member.machine.offer = offerForJob(link.offer, this.spec)
     else {
-      this.#memberOf.delete(member.machine)
-      this.#members.delete(channel)
-      member.close()
+      this.#members.remove(channel)
       this.#scheduler.leave(member.machine, Date.now())
     }
     this.#planSoon()
   }
 
   #restore(): void {
-    const { machines, lost, outsideRuns } = this.#directory.loadProgress()
-    for (const { seq, run } of outsideRuns) this.#scheduler.restoreOutsideRun(seq, run)
-    for (const machine of machines) this.#scheduler.restore(machine, this.#createdAt)
-    for (const { machine, cause, ms, attempts } of lost) this.#scheduler.losses.add(machine, cause, ms, attempts)
-    this.#awaitedCaller = machines.find(({ isLocal }) => isLocal)?.peer
+    const progress = this.#directory.loadProgress()
+    this.#scheduler.reopen(progress, this.#createdAt)
+    this.#awaitedCaller = progress.machines.find(({ isLocal }) => isLocal)?.peer
   }
 
   #saveProgress(): void {
@@ -262,12 +253,12 @@ export class RunningCommandJob {
     // A result that missed a file is repeated on the caller's machine, so that one has to be back first.
     if (this.#isReconnecting && (this.#awaitedCaller ?? peer) !== peer) return
     // a worker's new stream may open before the end of its old one is noticed
-    for (const [old, { machine }] of this.#members) if (machine.peer === peer) this.syncWorker(old, undefined)
+    const [old] = this.#members.ofPeer(peer) ?? []
+    if (old !== undefined) this.syncWorker(old, undefined)
     const offer = offerForJob(general, this.spec)
     const to = forJob<CoordinatorJobMessage>(channel, this.#recorder.record.id)
     const member = new JobMember(this.#scheduler.join(peer, offer, Date.now()), to)
-    this.#members.set(channel, member)
-    this.#memberOf.set(member.machine, member)
+    this.#members.add(channel, member)
     this.#remote.expect(member)
     const lack = whatReleaseLacks(offer, this.spec)
     if (lack !== undefined) return this.#refuse(member, `${lack}; upgrade Nightshift there`)
@@ -304,25 +295,6 @@ export class RunningCommandJob {
       case 'refused':
         this.#refuse(member, message.reason)
         break
-      case 'released':
-        machine.revoked.delete(message.slot)
-        break
-      case 'intent':
-        this.#scheduler.intent(machine, message)
-        break
-      case 'unlocked':
-        this.#scheduler.unlocked(message.seq, message.path)
-        break
-      case 'cut-off':
-        return machine.recordCutOff(message.seq, message.ranMs)
-      case 'returned':
-        this.#scheduler.returned(machine, message.seqs, message.wasAttempt)
-        break
-      case 'progress':
-        this.#scheduler.progress(machine, message.running, message.blocked, Date.now())
-        break
-      case 'lost':
-        return this.#scheduler.losses.add(machine.offer.name, message.cause, message.ms)
       case 'result':
         this.#takeResult(member, message.result, message.busyMs)
         break
@@ -340,6 +312,8 @@ export class RunningCommandJob {
         return this.events.push(message)
       case 'output':
         return this.events.push(message)
+      default:
+        this.#scheduler.handle(machine, message, Date.now())
     }
     this.#planSoon()
   }
@@ -445,7 +419,7 @@ export class RunningCommandJob {
   }
 
   #send(machine: JobMachine, message: SchedulingMessage): void {
-    const member = this.#memberOf.get(machine)
+    const member = this.#members.of(machine)
     // a message that was planned for an earlier connection is void
     if (member === undefined || machine.state !== 'ready') return
     if (machine.isLocal) return member.to.send(message)
@@ -458,16 +432,14 @@ export class RunningCommandJob {
   #stop(): void {
     this.#remote.close()
     clearTimeout(this.#delay)
-    for (const member of this.#members.values()) member.close()
-    this.#members.clear()
-    this.#memberOf.clear()
+    this.#members.close()
   }
 
   #end(state: EndEvent['state'], error?: EndEvent['error']): void {
     this.#phase = 'ended'
     const keepsResults = this.#directory.key !== undefined && this.events.unacknowledged > 0
     if (keepsResults) this.#saveProgress()
-    for (const { to } of this.#members.values()) to.send({ type: 'close', keepsResults })
+    this.#members.sendToAll({ type: 'close', keepsResults })
     this.#stop()
     if (!keepsResults) this.#release()
     this.#announceDropped()

@@ -2,14 +2,13 @@ import { hash, randomUUID } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { syncPathsNow } from '../../fs/sync.ts'
-import type { SavedMachine } from '../scheduler/adoption.ts'
 import type { SchedulerEffect } from '../scheduler/job-state.ts'
 import { contentsOf } from '../scheduler/results.ts'
 import { tryStat } from '../../fs/entries.ts'
 import type { CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
 import { errorMessage } from '../../model/errors.ts'
-import type { LostTime } from '../../model/lost-time.ts'
 import { type BlobPart, checkpointName, type HeldCommand } from '../../protocol/commands.ts'
+import type { EarlierProgress } from '../scheduler/scheduler.ts'
 import { removeEntry } from '../shared/tree.ts'
 import { tryReadJson } from '../../util/try-read.ts'
 import { blobsOf } from './event-queue.ts'
@@ -27,10 +26,7 @@ interface Identity {
 type Start = HeldCommand & { readonly peer: string; readonly run: string }
 
 /** It may be a few seconds old, or missing: that costs a second copy of a command, never a second result. */
-export interface SavedProgress {
-  readonly machines: readonly SavedMachine[]
-  readonly lost: readonly LostTime[]
-}
+type SavedProgress = Omit<EarlierProgress, 'outsideRuns'>
 
 /** A command's files are left out, because a client that starts again may list them differently. */
 export function withDigest(command: CommandSpec): CommandSpec {
@@ -124,7 +120,7 @@ export class JobScratch {
   }
 
   /** The saved progress, in which each machine also holds the commands of `recordStarts`. */
-  loadProgress(): SavedProgress & { readonly outsideRuns: readonly Start[] } {
+  loadProgress(): EarlierProgress {
     const { machines = [], lost = [] } = this.read<SavedProgress>(PROGRESS) ?? {}
     const byPeer = new Map(machines.map(machine => [machine.peer, machine]))
     const all = this.#loadStarts()

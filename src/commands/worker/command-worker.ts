@@ -209,7 +209,7 @@ export class CommandWorker implements CommandServer {
     return join(commandScratch(this.#host.dataDir), HELD_DIRECTORY)
   }
 
-  /** Takes over the core's verdict on the coordinator. Returns the reason if that is an old copy or a second process. */
+  /** Takes over the core's verdict on the coordinator. Returns the reason if it is stale. */
   #followAdmission(session: Session): string | undefined {
     const { peer, channel } = session
     const view = this.#host.state.coordinators.get(peer)

@@ -10,7 +10,7 @@ const SIGNAL_EXIT_BASE = 128
  */
 export const MAX_IDLE_EXITS = { app: 1, command: 10 } as const
 
-/** Decides when a task with checkpoints runs again. Apps, commands and calls differ only in how their state is copied. */
+/** Decides when a task with checkpoints runs again. Apps, commands and calls copy their state in their own ways. */
 export class CheckpointPolicy {
   readonly #maxIdleExits: number
   #idleExits = 0

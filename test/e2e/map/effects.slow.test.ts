@@ -18,7 +18,8 @@ beforeAll(async () => {
   writeFileSync(machines.path('server.py'), fixture('effect-server.py'))
   server = machines.start(`exec python3 server.py ${IS_ROOT ? '0.0.0.0' : '127.0.0.1'} socket`)
   port = Number(String(await once(server.stdout ?? server, 'data')))
-  await machines.up()
+  // With more slots here, no command would go to the second machine.
+  await machines.up('taskset -c 0,1')
 })
 afterAll(async () => {
   server.kill()
@@ -45,7 +46,6 @@ const oracle = new Map<string, Awaited<ReturnType<typeof run>>>()
 describe.each(['laptop', 'both'])('on %s', place => {
   beforeAll(async () => {
     if (place === 'laptop') return
-    await machines.output('nightshift config set slots 2')
     await machines.joinDesktop()
     await map(`N 'post {}; python3 -c "import logging"; sqlite3 -version; sleep 2' ::: 1 2 3 4`)
   })

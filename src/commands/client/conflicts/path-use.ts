@@ -44,7 +44,7 @@ export function repeatsHeader(first: string, second: string): boolean {
   return head !== undefined && [first, second].every(opening => headOf(`${opening}.`) === head)
 }
 
-/** For a second command that found the first one's lines there. A line that differs only in its numbers is no header. */
+/** For a second command that found the first one's lines there. A line that differs only in numbers is no header. */
 export function mayBeHeader(first: string, second: string): boolean {
   const shapeOf = (opening: string): string => /^.*/.exec(opening)?.[0].replaceAll(/\d+/g, '0') ?? ''
   return headOf(first) !== undefined && shapeOf(first) !== shapeOf(second)

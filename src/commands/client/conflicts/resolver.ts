@@ -167,7 +167,8 @@ export class ConflictResolver<C extends FilledCommand> {
     const edited = conflicts.find(({ path, conflict }) => conflict === 'edited' && earlier?.paths.has(path) === true)
     const overtaken = (earlier?.overtaken ?? 0) + Number(edited !== undefined)
     if (edited !== undefined && overtaken >= MAX_OVERTAKEN) {
-      const problem = `${list.root.display(edited.path)} was changed each time it ran; stop what writes there, or use --in-place`
+      const name = list.root.display(edited.path)
+      const problem = `${name} was changed each time it ran; stop what writes there, or use --in-place`
       return this.#session.lose(task, problem, ending)
     }
     for (const { path, conflict, access } of conflicts) {
