@@ -35,7 +35,16 @@ export function stampAt(path: string): Stamp {
 
 /** Whether `path` is `directory` or below it. Both are absolute and normalized. */
 export function containsPath(directory: string, path: string): boolean {
-  return path.startsWith(directory) && (directory === '/' || (path[directory.length] ?? '/') === '/')
+  return path.startsWith(directory) && (directory.endsWith('/') || (path[directory.length] ?? '/') === '/')
+}
+
+export function isWithin(path: string, directories: readonly string[]): boolean {
+  return directories.some(directory => containsPath(directory, path))
+}
+
+export function outermost(paths: readonly string[]): readonly string[] {
+  const all = [...new Set(paths)]
+  return all.filter(path => !all.some(other => other !== path && containsPath(other, path)))
 }
 
 /** `containsPath` for an untrusted path, treating equivalent spellings as equal. */

@@ -1,4 +1,7 @@
 import { readFile } from 'node:fs/promises'
+import { tryReadText } from '../util/try-read.ts'
+
+const MOUNT_TABLE = '/proc/self/mountinfo'
 
 export interface MountPoint {
   /** the mounted directory within its file system */
@@ -11,8 +14,16 @@ export interface MountPoint {
 }
 
 /** The mount table; empty except on Linux. */
-export async function readMounts(file = '/proc/self/mountinfo'): Promise<readonly MountPoint[]> {
-  const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n').filter(line => line !== '')
+export async function readMounts(file = MOUNT_TABLE): Promise<readonly MountPoint[]> {
+  return parseMounts(await readFile(file, 'utf8').catch(() => ''))
+}
+
+export function mountPoints(): readonly string[] {
+  return parseMounts(tryReadText(MOUNT_TABLE) ?? '').map(({ at }) => at)
+}
+
+function parseMounts(table: string): MountPoint[] {
+  const lines = table.split('\n').filter(line => line !== '')
   // each line has: id, parent, device, root, mount point, …, "-", type, source, options
   return lines.map(line => {
     const fields = line.split(' ')

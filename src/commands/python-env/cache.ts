@@ -1,9 +1,10 @@
 import { existsSync, mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { tryLstat } from '../../fs/entries.ts'
 import { removeTree } from '../../fs/remove-tree.ts'
 import { errorMessage } from '../../model/errors.ts'
 import { LIMITS } from '../../model/limits.ts'
-import { listNamesIfReadable, lstatIfExists, removeEntry } from '../shared/tree.ts'
+import { listNamesIfReadable, removeEntry } from '../shared/tree.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
 
 /** Written last, with the environment's size. Its modification time is the last use. */
@@ -81,7 +82,7 @@ export class VenvCache {
 
   /** Removes unfinished environments, and the least recently used ones beyond the limits. The latest always stays. */
   async #evict(): Promise<void> {
-    const usedAt = (key: string): number => lstatIfExists(this.#marker(key))?.mtimeMs ?? 0
+    const usedAt = (key: string): number => tryLstat(this.#marker(key))?.mtimeMs ?? 0
     let [count, bytes] = [0, 0]
     for (const key of listNamesIfReadable(this.#dir).sort((a, b) => usedAt(b) - usedAt(a))) {
       if (existsSync(this.#marker(key))) {
@@ -101,7 +102,7 @@ export class VenvCache {
 }
 
 async function treeBytes(path: string): Promise<number> {
-  const stats = lstatIfExists(path)
+  const stats = tryLstat(path)
   if (stats?.isDirectory() !== true) return stats?.size ?? 0
   await yieldIfBusy()
   let bytes = 0

@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
+import { isWithin } from '../../fs/entries.ts'
 import type { Variables } from '../../model/task.ts'
 import { lineage } from '../shared/tree.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 import { importedModules, readSourceText, shebangWords } from './source-text.ts'
 import { isExecutableFile } from './tools.ts'
 

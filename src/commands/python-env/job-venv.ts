@@ -1,13 +1,13 @@
 import { existsSync, mkdirSync, readFileSync, realpathSync, symlinkSync, unlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path'
+import { isWithin, tryLstat } from '../../fs/entries.ts'
 import { PYTHON_MOUNT_ROOT, type PythonInstallation, type PythonPackage } from '../../model/python-env.ts'
 import type { Variables } from '../../model/task.ts'
 import type { PythonRequest, SnapshotEntry } from '../../protocol/commands.ts'
 import { directoryEntries, type SourcedEntry, StagingArea } from '../runtime/staging-area.ts'
-import { lineage, listNamesIfReadable, lstatIfExists } from '../shared/tree.ts'
+import { lineage, listNamesIfReadable } from '../shared/tree.ts'
 import type { ViewLayout } from '../runtime/view.ts'
 import { yieldIfBusy } from '../../util/yield.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 import { redirectPrograms } from './detect.ts'
 import { visiblePackages } from './pins.ts'
 import { checkHardCodedPython, providePython, type PythonProvision } from './provide.ts'
@@ -171,7 +171,7 @@ export class JobVenv {
       for (const entry of listNamesIfReadable(target)) this.#link(join(target, entry), join(parent, entry))
     }
     mkdirSync(dirname(join(this.#venv, name)), { recursive: true })
-    return lstatIfExists(join(this.#venv, name)) === undefined
+    return tryLstat(join(this.#venv, name)) === undefined
   }
 
   /** Where commands find a source directory of the caller. Relative without a sandbox: each slot has its own copy. */

@@ -1,9 +1,9 @@
 // Packages that a build takes from the caller's installation, because no index is known to have them.
 import { chmod, copyFile, mkdir } from 'node:fs/promises'
 import { basename, dirname, join, relative } from 'node:path'
+import { isWithin } from '../../fs/entries.ts'
 import type { PythonPackage, PythonPin } from '../../model/python-env.ts'
 import type { OriginalPackage } from '../../protocol/commands.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 import { PackageFiles } from './package-files.ts'
 import { isLocalBuild } from './pins.ts'
 

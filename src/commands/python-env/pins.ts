@@ -1,7 +1,7 @@
 import { basename } from 'node:path'
+import { isWithin } from '../../fs/entries.ts'
 import type { PackageOrigin, PythonInstallation, PythonPackage, PythonPin } from '../../model/python-env.ts'
 import type { PythonRequest } from '../../protocol/commands.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 
 /** Most environments have them in some version, and few programs use them. */
 const INSTALLERS = ['pip', 'setuptools', 'wheel', 'uv', 'pkg-resources']

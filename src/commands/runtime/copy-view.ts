@@ -1,7 +1,8 @@
 import { accessSync, constants, lstatSync, mkdirSync, type Stats } from 'node:fs'
 import { basename, join } from 'node:path'
+import { isWithin, outermost, tryLstat } from '../../fs/entries.ts'
+import { isEnvironment } from '../../fs/project.ts'
 import { osPath } from '../../util/os-string.ts'
-import { isWithin, outermost } from '../../runtime/host/machine-programs.ts'
 import { type ChangeSet } from './change-set.ts'
 import { Launcher } from './launcher.ts'
 import { PrivateTemporaries } from './private-temporaries.ts'
@@ -11,13 +12,11 @@ import {
   entryAt,
   type FoundFile,
   isUntouched,
-  isVirtualEnv,
   lineage,
   listEntries,
   listNames,
   listNamesIfReadable,
   listTree,
-  lstatIfExists,
   makeAccessible,
   readTarget
 } from '../shared/tree.ts'
@@ -73,7 +72,7 @@ export class CopyView implements View {
     }
     // what the last command changed is copied again, and the client may have replaced or removed it since
     for (const { path, kind } of this.#baseline.values())
-      if (kind === 'file' && !this.#copy.staged.has(path) && lstatIfExists(path)?.isFile() !== true)
+      if (kind === 'file' && !this.#copy.staged.has(path) && tryLstat(path)?.isFile() !== true)
         this.#baseline.delete(path)
     const named = listEntries(paths, { cwd, hidden, isRecursive: true }).filter(({ path }) => isWithin(path, recorded))
     for (const entry of named) if (entry.kind === 'directory') this.#expand(this.#baseline, entry.path)
@@ -186,7 +185,7 @@ export class CopyView implements View {
     const seen = new Set<string>()
     let bytes = 0
     for (const path of queue) {
-      const stats = seen.has(path) ? undefined : lstatIfExists(path)
+      const stats = seen.has(path) ? undefined : tryLstat(path)
       const entry = stats && entryAt(path, stats)
       if (stats === undefined || entry === undefined || !baseline.has(path)) continue
       if (NEVER_COPIED.includes(basename(path)) || (entry.kind !== 'symlink' && !isReadable(path))) continue
@@ -194,7 +193,7 @@ export class CopyView implements View {
       else if (entry.kind !== 'directory') {
         bytes += stats.size
         baseline.set(path, entry)
-      } else if (!isVirtualEnv(path)) {
+      } else if (!isEnvironment(path)) {
         this.#expand(baseline, path)
         for (const child of this.#children(path)) queue.push(child)
       }

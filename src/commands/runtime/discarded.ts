@@ -1,6 +1,7 @@
 import { join } from 'node:path'
+import { tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
-import { listNamesIfReadable, lstatIfExists } from '../shared/tree.ts'
+import { listNamesIfReadable } from '../shared/tree.ts'
 
 const MAX_DISCARDED = 16
 /** File times come from a clock that lags by up to one tick of the kernel. */
@@ -14,7 +15,7 @@ const CLOCK_TICK_MS = 10
 export function reportDiscarded(upper: string, path: string, changes: ChangeSet, since?: number): void {
   for (const name of listNamesIfReadable(upper)) {
     if (changes.discarded.length >= MAX_DISCARDED) return
-    const stats = lstatIfExists(join(upper, name))
+    const stats = tryLstat(join(upper, name))
     if (stats === undefined) continue
     if (stats.isDirectory()) reportDiscarded(join(upper, name), join(path, name), changes, since)
     else if (since === undefined || (stats.size > 0 && stats.ctimeMs >= since - CLOCK_TICK_MS))

@@ -1,6 +1,6 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
+import { isWithin } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { reportDiscarded } from './discarded.ts'
 import type { Launcher } from './launcher.ts'

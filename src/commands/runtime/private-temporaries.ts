@@ -1,17 +1,9 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
+import { isWithin, tryLstat } from '../../fs/entries.ts'
 import type { ChangeSet } from './change-set.ts'
 import { directoryEntries, type SourcedEntry, StagingArea } from './staging-area.ts'
-import {
-  entryAt,
-  isUntouched,
-  lineage,
-  listNamesIfReadable,
-  listTree,
-  lstatIfExists,
-  makeAccessible
-} from '../shared/tree.ts'
+import { entryAt, isUntouched, lineage, listNamesIfReadable, listTree, makeAccessible } from '../shared/tree.ts'
 
 /** The user's first small files in a directory are copied, so that commands can write them. The rest is read-only. */
 const MAX_COPIED = { files: 100, bytes: 64 * 1024 } as const
@@ -49,7 +41,7 @@ export class PrivateTemporaries {
       if (!isWithin(directory, this.#targets) || this.#mountPoints.includes(directory)) continue
       let copies = 0
       for (const path of listNamesIfReadable(directory).map(name => join(directory, name))) {
-        const stats = directories.has(path) ? undefined : lstatIfExists(path)
+        const stats = directories.has(path) ? undefined : tryLstat(path)
         if (stats === undefined) continue
         const isOwnFile = stats.isFile() && stats.uid === process.getuid?.() && (stats.mode & 0o600) === 0o600
         const isCopied = isOwnFile && stats.size <= MAX_COPIED.bytes && copies++ < MAX_COPIED.files
@@ -65,7 +57,7 @@ export class PrivateTemporaries {
     const { dir, staged } = this.#area
     const visit = (directory: string): void => {
       for (const path of listNamesIfReadable(dir + directory).map(name => join(directory, name))) {
-        const [before, stats] = [staged.get(path), lstatIfExists(dir + path)]
+        const [before, stats] = [staged.get(path), tryLstat(dir + path)]
         if (stats === undefined) continue
         if (before?.entry.kind === 'directory' && stats.isDirectory()) visit(path)
         else if (before === undefined || !isUntouched(before.stats, stats)) {
@@ -79,6 +71,6 @@ export class PrivateTemporaries {
       }
     }
     for (const target of this.#targets) visit(target)
-    for (const path of staged.keys()) if (lstatIfExists(dir + path) === undefined) staged.delete(path)
+    for (const path of staged.keys()) if (tryLstat(dir + path) === undefined) staged.delete(path)
   }
 }

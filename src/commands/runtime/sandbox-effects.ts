@@ -1,9 +1,8 @@
 // Recognizes commands that went differently because they ran in a view, and says what to do.
 import { statfsSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { tryStat } from '../../fs/entries.ts'
+import { isWithin, tryStat } from '../../fs/entries.ts'
 import type { CommandFailure, CommandJobSpec } from '../../model/command.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 import { lineage } from '../shared/tree.ts'
 import type { ObservedFile } from './observer/file-accesses.ts'
 import type { OpenView } from './slot-view.ts'

@@ -1,8 +1,8 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { isWithin, outermost } from '../../runtime/host/machine-programs.ts'
+import { isWithin, outermost, tryLstat } from '../../fs/entries.ts'
 import { mayMount } from '../../runtime/sandbox/bubblewrap.ts'
-import { lineage, listNamesIfReadable, lstatIfExists, readTarget } from '../shared/tree.ts'
+import { lineage, listNamesIfReadable, readTarget } from '../shared/tree.ts'
 import type { ViewLayout } from './view.ts'
 
 /**
@@ -30,7 +30,7 @@ export function sandboxArgs(
   const rebuild = (directory: string): string[] =>
     listNamesIfReadable(directory).flatMap(name => {
       const path = join(directory, name)
-      if (lstatIfExists(path)?.isSymbolicLink() === true) return ['--symlink', readTarget(path), path]
+      if (tryLstat(path)?.isSymbolicLink() === true) return ['--symlink', readTarget(path), path]
       return existsSync(path) && !shared.includes(directory) ? ['--ro-bind-try', path, path] : []
     })
   return [
@@ -47,11 +47,4 @@ export function sandboxArgs(
     ...[...writableMounts].flatMap(([source, target]) => ['--bind', source, target]),
     ...rebuilt.flatMap(path => (isWithin(path, shared) ? [] : ['--remount-ro', path]))
   ]
-}
-
-/** Linux only. */
-export function mountPoints(): readonly string[] {
-  const unescape = (_: string, octal: string): string => String.fromCharCode(parseInt(octal, 8))
-  const lines = readFileSync('/proc/self/mountinfo', 'utf8').trim().split('\n')
-  return lines.map(line => (line.split(' ')[4] ?? '').replace(/\\([0-7]{3})/g, unescape))
 }

@@ -1,7 +1,8 @@
 import { lstatSync, type Stats } from 'node:fs'
+import { tryLstat } from '../../fs/entries.ts'
 import { osPath } from '../../util/os-string.ts'
 import { type ChangeSet, type Version } from './change-set.ts'
-import { listNames, lstatIfExists } from '../shared/tree.ts'
+import { listNames } from '../shared/tree.ts'
 
 /** What is below an upper layer. */
 export interface LowerLayer {
@@ -16,7 +17,7 @@ export interface LowerLayer {
 export function directoryLayer(prefixes: readonly string[], mountedAt: number): LowerLayer {
   const versions = (path: string): Version[] =>
     prefixes.flatMap(prefix => {
-      const stats = lstatIfExists(prefix + path)
+      const stats = tryLstat(prefix + path)
       return stats === undefined ? [] : { file: prefix + path, stats }
     })
   const names = (path: string): Set<string> =>

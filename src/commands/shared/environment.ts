@@ -1,9 +1,9 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
+import { isWithin, outermost } from '../../fs/entries.ts'
 import type { CommandJobSpec } from '../../model/command.ts'
 import type { Variables } from '../../model/task.ts'
 import { clusterDirectory, privateDirectories } from '../../util/paths.ts'
-import { isWithin, outermost } from '../../runtime/host/machine-programs.ts'
 import { threadCounts } from '../../runtime/task-layout.ts'
 import type { ViewLayout } from '../runtime/view.ts'
 

@@ -1,20 +1,11 @@
 import { createHash } from 'node:crypto'
-import {
-  chmodSync,
-  createReadStream,
-  lstatSync,
-  readdirSync,
-  readlinkSync,
-  rmdirSync,
-  type Stats,
-  unlinkSync
-} from 'node:fs'
+import { chmodSync, createReadStream, readdirSync, readlinkSync, rmdirSync, type Stats, unlinkSync } from 'node:fs'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
-import { tryStat } from '../../fs/entries.ts'
+import { isWithin, tryLstat, tryStat } from '../../fs/entries.ts'
+import { isEnvironment } from '../../fs/project.ts'
 import type { StdinPart } from '../../model/command.ts'
 import type { SnapshotEntry } from '../../protocol/commands.ts'
 import { decodeOsString, osPath } from '../../util/os-string.ts'
-import { isWithin } from '../../runtime/host/machine-programs.ts'
 
 // Metadata calls are synchronous here: a round trip through the thread pool costs ten times as much as the call.
 
@@ -34,16 +25,6 @@ export const MACHINE_DIRECTORIES = [
   '/nix',
   '/snap'
 ]
-
-export function lstatIfExists(path: string): Stats | undefined {
-  try {
-    return lstatSync(osPath(path), { throwIfNoEntry: false })
-  } catch (error) {
-    if (['ENOTDIR', 'ENAMETOOLONG', 'EACCES', 'ELOOP'].includes((error as NodeJS.ErrnoException).code ?? ''))
-      return undefined
-    throw error
-  }
-}
 
 export function listNames(directory: string): string[] {
   return readdirSync(osPath(directory), 'buffer').map(decodeOsString)
@@ -69,7 +50,7 @@ export interface FoundFile {
 export function listTree(directory: string, path: string): FoundFile[] {
   return listNamesIfReadable(directory).flatMap(name => {
     const file = `${directory}/${name}`
-    const stats = name === '__pycache__' ? undefined : lstatIfExists(file)
+    const stats = name === '__pycache__' ? undefined : tryLstat(file)
     if (stats === undefined) return []
     const found = { path: `${path}/${name}`, file, stats }
     if (stats.isDirectory()) return [found, ...listTree(file, found.path)]
@@ -95,7 +76,7 @@ export function makeAccessible(path: string, stats: Stats): void {
 }
 
 export function removeEntry(path: string): void {
-  const stats = lstatIfExists(path)
+  const stats = tryLstat(path)
   if (stats === undefined) return
   if (!stats.isDirectory()) return unlinkSync(osPath(path))
   makeAccessible(path, stats)
@@ -108,10 +89,6 @@ export function lineage(path: string): string[] {
   return path === '/' ? [] : [...lineage(dirname(path)), path]
 }
 
-export function isVirtualEnv(directory: string): boolean {
-  return ['pyvenv.cfg', 'conda-meta'].some(name => lstatIfExists(join(directory, name)) !== undefined)
-}
-
 /** Equal on two machines for a file that they share or have synchronized. */
 export function portableVersion(path: string): string | undefined {
   const stats = tryStat(path)
@@ -119,7 +96,7 @@ export function portableVersion(path: string): string | undefined {
 }
 
 /** Undefined for a missing path, a device, a socket or a FIFO. */
-export function entryAt(path: string, stats = lstatIfExists(path)): SnapshotEntry | undefined {
+export function entryAt(path: string, stats = tryLstat(path)): SnapshotEntry | undefined {
   if (stats === undefined) return undefined
   if (stats.isSymbolicLink()) return { kind: 'symlink', path, target: readTarget(path) }
   const { mtimeMs, ctimeMs, ino, size } = stats
@@ -149,7 +126,7 @@ export function listEntries(
     if (entries.has(path)) return entries.get(path)
     const entry = excluded.includes(path) ? undefined : entryAt(path)
     if (entry === undefined) return undefined
-    if (entry.kind === 'directory' && !isWithin(cwd, [path]) && isVirtualEnv(path)) return undefined
+    if (entry.kind === 'directory' && !isWithin(cwd, [path]) && isEnvironment(path)) return undefined
     if (entries.size === MAX_ENTRIES) throw new Error(`it names more than ${MAX_ENTRIES} files`)
     entries.set(path, entry)
     return entry

@@ -1,6 +1,7 @@
 import { existsSync, lstatSync, readdirSync, readlinkSync, realpathSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { isWithin } from '../../fs/entries.ts'
 import type { HostTask } from '../../model/task.ts'
 import {
   bubblewrapArgs,
@@ -15,7 +16,7 @@ import {
 import type { RunnerIsolation } from '../sandbox/isolation.ts'
 import type { Mount, TaskDirs } from '../task-dirs.ts'
 import { APP_DIR, SHARED_CACHE_DIR, USER_CACHE_DIR } from '../task-layout.ts'
-import { type FoundProgram, isWithin, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
+import { type FoundProgram, SYSTEM_PROGRAM_DIRS } from './machine-programs.ts'
 import type { ProgramCommand } from '../programs/program-run.ts'
 import type { GpuAccess } from '../../model/gpu.ts'
 import { gpuBindArgs, gpuEnvironment, gpuSelection } from '../gpus/injection.ts'

@@ -4,6 +4,7 @@ import { access, open, readdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { isWithin, outermost } from '../../fs/entries.ts'
 import type { MachineTools } from '../../model/machine-tools.ts'
 
 const run = promisify(execFile)
@@ -181,15 +182,6 @@ export class MachinePrograms {
 }
 
 /** Whether `path` equals or is inside one of the directories. */
-export function isWithin(path: string, dirs: readonly string[]): boolean {
-  return dirs.some(dir => path === dir || path.startsWith(dir.endsWith('/') ? dir : `${dir}/`))
-}
-
-export function outermost(paths: readonly string[]): readonly string[] {
-  const all = [...new Set(paths)]
-  return all.filter(path => !all.some(other => other !== path && isWithin(path, [other])))
-}
-
 async function shebangInterpreter(file: string): Promise<string | undefined> {
   const handle = await open(file, 'r')
   try {

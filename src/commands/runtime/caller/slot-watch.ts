@@ -1,6 +1,6 @@
+import { isWithin } from '../../../fs/entries.ts'
 import { refusalCode } from '../../../protocol/caller-files.ts'
 import { tryReadText } from '../../../util/try-read.ts'
-import { isWithin } from '../../../runtime/host/machine-programs.ts'
 import type { TreeChanges } from './tree.ts'
 
 /** Why an attempt on another machine may not have the result that it has on the caller's. */

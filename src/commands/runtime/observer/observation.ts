@@ -1,5 +1,5 @@
+import { isWithin } from '../../../fs/entries.ts'
 import type { Intent } from '../../../protocol/commands.ts'
-import { isWithin } from '../../../runtime/host/machine-programs.ts'
 import type { ObserverListener } from '../launcher.ts'
 import type { OpenView } from '../slot-view.ts'
 import type { ViewLayout } from '../view.ts'

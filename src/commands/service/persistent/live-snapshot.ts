@@ -1,6 +1,6 @@
 import { basename, dirname, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { tryLstat, tryStat } from '../../../fs/entries.ts'
+import { isWithin, tryLstat, tryStat } from '../../../fs/entries.ts'
 import { isEnvironment, projectFilter } from '../../../fs/project.ts'
 import { realLocation, RootedDir, type TreeEntry } from '../../../fs/rooted-dir.ts'
 import type { PathAccess } from '../../../model/command.ts'
@@ -9,7 +9,6 @@ import type { SnapshotEntry } from '../../../protocol/commands.ts'
 import { directoryEntries, isSameEntry } from '../../runtime/staging-area.ts'
 import { entryAt, listNamesIfReadable, MACHINE_DIRECTORIES, portableVersion } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
-import { isWithin } from '../../../runtime/host/machine-programs.ts'
 
 /** Scans of more files than this take at most a tenth of the coordinator's time. */
 const MAX_UNTHROTTLED_FILES = 100

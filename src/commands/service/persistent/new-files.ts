@@ -10,11 +10,11 @@ import {
   writeFileSync
 } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
-import { tryStat } from '../../../fs/entries.ts'
+import { tryLstat, tryStat } from '../../../fs/entries.ts'
 import type { ContentRef, PathChange } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import { LIMITS } from '../../../model/limits.ts'
-import { lstatIfExists, removeEntry } from '../../shared/tree.ts'
+import { removeEntry } from '../../shared/tree.ts'
 import { osPath } from '../../../util/os-string.ts'
 
 interface Place {
@@ -60,9 +60,9 @@ export function createNewFiles(changes: readonly PathChange[], place: Place): st
 }
 
 function isCreation(change: PathChange, path: string, hasView: boolean): boolean {
-  if (change.kind !== 'directory') return change.kind === 'file' && lstatIfExists(path) === undefined
+  if (change.kind !== 'directory') return change.kind === 'file' && tryLstat(path) === undefined
   // in a snapshot, every call makes the directory that earlier ones have made
-  return lstatIfExists(path) === undefined || (!hasView && tryStat(path)?.mode === (constants.S_IFDIR | change.mode))
+  return tryLstat(path) === undefined || (!hasView && tryStat(path)?.mode === (constants.S_IFDIR | change.mode))
 }
 
 /** In place, as the call would have. */

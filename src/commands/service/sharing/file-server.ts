@@ -14,6 +14,7 @@ import {
 } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
+import { mountPoints } from '../../../fs/mounts.ts'
 import type { CommandJobSpec } from '../../../model/command.ts'
 import {
   type FileBlock,
@@ -31,7 +32,6 @@ import {
 } from '../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../protocol/commands.ts'
 import { isMachineService } from '../../runtime/observer/addresses.ts'
-import { mountPoints } from '../../runtime/sandbox.ts'
 import { readTarget } from '../../shared/tree.ts'
 import { yieldIfBusy } from '../../../util/yield.ts'
 import { orUndefined } from '../../../util/fallible.ts'
