@@ -14,7 +14,8 @@ let server: ChildProcess
 let port: number
 beforeAll(async () => {
   machines = await UserMachines.make()
-  await machines.output(`mkdir -p bin template/project; echo 'exec curl -s -d "$1" $U' >bin/post; chmod +x bin/post`)
+  await machines.output(`mkdir -p bin template/project; echo 'exec curl -s -d "$1" $U' >bin/post
+    echo 'until [ $(curl -s $U | wc -l) -ge $1 ]; do sleep .2; done' >bin/await; chmod +x bin/*`)
   writeFileSync(machines.path('server.py'), fixture('effect-server.py'))
   server = machines.start(`exec python3 server.py ${IS_ROOT ? '0.0.0.0' : '127.0.0.1'} socket`)
   port = Number(String(await once(server.stdout ?? server, 'data')))
