@@ -65,14 +65,14 @@ it('shows each command what was written before it was submitted', async () => {
   expect(await onDesktop({ cwd }, 'cat edited')).toEqual(['NEW'])
 })
 
-it('runs a command again if a file is replaced between two of its reads', async () => {
+it('lets a command go on if a file is replaced between two of its reads', async () => {
   const cwd = await projectWith({ file: 'old' })
   const line = `cat file; touch ${signals}/read; until [ -e ${signals}/replaced ]; do sleep 0.1; done; cat file 2>&-; true`
   const job = await cluster.start({ cwd, placement: 'remote' }, shell(line), { close: false })
   await until(() => existsSync(join(signals, 'read')))
   await writeFile(join(cwd, 'file'), 'newer')
   await job.add([{ seq: 2, argv: ['touch', join(signals, 'replaced')] }])
-  expect((await job.done).results.map(outcomeOf)).toEqual(['newernewer', ''])
+  expect((await job.done).results.map(outcomeOf)).toEqual(['oldnewer', ''])
 })
 
 it('records the same changes as on the caller', async () => {
@@ -101,6 +101,48 @@ it('moves a command that touches a withheld file to the caller, although it igno
 
   expect(await onDesktop({ cwd, env: { NIGHTSHIFT_BASEFILES: '.env' } }, line)).toEqual(['100'])
   expect(await onDesktop({ cwd }, line, 'ls -A; test -s .env')).toEqual(['NEEDS_CALLER', '.env\n'])
+})
+
+it("answers as the caller's machine does about permissions, devices, inodes and blocks", async () => {
+  const files = { 'd/plain': 'x'.repeat(9000), 'd/program': '', 'd/closed': '', 'd/sparse': '' }
+  const [cwd, other] = [await projectWith(files), await projectWith(files)]
+  const lines = [cwd, other].flatMap(directory => {
+    execFileSync('sh', ['-c', 'chmod 755 d/program; chmod 044 d/closed; truncate -s 50M d/sparse'], { cwd: directory })
+    const questions = [
+      'find d -type f -executable',
+      'find d ! -readable',
+      'du -sxk d',
+      'find d -inum $(stat -c %i d/plain)',
+      'stat -f -c %b d'
+    ]
+    return questions.map(question => `cd ${directory}; ${question}`)
+  })
+  const { results } = await cluster.run({ cwd, inPlace: true, placement: 'local' }, shell(...lines))
+  expect(results.map(outcomeOf)).not.toContain('')
+  expect(await onDesktop({ cwd }, ...lines)).toEqual(results.map(outcomeOf))
+})
+
+it('moves a line whose pipeline has met an illegal instruction, without using a try', async () => {
+  const cwd = await projectWith({ sim: '[ $HOSTNAME = laptop ] || kill -ILL $$; echo right' })
+  const job = await cluster.start({ cwd, tries: 1 }, [], { close: false })
+  await until(() => job.events.some(event => event.type === 'status' && event.slots === 4))
+  await job.add(shell(...['', '; true', '', '; true'].map(rest => `bash sim | sort${rest}`)))
+  const done = await job.done
+  expect(done.results.map(outcomeOf)).toEqual(Array(4).fill('right\n'))
+  expect(noticesOf(done)).toEqual([expect.stringContaining('-march=native')])
+  expect(await onDesktop({}, 'false | true; echo ${PIPESTATUS[@]}; : word; echo $_; (exit 7); echo $?')).toEqual([
+    '1 0\nword\n7\n'
+  ])
+})
+
+it('sends a snapshot the files that were edited during the job', async () => {
+  const cwd = await projectWith({ settings: 'old' })
+  const spec = { cwd, placement: 'remote', env: { NIGHTSHIFT_SHARE: 'snapshot' } } as const
+  const job = await cluster.start(spec, shell('cat settings; sleep 2'), { close: false, snapshot: ['settings'] })
+  await until(() => job.events.some(({ type }) => type === 'result'))
+  await writeFile(join(cwd, 'settings'), 'new')
+  await job.add([{ seq: 2, argv: ['cat', 'settings'] }])
+  expect((await job.done).results.map(outcomeOf)).toEqual(['old', 'new'])
 })
 
 it('moves a command that opens a FIFO, and one that leaves a narrow scope', async () => {

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { isWithin } from '../../../fs/entries.ts'
 import { refusalCode } from '../../../protocol/caller-files.ts'
 import { tryReadText } from '../../../util/try-read.ts'
@@ -65,5 +66,6 @@ export function watchesOf(pid: number, byLauncher: ReadonlyMap<number, SlotWatch
     const watch = byLauncher.get(at)
     if (watch !== undefined) return [watch]
   }
-  return [...byLauncher.values()]
+  // The request of a process that has been killed since is no reason to end the commands of other slots.
+  return pid > 0 && !existsSync(`/proc/${pid}`) ? [] : [...byLauncher.values()]
 }
