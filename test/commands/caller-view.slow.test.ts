@@ -106,6 +106,7 @@ it('moves a command that touches a withheld file to the caller, although it igno
 it("answers as the caller's machine does about permissions, devices, inodes and blocks", async () => {
   const files = { 'd/plain': 'x'.repeat(9000), 'd/program': '', 'd/closed': '', 'd/sparse': '' }
   const [cwd, other] = [await projectWith(files), await projectWith(files)]
+  await chmod(cluster.root, 0o755)
   const lines = [cwd, other].flatMap(directory => {
     execFileSync('sh', ['-c', 'chmod 755 d/program; chmod 044 d/closed; truncate -s 50M d/sparse'], { cwd: directory })
     const questions = [

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, rename, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { CommandResult, RunningOutput } from '../../src/model/command.ts'
@@ -218,4 +218,23 @@ it('names the files of a command that timed out, and keeps its output', async ()
   const { results } = await cluster.run({ timeoutMs: 1000, tries: 1 }, shell('echo start | tee a.log; sleep 60'))
   expect(results).toMatchObject([{ failure: { code: 'TIMEOUT' }, discarded: ['a.log'], changes: [] }])
   expect(text(results[0]?.stdout)).toBe('start\n')
+})
+
+it('takes no commands from an old copy of the coordinator', async () => {
+  const { dataDir } = cluster.coordinator
+  await cluster.coordinator.stop('SIGTERM')
+  await cp(dataDir, `${dataDir}.old`, { recursive: true })
+  await cluster.startCoordinator()
+  await bothWorkers()
+  await cluster.coordinator.stop('SIGTERM')
+  await rm(dataDir, { recursive: true })
+  await rename(`${dataDir}.old`, dataDir)
+  await cluster.startCoordinator()
+  const refusal = { reason: expect.stringContaining('TWO_COORDINATORS') }
+  await vi.waitFor(async () => {
+    expect(await cluster.api.call('GET', `${ROUTES}/capacity`)).toMatchObject({
+      machines: [],
+      unsupported: [refusal, refusal]
+    })
+  }, PATIENCE)
 })

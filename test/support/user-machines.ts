@@ -26,6 +26,8 @@ interface Placement {
 interface Setup extends Placement {
   /** the directory of an installed package; default: the checkout */
   readonly installation?: string
+  /** under root; default: `nobody`, who seems to own root's files in a sandbox */
+  readonly user?: { readonly uid: number; readonly gid: number }
 }
 
 interface ShellOptions {
@@ -58,6 +60,9 @@ function bareSystem(): string[] {
  * `laptop` nor its /tmp. Under root, each also has a network namespace.
  */
 export class UserMachines {
+  /** under root: a script that runs as root before each one on `laptop`, in its mount namespace */
+  laptopMounts = 'true'
+  #user = { uid: NOBODY, gid: NOBODY }
   readonly #dir: string
   readonly #installation: string
   readonly #internet: Internet | undefined
@@ -71,7 +76,7 @@ export class UserMachines {
   }
 
   /** Starts no node. `placement` applies to `laptop` and `desktop`, and needs root. */
-  static async make({ installation = REPOSITORY, ...placement }: Setup = {}): Promise<UserMachines> {
+  static async make({ installation = REPOSITORY, user, ...placement }: Setup = {}): Promise<UserMachines> {
     // not in /tmp, which commands get a private copy of
     const dir = await mkdtemp(join(IS_ROOT ? '/home' : homedir(), 'nightshift-test-'))
     await chmod(dir, 0o755)
@@ -83,6 +88,7 @@ export class UserMachines {
     // distributions let everyone open /dev/fuse, but containers and minimal images do not
     execFileSync('mknod', ['--mode', '666', join(dir, 'fuse'), 'c', '10', '229'])
     const machines = new UserMachines(dir, installation, await Internet.make())
+    machines.#user = user ?? machines.#user
     for (const name of MACHINES) await machines.addMachine(name, placement)
     return machines
   }
@@ -97,7 +103,7 @@ export class UserMachines {
   async addMachine(name: Machine, { behindNat = false }: Placement = {}): Promise<void> {
     const { internet } = this
     await mkdir(join(this.#dir, name), { recursive: true })
-    await chown(join(this.#dir, name), NOBODY, NOBODY)
+    await chown(join(this.#dir, name), this.#user.uid, this.#user.gid)
     const last = this.#connected.push(name)
     await (behindNat ? internet.hidden(name, last) : internet.host(name, last))
   }
@@ -105,7 +111,7 @@ export class UserMachines {
   /** Adds another person's machine with a delegated cgroup. Needs root. */
   async addContributor(name: Contributor, placement: Placement = {}): Promise<void> {
     await this.addMachine(name, placement)
-    this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, NOBODY))
+    this.#contributors.set(name, await delegateCgroups(`${basename(this.#dir)}-${name}`, this.#user.uid))
   }
 
   /** The public address that a machine, or its router, was given. */
@@ -131,7 +137,7 @@ export class UserMachines {
   start(script: string, { cwd = '.', on = 'laptop', isBare = false }: ShellOptions = {}): ChildProcess {
     const home = join(this.#dir, on)
     // `ip netns exec` has its own mount namespace. The checkout may be below a directory that only root can enter.
-    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && mount --bind ${this.#dir}/fuse /dev/fuse && exec setpriv --reuid ${NOBODY} --regid ${NOBODY} --clear-groups "$@"`
+    const dropRoot = `mount --rbind "$0" ${this.#dir}/program && mount --bind ${this.#dir}/fuse /dev/fuse && ${on === 'laptop' ? this.laptopMounts : 'true'} && exec setpriv --reuid ${this.#user.uid} --regid ${this.#user.gid} --clear-groups "$@"`
     const hideLaptop = `bwrap --dev-bind / / --tmpfs ${this.path()} --perms 1777 --tmpfs /tmp --unshare-uts --hostname desktop`
     const [program = '', ...args] = [
       ...(this.#internet === undefined

@@ -3,6 +3,7 @@ import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { StepRunner } from '../../../src/commands/client/steps.ts'
 import { findCoordinator } from '../../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
 import type { MapRequest } from '../../../src/commands/client/map.ts'
@@ -140,6 +141,30 @@ describe('a file that several commands change', () => {
     const { map, sh } = await project({ a: '1\n', b: '2\n', c: '3\n', last: '0\n', 'go.sh': 'cp $1 last' }, request)
     await map()
     expect(sh('sort last*')).toBe('1\n2\n3\n')
+  })
+
+  it('gets all appends of workflow steps that also share a database', async () => {
+    const { cwd, sh } = await project({}, { command: 'true' })
+    const problems: string[] = []
+    const runner = new StepRunner(
+      client,
+      { name: 'flow', cwd, env: process.env },
+      {
+        signal: new AbortController().signal,
+        onOutcome: async () => undefined,
+        onLost: (_, problem) => problems.push(problem),
+        onNotice: () => undefined
+      }
+    )
+    for (const seq of numbers(4)) {
+      const line = `sleep 0.3; echo ${seq} >>stats; sqlite3 d.db 'create table if not exists t(n); insert into t values(1)'`
+      runner.submit({ seq, argv: ['sh', '-c', line], inputPaths: [], outputDirectories: [] })
+    }
+    await runner.close()
+    expect([problems, sh('echo * $(sort stats) $(sqlite3 d.db "select count(*) from t")')]).toEqual([
+      [],
+      'd.db stats 1 2 3 4 4\n'
+    ])
   })
 
   it('is read in turn by commands that append first', async () => {
