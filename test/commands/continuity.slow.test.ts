@@ -174,9 +174,12 @@ describe('checkpoints', () => {
     await Promise.all([signal('moved'), signal('move')])
     const done = await job.done
     expect(await lines('move-starts')).toEqual(['desktop', 'laptop'])
-    expect(filesOf(done.results[0]!)).toEqual({ 'state/1': 'desktop\nstopped\n', out: 'desktop\nstopped\n' })
+    expect(filesOf(done.results[0]!)).toEqual({
+      'state/1': 'desktop\nstopped\n',
+      out: 'desktop\nstopped\n',
+      scratch: ''
+    })
     expect(text(done.results[0]?.stdout)).toBe('first\nsecond\n')
-    expect(noticesOf(done)).toContain('scratch')
     expect(await checkpointsIn(done.blobDir)).toEqual([])
   })
 
