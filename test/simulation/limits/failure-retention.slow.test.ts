@@ -121,5 +121,6 @@ it('an ended job drops per-bidder state', () => {
   const { outcomes, expiries } = (net.coordinator.jobs.get(ID) as Job).live
   expect([outcomes.size, expiries.size]).toEqual([1, 1])
   net.onCoordinator({ kind: 'abort', jobId: ID })
-  expect([outcomes.size, expiries.size]).toEqual([0, 0])
+  const { live } = net.coordinator.jobs.get(ID) ?? expect.fail()
+  expect([live.outcomes.size, live.expiries.size]).toEqual([0, 0])
 })

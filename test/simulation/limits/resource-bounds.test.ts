@@ -224,5 +224,5 @@ it('an ended job drops refusal reasons, which can take kilobytes per worker', ()
   const { explanations } = (network.coordinator.jobs.get(ID) as Job).live
   expect(explanations.get('stranger')).toEqual([reason])
   network.onCoordinator({ kind: 'abort', jobId: ID })
-  expect(explanations.size).toBe(0)
+  expect(network.coordinator.jobs.get(ID)?.live.explanations.size).toBe(0)
 })
