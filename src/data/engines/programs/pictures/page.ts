@@ -7,7 +7,7 @@ import { extractBand, interleaved, type PixelReader } from './bands.ts'
 import { convert, pixelBytes, type PixelFormat, SAMPLES, type Size } from './pixels.ts'
 import { INTERPRETATION, isLayoutTag } from './tags.ts'
 import { TiffLayout } from './tiff-layout.ts'
-import { numbersOf, readTags, TAG, type TiffPage, writeTiff } from './tiff.ts'
+import { numbersOf, readTags, type Resolution, TAG, type TiffPage, writeTiff } from './tiff.ts'
 
 /** Images are read in strips, so this bounds time, not memory. */
 const MAX_PIXELS = 10_000_000_000
@@ -19,9 +19,6 @@ const MODELS: Readonly<Record<string, PixelFormat['model']>> = {
   ...{ 'b-w': 'grey', grey16: 'grey', multiband: 'grey', cmyk: 'cmyk' },
   ...{ srgb: 'rgb', rgb: 'rgb', rgb16: 'rgb', scrgb: 'rgb' }
 }
-
-/** Pixels per millimetre. */
-export type Resolution = readonly [x: number, y: number]
 
 /** What libvips says of a page, and where it has read that. */
 interface Header {

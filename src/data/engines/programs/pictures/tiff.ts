@@ -1,7 +1,9 @@
 import { closeSync, fstatSync, openSync, readSync, writeFileSync, writeSync } from 'node:fs'
 import { deflateSync } from 'node:zlib'
-import type { Resolution } from './page.ts'
 import { extraChannels, pixelBytes, type PixelFormat, sampleBits, type Size } from './pixels.ts'
+
+/** Pixels per millimetre. */
+export type Resolution = readonly [x: number, y: number]
 
 // Reads the tags of TIFF and BigTIFF, and writes both in strips. sharp can write neither pages of different sizes, nor
 // signed samples, nor the tags that hold a microscope's axes or a map's coordinates.
