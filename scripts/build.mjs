@@ -36,6 +36,7 @@ const PROCESSES = {
       `src/data/engines/programs/${name}.ts`
     ])
   ),
+  'engines/programs/compare': 'src/data/compare/main.ts',
   'execution/runner/python-runner': 'src/runtime/runner/python-runner.ts',
   'execution/runner/wasm-runner': 'src/runtime/runner/wasm-runner.ts',
   'hardware/speed-process': 'src/runtime/hardware/speed-process.ts'

@@ -104,7 +104,7 @@ async function packagesOf(part: EnginePart): Promise<string | undefined> {
 }
 
 /** @throws NS_E_PLATFORM with the install command if the engine's part is missing */
-export async function checkPart({ name, program: { part } }: ProgramEngine): Promise<void> {
+export async function checkPart({ name, program: { part } }: Pick<ProgramEngine, 'name' | 'program'>): Promise<void> {
   if (part === undefined || (await packagesOf(part)) !== undefined) return
   throw new NightshiftError('NS_E_PLATFORM', `the engine ${name} needs the part "${part}", which is not installed`, {
     remedy: `install it where the coordinator runs: nightshift engine install ${part}`
@@ -117,12 +117,14 @@ export async function loadPart(part: EnginePart, signal: AbortSignal): Promise<u
   return createRequire(join(packages, 'index.js'))(ENGINE_PARTS[part].name)
 }
 
-export function programOfEngine(engine: ProgramEngine): string {
+export function programOfEngine(engine: Pick<ProgramEngine, 'name' | 'program'>): string {
   return `engines/programs/${engine.program.name}.js`
 }
 
 /** An engine's program and dependencies, with a cache key. */
-export async function programBundle(engine: ProgramEngine): Promise<{ files: readonly InputFile[]; key: string }> {
+export async function programBundle(
+  engine: Pick<ProgramEngine, 'name' | 'program'>
+): Promise<{ files: readonly InputFile[]; key: string }> {
   await checkPart(engine)
   const { part } = engine.program
   const bytes = cachedProgramSource(programOfEngine(engine))

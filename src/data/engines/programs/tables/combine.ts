@@ -1,10 +1,10 @@
 import { cited } from '../../values/column.ts'
 import { digitsOf, formatDecimal, unitsAt } from '../../values/decimal.ts'
 import { ReportedFailure, warn } from '../program.ts'
-import { sqlMatches, sqlText } from './database.ts'
 import { exactKey, fitsDouble, plainFraction } from './ordering.ts'
 import type { Field, TableSession } from './session.ts'
 import type { SqlColumn, Table } from './table.ts'
+import { sqlMatches, sqlText } from './sql.ts'
 
 // SQL aggregates that turn the values of a column into one for each key.
 

@@ -2,10 +2,11 @@ import { readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { joinFields } from '../../input/fields.ts'
 import { type Chunks, ReportedFailure } from '../program.ts'
-import { type Duckdb, scratchFile, sqlText } from './database.ts'
 import { copyParquet } from './parquet/write.ts'
 import { type Label, PartFiles } from './part-files.ts'
 import { copyOptions, JSON_DELIMITER, type Table } from './table.ts'
+import { type Duckdb, scratchFile } from './database.ts'
+import { sqlText } from './sql.ts'
 
 // Writes the parts of a table as chunks. DuckDB's partitioned COPY is of no use here: it reorders the rows of a part,
 // and its memory grows with the table.

@@ -19,13 +19,6 @@ export const DUCKDB_MEMORY_MB = { scan: 64, group: 128, sort: 256, manyKeys: 600
 const MAX_CACHED_VALUES = 10_000
 const MAX_CACHED_CHARS = 64
 
-export const sqlText = (text: string): string => `'${text.replaceAll("'", "''")}'`
-export const sqlName = (name: string): string => `"${name.replaceAll('"', '""')}"`
-export const sqlMatches = (value: string, pattern: string): string => `regexp_full_match(${value}, ${sqlText(pattern)})`
-/** Escapes glob characters, by which a name such as `a*.csv` would match other files too. */
-export const sqlFiles = (paths: readonly string[]): string =>
-  `[${paths.map(path => sqlText(path.replaceAll(/[*?[]/g, '[$&]'))).join(',')}]`
-
 const scratchFiles: string[] = []
 
 export function scratchFile(): string {

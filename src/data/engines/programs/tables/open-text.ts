@@ -10,10 +10,11 @@ import type { TableOptions } from '../../input/table-options.ts'
 import { bomLength, openText } from '../../input/text.ts'
 import { compactJson, jsonEntries } from '../../values/json.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { scratchFile, sqlFiles, sqlText } from './database.ts'
 import { quotingFaults } from './quoting.ts'
 import { maxRowBytes } from './row-length.ts'
 import { type SqlColumn, type Table, textColumns } from './table.ts'
+import { scratchFile } from './database.ts'
+import { sqlFiles, sqlText } from './sql.ts'
 
 // DuckDB reads regular files in place. The input layer rewrites all others into regular ones first.
 

@@ -3,8 +3,8 @@ import { type ColumnReader, PLAIN_NUMBERS, cited } from '../../values/column.ts'
 import { sortKey } from '../../values/decimal.ts'
 import { MONTHS } from '../../values/time-formats.ts'
 import { warn } from '../program.ts'
-import { sqlMatches, sqlText } from './database.ts'
 import type { Field, TableSession } from './session.ts'
+import { sqlMatches, sqlText } from './sql.ts'
 
 // The order of values, in either direction: numbers, then instants, then text, then missing values.
 

@@ -6,11 +6,12 @@ import { type Decimal, floorDivide, parseDecimal, unitsAt } from '../../values/d
 import { type Period, periodOf } from '../../values/times.ts'
 import { Chunks, paramsOf, ReportedFailure, sourceFiles, warn } from '../program.ts'
 import { cut, noRows } from './cut.ts'
-import { type Duckdb, DUCKDB_MEMORY_MB, sqlMatches, withDatabase } from './database.ts'
 import { isoTimestamp, plainFraction, sortedRows } from './ordering.ts'
 import { FILE, readFooter } from './parquet/footer.ts'
 import { directoryTypes, openParquet } from './parquet/open.ts'
 import { type Field, type TableSession, tableFiles, tableFormatOf, withTable } from './session.ts'
+import { type Duckdb, DUCKDB_MEMORY_MB, withDatabase } from './database.ts'
+import { sqlMatches } from './sql.ts'
 
 const MAX_PARTS = 100_000
 

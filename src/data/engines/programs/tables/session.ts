@@ -6,12 +6,13 @@ import { ColumnProfile } from '../../values/column.ts'
 import { jsonAt, jsonFields } from '../../values/json.ts'
 import { TimeZone } from '../../values/zones.ts'
 import { type ProgramFile, ReportedFailure, warn } from '../program.ts'
-import { type Duckdb, QueryFailure, sqlText, withDatabase } from './database.ts'
 import { openCsv, openJsonCells, openJsonLines, type OpenOptions } from './open-text.ts'
 import { openParquet } from './parquet/open.ts'
 import { zonedValue } from './parquet/write.ts'
 import { sqlStrptime } from './strptime.ts'
 import { cellText, type SqlColumn, columnOf, noColumn, type Table } from './table.ts'
+import { type Duckdb, QueryFailure, withDatabase } from './database.ts'
+import { sqlText } from './sql.ts'
 
 type Params = Readonly<Record<string, unknown>>
 

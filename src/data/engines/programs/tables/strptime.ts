@@ -1,5 +1,5 @@
 import { escapeRegExp, MONTHS } from '../../values/time-formats.ts'
-import { sqlMatches, sqlText } from './database.ts'
+import { sqlMatches, sqlText } from './sql.ts'
 
 const DIGITS = '[0-9]{1,2}'
 

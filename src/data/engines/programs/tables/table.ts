@@ -1,8 +1,9 @@
 import { findColumn, joinFields } from '../../input/fields.ts'
 import { ReportedFailure } from '../program.ts'
-import { type Duckdb, sqlName, sqlText } from './database.ts'
 import type { StoredColumn } from './parquet/footer.ts'
 import type { Metadata } from './parquet/metadata.ts'
+import type { Duckdb } from './database.ts'
+import { sqlName, sqlText } from './sql.ts'
 
 export interface SqlColumn {
   /** as in the file */

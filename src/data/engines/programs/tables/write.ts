@@ -1,11 +1,12 @@
 import { delimiterOf, extensionOf } from '../../input/file-names.ts'
 import { warn } from '../program.ts'
-import { type Duckdb, scratchFile, sqlMatches, sqlName, sqlText } from './database.ts'
 import { openJsonCells } from './open-text.ts'
 import { warnOfDurations } from './parquet/metadata.ts'
 import { copyParquet, warnOfNestedZones, zonedValue } from './parquet/write.ts'
 import { tableFormatOf } from './session.ts'
 import { cellText, type SqlColumn, copyOptions, schemaOf, type Table } from './table.ts'
+import { type Duckdb, scratchFile } from './database.ts'
+import { sqlMatches, sqlName, sqlText } from './sql.ts'
 
 // Writes a table in the format of the output's name. Text gets a type only if every value of its column survives that.
 

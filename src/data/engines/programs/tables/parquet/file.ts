@@ -1,6 +1,5 @@
 import { chmodSync, constants, copyFileSync, unlinkSync } from 'node:fs'
 import { type ProgramFile, warn } from '../../program.ts'
-import { type Duckdb, scratchFile, sqlFiles } from '../database.ts'
 import { schemaOf } from '../table.ts'
 import {
   ELEMENT,
@@ -14,6 +13,8 @@ import {
   typeOf
 } from './footer.ts'
 import { type Metadata, metadataOf } from './metadata.ts'
+import { type Duckdb, scratchFile } from '../database.ts'
+import { sqlFiles } from '../sql.ts'
 
 export interface FileColumn {
   /** as in the file, where it may differ from another only in case */

@@ -1,12 +1,13 @@
 import { ColumnUnion, findColumn } from '../../../input/fields.ts'
 import { directoryColumns } from '../../../input/partition-directories.ts'
 import { type ProgramFile, warn } from '../../program.ts'
-import { type Duckdb, sqlText } from '../database.ts'
 import { type OpenOptions, warnOfMissing } from '../open-text.ts'
 import { schemaOf, type SqlColumn, type Table, textColumns } from '../table.ts'
 import { type FileColumn, openParquetFile, type ParquetFile, readParquet, UTC_NANOS } from './file.ts'
 import { typeOf, typesOf } from './footer.ts'
 import { unitedMetadata } from './metadata.ts'
+import type { Duckdb } from '../database.ts'
+import { sqlText } from '../sql.ts'
 
 /** Consecutive files with one schema. */
 interface Run {

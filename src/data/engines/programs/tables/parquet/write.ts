@@ -1,5 +1,4 @@
 import { warn } from '../../program.ts'
-import { type Duckdb, sqlText } from '../database.ts'
 import type { SqlColumn, Table } from '../table.ts'
 import { UTC_NANOS } from './file.ts'
 import {
@@ -17,6 +16,8 @@ import {
 } from './footer.ts'
 import { metadataOf, withoutTypes } from './metadata.ts'
 import type { Struct } from './thrift.ts'
+import type { Duckdb } from '../database.ts'
+import { sqlText } from '../sql.ts'
 
 /** Field ids from parquet.thrift. */
 const CHUNK = { list: 1, metadata: 3, path: 3 } as const

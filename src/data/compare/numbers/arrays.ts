@@ -1,0 +1,142 @@
+import { Type } from '@sinclair/typebox'
+import { Value } from '@sinclair/typebox/value'
+import { MIB } from '../../../model/units.ts'
+import { type Both, both, type FilePair, Mismatch, requireSame } from '../pair.ts'
+import { READ_BLOCK_BYTES, expect, firstDifferingByte, type Region, Unsupported } from '../region.ts'
+import { elementType, type ElementType } from './elements.ts'
+import { compareNumbers, type Locate, type NumberSink } from './tolerance.ts'
+
+const MAX_HEADER_BYTES = 16 * MIB
+/** A matrix this narrow and long is a table, whose columns may have different units. */
+const TABLE = { maxColumns: 32, minRows: 64 } as const
+
+interface ArrayLayout {
+  readonly name: string
+  readonly shape: readonly number[]
+  readonly isColumnMajor: boolean
+  /** the parts of an element: one, or several for complex numbers and records */
+  readonly fields: readonly { readonly type: ElementType; readonly column: number }[]
+}
+
+export async function compareNpy(pair: FilePair): Promise<void> {
+  const [a, b] = both(pair.regions, region => {
+    const head = region.read(0, 12)
+    const [start, length] = head[6] === 1 ? [10, head.readUInt16LE(8)] : [12, head.readUInt32LE(8)]
+    expect(length <= MAX_HEADER_BYTES, 'its header is too long')
+    const version = `version ${head[6] ?? 0}.${head[7] ?? 0}`
+    return { version, header: region.text(start, length), data: region.slice(start + length) }
+  })
+  requireSame(
+    'header',
+    both([a, b], ({ version, header }) => [version, header.trim(), header])
+  )
+  await compareArray(pair, npyLayout(a.header), [a.data, b.data])
+}
+
+function npyLayout(header: string): ArrayLayout {
+  const [, descr = '', order, sizes = ''] =
+    /^\{'descr': ?(.*), ?'fortran_order': ?(True|False), ?'shape': ?\(([\d, ]*)\)/.exec(header) ?? []
+  const types = [...descr.matchAll(/'([<>|])([a-zA-Z])(\d+)(?:\[\w+\])?'(?=\)|$)/g)]
+  // pickled objects, and records with nested fields
+  if (types.length !== Math.max(1, descr.split("('").length - 1)) throw new Unsupported()
+  const fields = types.flatMap(([, byteOrder, kind = '', size], column) => {
+    const bytes = Number(size) * (kind === 'U' ? 4 : kind === 'c' ? 0.5 : 1)
+    const field = { column, type: elementType(kind === 'c' ? 'f' : kind, bytes, byteOrder !== '>') }
+    return kind === 'c' ? [field, field] : [field]
+  })
+  return { name: 'element', shape: (sizes.match(/\d+/g) ?? []).map(Number), isColumnMajor: order === 'True', fields }
+}
+
+const Tensors = Type.Record(
+  Type.String(),
+  Type.Object(
+    {
+      dtype: Type.String(),
+      shape: Type.Array(Type.Integer({ minimum: 0 })),
+      data_offsets: Type.Tuple([Type.Integer(), Type.Integer()])
+    },
+    { additionalProperties: false }
+  )
+)
+
+export async function compareSafetensors(pair: FilePair): Promise<void> {
+  const [a, b] = both(pair.regions, region => {
+    const length = region.read(0, 4).readUInt32LE()
+    expect(length <= MAX_HEADER_BYTES, 'its header is too long')
+    const { __metadata__: metadata, ...tensors } = JSON.parse(region.read(8, length).toString()) as {
+      __metadata__?: object
+    }
+    expect(Value.Check(Tensors, tensors), 'its header is invalid')
+    // writers keep the metadata in a hash table, whose order varies
+    const entries = [...Object.entries(metadata ?? {}), ...Object.entries(tensors)].map(it => JSON.stringify(it)).sort()
+    return { tensors, header: [...entries, `${length} bytes`], data: region.slice(8 + length) }
+  })
+  requireSame('header', [a.header, b.header])
+  const ordered = Object.entries(a.tensors).sort(
+    ([, { data_offsets: x }], [, { data_offsets: y }]) => x[0] - y[0] || x[1] - y[1]
+  )
+  let end = 0
+  for (const [name, { dtype, shape, data_offsets: offsets }] of ordered) {
+    expect(offsets[0] === end, 'it has bytes outside its tensors')
+    end = offsets[1]
+    const [, kind = 'b', bits = '8'] = /^(BF|F|I|U|C)(8|16|32|64)/.exec(dtype) ?? []
+    const fields = [{ column: 0, type: elementType(kind.toLowerCase(), Number(bits) / 8) }]
+    const data = both([a, b], file => file.data.slice(offsets[0], offsets[1] - offsets[0]))
+    await compareArray(pair, { name, shape, isColumnMajor: false, fields }, data)
+  }
+  expect(a.data.size === end && b.data.size === end, 'bytes follow the last tensor')
+}
+
+async function compareArray(pair: FilePair, layout: ArrayLayout, data: Both<Region>): Promise<void> {
+  if (firstDifferingByte(...data) === undefined) return
+  const elementBytes = layout.fields.reduce((sum, { type }) => sum + type.bytes, 0)
+  const size = layout.shape.reduce((product, length) => product * length, elementBytes)
+  expect(data[0].size === size && data[1].size === size, 'its size does not match its shape')
+  if (elementBytes > READ_BLOCK_BYTES) throw new Unsupported()
+  await compareNumbers(pair, sink => walk(layout, elementBytes, data, sink))
+}
+
+function walk(layout: ArrayLayout, elementBytes: number, data: Both<Region>, sink: NumberSink): void {
+  const { shape, fields, isColumnMajor } = layout
+  const [rows = 0, columns = 0] = shape
+  const isTable = fields.length === 1 && shape.length === 2 && columns <= TABLE.maxColumns && rows >= TABLE.minRows
+  const blockBytes = READ_BLOCK_BYTES - (READ_BLOCK_BYTES % elementBytes)
+  const [a, b] = [Buffer.alloc(blockBytes), Buffer.alloc(blockBytes)]
+  const [viewA, viewB] = both([a, b], ({ buffer }) => new DataView(buffer))
+  for (let start = 0; start < data[0].size; start += blockBytes) {
+    const length = data[0].readInto(a, start)
+    data[1].readInto(b, start)
+    const isSame = a.equals(b)
+    let offset = 0
+    for (const { type, column } of fields) {
+      const { read, bytes, show } = type
+      let at = offset
+      offset += bytes
+      const locate: Locate = () => ({
+        place: placeOf(layout, Math.floor((start + at) / elementBytes)),
+        expected: show(a.subarray(at, at + bytes)),
+        actual: show(b.subarray(at, at + bytes))
+      })
+      if (read === undefined) {
+        for (; at < length && !isSame; at += elementBytes) {
+          if (a.compare(b, at, at + bytes, at, at + bytes) === 0) continue
+          const { place, expected, actual } = locate()
+          throw new Mismatch(place, expected, actual)
+        }
+      } else if (isTable) {
+        for (let index = start / elementBytes; at < length; at += elementBytes, index++)
+          sink.add(isColumnMajor ? Math.floor(index / rows) : index % columns, read(viewA, at), read(viewB, at), locate)
+      } else for (; at < length; at += elementBytes) sink.add(column, read(viewA, at), read(viewB, at), locate)
+    }
+  }
+}
+
+function placeOf({ name, shape, isColumnMajor }: ArrayLayout, index: number): string {
+  let rest = index
+  const indexes = (isColumnMajor ? shape : shape.toReversed()).map(length => {
+    const position = rest % length
+    rest = Math.floor(rest / length)
+    return position
+  })
+  return `${name} [${(isColumnMajor ? indexes : indexes.reverse()).join(', ')}]`
+}

@@ -1,0 +1,84 @@
+import { both, type FilePair, Mismatch } from '../pair.ts'
+import { IS_WORD_BYTE, LOOKAHEAD, TextCursor } from './text-cursor.ts'
+import { syntaxOf, type TextSyntax } from './text-syntax.ts'
+import { compareNumbers, type Locate, type NumberSink } from './tolerance.ts'
+
+const [NEWLINE, SPACE] = [0x0a, 0x20]
+const MAX_PADDING = 32
+
+/** Text, CSV and JSON are equal if they differ only in floating-point numbers. Nothing is parsed into a tree. */
+export async function compareText(pair: FilePair): Promise<void> {
+  const newSyntax = (): TextSyntax => syntaxOf(pair.name, pair.regions[0].text(0, 4096))
+  await compareNumbers(pair, sink => walk(pair, newSyntax(), sink), newSyntax().isTable)
+}
+
+function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: NumberSink): void {
+  const [a, b] = both(regions, region => new TextCursor(region))
+  const precision = { decimals: 0, digits: 0, hasInteger: false }
+  let line = 1
+  let numbers = 0
+  let isInWord = false
+  let watchesSpelling = rule.tolerance === 0
+  const locate: Locate = () => ({
+    place: `line ${line}, number ${numbers}`,
+    expected: a.numberText(),
+    actual: b.numberText()
+  })
+  for (;;) {
+    if (a.end - a.at < LOOKAHEAD) a.refill()
+    if (b.end - b.at < LOOKAHEAD) b.refill()
+    if (a.at === a.end && b.at === b.end) return
+    if (!isInWord && syntax.allowsNumber && areNumbers(a, b, syntax.isTable)) {
+      numbers++
+      const column = syntax.onNumber()
+      if (a.isInteger && b.isInteger) {
+        if (!isSameText(a, b)) throw new Mismatch(locate().place, a.numberText(), b.numberText())
+      } else {
+        precision.decimals = Math.max(a.decimals, b.decimals)
+        precision.digits = Math.max(a.digits, b.digits)
+        precision.hasInteger = a.isInteger || b.isInteger
+        sink.add(column, a.value, b.value, locate, precision)
+        // without a tolerance, even digits beyond double precision count
+        if (watchesSpelling && !isSameText(a, b)) {
+          if (a.value === b.value) report({ severity: 'near', ...locate(), tolerance: Number.EPSILON })
+          watchesSpelling = false
+        }
+      }
+      a.at = a.numberEnd
+      b.at = b.numberEnd
+      isInWord = true
+      continue
+    }
+    const byte = a.bytes[a.at] as number
+    if (byte !== b.bytes[b.at] || a.at === a.end || b.at === b.end)
+      throw new Mismatch(`line ${line}`, a.excerpt(), b.excerpt())
+    a.at++
+    b.at++
+    syntax.onByte(byte)
+    isInWord = IS_WORD_BYTE[byte] === 1
+    if (byte === NEWLINE) {
+      line++
+      numbers = 0
+    }
+  }
+}
+
+/** In an aligned table, a number that gains a sign or a digit loses a space. */
+function areNumbers(a: TextCursor, b: TextCursor, isTable: boolean): boolean {
+  const isRealigned = isTable && (a.bytes[a.at] === SPACE) !== (b.bytes[b.at] === SPACE)
+  if (!isRealigned) return a.parseNumber(a.at) && b.parseNumber(b.at) && a.spelling === b.spelling
+  return a.parseNumber(afterSpaces(a)) && b.parseNumber(afterSpaces(b)) && a.numberEnd - a.at === b.numberEnd - b.at
+}
+
+function afterSpaces({ bytes, at }: TextCursor): number {
+  let end = at
+  while (bytes[end] === SPACE && end < at + MAX_PADDING) end++
+  return end
+}
+
+function isSameText(a: TextCursor, b: TextCursor): boolean {
+  const length = a.numberEnd - a.at
+  if (length !== b.numberEnd - b.at) return false
+  for (let i = 0; i < length; i++) if (a.bytes[a.at + i] !== b.bytes[b.at + i]) return false
+  return true
+}

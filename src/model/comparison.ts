@@ -1,0 +1,106 @@
+import { type Static, Type } from '@sinclair/typebox'
+import { Choice } from './files.ts'
+
+/** Ten times what float32 matrix products differ by between CPUs, relative to their median magnitude. */
+export const DEFAULT_TOLERANCE = 1e-4
+
+/** The relative difference that floating-point numbers may have. 0 demands identical content. */
+export const Tolerance = Type.Number({ minimum: 0, maximum: 1 })
+
+const CompareRuleSchema = Type.Object(
+  {
+    tolerance: Type.Optional(Tolerance),
+    /** decibels that the worst region of an image, a video frame or a sound must reach */
+    psnr: Type.Optional(Type.Number({ minimum: 0, maximum: 200 })),
+    /** the file is neither compared nor assembled */
+    ignore: Type.Optional(Type.Boolean())
+  },
+  { additionalProperties: false }
+)
+export type CompareRule = Static<typeof CompareRuleSchema>
+
+/** A manifest's `compare`: rules by glob. */
+export const CompareRulesSchema = Type.Record(Type.String(), CompareRuleSchema, { maxProperties: 32 })
+export type CompareRules = Static<typeof CompareRulesSchema>
+
+/** What the built-in comparator is asked. */
+export interface CompareSettings {
+  readonly rules: CompareRules
+  /** the job's own, which overrides the rules */
+  readonly tolerance?: number | undefined
+}
+
+/**
+ * How far two results are apart, in rising order.
+ * - near: outside the rules, but as close as honest machines come; or this machine could not compare them
+ * - uncertain: another kind of CPU could explain it. The format is unknown, or many numbers differ moderately
+ * - different: the content differs
+ */
+export const SEVERITIES = ['near', 'uncertain', 'different'] as const
+export type DifferenceSeverity = (typeof SEVERITIES)[number]
+
+export const MAX_DIFFERENCE_CHARS = 200
+export const MAX_REPORTED_FILES = 20
+const Text = Type.String({ maxLength: MAX_DIFFERENCE_CHARS })
+
+const DifferenceSchema = Type.Object(
+  {
+    severity: Choice(SEVERITIES),
+    file: Text,
+    /** such as "line 3, field 2"; starts with the member's name in an archive */
+    place: Text,
+    /** the values in the baseline and in the other result */
+    expected: Text,
+    actual: Text,
+    /** the tolerance or PSNR at which the two would be equal; neither if no setting accepts them */
+    tolerance: Type.Optional(Type.Number()),
+    psnr: Type.Optional(Type.Number()),
+    /** the tool without which the file was compared by bytes */
+    missing: Type.Optional(Choice(['ffmpeg', 'tables']))
+  },
+  { additionalProperties: false }
+)
+export type Difference = Static<typeof DifferenceSchema>
+
+/** The comparator's answer. Two results are equal if it lists nothing. */
+export const ComparisonSchema = Type.Object(
+  {
+    first: Type.Optional(DifferenceSchema),
+    /** the largest difference of each file, largest first */
+    largest: Type.Array(DifferenceSchema, { maxItems: MAX_REPORTED_FILES })
+  },
+  { additionalProperties: false }
+)
+export type Comparison = Static<typeof ComparisonSchema>
+
+/** Two results of a chunk that did not count as equal. */
+export interface Dispute {
+  readonly chunk: number
+  /** the machines that gave the expected and the actual value, by name */
+  readonly machines: readonly string[]
+  /** both are absent if only times, compression or other metadata differ */
+  readonly first?: Difference
+  readonly largest?: Difference
+}
+
+/** A difference on one scale for numbers and media. Infinite if no tolerance accepts it. */
+export function relativeSize({ tolerance, psnr }: Pick<Difference, 'tolerance' | 'psnr'>): number {
+  return tolerance ?? (psnr === undefined ? Infinity : 10 ** (-psnr / 20))
+}
+
+/** Other chunks will differ by more than the few that were seen. */
+const MARGIN = 2
+/** A larger tolerance would verify nothing. */
+const MAX_PROPOSED_TOLERANCE = 0.5
+
+/** A round tolerance that accepts this difference, if there is a meaningful one. */
+export function proposedTolerance(difference: Difference | undefined): number | undefined {
+  if (difference === undefined) return 0
+  const needed = MARGIN * relativeSize(difference)
+  if (needed <= DEFAULT_TOLERANCE) return DEFAULT_TOLERANCE
+  if (needed > MAX_PROPOSED_TOLERANCE) return undefined
+  const exponent = Math.floor(Math.log10(needed))
+  return [1, 2, 5, 10].map(digits => Number(`${digits}e${exponent}`)).find(round => round >= needed)
+}
+
+export const INSTALL_COMMANDS = { ffmpeg: 'apt install ffmpeg', tables: 'nightshift engine install tables' } as const
