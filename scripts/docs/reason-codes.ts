@@ -54,7 +54,16 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   DISMISSED: ["The coordinator's operator dismissed the worker.", 'Undo it with `node dismiss PEER --remove`.'],
   BANNED: [
     'The worker got two strikes in 30 days. The ban may cover only one [app](verification.md#penalties) or member.',
-    'Use other workers. `node describe` shows the strikes, which expire after 30 days.'
+    '`node describe` shows the strikes and when the ban ends. `node pardon` lifts it.'
+  ],
+  RESULTS_DIFFER: [
+    'The result differs from the accepted one in a way that the machine can explain. This is no strike, but the ' +
+      'worker may get no more chunks of the job.',
+    '`job describe` shows the [difference](comparing.md). `job update ID --tolerance X` allows it.'
+  ],
+  APP_FAILS_HERE: [
+    'The app keeps failing on this worker and runs on others, so the worker no longer gets it.',
+    '`job logs` shows the failures. After a repair, `node pardon` lets the worker try again.'
   ],
   CIRCUIT_OPEN: [
     'The worker was at fault in three consecutive jobs, and is excluded for 10 minutes.',

@@ -139,7 +139,7 @@ function jobLines(
     ...[...reusedFrom].map(([job, count]) => `  reused      ${counted(count, 'result')} of job ${job}`),
     `  paid        ${formatByc(BigInt(statement.paid))} BYC to ${counted(paidWorkers, 'worker')}; ` +
       counted(statement.executions, 'execution'),
-    `  confidence  ${confidence.achieved ?? 'none'} % reached, ${confidence.asked} % asked for; ` +
+    `  confidence  ${confidence.achieved ?? 'none'} % in the long run, ${confidence.asked} % asked for; ` +
       `${counted(checks.audits, 'result')} audited at random, ${counted(statement.disputes, 'chunk')} ` +
       `with results that differed, ${counted(statement.strikes, 'result')} found wrong, ` +
       `${counted(statement.referenceRuns, 'chunk')} run by the coordinator itself`,

@@ -48,7 +48,11 @@ interface Lease {
   /** an untrusted worker's host network, if known and relevant */
   network?: string
   /** set if results are comparable only within a numeric class */
-  readonly numericClass?: string
+  numericClass?: string
+  /** the class of its machine, if results can depend on that; a guest's `numericClass` is the one that it joined */
+  readonly machineClass?: string
+  /** its container may have seen another number of CPUs than other runs */
+  readonly isUnpinned?: true
   /** the settings that it was leased under, see `JobSpec.revisions`; default 0 */
   readonly revision?: number
   /** leased under the `trusted` policy, with no strike since; read it through `attemptPolicy` */
@@ -133,7 +137,7 @@ interface RevealRequest {
 interface Result {
   /** hex, see `resultHash` */
   readonly value: string
-  /** another result's value that the app's comparator considers equivalent */
+  /** another result's value that the comparator considers equivalent */
   sameAs?: string
   /** dropped once the list is stored with the chunk */
   files?: readonly FileRef[]

@@ -65,6 +65,8 @@ import { controlJob } from './job-control.ts'
 import { releaseOldestResults } from './kept-results.ts'
 import { jobTimeoutRemedy } from './remedies.ts'
 import { adoptResults } from './reuse/adopt.ts'
+import { assignGuests } from './verification/collusion/guest-classes.ts'
+import { pardon } from './verification/pardon.ts'
 
 /**
  * Handles one event deterministically: all inputs come from the turn, and all outputs go into it. Throws only to
@@ -189,6 +191,9 @@ export function handleCoordinatorEvent(turn: Turn, event: CoordinatorEvent): voi
       break
     case 'dismiss':
       dismiss(turn, event)
+      break
+    case 'pardon':
+      pardon(turn, event.peer)
       break
 
     // the ledger
@@ -339,6 +344,7 @@ function handleTick(turn: Turn): void {
     if (wasPaused) extendLeaseDeadlines(job, tickGapMs)
     expireAttempts(turn, job)
     countHosts(turn, job)
+    assignGuests(turn, job)
     retryOverdueReveals(turn, job)
     reviewWaitingChunks(turn, job)
     growHolds(turn, job)

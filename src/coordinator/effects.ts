@@ -16,7 +16,14 @@ export type CoordinatorEffect =
   | { readonly kind: 'fetch-input'; readonly jobId: string }
   | { readonly kind: 'ingest'; readonly jobId: string }
   | { readonly kind: 'partition'; readonly jobId: string; readonly run: number }
-  | { readonly kind: 'run-reference'; readonly attempt: AttemptId }
+  | { readonly kind: 'run-reference'; readonly attempt: AttemptId; readonly delayMs?: number }
+  /** `files` is the whole result */
+  | {
+      readonly kind: 'log-ignored-files'
+      readonly attempt: AttemptId
+      readonly worker: string
+      readonly files: readonly FileRef[]
+    }
   | {
       readonly kind: 'fetch-results'
       readonly jobId: string
@@ -40,7 +47,7 @@ export type CoordinatorEffect =
       readonly ranMs: number
     }
   | { readonly kind: 'delete-checkpoint'; readonly content: BlobRef }
-  /** runs the app's result checker on one or two results */
+  /** runs the built-in comparator or the app's result checker on one or two results */
   | {
       readonly kind: 'check-results'
       readonly jobId: string

@@ -13,6 +13,7 @@ import type { Message } from '../protocol/control.ts'
 import type { ReplacementApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
+import type { Comparison } from '../model/comparison.ts'
 
 /** All inputs of the coordinator core. */
 export type CoordinatorEvent =
@@ -80,6 +81,7 @@ export type CoordinatorEvent =
   | { readonly kind: 'own-machine'; readonly peer: string; readonly isOwn: boolean; readonly name?: string }
   /** the operator stops or resumes scheduling on a worker; `immediately` recalls its leases */
   | { readonly kind: 'dismiss'; readonly peer: string; readonly isDismissed: boolean; readonly immediately?: boolean }
+  | { readonly kind: 'pardon'; readonly peer: string }
   /** programs installed on this machine, for apps that need them */
   | { readonly kind: 'tools'; readonly tools: MachineTools }
   /** whether the coordinator's disk is too full for results */
@@ -165,6 +167,8 @@ export interface ResultsChecked {
   readonly chunk: number
   readonly values: readonly string[]
   readonly verdict?: Verdict
+  /** from the built-in comparator */
+  readonly comparison?: Comparison
   /** explains a missing or `failed` verdict */
   readonly text?: string
   /** workers that failed to deliver their result files */

@@ -6,7 +6,7 @@ import type { BlobRef } from '../model/services.ts'
 import { jobEnded, jobFinal, type JobState, moveJob } from '../model/states.ts'
 import { openAttempts } from './attempt.ts'
 import { settleJob } from './billing/settlement.ts'
-import { refund } from './billing/funds.ts'
+import { refundJob } from './billing/funds.ts'
 import { endAttempt } from './scheduling/attempts.ts'
 import { chunksAt, compactChunk, type Job } from './job-state.ts'
 import { UNCLEANED } from './tables.ts'
@@ -115,7 +115,7 @@ export function onReceiptMade(turn: Turn, job: Job, endedAt: number, receipt: Bl
 function returnEscrow(turn: Turn, job: Job): void {
   const escrow = escrowAccount(job.record.id)
   voidOrphanedHolds(turn, job, escrow)
-  refund(turn, job, balance(turn.state.ledger.account(escrow)))
+  refundJob(turn, job, balance(turn.state.ledger.account(escrow)))
 }
 
 /** Safety net: with no open attempts, a remaining hold is a bug and must not keep funds reserved. */

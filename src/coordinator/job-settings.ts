@@ -13,9 +13,11 @@ import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
 import { appLimits, appMemoryMiB, taskHashOf } from './scheduling/task.ts'
 import type { Turn } from './turn.ts'
 import { pick } from '../util/pick.ts'
+import { checkTolerance } from '../model/block.ts'
+import { toleranceChanged } from './verification/comparison.ts'
 
 /** The values in force, including defaults. */
-export function settingsOf({ spec, budget }: JobRecord): JobSettings {
+export function jobSettingsOf({ spec, budget }: JobRecord): JobSettings {
   const { memoryMiB } = appLimits(spec)
   return { priority: 0, budget: formatByc(budget), ...pick(spec.config, CHANGEABLE_SETTINGS), memoryMiB }
 }
@@ -25,7 +27,7 @@ export function specWithSettings(spec: JobSpec, settings: JobSettings): JobSpec 
 }
 
 function changesOf(record: JobRecord, settings: JobSettings): readonly SettingChange[] {
-  const current = settingsOf(record)
+  const current = jobSettingsOf(record)
   return CHANGEABLE_SETTINGS.flatMap(name => {
     const [from, to] = [current[name], settings[name]]
     if (to === undefined || to === from) return []
@@ -45,6 +47,7 @@ export function checkSettings(turn: Turn, job: Job, { settings, task }: Settings
   const { record } = job
   const { id, spec, state } = record
   const { budget, memoryMiB = Infinity, jobTimeout = 0, allowPartial } = settings
+  checkTolerance(spec.app.manifest, settings.tolerance)
   const committed = committedFunds(turn.state, job)
   if (budget !== undefined && parseByc(budget) < committed)
     throw impossible(
@@ -89,6 +92,7 @@ export function applySettings(turn: Turn, job: Job, { settings, task }: Settings
   record.maxPrice = maxPriceOf(spec, record.budget)
   returnExcessFunds(turn, job)
   if (changes.some(({ name }) => name === 'memoryMiB' || name === 'maxPrice')) discardBids(job)
+  if (changes.some(({ name }) => name === 'tolerance')) toleranceChanged(turn.state, turn, job)
   job.nextRoundAt = 0
   invalidatePoolFacts(turn.state, job)
   turn.saveJob(job)

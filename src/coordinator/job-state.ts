@@ -17,6 +17,9 @@ import type { Policy } from '../verification/worker-reputation.ts'
 import { type Attempt, isPaid } from './attempt.ts'
 import type { Award, Awards } from './awards.ts'
 import type { RunningHolds } from './running-holds.ts'
+import type { CoverageKind } from '../model/coverage.ts'
+import type { Dispute } from '../model/comparison.ts'
+import type { Samples } from '../verification/sample-bound.ts'
 
 export interface Chunk {
   readonly index: number
@@ -62,6 +65,10 @@ export interface Chunk {
   leftOutShare?: number
   /** result checker verdicts, keyed by one value or an ordered pair */
   verdicts?: Readonly<Record<string, Verdict>>
+  /** what the built-in comparator found, under the same keys */
+  differences?: Readonly<Record<string, string>>
+  /** how its stored result counts in the job's `coverage` */
+  coverage?: CoverageKind
 
   // failures
   /** workers barred from this chunk */
@@ -261,6 +268,15 @@ export interface JobRecord {
   risk: number
   /** two reference runs of this chunk differed. `isReplaced`: a retry changed the app, and kept results of that one */
   nondeterministic?: { readonly chunk: number; readonly isReplaced?: true }
+  /** two reference runs differed only in metadata, so the job got a tolerance of 0 */
+  ignoresMetadata?: true
+  /** the latest results that differed */
+  differences?: readonly Dispute[]
+  /** notices about the latest workers that it excluded; see verification/restrictions.ts */
+  excluded?: readonly { readonly worker: string; readonly terms: string; readonly text: string }[]
+  coverage?: Record<CoverageKind, number>
+  /** the batches that were accepted by a sample */
+  samples?: readonly Samples[]
   /** penalized workers and hosts whose paid results await reverification */
   doubted?: readonly string[]
   /** workers may know its audit draws: it continued in a ledger that was lost, or a receipt has disclosed its seed */
@@ -278,6 +294,18 @@ export interface JobRecord {
   /** the job has ended and its receipt is pending */
   receiptDue?: boolean
   receipt?: BlobRef
+}
+
+/** How a worker's runs ended in one job. */
+export interface WorkerTally {
+  results: number
+  /** of the results that were compared */
+  agreed: number
+  differed: number
+  /** failures of the app */
+  failed: number
+  /** why the app failed on a chunk that another worker then ran */
+  failsAlone?: Reason
 }
 
 /** A worker's expired leases in one job since its last result. */
@@ -407,6 +435,14 @@ export interface LiveState {
   isTooLargeHere?: true
   /** chunks queued for a reference run between the scans of a large pool */
   readonly referenceQueue: Set<number>
+  /** by worker */
+  readonly tallies: Map<string, WorkerTally>
+  /** numeric classes whose workers take part in another; see verification/collusion/guest-classes.ts */
+  guests?: { readonly classes: ReadonlySet<string>; readonly joined: string }
+  /** a reference run was repeated at a later time */
+  hasDelayedRepeat?: true
+  /** chunks whose running comparison began under an earlier tolerance */
+  readonly staleChecks: Set<number>
   /** chunks awaiting the result checker, with the earliest time to run it */
   readonly resultChecksDue: Map<number, number>
 }

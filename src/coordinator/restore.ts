@@ -43,7 +43,7 @@ import { learnFromEarlierJobs } from './scheduling/work-left.ts'
 import type { Turn } from './turn.ts'
 import { fetchResult, reviewChunk } from './verification/pipeline/apply.ts'
 import { restoreBatches, undisclosedBatch } from './verification/pipeline/audits.ts'
-import { hasResultChecker } from './verification/pipeline/checker-verdicts.ts'
+import { hasResultChecker, nextResultCheck } from './verification/pipeline/checker-verdicts.ts'
 import { doubtPaidResults } from './verification/pipeline/paid-results.ts'
 import { askForReveals } from './verification/pipeline/reveal-requests.ts'
 import { newWorker } from './workers.ts'
@@ -321,5 +321,5 @@ function continueChunk(turn: Turn, job: Job, chunk: Chunk): void {
   }
   askForReveals(turn, job, chunk)
   // restart interrupted result checks
-  if (hasResultChecker(job)) reviewChunk(turn, job, chunk)
+  if (hasResultChecker(job) || nextResultCheck(turn.state, job, chunk) !== undefined) reviewChunk(turn, job, chunk)
 }

@@ -35,6 +35,8 @@ import { pausedReason } from '../model/job-history.ts'
 import { MAX_REPLICAS } from '../verification/worker-reputation.ts'
 import { priceRemedy } from './billing/prices.ts'
 import { resubmission } from './remedies.ts'
+import { canCheckResults, hasOwnChecker } from './verification/pipeline/checker-verdicts.ts'
+import { differenceAdvice } from './verification/pipeline/differences.ts'
 
 /** A running job that makes no progress for this long is stalled. */
 const GRACE_MS = 1500
@@ -76,7 +78,7 @@ export function clearStall(turn: Turn, job: Job): void {
 }
 
 function hasAttemptInProgress(state: CoordinatorState, job: Job): boolean {
-  if (job.live.resultChecksDue.size > 0 && canRunReference(state, job) && whyNotChecked(state, job) === undefined)
+  if (job.live.resultChecksDue.size > 0 && canCheckResults(state, job) && whyNotChecked(state, job) === undefined)
     return true
   return chunksAt(job, job.active).some(
     chunk =>
@@ -94,7 +96,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
   if (isPaused(job)) return pausedReason(job.record.id)
-  if (job.live.resultChecksDue.size > 0 && !canRunReference(state, job)) {
+  if (job.live.resultChecksDue.size > 0 && hasOwnChecker(job) && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',
       `the app's own ${resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'} ` +
@@ -106,12 +108,20 @@ export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   if (pendingChunks(job) === 0) return whyBatchesWait(turn, job) ?? whyChecksWait(state, job)
   const closed = whyClosed(state)
   if (closed !== undefined) return closed
-  if (!runsHere(state, job)) return withPoolNotice(state, job, whyNoWorkerRuns(turn, job)) ?? whyChecksWait(state, job)
+  if (!runsHere(state, job))
+    return withPoolNotice(state, job, withDifference(job, whyNoWorkerRuns(turn, job))) ?? whyChecksWait(state, job)
   if (canRunReference(state, job)) return undefined
   return reason(
     'PLATFORM_NOT_OFFERED',
     `the job runs on this coordinator alone (--trust local), which cannot run ${job.needs.platform}`
   )
+}
+
+const CAUSED_BY_DIFFERENCES: readonly ReasonCode[] = ['TOO_FEW_WORKERS', 'NUMERIC_CLASS_DIFFERS', 'NO_MATCHING_WORKER']
+
+function withDifference({ record }: Job, why: Reason | undefined): Reason | undefined {
+  const advice = why !== undefined && CAUSED_BY_DIFFERENCES.includes(why.code) ? differenceAdvice(record) : undefined
+  return why === undefined || advice === undefined ? why : { code: why.code, text: `${why.text}; ${advice}` }
 }
 
 function withPoolNotice(state: CoordinatorState, job: Job, why: Reason | undefined): Reason | undefined {
@@ -282,7 +292,8 @@ function sameHostHint(workers: readonly WorkerView[]): string {
 
 /** Reasons that can exclude every worker, with their remedies. */
 const COMMON_OBSTACLES: readonly (readonly [ReasonCode, string])[] = [
-  ['BANNED', 'connect other workers; "nightshift node list" shows who is banned'],
+  ['BANNED', 'connect other workers, or lift a ban with "nightshift node pardon PEER"'],
+  ['APP_FAILS_HERE', 'connect other workers, or let one try again with "nightshift node pardon PEER"'],
   ['CIRCUIT_OPEN', 'wait, connect other workers, or repair these: "nightshift job logs" shows how they failed'],
   ['LEASES_EXPIRED', 'wait, connect other workers, or check these: they take leases but return no results']
 ]

@@ -27,6 +27,8 @@ export interface WorkerView {
   sourceNetwork?: string | undefined
   offer?: OfferView
   draining: boolean
+  /** the restrictions that it was last sent on this connection, as JSON */
+  toldRestrictions?: string | undefined
   /** when it connected, milliseconds since the epoch */
   connectedAt?: number
   /** the worker rejected this coordinator, for this reason */
@@ -97,6 +99,7 @@ export interface CoordinatorConfig {
   /** container capabilities; unset: none */
   readonly containers?: {
     readonly egress: boolean
+    readonly pinsCpus?: boolean
     readonly runtimes: readonly string[]
     readonly gpus?: ContainerGpuLimits
   }

@@ -9,6 +9,7 @@ import type { CoordinatorState, KnownMachine, WorkerView } from './state.ts'
 import { MACHINES, OWN_MACHINES } from './tables.ts'
 import type { Turn } from './turn.ts'
 import { invalidatePoolFacts } from './scheduling/pool-scans.ts'
+import { tellRestrictions } from './verification/restrictions.ts'
 
 export function newWorker(peer: string, connected: boolean): WorkerView {
   return {
@@ -47,6 +48,7 @@ export function onWorkerUp({ state, now }: Turn, peer: string, network?: string)
   worker.connected = true
   worker.draining = false
   delete worker.handshakeAt
+  worker.toldRestrictions = undefined
   worker.warm.clear()
   worker.sourceNetwork = network
   setHost(state, worker)
@@ -115,6 +117,7 @@ export function onOffer(turn: Turn, worker: WorkerView, offer: Offer): void {
   // its owner cancelled the drain
   if (offer.suspended === undefined) worker.draining = false
   worker.offer = viewOf(offer, now)
+  tellRestrictions(turn, worker.peer)
   wakeWorker(turn, worker)
   if (before?.numericClass !== worker.offer.numericClass) invalidatePoolFacts(state)
   if (before?.speed !== offer.speed) delete state.usualSpeed
@@ -151,6 +154,7 @@ function viewOf(offer: Offer, now: number): OfferView {
     isolation: inOneLine(offer.isolation) as Isolation,
     runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
+    ...(offer.pinsCpus === true ? { pinsCpus: true } : {}),
     priceLevel: offer.priceLevel,
     operator: inOneLine(offer.operator),
     cpuModel: inOneLine(offer.cpuModel),

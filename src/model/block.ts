@@ -15,7 +15,7 @@ export const TRUST_LEVELS = ['open', 'verified', 'private', 'local'] as const
  * How results of one chunk compare between honest machines.
  * - bitwise: the same bytes everywhere
  * - class: the same bytes on machines of one numeric class
- * - fuzzy: the app's comparator finds them alike
+ * - fuzzy: the built-in comparator, or the app's own, finds them alike
  * - self-checked: the app's checker finds each one right
  * - none: not at all
  */
@@ -95,6 +95,8 @@ export const ManifestSchema = Type.Object(
     determinism: Choice(['bitwise', 'class', 'fuzzy', 'self-checked', 'none'], { default: 'bitwise' }),
     /** file of a `fuzzy` app that compares two results of a chunk */
     comparator: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
+    /** rules for the built-in comparator; other apps may use the name freely, so `checkCompareRules` validates it */
+    compare: Type.Optional(Type.Unknown()),
     /** file of a `self-checked` app that checks one result of a chunk */
     checker: Type.Optional(Type.String({ minLength: 1, maxLength: 255 }))
   },
@@ -148,8 +150,25 @@ export function permissionsRequestedBy({ manifest }: Pick<Block, 'manifest'>): r
 /** Exit codes of result checkers. 1 is none of them, because crashed scripts exit with it. */
 export const CHECKER_EXIT = { yes: 0, no: 10 } as const
 
-/** The answer of a result checker; `failed` when it gave none or contradicted itself. */
-export type Verdict = 'yes' | 'no' | 'failed'
+/**
+ * The answer of a result checker; `failed` when it gave none or contradicted itself. The built-in comparator has two
+ * weaker kinds of no: see `Severity`.
+ */
+export type Verdict = 'yes' | 'no' | 'failed' | 'near' | 'uncertain'
+
+export function usesBuiltinComparator({ determinism, comparator }: Manifest): boolean {
+  return determinism === 'fuzzy' && comparator === undefined
+}
+
+/** @throws NS_E_CONFIG if a job sets a tolerance for an app whose results the built-in comparator does not judge */
+export function checkTolerance(manifest: Manifest, tolerance: number | undefined): void {
+  const script = resultCheckerOf(manifest)
+  if (tolerance === undefined || (script === undefined && manifest.determinism !== 'none')) return
+  const why = script === undefined ? 'declares that they cannot be compared' : `checks them with its own ${script}`
+  throw new NightshiftError('NS_E_CONFIG', `a tolerance does not apply to results of ${manifest.name}, which ${why}`, {
+    remedy: 'leave out --tolerance, or set "determinism": "fuzzy" without a comparator in its manifest.json'
+  })
+}
 
 /** The app's own result checker: its comparator or checker, or undefined. */
 export function resultCheckerOf({ determinism, comparator, checker }: Manifest): string | undefined {
@@ -163,14 +182,12 @@ export function resultCheckerOf({ determinism, comparator, checker }: Manifest):
  */
 export function checkResultChecker(manifest: Manifest, files: Block['files']): void {
   const { determinism, name } = manifest
-  if (determinism !== 'fuzzy' && determinism !== 'self-checked') return
+  if (usesBuiltinComparator(manifest) || (determinism !== 'fuzzy' && determinism !== 'self-checked')) return
   const key = determinism === 'fuzzy' ? 'comparator' : 'checker'
   const script = resultCheckerOf(manifest)
   if (script === undefined) {
     throw new NightshiftError('NS_E_MANIFEST_INVALID', `${name} is ${determinism}, but names no ${key}`, {
-      remedy:
-        `set "${key}" in its manifest.json to a script in app/ ` +
-        `that ${key === 'comparator' ? 'says whether two results are alike' : 'says whether a result is right'}`
+      remedy: 'set "checker" in its manifest.json to a script in app/ that says whether a result is right'
     })
   }
   if (!files.some(({ path }) => path === script))

@@ -35,7 +35,8 @@ export const CHANGEABLE_SETTINGS = [
   'retries',
   'priority',
   'memoryMiB',
-  'allowPartial'
+  'allowPartial',
+  'tolerance'
 ] as const
 
 export function changeText({ name, from = 'not set', to }: SettingChange): string {

@@ -10,6 +10,8 @@ import type { JobState } from './states.ts'
 import type { LostTime } from './lost-time.ts'
 import type { CHANGEABLE_SETTINGS, HistoryEntry } from './job-history.ts'
 import type { ReuseView } from './reuse.ts'
+import type { Coverage } from './coverage.ts'
+import { type Dispute, Tolerance } from './comparison.ts'
 
 /** A job's limits and options. Times are in seconds, amounts are decimal ByteChip strings. */
 const JobConfigSchema = Type.Object(
@@ -25,6 +27,8 @@ const JobConfigSchema = Type.Object(
     replicas: Type.Optional(Type.Integer({ minimum: 1, maximum: 7 })),
     /** minimum percentage of correct results; a higher one needs more runs */
     confidence: Type.Number({ minimum: 50, maximum: 99.999, default: 99 }),
+    /** selects the built-in comparator, and overrides the tolerances in the app's manifest */
+    tolerance: Type.Optional(Tolerance),
     /** who may get chunks: anyone; established or allowlisted workers; allowlisted workers; this coordinator only */
     trust: Choice(TRUST_LEVELS, { default: 'open' }),
     /** blocks on a stock python image may run in python-wasm */
@@ -54,7 +58,7 @@ type JobConfig = Static<typeof JobConfigSchema>
 export type JobSettings = Partial<Pick<JobConfig, (typeof CHANGEABLE_SETTINGS)[number]>>
 
 /** The changeable settings that decide which results a job has. Its receipt lists their earlier values. */
-export const REVISED_SETTINGS = ['taskTimeout', 'memoryMiB', 'allowPartial'] as const
+export const REVISED_SETTINGS = ['taskTimeout', 'memoryMiB', 'allowPartial', 'tolerance'] as const
 
 /** Settings that a job had until a user changed them. */
 export interface Revision extends Pick<JobConfig, (typeof REVISED_SETTINGS)[number]> {
@@ -183,7 +187,12 @@ interface VerificationView {
   readonly trust: string
   /** `backtracked` is the former name of `revoked` */
   readonly checks: JobChecks & { readonly backtracked: number }
-  /** estimated minimum percentage of correct results; 0 for a non-deterministic app; absent before any result */
+  /** what was checked in this job; absent before any result, and in jobs of earlier releases */
+  readonly coverage?: Coverage
+  /** the latest results that differed, where they were compared by content */
+  readonly differences?: readonly Dispute[]
+  readonly tolerance?: number
+  /** long-run mean percentage of correct results, and no bound for this job; 0 for a non-deterministic app */
   readonly achieved?: number
   /** executions per accepted result so far */
   readonly overhead: number

@@ -97,6 +97,8 @@ export interface OfferView {
   readonly isolation: Isolation
   /** OCI runtimes containers can have here beside the engine's own */
   readonly runtimes: readonly string[]
+  /** its containers see only the CPUs that a lease names */
+  readonly pinsCpus?: boolean
   /** containers may reach the internet through an egress filter */
   readonly egress: boolean
   /** price relative to the suggested tariff, per mille */

@@ -2,6 +2,7 @@ import { type Static, Type } from '@sinclair/typebox'
 import { BYC_PATTERN } from './bytechip.ts'
 import { Choice, closed } from './files.ts'
 import { LIMITS } from './limits.ts'
+import { Tolerance } from './comparison.ts'
 
 const Texts = (description: string) => Type.Optional(Type.Array(Type.String(), { description }))
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }))
@@ -35,6 +36,7 @@ export const MapParametersSchema = Type.Object(
     gpus: Type.Optional(Type.Integer({ minimum: 0, maximum: 16, description: 'GPUs per command' })),
     memoryGiB: Positive,
     priority: Type.Optional(Type.Integer({ minimum: -100, maximum: 100 })),
+    tolerance: Type.Optional(Tolerance),
     budget: Type.Optional(Type.String({ pattern: BYC_PATTERN.source, description: 'maximum total cost in BYC' })),
     encoding: Type.Optional(Choice(['utf8', 'base64']))
   },

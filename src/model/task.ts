@@ -69,6 +69,8 @@ export interface Task {
   readonly limits: Limits
   /** a persistent `USER_CACHE_DIR`, shared by tasks with the same key; default: a temporary one */
   readonly userCache?: { readonly key: string; readonly acquire: () => Promise<OpenUserCache> }
+  /** the number of CPUs in the affinity mask of a container or host program; default: all */
+  readonly cpus?: number | undefined
   /** only on platform docker */
   readonly container?: ContainerTask
   /** only on platform host */

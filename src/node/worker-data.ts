@@ -69,7 +69,8 @@ async function configFor(
   const { cores, memoryMiB } = clampToHardware(wantedResources(options), hardware)
   if (cores < (options.cores ?? 0) || memoryMiB < (options.memoryMiB ?? 0))
     options.log.warn({ cores, memoryMiB }, 'the configured limits exceed this machine: offering what it has')
-  const share = options.ownCluster === undefined ? 0.5 : 1
+  // a joined or lent machine has a slot for each core, and its owner's CPU limit decides how many are used
+  const share = options.ownCluster === undefined && options.lentTo === undefined ? 0.5 : 1
   return {
     slots: options.slots ?? Math.max(1, Math.floor(hardware.cores * share)),
     priceLevel: options.priceLevel ?? 1000,

@@ -39,6 +39,7 @@ export function offeredBy(
     runtimes: containers.features?.runtimes ?? [],
     containerGpus: containers.features?.gpus,
     egress: containers.features?.egress === true,
+    pinsCpus: containers.features?.pinsCpus === true,
     isPrivate,
     maxImageBytes: options?.rules.maxBytes,
     ...(isSampled ? { unenforced: SAMPLED_LIMITS } : {}),

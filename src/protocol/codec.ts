@@ -24,8 +24,8 @@ import {
   Netting,
   NoBid,
   Offer,
-  Recall,
   type Reason as WireReason,
+  Recall,
   Receipt,
   ReceiptAck,
   type Ref,
@@ -37,6 +37,7 @@ import {
   Rollback,
   RoundResult,
   SettleRequest,
+  Standing,
   Verdict
 } from './control.ts'
 
@@ -77,6 +78,7 @@ const BODIES: { readonly [K in Body]-?: readonly [field: number, encode: Encoder
   checkpointAck: [32, CheckpointAck.encode],
   rollback: [33, Rollback.encode],
   draw: [27, Draw.encode],
+  standing: [34, Standing.encode],
   roundResult: [28, RoundResult.encode]
 }
 

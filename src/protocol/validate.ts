@@ -23,6 +23,7 @@ import type {
   RoundResult,
   UsageReport
 } from './control.ts'
+import { MAX_RESTRICTIONS } from '../model/restriction.ts'
 
 const NAME_CHARS = 256
 /** names of images */
@@ -39,6 +40,7 @@ const CORES = 65_536
 const RECEIPT_BYTES = 96 * 1024
 const SLOTS = 65_536
 const DAY_MS = 86_400_000
+const MAX_DATE_MS = 100_000_000 * DAY_MS
 /** maximum relative margin between bids */
 const PER_MILLE = 1_000_000
 
@@ -61,6 +63,14 @@ const CHECKS: Checks = {
     amount('noBid.extraPrice', value.extraPrice ?? 0n)
   },
   roundResult,
+  standing: ({ restrictions }) => {
+    count('standing.restrictions', restrictions, MAX_RESTRICTIONS)
+    for (const restriction of restrictions) {
+      reason('standing.reason', required('standing.reason', restriction.reason))
+      text('standing.scope', restriction.scope, NAME_CHARS)
+      integer('standing.until', restriction.until ?? 0, MAX_DATE_MS)
+    }
+  },
   lease,
   leaseAck: value => attempt('leaseAck.attempt', value.attempt),
   decline: value => {

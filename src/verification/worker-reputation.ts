@@ -1,7 +1,9 @@
 import { createHash } from 'node:crypto'
 import type { Calibrations } from '../market/estimate.ts'
-import { type Block, resultCheckerOf } from '../model/block.ts'
+import { type Block, resultCheckerOf, usesBuiltinComparator } from '../model/block.ts'
 import { comparePaths } from '../model/paths.ts'
+import type { Reason } from '../model/reasons.ts'
+import { ALL_JOBS } from '../model/restriction.ts'
 
 /**
  * A coordinator's record of one worker, keyed by peer ID. Not by operator name, which anyone could claim to get that
@@ -22,11 +24,30 @@ export interface WorkerReputation {
   /** jobs on which its node failed since its last success, and members who had such jobs */
   readonly failedJobs: readonly string[]
   /** by class of app: verified results since the last strike, and the time of the last one */
-  readonly apps: Readonly<Record<string, { readonly passes: number; readonly at: number }>>
+  readonly apps: Readonly<Record<string, AppPasses>>
+  /** oldest first */
+  readonly exclusions?: readonly Exclusion[]
   /** time of its node's last failure */
   readonly nodeFailedAt?: number
   /** how its times compare with their estimates */
   readonly calibration?: Calibrations
+}
+
+interface AppPasses {
+  readonly passes: number
+  readonly at: number
+  /** the coordinator's owner runs this version, so its passes may count for the next one */
+  readonly carriesOver?: true
+}
+
+/** Work that a machine no longer gets, through no fault of its owner. */
+export interface Exclusion {
+  readonly jobId: string
+  /** the job's app and settings at the time */
+  readonly terms: string
+  readonly reason: Reason
+  /** set if it covers other jobs on the same terms */
+  readonly until?: number
 }
 
 interface Accusation {
@@ -53,6 +74,9 @@ const REMEMBERED_BEST_APPS = 16
 const REMEMBERED_MEMBERS = 16
 /** Verified results per pass on a penalized host. */
 const RESULTS_PER_PASS = 20
+/** Verified results of a new version of an app, after which the passes of an earlier version count for it. */
+const VERSION_CHECKS = 2
+const REMEMBERED_EXCLUSIONS = 8
 
 export function newWorkerReputation(peer: string): WorkerReputation {
   return { peer, strikes: [], passes: 0, attempts: 0, successes: 0, failedJobs: [], apps: {} }
@@ -79,8 +103,40 @@ export function withPass(reputation: WorkerReputation, app: string, at: number):
   return withSuccess(withPasses(reputation, app, passesOf(reputation, app, at) + 1, at))
 }
 
-function withPasses(reputation: WorkerReputation, app: string, passes: number, at: number): WorkerReputation {
-  const latest = Object.entries({ ...reputation.apps, [app]: { passes, at } }).sort(([, a], [, b]) => b.at - a.at)
+/**
+ * A verified result in a job of the coordinator's owner. Members' versions never carry over, or a member could prove
+ * a worker for a hard app with an easy one of the same name.
+ * @param host the record of the worker's host, whose penalty must not end with a version
+ */
+export function withOwnersPass(
+  reputation: WorkerReputation,
+  app: string,
+  at: number,
+  host: WorkerReputation | undefined
+): WorkerReputation {
+  const passes = passesOf(reputation, app, at) + 1
+  const isDue =
+    passes === VERSION_CHECKS && (host === undefined || !versionsOf(host, app).some(it => hasRecordOf(host, it, at)))
+  const earlier = isDue ? versionsOf(reputation, app).filter(it => it !== app && reputation.apps[it]?.carriesOver) : []
+  const inherited = Math.max(0, ...earlier.map(version => passesOf(reputation, version, at)))
+  return withSuccess(withPasses(reputation, app, passes + inherited, at, { carriesOver: true }))
+}
+
+function versionsOf({ apps }: WorkerReputation, app: string): readonly string[] {
+  const name = app.slice(0, app.indexOf(':') + 1)
+  return Object.keys(apps).filter(other => name !== '' && other.startsWith(name))
+}
+
+function withPasses(
+  reputation: WorkerReputation,
+  app: string,
+  passes: number,
+  at: number,
+  marks: Pick<AppPasses, 'carriesOver'> = {}
+): WorkerReputation {
+  const latest = Object.entries({ ...reputation.apps, [app]: { passes, at, ...marks } }).sort(
+    ([, a], [, b]) => b.at - a.at
+  )
   const best = latest
     .splice(REMEMBERED_APPS)
     .sort(([a], [b]) => passesOf(reputation, b, at) - passesOf(reputation, a, at))
@@ -88,10 +144,23 @@ function withPasses(reputation: WorkerReputation, app: string, passes: number, a
   return { ...reputation, apps: Object.fromEntries([...latest, ...best]) }
 }
 
-/** The worker has to prove itself for this app again. */
+/** The worker has to prove itself for this app again, without the help of other versions. */
 export function withoutPasses(reputation: WorkerReputation, app: string): WorkerReputation {
-  const { [app]: _, ...apps } = reputation.apps
+  const { [app]: _, ...apps }: Record<string, AppPasses> = reputation.apps
+  for (const version of versionsOf(reputation, app)) {
+    const other = apps[version]
+    if (other !== undefined) apps[version] = { passes: other.passes, at: other.at }
+  }
   return { ...reputation, apps }
+}
+
+export function withExclusion(reputation: WorkerReputation, exclusion: Exclusion): WorkerReputation {
+  return { ...reputation, exclusions: [...(reputation.exclusions ?? []), exclusion].slice(-REMEMBERED_EXCLUSIONS) }
+}
+
+export function withPardon(reputation: WorkerReputation): WorkerReputation {
+  const { struckBy: _, alsoBy: __, exclusions: ___, ...rest } = reputation
+  return { ...rest, strikes: [], failedJobs: [] }
 }
 
 const HOST = 'host '
@@ -192,6 +261,24 @@ export function isBanned(reputation: WorkerReputation, now: number, accuser?: st
   return strikes >= STRIKES_TO_BAN || (strikes > 0 && timesStruckBy(reputation, accuser) >= STRIKES_TO_BAN)
 }
 
+/** A worker's current bans, each with its scope in words and its end. */
+export function bansOf(
+  reputation: WorkerReputation,
+  now: number
+): readonly { scope: string; until: number; strikes: number }[] {
+  const { strikes, struckBy, alsoBy = [] } = reputation
+  const expiryOf = (fromEnd: number): number => (strikes.at(-fromEnd) ?? 0) + STRIKE_WINDOW_MS
+  if (isBanned(reputation, now))
+    return [{ scope: ALL_JOBS, until: expiryOf(STRIKES_TO_BAN), strikes: strikesInWindow(reputation, now) }]
+  return [...alsoBy, ...(struckBy === undefined ? [] : [struckBy])]
+    .filter(({ user }) => isBanned(reputation, now, user))
+    .map(({ user, times }) => ({
+      scope: isMember(user) ? "one member's jobs" : `the ${user}`,
+      until: expiryOf(1),
+      strikes: times
+    }))
+}
+
 /** Circuit breaker state. closed: healthy. open: no leases. half-open: one probe lease at a time. */
 export function circuitOf(reputation: WorkerReputation, now: number): 'closed' | 'open' | 'half-open' {
   if (reputation.failedJobs.length < CIRCUIT_JOBS) return 'closed'
@@ -279,17 +366,26 @@ export function auditRate(passes: number, policy: Policy): number {
  * The key under which workers earn reputation for an app. It is content-based, or a submitter could build reputation
  * for a hard app with an easy one of the same name.
  * @param imageDigest of the container image, if any
+ * @param tolerance the job's own
  */
-export function appClass({ manifest, files }: Pick<Block, 'manifest' | 'files'>, imageDigest?: string): string {
+export function appClass(
+  { manifest, files }: Pick<Block, 'manifest' | 'files'>,
+  imageDigest?: string,
+  tolerance = 0
+): string {
   const content = [...files]
     .sort((a, b) => comparePaths(a.path, b.path))
     .map(({ path, size, sha256 }) => [path, size, sha256])
   // include the checker: one that accepts everything would give free reputation
   const checker = resultCheckerOf(manifest)
   const checking = checker === undefined ? [] : [manifest.determinism, checker]
+  const rules = usesBuiltinComparator(manifest) ? [manifest.compare ?? {}] : []
+  const comparing = tolerance === 0 ? rules : [...rules, tolerance]
   const hash = createHash('sha256')
     .update('nightshift/app-class/1\0')
-    .update(JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking]))
+    .update(
+      JSON.stringify([manifest.platform, manifest.entrypoint, imageDigest ?? '', content, ...checking, ...comparing])
+    )
     .digest('hex')
   // the name is for readability
   return `${manifest.name}:${hash.slice(0, 32)}`

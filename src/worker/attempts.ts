@@ -47,6 +47,8 @@ export interface LeasedTask {
   readonly showAtOnce?: true
   /** the coordinator allows a warm process */
   readonly warm?: true
+  /** see `Task` */
+  readonly cpus?: number
   /** the app gets no chunk number or count */
   readonly hidesPosition?: true
   /** of its job; set only by the owner's coordinators */
@@ -113,6 +115,7 @@ export interface FinishedAttempt extends Omit<
   | 'app'
   | 'showAtOnce'
   | 'warm'
+  | 'cpus'
   | 'hidesPosition'
   | 'cacheUser'
   | 'priority'

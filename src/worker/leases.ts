@@ -65,6 +65,7 @@ export function onLease(turn: WorkerTurn, peer: string, lease: Lease): void {
       ...(lease.checkpoints === undefined ? {} : { checkpoints: acceptedTerms(state, peer, lease.checkpoints) }),
       ...(lease.hidesPosition === true ? { hidesPosition: true } : {}),
       ...(lease.warm === true ? { warm: true } : {}),
+      ...((lease.cpus ?? 0) > 0 ? { cpus: lease.cpus } : {}),
       ...(lease.showAtOnce === true ? { showAtOnce: true } : {}),
       state: 'QUEUED'
     })

@@ -10,7 +10,7 @@ import type { Allowance, Conditions } from './owner/allowance.ts'
 import { whyNoNewWork } from './owner/restrictions.ts'
 import { priceRules } from './price-rules.ts'
 import { slotFreeAt } from './run-queue.ts'
-import type { Machine, WorkerState } from './state.ts'
+import type { CoordinatorView, Machine, WorkerState } from './state.ts'
 import { whyNoContainers, whyNoGpus } from './withheld.ts'
 import { Tally } from './billing/tally.ts'
 
@@ -51,7 +51,9 @@ export interface WorkerStatus {
   readonly running: readonly RunningTask[]
   /** leases that have not begun */
   readonly queued: number
-  readonly coordinators: readonly { readonly peer: string; readonly admitted: boolean; readonly rejection?: Reason }[]
+  readonly coordinators: readonly Readonly<
+    Pick<CoordinatorView, 'peer' | 'admitted' | 'rejection' | 'restrictions' | 'lastRejection'>
+  >[]
   /** names by peer id, of the coordinators that have one; absent in nodes of earlier releases */
   readonly coordinatorNames?: Readonly<Record<string, string>>
   /** set by `nightshift lend`: the only coordinators that it serves */
@@ -117,10 +119,12 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
       [...state.attempts.values()].filter(attempt => attempt.state === 'QUEUED').length +
       handedOver.length -
       running.length,
-    coordinators: [...coordinators.values()].map(({ peer, admitted, rejection }) => ({
+    coordinators: [...coordinators.values()].map(({ peer, admitted, rejection, restrictions, lastRejection }) => ({
       peer,
       admitted,
-      ...(rejection === undefined ? {} : { rejection })
+      ...(rejection === undefined ? {} : { rejection }),
+      ...(restrictions === undefined ? {} : { restrictions }),
+      ...(lastRejection === undefined ? {} : { lastRejection })
     })),
     coordinatorNames: coordinatorNames(state),
     ...(state.config.lentTo === undefined ? {} : { lentTo: [...state.config.lentTo.keys()] }),

@@ -4,7 +4,7 @@ import { NightshiftError } from '../model/errors.ts'
 import { LIMITS } from '../model/limits.ts'
 import { type Reason, reason } from '../model/reasons.ts'
 import type { Usage } from '../model/task.ts'
-import { refToWire } from '../protocol/codec.ts'
+import { reasonFromWire, refToWire } from '../protocol/codec.ts'
 import type {
   Reveal,
   RevealRequest,
@@ -281,6 +281,10 @@ export function onVerdict(turn: WorkerTurn, peer: string, verdict: Verdict): voi
   if (!isFinished(attempt)) return turn.warn('received a verdict for a task that has no result yet', about)
   if (!verdict.accepted) {
     countEarnings(turn, peer, { rejected: 1 })
+    const view = turn.state.coordinators.get(peer)
+    // a revocation only follows from the rejection before it
+    if (view !== undefined && verdict.reason?.code !== 'REVOKED')
+      view.lastRejection = { at: turn.now, reason: reasonFromWire(verdict.reason) }
     turn.warn(`result rejected: ${verdict.reason?.text ?? ''}`, about)
     noteRejectedResult(turn, attempt, verdict)
     countLoss(turn, attempt)

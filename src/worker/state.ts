@@ -32,6 +32,7 @@ import { type PriceResponse, type PriceRequest, PriceQueue } from './pricing.ts'
 import { Tally } from './billing/tally.ts'
 import type { ContainerGpuLimits } from '../model/gpu.ts'
 import type { Exposure } from '../model/task.ts'
+import type { Restriction } from '../model/restriction.ts'
 
 /** Startup configuration. */
 export interface WorkerConfig {
@@ -133,6 +134,10 @@ export interface CoordinatorView {
   admitted: boolean
   /** why this worker rejected it */
   rejection?: Reason
+  /** what it says that it withholds from this worker */
+  restrictions?: readonly Restriction[]
+  /** why it last rejected a result */
+  lastRejection?: { readonly at: number; readonly reason: Reason }
   /** rate limit on incarnation claims */
   readonly starts: TokenBucket
   /** when to retry a rate-limited handshake */
@@ -154,6 +159,7 @@ export interface Offered {
   readonly platforms: readonly string[]
   readonly runtimes: readonly string[]
   readonly egress: boolean
+  readonly pinsCpus?: boolean
   readonly containerGpus?: ContainerGpuLimits | undefined
   /** platforms that have no sandbox here, and so run only the owner's jobs */
   readonly ownerOnly?: readonly string[]

@@ -350,6 +350,7 @@ export class TaskRunner {
         limits,
         ...(task.cacheUser === undefined ? {} : this.#services.caches?.forTask(task.cacheUser, { ...spec, limits })),
         isWarm: this.#isWarm(task),
+        cpus: task.cpus,
         ...platformSettings(ready, policyOf(task.coordinator).hasOwnerAccess)
       },
       {

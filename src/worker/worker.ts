@@ -17,7 +17,13 @@ import {
   watchCredit
 } from './coordinator-session.ts'
 import { countLoss } from './billing/credit.ts'
-import { forgetMissedDraws, noteNeverDecided, noteRenewal, onDraw } from './verification/coordinator-fairness.ts'
+import {
+  forgetMissedDraws,
+  noteNeverDecided,
+  noteRenewal,
+  onDraw,
+  onStanding
+} from './verification/coordinator-fairness.ts'
 import { onLease, unusedLeaseBucket } from './leases.ts'
 import { onReceipt } from './billing/payments.ts'
 import { onRecall, onRevealRequest, onTaskDone, onVerdict } from './results.ts'
@@ -170,6 +176,7 @@ function onWorkMessage(turn: WorkerTurn, view: CoordinatorView, message: Message
   } else if (message.revealRequest !== undefined) onRevealRequest(turn, peer, message.revealRequest)
   else if (message.verdict !== undefined) onVerdict(turn, peer, message.verdict)
   else if (message.checkpointAck !== undefined) onCheckpointAck(turn, peer, message.checkpointAck)
+  else if (message.standing !== undefined) onStanding(view, message.standing)
   else if (message.draw !== undefined) onDraw(turn, peer, message.draw)
   else if (message.recall !== undefined)
     onRecall(turn, peer, message.recall.attempt, message.recall.reason?.code ?? 'CANCELLED')

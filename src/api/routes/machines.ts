@@ -73,6 +73,11 @@ export function machineRoutes(server: Routes, { coordinator, joinCodes, takeSnap
     async ({ params }) => await coordinator.dismiss(params.id, false)
   )
   server.post(
+    '/machines/:id/pardon',
+    { config: { isForAdmins: true }, ...aboutOne("Lift a worker's strikes, bans and exclusions") },
+    async ({ params }) => await coordinator.pardon(params.id)
+  )
+  server.post(
     '/join-codes',
     {
       config: { isForAdmins: true },

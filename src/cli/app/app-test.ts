@@ -14,6 +14,7 @@ import { parseParams } from '../../sdk/jobs/params.ts'
 import { approveBuild, requireApproval } from '../../sdk/approval/approve.ts'
 import { blockCapabilities } from '../../sdk/approval/capabilities.ts'
 import { type TestSource, openTestInput, type TestInput } from '../../sdk/local/test-input.ts'
+import { machineVariants } from '../../sdk/local/machine-variants.ts'
 
 export interface TestCommand extends TestSource {
   readonly param?: readonly string[]
@@ -64,7 +65,7 @@ async function testOn(
     images: importedImagesIfAvailable(command.data, TERMINAL)
   })
   try {
-    const { first, failure, problems } = await runRepeatedly(
+    const { first, failure, problems, machineDifferences, proposal } = await runRepeatedly(
       TERMINAL,
       sandbox,
       manifest,
@@ -79,7 +80,8 @@ async function testOn(
         }
       },
       command.repeat,
-      signal
+      signal,
+      command.repeat > 1 ? machineVariants(manifest) : []
     )
     const { outcome, files } = first
     if (outcome.ok && manifest.type === 'partitioner') chunkFiles(files)
@@ -96,6 +98,8 @@ async function testOn(
         files,
         usage,
         out: command.out ?? null,
+        machineDifferences,
+        proposal,
         error: error === undefined ? undefined : { code: error.code, message: error.message }
       })
     else {
@@ -105,6 +109,10 @@ async function testOn(
           ? `ok: ${counted(files.length, 'result file')}${agree}`
           : `failed, ${error.code}: ${error.message}`
       )
+      for (const difference of machineDifferences ?? [])
+        say(`warning: with other cores or numeric kernels, ${difference}`)
+      if (proposal !== undefined)
+        say(`to accept these differences, put this in manifest.json: ${JSON.stringify(proposal).slice(1, -1)}`)
       for (const file of files) print(`  ${file.path}  ${formatBytes(file.size)}`)
       say(
         `took ${usage.wallMs} ms, ${usage.cpuMs} ms of CPU, ${formatBytes(usage.peakMemoryBytes)} of memory` +

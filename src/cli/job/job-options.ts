@@ -29,6 +29,7 @@ export function withJobOptions(command: Command): Command {
     )
     .option('--name <text>', 'name of the job')
     .option('--confidence <percent>', 'minimum share of correct results; default 99', numberIn(50, 99.999))
+    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
     .option('--replicas <n>', 'require N matching independent results, regardless of reputation', integerInRange(1, 7))
     .addOption(
       new Option('--trust <level>', 'which workers may run chunks; default open (any worker)').choices([
@@ -71,6 +72,7 @@ export function withSettings(command: Command): Command {
     .option('--retries <n>', 'maximum retries per chunk', integerInRange(0, 100))
     .option('--priority <n>', 'priority among your jobs', integerInRange(-100, 100))
     .option('--memory <size>', 'memory limit per task, like 3G', memoryMiB)
+    .option('--tolerance <x>', 'compare results by content; numbers may differ by this share', numberIn(0, 1))
     .option('--allow-partial', 'deliver partial results if some chunks fail')
     .option('--no-allow-partial', 'fail if a chunk fails')
 }

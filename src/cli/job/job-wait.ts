@@ -14,6 +14,7 @@ import { saveReceiptBeside } from '../../sdk/results/job-files.ts'
 import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import { quoted } from '../../util/shell-line.ts'
+import { describeCoverage } from '../../model/coverage.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -61,6 +62,9 @@ export async function waitForResult(waiting: AwaitedJob): Promise<number> {
   }
 }
 
+/** A difference is shown at once, since its remedy applies to the running job. Each further one changes the text. */
+const MAX_EARLY_WARNINGS = 4
+
 /** Shows the job until it has ended. */
 async function follow(waiting: AwaitedJob): Promise<void> {
   const { job, connect, command, leaving } = waiting
@@ -83,7 +87,10 @@ async function follow(waiting: AwaitedJob): Promise<void> {
         for (const line of reuseLines(view.reuse)) progress.say(line)
       }
       // other warnings contain counts that change until the end
-      for (const warning of view.verification.suspect ? view.warnings : []) {
+      for (const warning of view.verification.suspect ||
+      (view.verification.differences !== undefined && warned.size < MAX_EARLY_WARNINGS)
+        ? view.warnings
+        : []) {
         if (!warned.has(warning)) progress.say(`warning: ${warning}`)
         warned.add(warning)
       }
@@ -91,6 +98,8 @@ async function follow(waiting: AwaitedJob): Promise<void> {
   }).finally(() => progress.done())
   for (const warning of waiting.job.warnings) if (!warned.has(warning)) say(`warning: ${warning}`)
   for (const entry of waiting.job.lost ?? []) say(`recomputed: ${lostTimeText(entry)}`)
+  const { verification, chunks } = waiting.job
+  if (verification.coverage !== undefined) say(`checked: ${describeCoverage(verification.coverage, chunks.done)}`)
 }
 
 async function deliver({ job, connect, command, leaving, isLocal }: AwaitedJob): Promise<number> {
@@ -159,6 +168,7 @@ export function printReport(job: JobView, out?: string): void {
     ...summaryOf(job),
     out: out ?? null,
     ...(job.warnings.length === 0 ? {} : { warnings: job.warnings }),
+    coverage: job.verification.coverage,
     lost: job.lost,
     error: job.error
   })

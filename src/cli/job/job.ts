@@ -30,6 +30,9 @@ import { JobDirectory } from '../../commands/client/jobs/job-directory.ts'
 import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import { withLocalPaths } from '../../sdk/jobs/local-paths.ts'
+import { type Dispute } from '../../model/comparison.ts'
+import { describeCoverage } from '../../model/coverage.ts'
+import { describeDifference } from '../../model/difference-text.ts'
 
 /** Bounded by the maximum setTimeout delay. */
 const SECONDS = numberIn(0, 2_147_483)
@@ -166,9 +169,11 @@ async function describe(id: string, command: CommandOptions): Promise<void> {
     ...(job.reuse === undefined ? [] : reuseLines(job.reuse)).map(text => ['reuse', text] as const),
     ['blocks', `${job.partitioner} → ${job.app} → ${job.assembler}`],
     ['chunks', `${chunks.done} done, ${chunks.active} active, ${chunks.failed} failed, ${chunks.total} in all`],
+    ['checked', job.verification.coverage && describeCoverage(job.verification.coverage, job.chunks.done)],
     ['confidence', confidenceOf(job)],
     ['checks', checksText(job)],
     ['differed', differencesText(job)],
+    ...(job.verification.differences ?? []).map(dispute => ['dispute', disputeText(dispute)] as const),
     ...job.warnings.map(text => ['warning', text] as const),
     ...(job.lost ?? []).map(entry => ['recomputed', lostTimeText(entry)] as const),
     ['cost', `${roundedAmount(job.cost)} of at most ${roundedAmount(job.budget)} BYC`],
@@ -209,10 +214,15 @@ function differencesText({ disputes, strikes, verification: { checks } }: JobVie
 }
 
 /** Confidence is 100% minus the mean probability that a verified result is wrong. */
+function disputeText({ chunk, machines, first, largest }: Dispute): string {
+  const [earliest, worst] = [describeDifference(first), describeDifference(largest)]
+  return `chunk ${chunk}, ${machines.join(' and ')}: ${worst}${earliest === worst ? '' : `; first at ${earliest}`}`
+}
+
 function confidenceOf({ replicas, verification: { confidence, achieved, trust } }: JobView): string {
   const asked = replicas === undefined ? `${confidence} % asked for` : `${replicas} must agree`
   if (achieved === 0) return `not verified, ${asked}, trust ${trust}`
-  return `${achieved === undefined ? 'none reached yet' : `${achieved} % reached`}, ${asked}, trust ${trust}`
+  return `${achieved === undefined ? 'none reached yet' : `${achieved} % in the long run`}, ${asked}, trust ${trust}`
 }
 
 async function strikesOf(client: Nightshift, jobId: string): Promise<string | undefined> {

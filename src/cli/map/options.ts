@@ -74,6 +74,7 @@ export interface MapOptions extends CommandOptions {
   readonly memory?: number
   readonly priority?: number
   readonly budget?: string
+  readonly tolerance?: number
   readonly chunk?: number
   readonly retries?: number
   readonly timeout?: Timeout
@@ -215,6 +216,7 @@ export function withMapOptions(command: Command): Command {
     .option('--cores <n>', 'cores per command', numberIn(0.1, 4096))
     .option('--gpus <n>', 'GPUs per command, named in its CUDA_VISIBLE_DEVICES', integerInRange(0, 16))
     .option('--memory <size>', "memory per command, like 3G; default: a slot's share", parseMemory)
+    .option('--tolerance <x>', 'with --trust open: numbers in results may differ by this share', numberIn(0, 1))
     .option('--budget <byc>', 'maximum total cost on paid workers; default 100, or your balance if lower', byteChips)
     .option('--priority <n>', 'run before your jobs with a lower priority', integerInRange(-100, 100))
     .addOption(

@@ -77,6 +77,7 @@ export async function commandRequestOf(
     gpus,
     priority,
     budget,
+    tolerance: options.tolerance,
     overwrite,
     share: options.share,
     envNames: options.env?.flatMap(names => names.split(',')),

@@ -10,6 +10,7 @@ import { addCommand, type Run, withCoordinator } from '../options.ts'
 import { type Columns, type CommandOptions, EXIT, type Format, printResult, printRows } from '../output.ts'
 import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { defineOwnerCommands } from './node-owner.ts'
+import { describeRestriction } from '../../model/restriction.ts'
 
 export function define(node: Command, run: Run): void {
   withCoordinator(addCommand(node, 'list', 'list workers with their state and load'))
@@ -25,6 +26,7 @@ export function define(node: Command, run: Run): void {
     .option('--now', 'reassign its running tasks immediately')
     .option('--remove', 'undo the dismissal')
     .action(run(dismiss))
+  withCoordinator(addCommand(node, 'pardon <peer>', "lift a worker's strikes, bans and exclusions")).action(run(pardon))
   addCommand(node, 'verify <file>', 'verify evidence against a worker, offline').action(run(verifyEvidence))
   defineOwnerCommands(node, run)
   addCommand(node, 'doctor', 'alias of "nightshift doctor"')
@@ -118,14 +120,35 @@ async function describe(peer: string, command: CommandOptions): Promise<void> {
     command.output,
     record,
     `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ` +
-      `${stateOf(machine)}${machine.since === undefined ? '' : ` since ${formatTime(machine.since)}`}, ` +
+      `${stateOf(machine)}${sinceText(machine)}, ` +
       `${counted(machine.strikes, 'strike')}, earned ${roundedAmount(machine.earned)} BYC`,
+    ...restrictionLines(machine),
     ...Object.entries(passes).map(([app, count]) => `  ${counted(count, 'result')} verified for ${app}`),
     ...incidents.map(
       ({ at, jobId, chunk, reason }) => `  struck ${formatTime(at)} ${jobId}/${chunk}: ${reasonText(reason)}`
     ),
     ...evidence.map(piece => `  evidence: ${evidenceText(piece)}`)
   )
+}
+
+/** The time is that of the connection, not of a ban or dismissal. */
+function sinceText({ since, connected, banned, dismissed }: MachineView): string {
+  if (since === undefined) return ''
+  return `${banned || dismissed ? `, ${connected ? 'connected' : 'offline'}` : ''} since ${formatTime(since)}`
+}
+
+function restrictionLines({ peer, restrictions = [] }: MachineView): readonly string[] {
+  if (restrictions.length === 0) return []
+  return [...restrictions.map(one => `  ${describeRestriction(one)}`), `  to lift that: nightshift node pardon ${peer}`]
+}
+
+async function pardon(peer: string, command: CommandOptions): Promise<void> {
+  const client = await findCoordinator(command.data)
+  const { machine } = await client.post<MachineRecord>(`/v1/computing/machines/${encodeURIComponent(peer)}/pardon`)
+  const next = machine.dismissed
+    ? `It stays dismissed until "nightshift node dismiss ${machine.peer} --remove"`
+    : 'It gets work again, and its results are checked as usual'
+  printResult(command.output, { peer: machine.peer, pardoned: true }, `${peer} has no strikes or bans now. ${next}`)
 }
 
 async function dismiss(
@@ -137,10 +160,16 @@ async function dismiss(
   const isDismissed = command.remove !== true
   if (isDismissed) await client.put(path, { atOnce: command.now === true })
   else await client.delete(path)
+  const { machines } = await client.get<{ machines: readonly MachineView[] }>('/v1/computing/machines')
+  const remaining = machines
+    .filter(machine => machine.peer.endsWith(peer) || machine.name === peer)
+    .flatMap(restrictionLines)
+  const again = remaining.length === 0 ? 'gets work again' : 'is no longer dismissed, but it is'
   printResult(
     command.output,
     { peer, dismissed: isDismissed },
-    isDismissed ? `${peer} gets no more work from here` : `${peer} gets work again`
+    isDismissed ? `${peer} gets no more work from here` : `${peer} ${again}`,
+    ...remaining
   )
 }
 

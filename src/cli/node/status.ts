@@ -13,6 +13,7 @@ import { formatBytes, formatDuration, present, reasonText, roundedAmount } from 
 import { joinLines } from '../machine-lines.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { readNodes, type NodeStatus, unreachedText, machineAwayText } from '../../cluster/node-status.ts'
+import { describeRestriction } from '../../model/restriction.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -119,6 +120,7 @@ export function workerLines(status: WorkerStatus, now: number): string[] {
       `${seen.inputIdleMs === undefined ? '' : `, touched ${formatDuration(seen.inputIdleMs)} ago`}, ` +
       `other programs take ${Math.round(seen.otherLoad)} %${seen.onBattery ? ', on battery' : ''}`,
     `  coordinators: ${coordinatorsText(status)}`,
+    ...standingLines(status, now),
     `  running: ${running.length === 0 ? 'nothing' : counted(running.length, 'task')}` +
       (status.queued > 0 ? `, ${status.queued} more wait` : '')
   )
@@ -157,6 +159,15 @@ function coordinatorsText(status: WorkerStatus & { readonly unreached?: readonly
   return unreached.length > 0
     ? 'none connected; it keeps dialling'
     : 'none connected; name one with --peer, or wait for one on this network'
+}
+
+function standingLines({ coordinators, coordinatorNames = {} }: WorkerStatus, now: number): readonly string[] {
+  return coordinators.flatMap(({ peer, restrictions = [], lastRejection: last }) => {
+    const texts = restrictions.map(describeRestriction)
+    if (last !== undefined)
+      texts.push(`a result was rejected ${formatDuration(now - last.at)} ago: ${last.reason.text}`)
+    return texts.map(text => colours.yellow(`    at ${coordinatorLabel(peer, coordinatorNames[peer])}, ${text}`))
+  })
 }
 
 function limitsText({ rules, seen }: WorkerStatus): string {

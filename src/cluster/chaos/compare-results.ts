@@ -9,7 +9,7 @@ export type Request = Readonly<Record<string, unknown>> & { readonly config: Rea
 export type PrepareRequest = (api: Nightshift, signal: AbortSignal) => Promise<Request>
 
 /** The results of a job, compared with those of reference runs. */
-export interface Comparison {
+export interface OutputComparison {
   /** number of chunks compared, which may be less than all when time ran out */
   readonly compared: number
   /** chunks with a wrong result that was accepted */
@@ -32,7 +32,7 @@ export async function compareWithReference(
   job: JobView,
   show: (job: JobView) => void,
   signal: AbortSignal
-): Promise<Comparison> {
+): Promise<OutputComparison> {
   const accepted = resultsOf(await tasksOf(api, job.id))
   const first = await runReference(api, prepare, show, signal)
   const compared = [...accepted].filter(([chunk]) => first.results.has(chunk))

@@ -13,7 +13,7 @@ import { deadline } from '../../util/deadline.ts'
 import type { BehaviourName } from '../cluster.ts'
 import type { ChaosCluster } from './chaos-cluster.ts'
 import type { InjectedFault } from './fault-injector.ts'
-import type { Comparison } from './compare-results.ts'
+import type { OutputComparison } from './compare-results.ts'
 
 export interface ChaosReport {
   readonly seed: number
@@ -23,7 +23,7 @@ export interface ChaosReport {
   readonly coordinator: { readonly run: number; readonly kills: number; readonly deaths: number }
   /** from submission to end of the job */
   readonly time: { readonly ms: number }
-  readonly comparison: Comparison | undefined
+  readonly comparison: OutputComparison | undefined
   readonly ledger: LedgerCheck
   readonly faults: readonly InjectedFault[]
 }
@@ -51,14 +51,14 @@ export function verdictOf(report: ChaosReport): ChaosVerdict {
   return { end, reasons: [...wrong, ...failed, ...errors] }
 }
 
-function wrongResults(comparison: Comparison | undefined): readonly string[] {
+function wrongResults(comparison: OutputComparison | undefined): readonly string[] {
   if (comparison === undefined) return []
   const { wrong, erratic, sameOutput } = comparison
   if (wrong.length > 0) return [`${wrong.length} wrong results were accepted: of chunks ${someOf(wrong)}`]
   return sameOutput === false && erratic.length === 0 ? ['the assembled output is not that of the reference run'] : []
 }
 
-function jobFailure(job: JobView | undefined, comparison: Comparison | undefined): readonly string[] {
+function jobFailure(job: JobView | undefined, comparison: OutputComparison | undefined): readonly string[] {
   if (job === undefined) return ['the coordinator does not know the job']
   if (job.state !== 'FAILED') return []
   const reference = comparison?.referenceError
@@ -68,7 +68,7 @@ function jobFailure(job: JobView | undefined, comparison: Comparison | undefined
   ]
 }
 
-function comparisonErrors(job: JobView | undefined, comparison: Comparison | undefined): readonly string[] {
+function comparisonErrors(job: JobView | undefined, comparison: OutputComparison | undefined): readonly string[] {
   const errors: string[] = []
   if (job !== undefined && job.state !== 'COMPLETED' && job.state !== 'FAILED')
     errors.push(

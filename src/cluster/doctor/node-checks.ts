@@ -11,6 +11,7 @@ import type { AuctionView } from '../../worker/state.ts'
 import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-status.ts'
 import { formatDuration, formatTime, present, reasonText } from '../../util/format.ts'
 import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
+import { describeRestriction } from '../../model/restriction.ts'
 
 /** The fields of `GET /v1/computing/reachability` used here. */
 export interface DialResult extends Pick<Reachability, 'dialable'> {
@@ -199,6 +200,15 @@ function checkCoordinators(status: WorkerStatus, hasJoined: boolean): readonly F
           'no coordinator to work for is connected',
           hasJoined ? 'run "nightshift up" on the first machine, and check that it can be reached from here' : remedy
         ),
+    ...coordinators.flatMap(({ peer, restrictions = [] }) =>
+      restrictions.map(restriction =>
+        warning(
+          restriction.reason.code,
+          `at ${label(peer)}, this machine is ${describeRestriction(restriction)}`,
+          'the operator of that coordinator can lift it with "nightshift node pardon PEER"'
+        )
+      )
+    ),
     ...coordinators.flatMap(({ peer, rejection }) =>
       rejection === undefined
         ? []

@@ -98,6 +98,8 @@ export interface CommandRunOptions {
   readonly priority?: number | undefined
   /** maximum total cost on paid workers, in ByteChips */
   readonly budget?: string | undefined
+  /** for results of untrusted workers */
+  readonly tolerance?: number | undefined
   /** replace and remove the user's files without keeping them as `.old` */
   readonly overwrite?: boolean | undefined
   /** skip commands that have `ended`, or only those that have `succeeded`, unless what they depend on changed */

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { relative } from 'node:path'
-import { failureOf } from '../runtime/caller/verdict.ts'
+import { observedFailure } from '../runtime/caller/verdict.ts'
 import { resultOfFailure, transferFailure, withRemoteHint } from '../scheduler/results.ts'
 import type { JobMachine } from '../scheduler/task.ts'
 import type { CommandFailure, CommandJobSpec, CommandResult, CommandSpec } from '../../model/command.ts'
@@ -212,7 +212,7 @@ export class RemoteFiles {
   #sendWithFiles({ to }: JobMember, assignment: Assignment): CommandFailure | undefined {
     let failure: CommandFailure | undefined
     const mayShare = (path: string): boolean => {
-      if (this.#hooks.hasCaller()) failure = failureOf({ kind: 'withheld', path })
+      if (this.#hooks.hasCaller()) failure = observedFailure({ kind: 'withheld', path })
       else this.#announceShared(path)
       return failure === undefined
     }

@@ -135,6 +135,12 @@ export class CoordinatorAccess {
     return this.worker(peer)
   }
 
+  async pardon(end: string): Promise<MachineRecord | undefined> {
+    const peer = this.#find(end)
+    await this.#io.request({ kind: 'pardon', peer })
+    return this.worker(peer)
+  }
+
   /** Registers a machine that redeemed a join code. */
   async addOwnMachine(peer: string, name?: string): Promise<void> {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })

@@ -70,11 +70,11 @@ export function committedFunds(state: CoordinatorState, job: Job): bigint {
 /** Gives back what the escrow has beyond a budget that was lowered. */
 export function returnExcessFunds(turn: Turn, job: Job): void {
   const [excess, unheld] = [-budgetLeft(turn.state, job), available(escrowOf(turn.state, job))]
-  refund(turn, job, excess < unheld ? excess : unheld)
+  refundJob(turn, job, excess < unheld ? excess : unheld)
 }
 
 /** Moves units from the job's escrow back to its user. */
-export function refund(turn: Turn, { record: { id, user } }: Job, amount: bigint): void {
+export function refundJob(turn: Turn, { record: { id, user } }: Job, amount: bigint): void {
   if (amount <= 0n) return
   countSpending(turn, user, -amount)
   turn.book({

@@ -26,6 +26,7 @@ import { writeOutputs } from './content/output-list.ts'
 import { grantContentAccess } from './content/user-content.ts'
 import { processLimits, runEngine } from './run-engine.ts'
 import { acquireUserPermit } from './user-permits.ts'
+import { ignoredFileTest } from '../../data/compare/rules.ts'
 
 interface Assembled {
   /** number of output files */
@@ -145,9 +146,15 @@ export function resultSet(io: CoordinatorIo, job: Job): ResultSet {
   }
 }
 
+/** Files that a chunk's app leaves out of verification never reach the assembler. */
 async function* readResults(io: CoordinatorIo, job: Job): AsyncGenerator<ChunkResult> {
-  for await (const [index, files] of RESULTS.entries(io.store, job.record.id))
-    yield { chunk: Number.parseInt(index, 16), files }
+  const { id, spec } = job.record
+  const tests = [...(spec.earlier ?? []), spec].map(({ app }) => ignoredFileTest(app.manifest))
+  for await (const [index, files] of RESULTS.entries(io.store, id)) {
+    const chunk = Number.parseInt(index, 16)
+    const ofChunk = [tests[job.chunks[chunk]?.app ?? 0], tests.at(-1)]
+    yield { chunk, files: files.filter(({ path }) => !ofChunk.some(isIgnored => isIgnored?.(path))) }
+  }
 }
 
 async function assembleInSandbox(

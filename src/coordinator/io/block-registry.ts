@@ -13,6 +13,7 @@ import type { DiskReserve } from '../../fs/disk-reserve.ts'
 import { memoryOf } from '../../util/json-memory.ts'
 import { BLOCKS, GUEST_BLOCKS, TAGS } from '../tables.ts'
 import type { ImageCredentials } from './image-credentials.ts'
+import { checkCompareRules } from '../../data/compare/rules.ts'
 
 /** A block whose files are already uploaded. */
 export interface PushedBlock extends Omit<Block, 'hash'> {
@@ -75,6 +76,7 @@ export class BlockRegistry {
       )
     }
     checkResultChecker(manifest, files)
+    checkCompareRules(manifest)
     if (paramsSchema !== undefined) await checkSchema(paramsSchema, 'paramsSchema', pushed.by)
     requireRight?.()
     for (const file of files)

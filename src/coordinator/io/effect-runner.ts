@@ -22,6 +22,8 @@ import { runReference, runResultChecker } from './reference-run.ts'
 import { deliverOutputs, fetchInput } from './remote-data.ts'
 import { fetchResultFiles, readPaidChunks } from './result-files.ts'
 import { limiterOf } from './user-permits.ts'
+import { logIgnoredFiles } from './compare-results.ts'
+import { rest } from '../../util/time-slicing.ts'
 
 /** Concurrent steps per user and kind. Each holds data in memory while it waits for a slow server or a sandbox. */
 const STEP_CONCURRENCY = { 'fetch-input': 16, deliver: 16, partition: 8, ingest: 8, assemble: 8 } as const
@@ -131,11 +133,19 @@ export class EffectRunner {
         this.#startStep(
           effect.attempt.jobId,
           async (job, signal) => {
+            if (effect.delayMs !== undefined) await rest(effect.delayMs)
             const outcome = await runReference(io, job, effect.attempt, signal)
             await io.blobs.sync()
             io.post({ kind: 'reference-done', attempt: effect.attempt, outcome })
           },
           () => io.log.error({ attempt: attemptKey(effect.attempt) }, 'a reference run could not be started')
+        )
+        break
+      case 'log-ignored-files':
+        this.#startStep(
+          effect.attempt.jobId,
+          async job => await logIgnoredFiles(io, job, effect),
+          error => io.log.warn({ err: error, attempt: attemptKey(effect.attempt) }, 'unverified files were not logged')
         )
         break
       case 'check-results':

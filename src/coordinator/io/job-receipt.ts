@@ -285,7 +285,7 @@ export function readJobRecipe(text: string, chunks: number): readonly RecipeApp[
     return {
       ...provenanceHashesOf(task),
       name: `${spec.app.manifest.name}@${spec.app.manifest.version}`,
-      determinism: spec.app.manifest.determinism,
+      determinism: recipe.config.tolerance === undefined ? spec.app.manifest.determinism : 'fuzzy',
       specHash: textHash(JSON.stringify(task)),
       ignoresPosition: ignoresPosition(spec.app.manifest),
       earlierSpecHashes: recipe.revisions?.map((_, revision) => taskHashOf(specOfRevision(spec, revision), chunks))

@@ -21,6 +21,8 @@ import type { CoordinatorIo } from './coordinator-io.ts'
 import { fetchFiles } from './result-files.ts'
 import { type BlockRun, runBlock } from './run-block.ts'
 import { ignoresPosition } from '../../model/reuse.ts'
+import { compareStoredResults } from './compare-results.ts'
+import { pinnedCpus } from '../verification/machine-traits.ts'
 
 /** Runs a chunk on the coordinator when worker results cannot decide it. */
 export async function runReference(
@@ -35,6 +37,7 @@ export async function runReference(
     const outcome = await runBlock(io, {
       id: taskId(attempt),
       ...(await chunkTask(io, job, attempt.chunk)),
+      cpus: pinnedCpus(io.state, job),
       signal,
       onLog: (stream, text) => io.logs.add(attempt, 'coordinator', stream, text),
       collect: async file => {
@@ -65,8 +68,8 @@ function failed(failureClass: FailureClass, reason: Reason): ReferenceOutcome {
 }
 
 /**
- * Runs the app's result checker in the app's sandbox: on one result, or on two to compare. The files of the results are
- * fetched first.
+ * Runs the built-in comparator, or the app's result checker in the app's sandbox: on one result, or on two to compare.
+ * The files of the results are fetched first.
  */
 export async function runResultChecker(
   io: CoordinatorIo,
@@ -78,7 +81,7 @@ export async function runResultChecker(
   const { id, spec } = job.record
   const content = io.locks.openStep(id, io.blobs)
   const unavailableAt = new Set<string>()
-  const done = (found: Pick<ResultsChecked, 'verdict' | 'text'>): ResultsChecked => ({
+  const done = (found: Pick<ResultsChecked, 'verdict' | 'text' | 'comparison'>): ResultsChecked => ({
     kind: 'results-checked',
     jobId: id,
     chunk: index,
@@ -87,7 +90,6 @@ export async function runResultChecker(
     ...found
   })
   try {
-    const dirs: (readonly InputFile[])[] = []
     for (const { files, from } of results) {
       if (
         !(await fetchFiles(
@@ -99,9 +101,11 @@ export async function runResultChecker(
         ))
       )
         return done({ text: 'the result files could not be fetched' })
-      dirs.push(await blobInputs(files, io.blobs))
     }
-    const entrypoint = resultCheckerOf(spec.app.manifest) ?? ''
+    const entrypoint = resultCheckerOf(spec.app.manifest)
+    const lists = results.map(({ files }) => files)
+    if (entrypoint === undefined) return done(await compareStoredResults(io, job, index, lists, signal))
+    const dirs = await Promise.all(lists.map(async files => await blobInputs(files, io.blobs)))
     const base = await chunkTask(io, job, index)
     const run: RunChecker = async extraInputs =>
       await runBlock(io, {

@@ -12,7 +12,7 @@ import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.t
 
 export interface BlockRun
   extends
-    Pick<Task, 'id' | 'input' | 'output' | 'extraFiles' | 'extraInputs' | 'limits'>,
+    Pick<Task, 'id' | 'input' | 'output' | 'extraFiles' | 'extraInputs' | 'limits' | 'cpus'>,
     Pick<TaskIo, 'signal' | 'collect' | 'onLog'> {
   readonly block: Block
   readonly env: EnvironmentInput
@@ -54,6 +54,7 @@ export async function runBlock(io: CoordinatorIo, run: BlockRun): Promise<TaskOu
     bundleKey: block.hash,
     input: run.input,
     output: run.output,
+    cpus: run.cpus,
     env: {
       ...(secrets.length === 0 || user === undefined ? {} : await io.secrets(user, secrets)),
       ...blockEnvironment(run.env)

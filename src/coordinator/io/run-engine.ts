@@ -17,11 +17,13 @@ import { runBlock, runQueuedForUser } from './run-block.ts'
 import { acquireUserPermit } from './user-permits.ts'
 import { changedDefaults } from '../../util/changed-defaults.ts'
 import { taskTimeoutRemedy } from '../remedies.ts'
+import { COMPARATOR } from '../../data/compare/run-comparator.ts'
 
 /** Preloads all programs that a job may need, so that an upgrade can replace their files. */
 export function preloadPrograms(): void {
   const ofEngines = builtinEngines.list().flatMap(engine => ('program' in engine ? [programOfEngine(engine)] : []))
-  for (const name of [PARAMS_VALIDATOR_PROGRAM, ENGINE_PROCESS, ...ofEngines]) cachedProgramSource(name)
+  for (const name of [PARAMS_VALIDATOR_PROGRAM, ENGINE_PROCESS, programOfEngine(COMPARATOR), ...ofEngines])
+    cachedProgramSource(name)
 }
 
 /** A step of a job that runs in a sandbox of the coordinator: a block, or a built-in engine that is a program. */

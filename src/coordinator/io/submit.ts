@@ -1,7 +1,7 @@
 import { validateParams } from '../../data/blocks/params.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import { type Block, type BlockKind, secretsOf } from '../../model/block.ts'
+import { type Block, type BlockKind, checkTolerance, resultCheckerOf, secretsOf } from '../../model/block.ts'
 import { parseByc } from '../../model/bytechip.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { checkRelativePath } from '../../model/paths.ts'
@@ -312,7 +312,8 @@ async function engineParams(
 /** Requires that the coordinator can run the app's result checker, if acceptance depends on it. */
 function checkResultChecker(io: CoordinatorIo, { app, config }: JobSpec): void {
   const { determinism, name, platform } = app.manifest
-  if (determinism !== 'fuzzy' && determinism !== 'self-checked') return
+  checkTolerance(app.manifest, config.tolerance)
+  if (resultCheckerOf(app.manifest) === undefined) return
   if (determinism === 'self-checked' && (config.replicas ?? 1) > 1) {
     throw new NightshiftError(
       'NS_E_CONFIG',

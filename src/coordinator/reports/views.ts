@@ -16,7 +16,10 @@ import { leaseCounts } from './machine-load.ts'
 import { timeLeft } from './time-left.ts'
 import { checkpointWarnings } from '../checkpoints.ts'
 import { viewLostTime } from '../lost-time.ts'
-import { settingsOf } from '../job-settings.ts'
+import { jobSettingsOf } from '../job-settings.ts'
+import type { Restriction } from '../../model/restriction.ts'
+import { checkCoverageOf } from '../verification/pipeline/coverage.ts'
+import { restrictionsOf } from '../verification/restrictions.ts'
 
 function engineName(choice: EngineChoice): string {
   return 'builtin' in choice ? choice.builtin : `${choice.block.manifest.name}@${choice.block.manifest.version}`
@@ -43,7 +46,7 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
     ...(jobEnded(record.state) && !jobFinal(record) ? { canRetry: true } : {}),
     ...(record.history === undefined ? {} : { history: record.history }),
     ...reuseOf(record),
-    settings: settingsOf(record),
+    settings: jobSettingsOf(record),
     createdAt: record.createdAt,
     ...(record.endedAt === undefined ? {} : { endedAt: record.endedAt }),
     app: `${record.spec.app.manifest.name}@${record.spec.app.manifest.version}`,
@@ -56,10 +59,13 @@ export function viewJob(state: CoordinatorState, job: Job, now: number): JobView
       trust: record.spec.config.trust,
       checks: { ...record.checks, backtracked: record.checks.revoked },
       ...(achieved === undefined ? {} : { achieved }),
+      coverage: checkCoverageOf(record),
+      differences: record.differences,
+      tolerance: record.spec.config.tolerance,
       overhead: computed === 0 ? 0 : Math.round((record.executions / computed) * 100) / 100,
       suspect: record.nondeterministic !== undefined
     },
-    warnings: warningsOf(record),
+    warnings: warningsOf(job),
     ...(lost.length === 0 ? {} : { lost }),
     chunks: { total: record.chunkCount, done: record.verified, failed: record.failed, active: job.active.size },
     rate,
@@ -82,7 +88,8 @@ function reuseOf({ spec: { reuse }, reused = 0, notReused }: JobRecord): Pick<Jo
 }
 
 /** Warnings for the owner of a job. */
-function warningsOf(record: JobRecord): readonly string[] {
+function warningsOf(job: Job): readonly string[] {
+  const { record } = job
   const { partitionerWarnings = [], assemblerWarnings = [] } = record
   return [
     ...requirementWarnings(record.spec.app.manifest),
@@ -90,7 +97,7 @@ function warningsOf(record: JobRecord): readonly string[] {
     ...assemblerWarnings,
     ...missingChunks(record),
     ...checkpointWarnings(record),
-    ...verificationWarnings(record)
+    ...verificationWarnings(job)
   ]
 }
 
@@ -145,6 +152,8 @@ export interface MachineView {
   readonly accepted: number
   readonly strikes: number
   readonly banned: boolean
+  /** its bans and exclusions; absent in nodes of earlier releases */
+  readonly restrictions?: readonly Restriction[]
   /** allowlisted, and without a strike */
   readonly trusted: boolean
   /** an own worker, whose work is free */
@@ -197,6 +206,7 @@ export function viewMachines(state: CoordinatorState, now: number): readonly Mac
       accepted: reputation.passes,
       strikes: Math.max(reputation.strikes.length, reputation.struckBy?.times ?? 0),
       banned: isBanned(reputation, now, reputation.struckBy?.user),
+      restrictions: restrictionsOf(state, peer, now),
       trusted: isTrusted(state, peer, now),
       own: state.ownMachines.has(peer),
       dismissed: state.dismissed.has(peer),

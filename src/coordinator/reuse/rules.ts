@@ -1,6 +1,6 @@
 // When the result of an earlier job holds for a new one: the app would see the same, the result was verified as
 // strictly as the new job asks, and nothing has come to light since about the hosts that gave it.
-import { permissionsRequestedBy } from '../../model/block.ts'
+import { permissionsRequestedBy, usesBuiltinComparator } from '../../model/block.ts'
 import type { JobSpec } from '../../model/job.ts'
 import { ignoresPosition, type ReuseObstacle } from '../../model/reuse.ts'
 import { CERTAIN } from '../../verification/credibility.ts'
@@ -119,9 +119,17 @@ function comparesAsStrictly(before: JobSpec, spec: JobSpec): boolean {
   const rulesOf = ({ app: { manifest } }: JobSpec): unknown => [
     manifest.determinism,
     manifest.comparator,
-    manifest.checker
+    manifest.checker,
+    manifest.compare
   ]
-  return JSON.stringify(rulesOf(before)) === JSON.stringify(rulesOf(spec))
+  // which of a job's tolerances applied to a chunk is not recorded, so each must satisfy the new job
+  const asked = spec.config.tolerance
+  const isTightEnough = [before.config, ...(before.revisions ?? [])].every(({ tolerance }) =>
+    tolerance === undefined
+      ? asked === undefined || !usesBuiltinComparator(before.app.manifest)
+      : tolerance <= (asked ?? 0)
+  )
+  return isTightEnough && JSON.stringify(rulesOf(before)) === JSON.stringify(rulesOf(spec))
 }
 
 function originOf(job: string, chunk: Chunk, { specHashes }: EarlierApp): ResultOrigin {

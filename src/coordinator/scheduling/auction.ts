@@ -29,6 +29,7 @@ import { dropStaleInvitations, extendInvitations, takeInvitation } from './late-
 import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, isDormant, pendingChunks } from './work-left.ts'
 import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
+import { assignGuests } from '../verification/collusion/guest-classes.ts'
 
 /** Caps the validity that a bid declares. */
 const MAX_BID_MS = 60_000
@@ -51,6 +52,7 @@ export function runAuction(turn: Turn, job: Job): void {
     else if (!job.live.invitations.has(worker.peer)) asked.push(worker.peer)
   }
   if (asked.length === 0) return
+  assignGuests(turn, job)
   job.roundNumber++
   job.askedAt = turn.now
   job.announcedMs = timeToAnnounce(turn.state, job, asked)

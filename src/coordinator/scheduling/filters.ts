@@ -14,6 +14,7 @@ import { leaseBackoffReason } from './lease-backoff.ts'
 import { lifetimeObstacle } from './lifetime.ts'
 import { leaseQuotaObstacle } from './lease-quota.ts'
 import { workerPolicy } from '../worker-policy.ts'
+import { exclusionFrom } from '../verification/restrictions.ts'
 
 /** A worker that is considered for a job. */
 export interface PlacementCandidate {
@@ -84,6 +85,9 @@ export const goodStanding: WorkerFilter = ({ state, job, worker, now }) => {
   }
   return PASS
 }
+
+export const notExcluded: WorkerFilter = ({ state, job, worker, now }) =>
+  rejectIf(exclusionFrom(state, job, worker.peer, now))
 
 export const hostAppAllowed: WorkerFilter = ({ state, job, worker }) => {
   if (job.needs.platform === 'host' && !workerPolicy(state, worker.peer).runsHostApps)

@@ -31,6 +31,7 @@ import { grantCheckpoints } from '../checkpoints.ts'
 import { currentRevision } from './task.ts'
 import { chunkSeed } from './chunk-seed.ts'
 import { ignoresPosition } from '../../model/reuse.ts'
+import { machineTraits, pinnedCpus } from '../verification/machine-traits.ts'
 
 /** A job that could lease chunks in this turn. */
 interface SchedulableJob extends WaitingJob {
@@ -166,6 +167,7 @@ export function lease(
     trusted: verification === 'trusted',
     ...(comparesByClass(job) ? { numericClass: workerClass(job, worker) } : {}),
     ...currentRevision(job),
+    ...machineTraits(turn.state, job, worker),
     ...held,
     ...billing.attemptFields,
     ...(isFastPath && canSkipCommitment(job, chunk) ? { showsAtOnce: true } : {}),
@@ -204,6 +206,7 @@ export function lease(
       lotHash: lotHash(auditSecretOf(job.record.seed, id)),
       ...(isFastPath && isWarmApp(job.record.spec.app.manifest) ? { warm: true } : {}),
       mayPause: true,
+      cpus: pinnedCpus(turn.state, job),
       checkpoints,
       ...(billing.usesEscrow ? {} : { priority: job.record.spec.config.priority }),
       ...(attempt.showsAtOnce === true ? { showAtOnce: true } : {})

@@ -4,9 +4,9 @@ import { secretsOf } from '../../model/block.ts'
 import { reason, type Reason } from '../../model/reasons.ts'
 import { provedNondeterministic } from './comparability.ts'
 import { canRunReference } from './local-checks.ts'
-import { hasResultChecker } from './pipeline/checker-verdicts.ts'
 import { decidesAlone } from './policy.ts'
 import { isProven, isTrusted, passesFor } from './trust.ts'
+import { hasOwnChecker } from './pipeline/checker-verdicts.ts'
 
 export const UNVERIFIABLE = reason(
   'NOT_DETERMINISTIC',
@@ -69,6 +69,6 @@ export function trustObstacle(state: CoordinatorState, job: Job, worker: string,
 function lacksResultChecker(state: CoordinatorState, job: Job): boolean {
   const { app, config } = job.record.spec
   const isCredible = app.manifest.determinism === 'fuzzy' && config.replicas === 1
-  if (!hasResultChecker(job) || isCredible) return false
+  if (!hasOwnChecker(job) || isCredible) return false
   return state.config.platforms.includes(job.needs.platform) && !canRunReference(state, job)
 }

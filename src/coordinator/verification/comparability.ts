@@ -3,13 +3,25 @@ import { attemptIsOpen } from '../../model/states.ts'
 import { openAttempts } from '../attempt.ts'
 import type { Chunk, Job } from '../job-state.ts'
 import type { CoordinatorState, WorkerView } from '../state.ts'
+import { mostlyDiffers } from './tallies.ts'
+import { usesBuiltinComparator } from '../../model/block.ts'
 
 // Results of some apps are the same bit by bit only on machines of one numeric class.
 
 /** True if results are verified by byte equality. */
 export function comparesBytes({ record }: Job): boolean {
   const { determinism } = record.spec.app.manifest
-  return determinism === 'bitwise' || determinism === 'class'
+  return (determinism === 'bitwise' || determinism === 'class') && record.spec.config.tolerance === undefined
+}
+
+/** True if the built-in comparator decides which results are equal. */
+export function comparesContent({ record: { spec } }: Job): boolean {
+  return spec.config.tolerance !== undefined || usesBuiltinComparator(spec.app.manifest)
+}
+
+/** The built-in comparator runs in the sandbox for programs of the machine. */
+export function hasComparator({ config }: CoordinatorState): boolean {
+  return config.platforms.includes('host')
 }
 
 /** True once two reference runs of the job's current app have differed. */
@@ -23,12 +35,19 @@ export function isVerifiable(job: Job): boolean {
 }
 
 export function comparesByClass({ record }: Job): boolean {
-  return record.spec.app.manifest.determinism === 'class'
+  return record.spec.app.manifest.determinism === 'class' && (record.spec.config.tolerance ?? 0) === 0
 }
 
 /** A worker's numeric class for this job; empty if results are comparable across all machines. */
 export function workerClass(job: Job, worker: WorkerView): string {
-  return relevantPart(job, worker.offer?.numericClass)
+  return isGuest(job, worker) ? (job.live.guests?.joined ?? '') : relevantPart(job, worker.offer?.numericClass)
+}
+
+/** True while a worker takes part in another numeric class than its own. */
+export function isGuest(job: Job, worker: WorkerView | undefined): boolean {
+  const { guests, tallies } = job.live
+  if (guests === undefined || guests.classes.size === 0 || worker === undefined) return false
+  return guests.classes.has(relevantPart(job, worker.offer?.numericClass)) && !mostlyDiffers(tallies.get(worker.peer))
 }
 
 /** The class of reference runs. */
@@ -37,9 +56,12 @@ export function coordinatorClass({ config }: CoordinatorState, job: Job): string
 }
 
 function relevantPart(job: Job, advertised = ''): string {
-  return comparesByClass(job)
-    ? classFor(advertised, job.needs.platform, job.needs.gpus.length > 0 || job.needs.gpuCount > 0)
-    : ''
+  return comparesByClass(job) ? machineClassOf(job, advertised) : ''
+}
+
+/** The part of an advertised class that matters for this job. */
+export function machineClassOf({ needs }: Job, advertised = ''): string {
+  return classFor(advertised, needs.platform, needs.gpus.length > 0 || needs.gpuCount > 0)
 }
 
 /** The class a chunk was begun in: that of its first open attempt. Undefined while it has none. */

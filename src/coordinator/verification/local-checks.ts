@@ -6,6 +6,7 @@ import { isLendable } from '../../model/machine.ts'
 import { parseAttempt } from '../../model/task.ts'
 import { coordinatorClass, isVerifiable, provedNondeterministic } from './comparability.ts'
 import { fixedReplicas } from './policy.ts'
+import { allWorkersDiffer } from './restrictions.ts'
 
 /** Concurrent reference runs and result checks per user. */
 const [REFERENCE_RUNS, RESULT_CHECKS] = [1, 2]
@@ -71,7 +72,8 @@ export function runsHere(state: CoordinatorState, job: Job): boolean {
     config: { trust }
   } = job.record.spec
   if (trust === 'local') return true
-  if (isVerifiable(job) || !canRunReference(state, job)) return false
+  if (isVerifiable(job)) return allWorkersDiffer(state, job) && canRunReference(state, job)
+  if (!canRunReference(state, job)) return false
   // replicas would never agree, even on trusted workers
   if (provedNondeterministic(job) && (fixedReplicas(job) ?? 1) > 1) return true
   // host apps and private jobs have trusted workers to run them

@@ -14,6 +14,7 @@ import {
 import { type Attempt, countedValue } from '../attempt.ts'
 import type { Job } from '../job-state.ts'
 import type { CoordinatorState } from '../state.ts'
+import { isGuest } from './comparability.ts'
 
 export function reputationOf(state: CoordinatorState, worker: string): WorkerReputation {
   return state.reputations.get(worker) ?? newWorkerReputation(worker)
@@ -55,7 +56,10 @@ export function passesFor(
   host = state.workers.get(worker)?.network
 ): number {
   const ofHost = host === undefined ? undefined : state.reputations.get(hostName(host))
-  const passes = passesOf(reputationOf(state, worker), job.appClass, now)
+  const earned = passesOf(reputationOf(state, worker), job.appClass, now)
+  // a guest whose results never agree would otherwise lose a whole batch, and its standing in its own class
+  const isUntried = isGuest(job, state.workers.get(worker)) && (job.live.tallies.get(worker)?.agreed ?? 0) === 0
+  const passes = isUntried ? Math.min(earned, job.policy.establishedAfter - 1) : earned
   if (ofHost === undefined) return passes
   return Math.min(passes, maxPassesAt(ofHost, job.appClass, now, accuserIn(state, job)))
 }

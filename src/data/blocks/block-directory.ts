@@ -19,6 +19,7 @@ import { fileBytes } from '../../fs/read-file.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { tryLstat } from '../../fs/entries.ts'
 import { type DirectoryFile, listDirectoryFiles } from '../../fs/list-files.ts'
+import { checkCompareRules } from '../compare/rules.ts'
 
 /** A block on disk. */
 export interface BlockDirectory {
@@ -58,6 +59,7 @@ export async function readBlock(givenPath: string, kind?: BlockKind): Promise<Bl
   const files: FileRef[] = []
   for (const file of listing) files.push(await hashFile(file))
   checkResultChecker(manifest, files)
+  checkCompareRules(manifest)
   const paramsSchema = await readSchema(dir)
   const template = await readBlockTemplate(dir)
   const hostPaths = new Map(listing.map(file => [file.path, file.hostPath]))

@@ -1,12 +1,20 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { localImageName } from '../../runtime/images/recipes/recipe.ts'
-import { BLOCK_NAME_PATTERN, type BlockKind, type Platform, PLATFORMS, type Template } from '../../model/block.ts'
+import {
+  BLOCK_NAME_PATTERN,
+  type BlockKind,
+  type Manifest,
+  type Platform,
+  PLATFORMS,
+  type Template
+} from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { addFile } from '../../fs/replace-file.ts'
 import type { ExampleChunk } from './block-directory.ts'
 import { makeDirectory } from '../../fs/ownership.ts'
 import { fileText } from '../../fs/read-file.ts'
+import { DEFAULT_TOLERANCE } from '../../model/comparison.ts'
 
 interface ScaffoldOptions {
   readonly name: string
@@ -105,7 +113,7 @@ function filesOf(kind: BlockKind, { name, platform, requirements }: ScaffoldOpti
             ? { container: 'python:3.13-slim', allow_wasm: true }
             : {},
       device_requirements: { min_cpu: 1, min_memory: 0.5 },
-      ...(kind === 'app' ? { determinism: 'bitwise' } : {})
+      ...(kind === 'app' ? determinismOn(platform) : {})
     }),
     // Open, so that a rewritten script accepts its own parameters.
     'schema.json': json({
@@ -189,12 +197,17 @@ Counts lines and words of a text, one chunk per task.
 - Try one chunk here: \`nightshift app test ${name} --input some.txt\`, or without \`--input\` on \`example/data.bin\`
 - Run a whole job: \`nightshift job run --app ${name} --input some.txt --out results --local-cluster 2\`. How the input
   is cut and the results are joined stands in \`template.json\`; what you type wins over it.
-- \`"determinism": "bitwise"\` in \`manifest.json\`: the same input gives the same bytes on every machine. So no clocks,
-  no unseeded randomness (\`$CHUNK_SEED\` is a seed), nothing in the order of a set. \`nightshift app push ${name}\`
-  runs the example three times to see. Where that cannot be had: \`class\` (same bytes on machines of one kind),
-  \`fuzzy\` (with a \`comparator\` script), \`self-checked\` (with a \`checker\` script) or \`none\`
-  (trusted workers only).
+- \`determinism\` in \`manifest.json\` says how two results of a chunk are compared: by their bytes (\`bitwise\`),
+  or by their content, within the tolerance in \`compare\` (\`fuzzy\`). Either way, keep clocks, unseeded
+  randomness (\`$CHUNK_SEED\` is a seed) and the order of a set out of the results.
+  \`nightshift app test ${name} --repeat 3\` shows what differs, and proposes a setting.
 `
+}
+
+/** Native numeric code rounds differently from one CPU to the next. WebAssembly does not. */
+function determinismOn(platform: string | undefined): Pick<Manifest, 'determinism' | 'compare'> {
+  if (platform !== 'docker') return { determinism: 'bitwise' }
+  return { determinism: 'fuzzy', compare: { '*': { tolerance: DEFAULT_TOLERANCE } } }
 }
 
 const PARTITIONER: Skeleton = {

@@ -41,6 +41,19 @@ const loss = {
   ms: number
 }
 
+const difference = optional(
+  object({
+    severity: oneOf('near', 'uncertain', 'different'),
+    file: text,
+    place: text,
+    expected: text,
+    actual: text,
+    tolerance: optional(number),
+    psnr: optional(number),
+    missing: optional(oneOf('ffmpeg', 'tables'))
+  })
+)
+
 const job = object({
   id: text,
   user: text,
@@ -105,6 +118,11 @@ const job = object({
   }),
   risk: number,
   nondeterministic: optional(object({ chunk: number, isReplaced: flag })),
+  ignoresMetadata: flag,
+  differences: optional(list(object({ chunk: number, machines: list(text), first: difference, largest: difference }))),
+  excluded: optional(list(object({ worker: text, terms: text, text }))),
+  coverage: optional(object({ compared: number, trusted: number, proven: number, unverified: number })),
+  samples: optional(list(object({ size: number, audited: number, batches: number }))),
   doubted: optional(list(text)),
   areLotsKnown: flag,
   mostHosts: optional(number),
@@ -137,6 +155,7 @@ const spec = object({
     retries: number,
     replicas: optional(number),
     confidence: number,
+    tolerance: optional(number),
     trust: oneOf('open', 'verified', 'private', 'local'),
     allowWasm: boolean,
     allowPartial: boolean,
@@ -157,6 +176,7 @@ const spec = object({
         until: number,
         specHash: optional(text),
         taskTimeout: number,
+        tolerance: optional(number),
         memoryMiB: optional(number),
         allowPartial: boolean
       })
@@ -186,6 +206,8 @@ const attempt = object({
   network: optional(text),
   numericClass: optional(text),
   revision: optional(number),
+  machineClass: optional(text),
+  isUnpinned: flag,
   trusted: boolean,
   price: units,
   mostMs: optional(number),
@@ -275,7 +297,9 @@ const chunk = object({
   drawn: peers,
   wasDrawnAmongFew: flag,
   leftOutShare: optional(number),
-  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed'))),
+  verdicts: optional(dictionary(oneOf('yes', 'no', 'failed', 'near', 'uncertain'))),
+  differences: optional(dictionary(text)),
+  coverage: optional(oneOf('compared', 'trusted', 'proven', 'unverified')),
   excluded: peers,
   unable: hosts,
   missed: hosts,

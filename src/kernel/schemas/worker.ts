@@ -68,6 +68,7 @@ export const WORKER_SCHEMAS = {
     charged: text,
     showAtOnce: flag,
     warm: flag,
+    cpus: optional(number),
     hidesPosition: flag,
     priority: optional(number),
     mayPause: flag,

@@ -29,6 +29,7 @@ import { GpuPool } from '../gpus/pool.ts'
 import { importEmptyImage, SELF_TEST_CONTAINER, selfTestHint, selfTestProgram } from './self-test.ts'
 import { closeWorkspace, openWorkspace, type Workspace } from './workspace.ts'
 import { ImageGone, runInContainer, type TaskHost } from './task-in-container.ts'
+import { CAN_PIN_PROGRAMS } from '../programs/cpu-affinity.ts'
 
 export interface ContainerExecutorOptions {
   /** engine socket, or `none` for engineless containers; default: detected by the self-test, else engineless */
@@ -72,6 +73,8 @@ export const NO_ENGINE = 'none'
 interface ContainerFeatures {
   readonly runtimes: readonly string[]
   readonly egress: boolean
+  /** whether `Task.cpus` takes effect */
+  readonly pinsCpus: boolean
   readonly architecture: string
   readonly gpus: ContainerGpuLimits
 }
@@ -128,12 +131,14 @@ export class ContainerExecutor implements Executor {
   /** Undefined until the self-test has passed. */
   get features(): ContainerFeatures | undefined {
     const gpus = containerGpuLimits(this.#gpus.devices(), this.#workspace?.engine.info, this.#options.gpusNeedEngine)
-    if (this.#direct !== undefined) return { runtimes: [], egress: false, gpus, architecture: imageArchitecture() }
+    if (this.#direct !== undefined)
+      return { runtimes: [], egress: false, pinsCpus: CAN_PIN_PROGRAMS, gpus, architecture: imageArchitecture() }
     if (this.#workspace === undefined) return undefined
     const { engine, egress } = this.#workspace
     return {
       runtimes: this.#runtimes(engine.info.runtimes),
       egress: egress !== undefined,
+      pinsCpus: engine.info.pinsCpus === true,
       gpus,
       architecture: engine.info.architecture
     }

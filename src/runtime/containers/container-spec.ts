@@ -45,6 +45,8 @@ const EMPTY_TMPFS_OPTIONS = 'ro,nosuid,nodev,size=1m,mode=755'
 export interface ContainerPlan {
   readonly task: Task
   readonly container: ContainerTask
+  /** a list such as "2,3"; default: all */
+  readonly cpus?: string | undefined
   /** the engine's immutable image id */
   readonly imageId: string
   /** directories that the image declares as volumes */
@@ -120,6 +122,7 @@ export function containerSpec(plan: ContainerPlan, engine: EngineInfo): Containe
       MemorySwap: memory,
       CpuShares: Math.max(2, cpuWeight(plan.niceness, 1024)),
       NanoCpus: nanoCpus(plan.cores),
+      ...(plan.cpus === undefined ? {} : { CpusetCpus: plan.cpus }),
       PidsLimit: LIMITS.containerProcesses,
       ShmSize: Math.min(SHM_BYTES, Math.floor(memory / 2)),
       OomScoreAdj: 500,

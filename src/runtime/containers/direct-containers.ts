@@ -201,6 +201,7 @@ export class DirectContainers {
         signal: io.signal,
         groups: this.#groups,
         cores: () => Math.min(container.cores ?? coresPerSlot, cores, io.cores?.() ?? cores),
+        cpus: task.cpus,
         onCpu: io.onCpu,
         niceness: niceness(),
         onStart: io.onStart,

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { existsSync, lstatSync, statSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
-import { homedir } from 'node:os'
+import { cpus, homedir } from 'node:os'
 import { basename, isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import Docker from 'dockerode'
@@ -19,6 +19,8 @@ export interface EngineInfo {
   readonly cgroupVersion: 1 | 2
   /** whether memory limits are enforced; a rootless engine may lack cgroups */
   readonly limitsMemory: boolean
+  /** whether it has the cpuset controller, which systemd does not delegate to users, for this machine's CPUs */
+  readonly pinsCpus?: boolean
   readonly rootless: boolean
   /** whether userns-remap is enabled */
   readonly remapped: boolean
@@ -56,6 +58,8 @@ interface InfoResponse {
   readonly Driver?: string
   readonly DriverStatus?: readonly (readonly string[])[] | null
   readonly MemoryLimit?: boolean
+  readonly CPUSet?: boolean
+  readonly NCPU?: number
   readonly Runtimes?: Readonly<Record<string, { readonly path?: string; readonly runtimeArgs?: readonly string[] }>>
   readonly DefaultRuntime?: string
   readonly DockerRootDir?: string
@@ -93,6 +97,7 @@ export async function connectEngine(socket: string, signal: AbortSignal): Promis
         cgroupVersion: info.CgroupVersion === '2' ? 2 : 1,
         // on cgroup v1, `SocketLimits` requires root
         limitsMemory: info.MemoryLimit === true && setsLimits && (info.CgroupVersion === '2' || isRoot),
+        pinsCpus: info.CPUSet === true && !rootless && process.platform === 'linux' && info.NCPU === cpus().length,
         rootless,
         remapped: options.some(option => option.includes('userns')),
         selinux: options.some(option => option.includes('selinux')),

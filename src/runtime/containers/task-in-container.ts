@@ -16,6 +16,7 @@ import { containerSpec } from './container-spec.ts'
 import type { GpuDevice, GpuPool } from '../gpus/pool.ts'
 import { SELF_TEST_CONTAINER } from './self-test.ts'
 import type { Workspace } from './workspace.ts'
+import { withCpus } from '../programs/cpu-affinity.ts'
 
 /** State shared by all tasks on a machine. */
 export interface TaskHost {
@@ -97,7 +98,8 @@ class ContainerRun {
   }
 
   async run(): Promise<TaskOutcome> {
-    const ended = await this.#runToEnd().catch((error: unknown) => {
+    const count = this.#input.host.workspace.engine.info.pinsCpus === true ? this.#input.task.cpus : undefined
+    const ended = await withCpus(count, async cpus => await this.#runToEnd(cpus)).catch((error: unknown) => {
       if (error instanceof ImageGone) throw error
       return failureOf(error, this.#input.io.signal)
     })
@@ -112,7 +114,7 @@ class ContainerRun {
   }
 
   /** Creates the container in advance and starts it when a slot is free. */
-  async #runToEnd(): Promise<ProgramEnd | Failure> {
+  async #runToEnd(cpus: string | undefined): Promise<ProgramEnd | Failure> {
     const { host, task, io, image, container, dirs } = this.#input
     const { slots, workspace } = host
     const created: Docker.Container[] = []
@@ -123,7 +125,7 @@ class ContainerRun {
       const mounts = await this.#mounts()
       for (const command of entryCommands(task.entrypoint)) {
         const madeCores = this.#cores()
-        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores, mounts)
+        const create = async (): Promise<Docker.Container> => await this.#create(command, madeCores, mounts, cpus)
         const next = await workspace.store.whileCopied(image, io.signal, create)
         created.push(next)
         await workspace.store.checkAnnotations(image, container.image.reference)
@@ -194,7 +196,12 @@ class ContainerRun {
     return overlayMounts(dirs.mounts, await planAppOverlay(task, listing, io))
   }
 
-  async #create(command: readonly string[], cores: number, taskMounts: readonly Mount[]): Promise<Docker.Container> {
+  async #create(
+    command: readonly string[],
+    cores: number,
+    taskMounts: readonly Mount[],
+    cpus?: string
+  ): Promise<Docker.Container> {
     const { host, task, image, container, dirs, devices } = this.#input
     const { workspace, labels, init } = host
     if (needsFirewall(container)) await workspace.egress?.prepare()
@@ -218,6 +225,7 @@ class ContainerRun {
             mounts,
             user: workspace.user,
             cores,
+            cpus,
             labels: { ...labels, [LABEL.task]: task.id },
             egressNetwork: workspace.egress?.network,
             systemCalls: workspace.systemCalls,

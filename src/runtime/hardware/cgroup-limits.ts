@@ -109,22 +109,23 @@ function smallest(...names: readonly string[]): LimitReader {
 function cpusIn(...names: readonly string[]): LimitReader {
   return async dir => {
     for (const name of names) {
-      const count = countCpus((await textOf(join(dir, name))) ?? '')
+      const count = parseCpuList((await textOf(join(dir, name))) ?? '').length
       if (count > 0) return count
     }
     return Infinity
   }
 }
 
-/** The number of CPUs in a list like `0-3,8`; 0 for other text. */
-function countCpus(list: string): number {
-  let count = 0
-  for (const part of list.split(',')) {
-    const range = /^(\d+)(?:-(\d+))?$/.exec(part)
-    if (range === null) return 0
-    count += Number(range[2] ?? range[1]) - Number(range[1]) + 1
-  }
-  return count
+/** The CPUs in a list like `0-3,8`; none for other text. */
+export function parseCpuList(list: string): readonly number[] {
+  const ranges = list
+    .trim()
+    .split(',')
+    .map(part => /^(\d{1,5})(?:-(\d{1,5}))?$/.exec(part))
+  if (!ranges.every(range => range !== null)) return []
+  return ranges.flatMap(([, first, last = first]) =>
+    Array.from({ length: Number(last) - Number(first) + 1 }, (_, i) => Number(first) + i)
+  )
 }
 
 async function cgroupMounts(file?: string): Promise<readonly CgroupMount[]> {

@@ -218,6 +218,7 @@ class MachineExecutor implements Executor {
       signal: io.signal,
       groups: this.#groups,
       cores: () => Math.min(Math.max(host.cores ?? 0, cores / slots), cores, io.cores?.() ?? cores),
+      cpus: task.cpus,
       niceness: niceness?.() ?? 0,
       onStart: io.onStart,
       isWarm: task.attach !== undefined,

@@ -17,6 +17,7 @@ import { removeFile } from '../../fs/remove-tree.ts'
 import type { ControlGroup, ControlGroups, GroupUsage } from './control-groups.ts'
 import { DeletedFiles, ProcessTree } from './process-tree.ts'
 import type { ProgramEnd } from './program-outcome.ts'
+import { pinnedTo, withCpus } from './cpu-affinity.ts'
 
 export interface ProgramCommand {
   readonly file: string
@@ -47,6 +48,8 @@ interface ProgramBounds {
   readonly groups: ControlGroups | undefined
   /** current CPU limit */
   readonly cores: () => number
+  /** see `Task` */
+  readonly cpus?: number | undefined
   /** receives the CPU time used since its last call */
   readonly onCpu?: TaskIo['onCpu']
   readonly onStart?: TaskIo['onStart']
@@ -92,7 +95,11 @@ export async function runProgram(
   const memoryBytes = limits.memoryMiB * MIB
   const group = await groups?.make({ memoryBytes, cores: cores(), processes, niceness })
   try {
-    return await runIn(group, await command(group), bounds)
+    const plain = await command(group)
+    return await withCpus(bounds.cpus, async cpus => {
+      const [file = '', ...args] = pinnedTo(cpus, [plain.file, ...plain.args])
+      return await runIn(group, { ...plain, file, args }, bounds)
+    })
   } finally {
     await group?.remove()
   }

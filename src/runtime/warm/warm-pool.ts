@@ -212,7 +212,7 @@ function usesGpu({ container, host }: Task): boolean {
 }
 
 /** Chunks share a process only if all this is equal. The variables include the job id, parameters and secrets. */
-function reuseKey({ platform, bundleKey, entrypoint, env, container, host, limits }: Task): string {
-  const parts = [platform, bundleKey, entrypoint, setupVariables(env), container, host, limits.memoryMiB]
+function reuseKey({ platform, bundleKey, entrypoint, env, container, host, limits, cpus }: Task): string {
+  const parts = [platform, bundleKey, entrypoint, setupVariables(env), container, host, limits.memoryMiB, cpus]
   return createHash('sha256').update(JSON.stringify(parts)).digest('hex')
 }

@@ -24,6 +24,7 @@ export interface JobOptions {
   readonly name?: string
   readonly replicas?: number
   readonly confidence?: number
+  readonly tolerance?: number
   readonly trust?: string
   readonly retries?: number
   readonly taskTimeout?: number

@@ -210,7 +210,7 @@ export async function uploadJob(
       ...pick(template?.config ?? {}, ['isTestJob', 'isolation']),
       ...settingsOf(template, options),
       ...(options.memory === undefined ? {} : { memoryMiB: options.memory }),
-      ...pick(options, [...SETTINGS, 'priority', 'allowWasm', 'allowPartial', 'seed'])
+      ...pick(options, [...SETTINGS, 'priority', 'tolerance', 'allowWasm', 'allowPartial', 'seed'])
     }
   }
   return await buildJob(client, local, {

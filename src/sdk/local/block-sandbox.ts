@@ -41,6 +41,7 @@ import { saveBelow } from '../results/result-directory.ts'
 import { MIB } from '../../model/units.ts'
 import { runWithCheckpoints } from '../../runtime/checkpoints/checkpointed-run.ts'
 import { ignoresPosition } from '../../model/reuse.ts'
+import type { MachineVariant } from './machine-variants.ts'
 
 /** One run of a block. */
 export interface SandboxRun {
@@ -53,6 +54,7 @@ export interface SandboxRun {
   /** overrides the manifest's entrypoint */
   readonly entrypoint?: string
   readonly extraInputs?: Task['extraInputs']
+  readonly variant?: MachineVariant
   /** reuse the process of the previous warm run */
   readonly isWarm?: boolean
   readonly onLog?: (stream: LogStream, text: string) => void
@@ -131,7 +133,9 @@ interface RunnerOptions {
 }
 
 interface BlockRun
-  extends Pick<SandboxRun, 'input' | 'entrypoint' | 'extraInputs' | 'onLog' | 'isWarm'>, Pick<TaskIo, 'collect'> {
+  extends
+    Pick<SandboxRun, 'input' | 'entrypoint' | 'extraInputs' | 'onLog' | 'isWarm' | 'variant'>,
+    Pick<TaskIo, 'collect'> {
   readonly chunk: Omit<EnvironmentInput, 'kind'>
 }
 
@@ -169,13 +173,17 @@ export async function openBlockRunner(
         bundleKey: block.hash,
         input: { directory: IO_DIRECTORIES[kind].input, files: given.input },
         output: IO_DIRECTORIES[kind].output,
-        env: blockEnvironment({
-          ...given.chunk,
-          kind,
-          hidesPosition: kind === 'app' && ignoresPosition(block.manifest)
-        }),
+        env: {
+          ...blockEnvironment({
+            ...given.chunk,
+            kind,
+            hidesPosition: kind === 'app' && ignoresPosition(block.manifest)
+          }),
+          ...given.variant?.env
+        },
         extraInputs: given.extraInputs,
         isWarm: given.isWarm,
+        cpus: given.variant?.cpus,
         limits,
         ...(platform === 'docker' ? { container } : platformSettingsOf(block, {}))
       },

@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { sandboxFile } from '../../data/blocks/block-directory.ts'
 import { likelyCause } from '../../data/blocks/nondeterminism.ts'
 import { check, compare, type ResultCheckerOutcome, type RunChecker } from '../../data/blocks/result-checker.ts'
-import { CHECKER_EXIT, isWarmApp, type Manifest, resultCheckerOf } from '../../model/block.ts'
+import { CHECKER_EXIT, isWarmApp, type Manifest, resultCheckerOf, usesBuiltinComparator } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { TaskOutcome } from '../../model/task.ts'
@@ -17,6 +17,9 @@ import type { BlockSandbox, SandboxResult, SandboxRun } from './block-sandbox.ts
 import type { Frontend } from '../frontend.ts'
 import { fileBytes, openChecked } from '../../fs/read-file.ts'
 import { copyResult, ensureOutputSubdir } from '../results/result-directory.ts'
+import { compareRuns, haveSameBytes, type KeptRun, type Proposal, proposeRules } from './compare-runs.ts'
+import type { MachineVariant } from './machine-variants.ts'
+import { describeDifference } from '../../model/difference-text.ts'
 
 /** The outcome of running a block repeatedly on the same input. */
 interface RepeatedRuns {
@@ -25,6 +28,9 @@ interface RepeatedRuns {
   readonly failure?: Extract<TaskOutcome, { ok: false }>
   /** violations of the declared determinism */
   readonly problems: readonly string[]
+  /** differences that only another kind of machine would show */
+  readonly machineDifferences?: readonly string[]
+  readonly proposal?: Proposal | undefined
 }
 
 /** Delay before the last run, so that timestamps with one-second resolution differ between runs. */
@@ -34,6 +40,7 @@ const CLOCK_TICK_MS = 1100
  * Runs a block `times` times on the same input and checks its declared determinism: identical bytes for `bitwise` and
  * `class`, otherwise the verdict of its comparator or checker. `none` always passes.
  * @param given only the first run's files and logs are kept
+ * @param variants each is one more run
  */
 export async function runRepeatedly(
   frontend: Frontend,
@@ -41,7 +48,8 @@ export async function runRepeatedly(
   manifest: Manifest,
   given: SandboxRun,
   times: number,
-  signal?: AbortSignal
+  signal?: AbortSignal,
+  variants: readonly MachineVariant[] = []
 ): Promise<RepeatedRuns> {
   const { out, onLog: _, ...quiet } = given
   if (out !== undefined) {
@@ -66,7 +74,17 @@ export async function runRepeatedly(
       runs.push({ dir, files: await withHashes(dir, result.files) })
     }
     if (first === undefined) throw new RangeError('a block must run at least once')
-    return { first, problems: await problemsOf(sandbox, manifest, given, runs, signal) }
+    const [baseline, ...repeats] = runs as [KeptRun, ...KeptRun[]]
+    if (manifest.type !== 'app' || manifest.determinism === 'none' || resultCheckerOf(manifest) !== undefined)
+      return { first, problems: await problemsOf(sandbox, manifest, given, runs, signal) }
+    const varied: KeptRun[] = []
+    for (const [i, variant] of variants.entries()) {
+      const dir = join(scratch, `variant-${i}`)
+      const { outcome, files } = await sandbox.run({ ...quiet, out: dir, variant }, signal)
+      if (outcome.ok) varied.push({ dir, files: await withHashes(dir, files) })
+      else frontend.say(`warning: a run with other numeric kernels failed, and is not compared: ${outcome.message}`)
+    }
+    return { first, ...(await compareByContent(manifest, baseline, repeats, varied, signal)) }
   } finally {
     const [kept] = runs
     try {
@@ -78,9 +96,26 @@ export async function runRepeatedly(
   }
 }
 
-interface KeptRun {
-  readonly dir: string
-  readonly files: readonly { readonly path: string; readonly size: number; readonly sha256: string }[]
+async function compareByContent(
+  manifest: Manifest,
+  baseline: KeptRun,
+  repeats: readonly KeptRun[],
+  varied: readonly KeptRun[],
+  signal?: AbortSignal
+): Promise<Omit<RepeatedRuns, 'first'>> {
+  const differences = await compareRuns(manifest, baseline, [...repeats, ...varied], signal)
+  const described = differences.slice(0, MAX_PROBLEMS).map(describeDifference)
+  const isRepeatable = repeats.every(other => haveSameBytes(baseline, other))
+  const proposal = proposeRules(manifest, differences) ?? (isRepeatable ? { determinism: 'class' } : undefined)
+  if (usesBuiltinComparator(manifest))
+    return differences.length === 0 ? { problems: [] } : { problems: described, proposal }
+  if (!isRepeatable) return { problems: await differencesOf([baseline, ...repeats]), proposal }
+  if (varied.every(other => haveSameBytes(baseline, other))) return { problems: [] }
+  return {
+    problems: [],
+    machineDifferences: described.length > 0 ? described : [describeDifference(undefined)],
+    proposal
+  }
 }
 
 async function withHashes(dir: string, files: SandboxResult['files']): Promise<KeptRun['files']> {
@@ -174,21 +209,18 @@ async function readPrefix(dir: string, file: { readonly path: string }): Promise
   }
 }
 
-export function notDeterministic(
-  { name, version, determinism }: Manifest,
-  problems: readonly string[],
-  runs: number
-): NightshiftError {
-  const comparesBytes = determinism === 'bitwise' || determinism === 'class'
+export function notDeterministic(manifest: Manifest, problems: readonly string[], runs: number): NightshiftError {
+  const { name, version, determinism } = manifest
   return new NightshiftError(
     'NS_E_NOT_DETERMINISTIC',
     `${name}@${version} says that its determinism is "${determinism}", ` +
       `but ${runs} runs of one chunk do not agree: ${problems.join('; ')}`,
     {
-      remedy: comparesBytes
-        ? 'remove the cause; or say in manifest.json how its results are to be checked: "fuzzy" with a comparator, ' +
-          '"self-checked" with a checker, or "none" (docs/apps.md). "app push --no-self-test" pushes it as it is'
-        : 'correct the script that checks its results (docs/apps.md); "app push --no-self-test" pushes it as it is'
+      remedy:
+        resultCheckerOf(manifest) === undefined
+          ? 'remove the cause; or say in manifest.json how its results are to be checked (docs/comparing.md), ' +
+            'for which "app test --repeat 3" proposes a setting. "app push --no-self-test" pushes it as it is'
+          : 'correct the script that checks its results (docs/apps.md); "app push --no-self-test" pushes it as it is'
     }
   )
 }

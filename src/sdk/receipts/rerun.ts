@@ -13,7 +13,7 @@ import { chunkSeed } from '../../coordinator/scheduling/chunk-seed.ts'
 import { specOfApp, taskOf } from '../../coordinator/scheduling/task.ts'
 import { builtinEngines } from '../../data/engines/engines.ts'
 import { choosePlatform } from '../../runtime/platform-choice.ts'
-import type { Block } from '../../model/block.ts'
+import { type Block, usesBuiltinComparator } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import { type FileRef, resultHash } from '../../model/files.ts'
 import { chunkTaskId, type InputFile, provenanceHashesOf } from '../../model/task.ts'
@@ -103,6 +103,8 @@ export async function rerunChunks(
   }))
   for (const { recipe: of } of apps) {
     checkComparable(of)
+    if (usesBuiltinComparator(of.app.manifest) || recipe.config.tolerance !== undefined)
+      frontend.say('this job compared results by content: equal bytes confirm a result, but other bytes prove nothing')
     await approveOnce(frontend, file, networkCapabilities(of.app))
   }
   const dir = await mkdtemp(join(tmpdir(), 'nightshift-rerun-'))
@@ -134,7 +136,7 @@ export async function rerunChunks(
 /** @throws NS_E_USAGE for an app whose results may differ from run to run */
 function checkComparable({ app }: JobRecipe): void {
   const { determinism, name } = app.manifest
-  if (determinism === 'bitwise' || determinism === 'class') return
+  if (determinism === 'bitwise' || determinism === 'class' || usesBuiltinComparator(app.manifest)) return
   throw new NightshiftError(
     'NS_E_USAGE',
     `${name} is ${determinism}: another run may give other bytes and still be right, so comparing them proves nothing`,

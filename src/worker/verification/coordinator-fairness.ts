@@ -1,6 +1,6 @@
 import { recordOf } from '../billing/accounts.ts'
 import type { Reason } from '../../model/reasons.ts'
-import type { Draw, HeartbeatAck, RevealRequest } from '../../protocol/control.ts'
+import type { Draw, HeartbeatAck, RevealRequest, Standing } from '../../protocol/control.ts'
 import { fromHex, hex } from '../../util/hex.ts'
 import { coordinatorPolicy } from '../coordinator-policy.ts'
 import { drawProblem } from '../../verification/audit-draw.ts'
@@ -9,6 +9,7 @@ import { MIN_AUDIT_RATE, MAX_AUDIT_RATE } from '../../verification/worker-reputa
 import type { FinishedAttempt, WorkerAttempt } from '../attempts.ts'
 import { saveRecord } from '../billing/coordinator-records.ts'
 import type { CoordinatorView, WorkerState, WorkerTurn } from '../state.ts'
+import { inOneLine, reasonFromWire } from '../../protocol/codec.ts'
 
 /**
  * Why this worker refuses new work from a coordinator; started work still completes. The owner's coordinators are
@@ -159,4 +160,13 @@ export function forgetMissedDraws(turn: WorkerTurn): void {
 
 function drawKey(coordinator: string, merkleRoot: Uint8Array): string {
   return `${coordinator}/${hex(merkleRoot)}`
+}
+
+/** Keeps a coordinator's bans and exclusions of this worker for its owner. Nothing else depends on them. */
+export function onStanding(view: CoordinatorView, { restrictions }: Standing): void {
+  view.restrictions = restrictions.map(({ reason, scope, until }) => ({
+    reason: reasonFromWire(reason),
+    scope: inOneLine(scope),
+    ...(until === undefined ? {} : { until })
+  }))
 }

@@ -142,7 +142,7 @@ describe('per-host disk quota for unchecked results', () => {
     const { state } = bench.io
     bench.onPost = event => handleCoordinatorEvent(new Turn(state, bench.now), event)
     const [{ job, chunk }] = (await sent('abc', { network: 'honest' })) as [AttemptContext]
-    Object.assign(state.config, { platforms: [job.needs.platform] })
+    Object.assign(state.config, { platforms: [job.needs.platform, 'host'] })
     job.active.add(chunk.index)
     job.live.resultChecksDue.set(chunk.index, 0)
     const stateLater = (): unknown => {

@@ -21,7 +21,8 @@ it.each<[string, (hasFiles: boolean, run: number) => TaskOutcome, string | undef
   onTestFinished(async () => await bench.close())
   const job = await bench.job('j-1', 'RUNNING', await bench.put('input'))
   const { app } = job.record.spec
-  Object.assign(job.record, { spec: { ...job.record.spec, app: { ...app, files: [] } } })
+  const manifest = { ...app.manifest, determinism: 'self-checked', checker: 'check.wasm' }
+  Object.assign(job.record, { spec: { ...job.record.spec, app: { ...app, manifest, files: [] } } })
   let runs = 0
   const run = async ({ extraInputs }: Task) => outcomeOf(extraInputs?.['RESULT_DIR']?.length !== 0, runs++)
   const io = { ...bench.io, executors: new Map([[app.manifest.platform, { run } as unknown as Executor]]) }

@@ -5,7 +5,7 @@ import type { CommandSession } from '../session.ts'
 import type { PlannedTask } from '../tasks.ts'
 import { type Change, withNumber } from '../transaction.ts'
 import type { FilledCommand } from '../types.ts'
-import { type Assessment, type Run, SharedPaths } from './shared-paths.ts'
+import { type Assessment, type ObservedRun, SharedPaths } from './shared-paths.ts'
 
 /** A command fails once this many of its reruns were overtaken by changes from outside the job. */
 const MAX_OVERTAKEN = 2
@@ -22,7 +22,7 @@ interface Rejected<C extends FilledCommand> {
   readonly filled: ReadonlySet<string>
   readonly submittedAt: number
   readonly overtaken: number
-  shown?: Run['shown']
+  shown?: ObservedRun['shown']
 }
 
 export interface Rerun<C extends FilledCommand> extends Pick<Rejected<C>, 'task' | 'attempts' | 'replaces'> {
@@ -75,7 +75,7 @@ export class ConflictResolver<C extends FilledCommand> {
   }
 
   /** Passes a result on to the session, or drops it for a rerun. One call at a time. */
-  async take(given: Run<C>): Promise<void> {
+  async take(given: ObservedRun<C>): Promise<void> {
     const earlier = this.release(given.task.command.seq)
     const run = earlier === undefined ? given : asRerun(given, earlier)
     const all = await this.#paths.assess(run)
@@ -121,7 +121,7 @@ export class ConflictResolver<C extends FilledCommand> {
     return runs
   }
 
-  async #commit({ task, result }: Run<C>, assessments: readonly Assessment[]): Promise<void> {
+  async #commit({ task, result }: ObservedRun<C>, assessments: readonly Assessment[]): Promise<void> {
     const { uses } = this.#session.context
     const rank = await this.#paths.admit(assessments)
     // A command that has created a shared file by appending has appended all of it.
@@ -138,7 +138,7 @@ export class ConflictResolver<C extends FilledCommand> {
     }
   }
 
-  async #keepBeside(run: Run<C>, all: readonly Assessment[], conflicts: readonly Assessment[]): Promise<void> {
+  async #keepBeside(run: ObservedRun<C>, all: readonly Assessment[], conflicts: readonly Assessment[]): Promise<void> {
     const { root } = this.#session.context.list
     const names = new Map(conflicts.map(({ change, path }) => [change, withNumber(path, run.task.command.seq)]))
     const changes = run.result.changes.flatMap((change): Change[] => {
@@ -158,7 +158,7 @@ export class ConflictResolver<C extends FilledCommand> {
   }
 
   #reject(
-    { task, result: { ending }, submittedAt }: Run<C>,
+    { task, result: { ending }, submittedAt }: ObservedRun<C>,
     earlier: Rejected<C> | undefined,
     all: readonly Assessment[],
     conflicts: readonly Assessment[]
@@ -196,7 +196,10 @@ export class ConflictResolver<C extends FilledCommand> {
 }
 
 /** The files of a rerun were sent along with it. */
-function asRerun<C extends FilledCommand>(run: Run<C>, { paths, shown, submittedAt }: Rejected<C>): Run<C> {
+function asRerun<C extends FilledCommand>(
+  run: ObservedRun<C>,
+  { paths, shown, submittedAt }: Rejected<C>
+): ObservedRun<C> {
   const { wasSent } = run.result
   const result = { ...run.result, wasSent: wasSent && ((path: string) => paths.has(path) || wasSent(path)) }
   return { ...run, result, shown, submittedAt }

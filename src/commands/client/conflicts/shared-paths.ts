@@ -11,7 +11,7 @@ import type { FilledCommand } from '../types.ts'
 import { mayBeHeader, openingOf, redirectedUse, repeatsHeader } from './path-use.ts'
 
 /** One run of a command, whose result is yet to be committed. */
-export interface Run<C extends FilledCommand = FilledCommand> {
+export interface ObservedRun<C extends FilledCommand = FilledCommand> {
   readonly task: PlannedTask<C>
   readonly result: BackendResult
   /** see `CommandResult` */
@@ -67,7 +67,7 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Leaves out the changes that cannot conflict: those to directories, symlinks, attributes and empty lock files. */
-  async assess(run: Run<C>): Promise<Assessment[]> {
+  async assess(run: ObservedRun<C>): Promise<Assessment[]> {
     const { list, sync, uses } = this.#session.context
     const assessments: Assessment[] = []
     for (const [i, change] of run.result.changes.entries()) {
@@ -114,7 +114,7 @@ export class SharedPaths<C extends FilledCommand> {
    * Applies the deferred writes that a rerun must see, and returns the versions that it will see.
    * @param needed paths that it must see even if commands do not read them
    */
-  async show(paths: ReadonlySet<string>, needed: ReadonlySet<string>): Promise<Run['shown']> {
+  async show(paths: ReadonlySet<string>, needed: ReadonlySet<string>): Promise<ObservedRun['shown']> {
     const { committer, context } = this.#session
     await committer.settle(new Set([...paths].filter(path => context.uses.get(path) === 'read' || needed.has(path))))
     return new Map(
@@ -122,7 +122,7 @@ export class SharedPaths<C extends FilledCommand> {
     )
   }
 
-  async #conflictOf(run: Run<C>, subject: Subject): Promise<Assessment['conflict']> {
+  async #conflictOf(run: ObservedRun<C>, subject: Subject): Promise<Assessment['conflict']> {
     const { path, change, current, access } = subject
     const { context, committer, isChained } = this.#session
     if (access.use === 'appended' || access.use === 'overwritten') {
@@ -144,7 +144,10 @@ export class SharedPaths<C extends FilledCommand> {
     return this.#wasEdited(run, subject) ? 'edited' : undefined
   }
 
-  async #reliesOnEmptiness({ outsideRuns, result }: Run<C>, { path, change, access }: Subject): Promise<boolean> {
+  async #reliesOnEmptiness(
+    { outsideRuns, result }: ObservedRun<C>,
+    { path, change, access }: Subject
+  ): Promise<boolean> {
     if (access.emptiness === undefined || !('content' in change) || this.#isEmpty(path)) return false
     const wasChecked = access.emptiness === 'checked'
     if (access.use === 'overwritten') return wasChecked && (this.#paths.has(path) || result.wasSent?.(path) !== false)
@@ -185,7 +188,7 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Without observation it is safest to assume a read, but no outside effect is repeated for the sake of a log. */
-  async #assumedUse({ task, accesses, outsideRuns }: Run<C>, path: string, change: Change): Promise<PathUse> {
+  async #assumedUse({ task, accesses, outsideRuns }: ObservedRun<C>, path: string, change: Change): Promise<PathUse> {
     const { list, uses } = this.#session.context
     const evident = accesses === undefined ? redirectedUse(list, this.#code, task, path) : 'read'
     if (evident !== undefined || outsideRuns === 0 || uses.get(path) === 'read') return evident ?? 'read'
@@ -206,13 +209,13 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Whether a command's first run saw what the last command did to a file. */
-  #follows({ task, result }: Run<C>, path: string, { last }: SharedPath): boolean {
+  #follows({ task, result }: ObservedRun<C>, path: string, { last }: SharedPath): boolean {
     const hasOldCopy = result.wasSent !== undefined && !task.named.some(named => named.path === path)
     return !hasOldCopy && (this.#session.context.isSequential || this.#session.hasEndedBefore(last, task))
   }
 
   /** Whether something outside the job may have changed a file while the command ran. */
-  #wasEdited({ result, submittedAt, shown }: Run<C>, { path, change, current }: Subject): boolean {
+  #wasEdited({ result, submittedAt, shown }: ObservedRun<C>, { path, change, current }: Subject): boolean {
     const { isSequential, placed, list } = this.#session.context
     if (shown?.has(path) === true) return shown.get(path)?.version !== versionOf(current)
     if (change.kind === 'append' && current?.size === change.baseSize) return false

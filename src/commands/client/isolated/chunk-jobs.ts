@@ -257,6 +257,7 @@ export class ChunkJobs<C extends FilledCommand> {
       taskTimeout: CHUNK_TIMEOUT_S,
       priority: request.priority,
       budget: request.budget,
+      tolerance: allowsUntrustedWorkers(request) ? request.tolerance : undefined,
       parallel: request.jobs
     }
     await requestWithReconnect(this.#following, async connected => {

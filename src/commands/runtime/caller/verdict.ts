@@ -57,14 +57,14 @@ export class CallerVerdicts {
       return 'rerun'
     }
     this.#staleRuns = 0
-    if (obstacle !== undefined) return failureOf(obstacle)
+    if (obstacle !== undefined) return observedFailure(obstacle)
     if (exitCode === ENDED_BY_SIGILL && hasCaller === true) return ILLEGAL_INSTRUCTION
     const program = errors === undefined ? undefined : root.ownPrograms.blamedBy(errors, exitCode)
     return program === undefined ? undefined : giveUp(`a command needs ${program}, which only that machine has`)
   }
 }
 
-export function failureOf({ kind, path, message = '' }: Obstacle): CommandFailure {
+export function observedFailure({ kind, path, message = '' }: Obstacle): CommandFailure {
   const problems = {
     withheld: `needs ${path}, which is not shared with other machines`,
     socket: `needs ${path}, which is a socket or FIFO of this machine`,

@@ -18,22 +18,33 @@ export function ableClasses({ state, now }: Pick<Turn, 'state' | 'now'>, job: Jo
   const awarded = [...new Set([...awardedWorkers(state, job), ...waitingVoters(state, job, job.needsAttempt)])]
   const max = maxColluders(state, job, independentAmong(awarded))
   const fixed = fixedReplicas(job)
-  const isDecisive = ([numericClass, workers]: readonly [string, readonly WorkerView[]]): boolean => {
-    if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
-    const size = independentAmong(workers)
-    // with fixed replicas, any agreeing workers suffice
-    if (fixed !== undefined) return size >= fixed
-    const isCheckedHere = size === 1 && canRunReference(state, job, numericClass)
-    if (size <= max && !isCheckedHere) return false
-    return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
-  }
   // workers without an offer, as after an outage, would inflate the empty class, which attackers can claim
   const known = comparesByClass(job) ? awarded.filter(({ offer }) => offer !== undefined) : awarded
   const classes = byNumericClass(job, known)
-  const able = [...classes].filter(isDecisive).map(([numericClass]) => numericClass)
+  const able = [...classes]
+    .filter(([name, workers]) => isDecisiveClass({ state, now }, job, name, workers, max))
+    .map(([numericClass]) => numericClass)
   if (able.length > 0 || fixed !== undefined || !comparesByClass(job)) return able
   // otherwise one more host in the coordinator's class would stall the job; see `needsReferenceCheck`
   return [...classes.keys()].filter(numericClass => canRunReference(state, job, numericClass))
+}
+
+/** @param max the number of hosts that may collude */
+export function isDecisiveClass(
+  { state, now }: Pick<Turn, 'state' | 'now'>,
+  job: Job,
+  numericClass: string,
+  workers: readonly WorkerView[],
+  max: number
+): boolean {
+  const fixed = fixedReplicas(job)
+  if (workers.some(({ peer }) => decidesAlone(state, job, peer, now))) return true
+  const size = independentAmong(workers)
+  // with fixed replicas, any agreeing workers suffice
+  if (fixed !== undefined) return size >= fixed
+  const isCheckedHere = size === 1 && canRunReference(state, job, numericClass)
+  if (size <= max && !isCheckedHere) return false
+  return reachableCredibilityIn(state, job, numericClass, workers, now) >= 1 - job.policy.epsilon
 }
 
 /** The `ableClasses` in which chunks may start. Avoided classes are a last resort. */

@@ -22,6 +22,8 @@ const TEMPORARY_FAILURES: readonly (ReasonCode | undefined)[] = [
   'PRICE_SCRIPT_FAILED',
   'CIRCUIT_OPEN'
 ]
+/** Honest machines get these for their runs in a job, so those that remain may be the colluders. */
+const AFTER_RUNS: readonly (ReasonCode | undefined)[] = ['RESULTS_DIFFER', 'APP_FAILS_HERE']
 
 /** Capable workers that are excluded by reputation, price, credit, quota or a temporary failure. */
 export function excludedWorkers(state: CoordinatorState, job: Job): readonly WorkerView[] {
@@ -33,7 +35,7 @@ export function excludedWorkers(state: CoordinatorState, job: Job): readonly Wor
       const isAtQuota = QUOTAS.includes(why?.code)
       const isKeptOut = isAtQuota || why?.code === 'NOT_ESTABLISHED' || TEMPORARY_FAILURES.includes(why?.code)
       // require a past result, or peers could stall a job just by connecting
-      const hasWorked = isKeptOut && reputationOf(state, peer).successes > 0
+      const hasWorked = AFTER_RUNS.includes(why?.code) || (isKeptOut && reputationOf(state, peer).successes > 0)
       if (worker?.offer === undefined || (!hasWorked && why?.code !== 'PRICE_TOO_HIGH')) return []
       return mismatches(job.needs, worker.offer).every(({ code }) => isAtQuota && code === 'DISK_TOO_SMALL')
         ? [worker]

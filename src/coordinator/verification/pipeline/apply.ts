@@ -2,7 +2,6 @@ import { reason, type Reason } from '../../../model/reasons.ts'
 import { attemptIsLive, jobEnded } from '../../../model/states.ts'
 import { UNVERIFIABLE } from '../admission.ts'
 import { isAdaptive } from '../policy.ts'
-import { hostName, isPenalizedFor, withPass, withSuccess } from '../../../verification/worker-reputation.ts'
 import {
   agreedFiles,
   attemptsIn,
@@ -20,20 +19,16 @@ import {
   requeue,
   retryLater,
   fallBackToReferenceRun,
-  setChunkState,
-  notifyAccepted
+  setChunkState
 } from '../../scheduling/attempts.ts'
 import { comparesBytes } from '../comparability.ts'
-import { earnLeases, LEASES_PER_RESULT } from '../../scheduling/lease-quota.ts'
-import { accuserIn, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
 import { RESULTS } from '../../tables.ts'
-import { earnLogQuota } from '../../task-logs.ts'
 import type { Turn } from '../../turn.ts'
 import { closeBatches, leaveOpenBatch, noteBatchMoved, passedBatches } from './audits.ts'
 import { askForFiles, noteFilesHere } from './awaited-files.ts'
-import { checksEachResult, hasResultChecker } from './checker-verdicts.ts'
+import { hasResultChecker } from './checker-verdicts.ts'
 import { decideAuditedResult, decideChunk, decideLateResults, workersOftenDiffer, type Plan } from './decide.ts'
 import { markNondeterministic } from './nondeterminism.ts'
 import { askForReveal, askForReveals } from './reveal-requests.ts'
@@ -41,6 +36,10 @@ import { revokeResult } from './unpaid-results.ts'
 import { chargeHost, demoteWorker, giveUpChunk, rejectAndStrike, rejectWrongResult } from './strikes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { dropCheckpoint } from '../../checkpoints.ts'
+import { compareContentExactly } from '../comparison.ts'
+import { countCoverage } from './coverage.ts'
+import { creditWorker } from './passes.ts'
+import { noteRunnable } from './exclusions.ts'
 
 type PlanOf<K extends Plan['kind']> = Extract<Plan, { kind: K }>
 
@@ -69,6 +68,9 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
         if (value === undefined) delete result.sameAs
         else result.sameAs = value
       }
+      return true
+    case 'compare-content':
+      compareContentExactly(turn, job)
       return true
     case 'ask-for-reveals':
       askForReveals(turn, job, chunk)
@@ -111,6 +113,10 @@ function applyPlan(turn: Turn, job: Job, chunk: Chunk, plan: Plan): boolean {
     case 'reopen':
       reopen(turn, job, chunk)
       return true
+    case 'compare-again':
+      undoDecision(turn, job, chunk)
+      job.live.resultChecksDue.set(chunk.index, turn.now)
+      return false
     case 'fail':
       giveUpChunk(turn, job, chunk, plan.code, plan.text)
       return false
@@ -160,7 +166,7 @@ export function onResultsStored(turn: Turn, job: Job, event: ResultsStored): voi
   const chunk = job.chunks[index]
   if (chunk === undefined || jobEnded(job.record.state)) return
   if (stored) noteFilesHere(turn, chunk, value)
-  else if (chunk.state === 'ACTIVE' && hasResultChecker(job)) {
+  else if (chunk.state === 'ACTIVE' && (hasResultChecker(job) || job.live.resultChecksDue.has(index))) {
     dropUnchecked(turn, job, chunk, { values: [value], unavailableAt })
     reviewChunk(turn, job, chunk)
     return
@@ -217,8 +223,18 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   const winners = attemptsIn(chunk, 'VERIFIED')
   const files = agreedFiles(winners.filter(({ result }) => result.value === chunk.value)) ?? []
   turn.write(RESULTS.put([record.id, chunk.index], files))
-  if (hasResultChecker(job))
+  if (hasResultChecker(job) || chunk.verdicts !== undefined)
     turn.effect({ kind: 'accept-files', files: winners.flatMap(({ result }) => result.files ?? []) })
+  const delivered = winners.find(({ result }) => result.value === chunk.value)
+  if (delivered !== undefined && record.spec.app.manifest.compare !== undefined)
+    turn.effect({
+      kind: 'log-ignored-files',
+      attempt: idOf({ job, chunk, attempt: delivered }),
+      worker: delivered.worker,
+      files
+    })
+  countCoverage(job, chunk)
+  noteRunnable(turn, job, chunk)
   setPay(turn, job, chunk)
   for (const attempt of winners) creditWorker(turn, { job, chunk, attempt })
   dropCheckpoint(turn, job, chunk)
@@ -232,28 +248,6 @@ function finalizeChunk(turn: Turn, job: Job, chunk: Chunk): void {
   queuePayment(turn, job, chunk)
 }
 
-/** Updates the reputation of a worker whose result was accepted, and notifies it. */
-function creditWorker(turn: Turn, found: AttemptContext): void {
-  const { job, chunk, attempt } = found
-  if (attempt.worker === turn.state.self) return
-  const reputation = reputationOf(turn.state, attempt.worker)
-  const isPass = wasChecked(job, chunk)
-  turn.saveReputation(isPass ? withPass(reputation, job.appClass, turn.now) : withSuccess(reputation))
-  const host = attempt.network === undefined ? undefined : turn.state.reputations.get(hostName(attempt.network))
-  // owner's jobs only: a member could rehabilitate a penalized host instantly with trivial chunks
-  const counts = isPass && job.record.user === turn.state.config.user
-  if (counts && host !== undefined && isPenalizedFor(host, job.appClass, turn.now, accuserIn(turn.state, job)))
-    turn.saveReputation(withPass(host, job.appClass, turn.now))
-  earnLeases(job, attempt.worker, LEASES_PER_RESULT)
-  earnLogQuota(found)
-  notifyAccepted(turn, found)
-}
-
-/** False if the job accepts a single unverified result, which must not earn reputation. */
-function wasChecked(job: Job, chunk: Chunk): boolean {
-  return isAdaptive(job) || checksEachResult(job) || attemptsIn(chunk, 'VERIFIED', 'SETTLED').length > 1
-}
-
 function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: PlanOf<'accept-late'>): void {
   const isFinal = chunk.storedAt !== undefined
   for (const { attempt, fault } of wrong) rejectWrongResult(turn, { job, chunk, attempt }, chunk.value ?? '', fault)
@@ -265,6 +259,7 @@ function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: 
     setPay(turn, job, chunk)
     creditWorker(turn, found)
     oweWorker(turn.state, job, attempt)
+    countCoverage(job, chunk)
   }
   if (risk !== undefined) {
     if (isFinal) job.record.risk += risk - (chunk.risk ?? 0)
@@ -275,12 +270,16 @@ function acceptLateResults(turn: Turn, job: Job, chunk: Chunk, { risk, wrong }: 
 
 /** The chunk's value is in dispute again, and no worker is owed anything for it. */
 function reopen(turn: Turn, job: Job, chunk: Chunk): void {
+  chunk.disputed = true
+  undoDecision(turn, job, chunk)
+  noteDispute(turn, job, chunk, 'a late result differs from the decided one')
+}
+
+function undoDecision(turn: Turn, job: Job, chunk: Chunk): void {
   revokeResult(turn, job, chunk)
   for (const attempt of attemptsIn(chunk, 'VERIFIED'))
     transitionAttempt<RevealedAttempt>(attempt, idOf({ job, chunk, attempt }), { state: 'REVEALED' })
-  chunk.disputed = true
   requeue(turn, job, chunk)
-  noteDispute(turn, job, chunk, 'a late result differs from the decided one')
 }
 
 function noteDispute(turn: Turn, job: Job, chunk: Chunk, text: string): void {

@@ -32,6 +32,7 @@ import { BATCHES, type StoredBatch } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { filesDueMs, owesFiles, readyForFilesSince } from './awaited-files.ts'
 import { scansPool } from '../../scheduling/pool-scans.ts'
+import { countSample } from './coverage.ts'
 
 // An established worker's results are audited in batches. When a batch closes, a random draw selects results for other
 // workers to rerun. If these match, the whole batch is accepted.
@@ -168,6 +169,7 @@ export function* passedBatches(turn: Turn, job: Job): Generator<readonly Member[
       const began = Math.min(...names.map(name => open.get(name) ?? Infinity))
       // do not wait for later audits, which could go on forever
       if (began > since) {
+        countSample(job, batch)
         yield members
         endBatch(turn, job, batch)
         continue

@@ -1,13 +1,38 @@
 import { resultCheckerOf, type Verdict } from '../../../model/block.ts'
-import { isReferenceRun, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
+import { isReferenceRun, resultsDiffer, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
 import type { Chunk, Job } from '../../job-state.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import type { CoordinatorState } from '../../state.ts'
+import { canRunReference } from '../local-checks.ts'
+import { chunkNumericClass, comparesContent, hasComparator, isVerifiable } from '../comparability.ts'
+import { groupResults, verdictOn } from './result-groups.ts'
 
-// An app may supply a result checker: a checker validates one result, a comparator compares two. Verdicts are cached
-// on the chunk.
+// A result checker is the built-in comparator or a script of the app: a checker validates one result, a comparator
+// compares two. Verdicts are cached on the chunk.
 
-export function hasResultChecker({ record }: Job): boolean {
+/** True if results with different bytes can be accepted. */
+export function hasResultChecker(job: Job): boolean {
+  return hasOwnChecker(job) || comparesContent(job)
+}
+
+export function hasOwnChecker({ record }: Job): boolean {
   return resultCheckerOf(record.spec.app.manifest) !== undefined
+}
+
+export function canCheckResults(state: CoordinatorState, job: Job): boolean {
+  return hasOwnChecker(job) ? canRunReference(state, job) : hasComparator(state)
+}
+
+/** The values that must be checked before the chunk can be decided, if any. */
+export function nextResultCheck(state: CoordinatorState, job: Job, chunk: Chunk): readonly string[] | undefined {
+  if (hasOwnChecker(job)) return nextScriptCheck(job, chunk)
+  if (chunk.attempts.length < 2) return undefined
+  if (comparesContent(job)) return groupResults(chunk, true).unchecked
+  // where bytes must be equal, the comparator tells an honest difference from a forgery
+  if (!hasComparator(state) || !isVerifiable(job) || !resultsDiffer(chunk)) return undefined
+  const hasBaseline =
+    revealedAttempts(chunk).some(isAuthoritative) || !canRunReference(state, job, chunkNumericClass(chunk))
+  return hasBaseline ? groupResults(chunk, false).unchecked : undefined
 }
 
 /** True for apps whose checker validates a single result. */
@@ -20,7 +45,7 @@ export function checksEachResult({ record }: Job): boolean {
  * reference, preferably trusted, so the cost is linear and small differences cannot accumulate. If the script fails on
  * an untrusted result, it is probed with the trusted one to assign blame.
  */
-export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
+function nextScriptCheck(job: Job, chunk: Chunk): readonly string[] | undefined {
   const checks = requiredChecks(job, chunk)
   const open = checks.find(values => verdictOn(chunk, values) === undefined)
   if (open !== undefined || !checks.some(values => verdictOn(chunk, values) === 'failed')) return open
@@ -30,13 +55,21 @@ export function nextResultCheck(job: Job, chunk: Chunk): readonly string[] | und
 
 /** True when the script gives no answer, or a wrong one, even about a trusted result. */
 export function resultCheckerIsBroken(job: Job, chunk: Chunk): boolean {
-  const probe = hasResultChecker(job) ? probeOf(job, chunk) : undefined
+  const probe = hasOwnChecker(job) ? probeOf(job, chunk) : undefined
   const verdict = probe === undefined ? undefined : verdictOn(chunk, probe)
   return verdict !== undefined && verdict !== 'yes'
 }
 
-/** The other value that this result was judged equivalent to, if any. */
-export function equalValue(job: Job, chunk: Chunk, attempt: RevealedAttempt): string | undefined {
+/** Each result, with the other value that it was judged equivalent to, if any. */
+export function equalValues(job: Job, chunk: Chunk): readonly (readonly [RevealedAttempt, string | undefined])[] {
+  const heads = hasOwnChecker(job) ? undefined : groupResults(chunk, true).heads
+  return revealedAttempts(chunk).map(attempt => {
+    const value = heads === undefined ? equalByScript(job, chunk, attempt) : heads.get(attempt.result.value)
+    return [attempt, value === attempt.result.value ? undefined : value]
+  })
+}
+
+function equalByScript(job: Job, chunk: Chunk, attempt: RevealedAttempt): string | undefined {
   const reference = referenceOf(job, chunk)
   const isEqual =
     reference !== undefined &&
@@ -55,16 +88,7 @@ export function verdictAbout(
   return verdictOn(chunk, checksEachResult(job) ? [result.value] : [accepted, result.value])
 }
 
-export function verdictKey(values: readonly string[]): string {
-  return [...values].sort().join(' ')
-}
-
-function verdictOn(chunk: Chunk, values: readonly string[]): Verdict | undefined {
-  return chunk.verdicts?.[verdictKey(values)]
-}
-
 function requiredChecks(job: Job, chunk: Chunk): readonly (readonly string[])[] {
-  if (!hasResultChecker(job)) return []
   const all = revealedAttempts(chunk)
   const reference = checksEachResult(job) ? all.find(isAuthoritative) : referenceOf(job, chunk)
   const others = all.filter(attempt => needsCheck(job, attempt, reference))

@@ -20,14 +20,22 @@ import {
   type RevealedAttempt,
   revealedAttempts
 } from '../../attempt.ts'
-import { chunkNumericClass, comparesBytes, isVerifiable, provedNondeterministic } from '../comparability.ts'
+import {
+  chunkNumericClass,
+  comparesBytes,
+  comparesContent,
+  isVerifiable,
+  provedNondeterministic
+} from '../comparability.ts'
 import { attemptsWanted } from '../../scheduling/eligibility.ts'
 import { passesFor, weighedVote } from '../trust.ts'
 import { type Chunk, isStored, type Job, type JobRecord } from '../../job-state.ts'
 import { type CoordinatorState, RECONNECT_GRACE_MS } from '../../state.ts'
 import {
+  canCheckResults,
   checksEachResult,
-  equalValue,
+  equalValues,
+  hasOwnChecker,
   hasResultChecker,
   nextResultCheck,
   resultCheckerIsBroken,
@@ -47,13 +55,16 @@ import {
   weighVotes
 } from '../collusion/votes.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
+import { type Excuse, excuseFor } from './honest-differences.ts'
 
 /** The next step for a chunk. `decideChunk` finds it and changes nothing; `applyPlan` carries it out. */
 export type Plan =
   /** for results that are about to come, or for a run that is under way or will be started */
   | { readonly kind: 'wait'; readonly for: 'results' | 'run' }
-  /** run the app's result checker first */
+  /** run the result checker first */
   | { readonly kind: 'check-results' }
+  /** two reference runs differ only in metadata */
+  | { readonly kind: 'compare-content' }
   /** equivalences changed: each result now counts as the paired value */
   | { readonly kind: 'note-equal'; readonly results: readonly (readonly [RevealedAttempt, string | undefined])[] }
   | { readonly kind: 'ask-for-reveals' }
@@ -84,6 +95,8 @@ export type Plan =
   | { readonly kind: 'dispute' }
   /** a late result contradicts a value that only workers vouch for */
   | { readonly kind: 'reopen' }
+  /** a result was revealed while the accepted one's files were fetched */
+  | { readonly kind: 'compare-again' }
   | { readonly kind: 'fail'; readonly code: ReasonCode; readonly text: string }
 
 interface WrongResult {
@@ -92,13 +105,13 @@ interface WrongResult {
 }
 
 /** Who is to blame for a result that differs from the accepted one. */
-export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'unclear' | 'none'
+export type Blame = 'worker' | 'own-machine' | 'app' | 'nondeterminism' | 'result-checker' | 'none' | Excuse
 
 /** Compares a chunk's revealed results. */
 export function decideChunk(state: CoordinatorState, job: Job, chunk: Chunk, now: number): Plan {
   if (isStored(chunk)) return decideLateResults(state, job, chunk, now)
   if (chunk.state !== 'ACTIVE' || revealIsDue(state, job, chunk)) return { kind: 'wait', for: 'results' }
-  const first = hasResultChecker(job) ? followResultChecker(state, job, chunk) : undefined
+  const first = followResultChecker(state, job, chunk)
   if (first !== undefined) return first
   const decision = compareResults(state, job, chunk, now)
   if (decision.kind === 'agreed') return acceptValue(state, job, chunk, decision.value, now)
@@ -136,17 +149,18 @@ export function awaitsReveals(state: CoordinatorState, job: Job, chunk: Chunk): 
  * would otherwise wait forever to be compared.
  */
 function acceptsUnchecked(state: CoordinatorState, job: Job): boolean {
-  return !checksEachResult(job) && fixedReplicas(job) === 1 && !canRunReference(state, job)
+  return !checksEachResult(job) && fixedReplicas(job) === 1 && !canCheckResults(state, job)
 }
 
 /** Requests or applies result checker verdicts, which precede voting. */
 function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): Plan | undefined {
-  if (nextResultCheck(job, chunk) !== undefined) {
+  if (nextResultCheck(state, job, chunk) !== undefined) {
     if (!acceptsUnchecked(state, job)) return { kind: 'check-results' }
     const shown = revealedAttempts(chunk)
     const kept = shown.find(isAuthoritative) ?? shown.at(-1)
     return { kind: 'recall', attempts: shown.filter(attempt => attempt !== kept) }
   }
+  if (!hasResultChecker(job)) return undefined
   if (resultCheckerIsBroken(job, chunk)) {
     const script = resultCheckerOf(job.record.spec.app.manifest) ?? 'result checker'
     return {
@@ -157,9 +171,7 @@ function followResultChecker(state: CoordinatorState, job: Job, chunk: Chunk): P
         `it exits with ${CHECKER_EXIT.yes} for yes and ${CHECKER_EXIT.no} for no`
     }
   }
-  const equal = revealedAttempts(chunk)
-    .map(attempt => [attempt, equalValue(job, chunk, attempt)] as const)
-    .filter(([{ result }, value]) => result.sameAs !== value)
+  const equal = equalValues(job, chunk).filter(([{ result }, value]) => result.sameAs !== value)
   if (equal.length > 0) return { kind: 'note-equal', results: equal }
   if (!checksEachResult(job)) return undefined
   const wrong = attemptsIn(chunk, 'REVEALED').filter(
@@ -278,7 +290,7 @@ export function decideAuditedResult(
   const value = countedValue(attempt)
   // `decideChunk` may not yet have seen the other results, or the removal of the one this is equivalent to
   const allAgree = revealedAttempts(chunk).every(other => countedValue(other) === value)
-  const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(job, chunk) === undefined
+  const isOpen = chunk.state === 'ACTIVE' && !chunk.disputed && nextResultCheck(state, job, chunk) === undefined
   return isOpen && allAgree && holdersOf(chunk, value).length > 0
     ? acceptValue(state, job, chunk, value, now)
     : { kind: 'wait', for: 'results' }
@@ -292,8 +304,11 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
   const compared = attemptsIn(chunk, 'REVEALED')
   const reference = referenceResult(state, chunk)
   const repeat = reference === undefined ? undefined : repeatOf(chunk, reference)
-  if (reference !== undefined && repeat?.state === 'REVEALED')
+  if (reference !== undefined && repeat?.state === 'REVEALED') {
+    if (comparesBytes(job) && verdictAbout(job, chunk, repeat, reference.result.value) === 'yes')
+      return { kind: 'compare-content' }
     return { kind: 'end-repeat', repeat, differs: contradictsReference(job, chunk, repeat, reference) }
+  }
   if (repeat?.state === 'RUNNING' || isRepeatDue(state, job, chunk)) return { kind: 'wait', for: 'run' }
   const byWorkers = new Set(compared.filter(({ worker }) => worker !== state.self).map(countedValue))
   const comparisons = compared.length < 2 ? 0 : 1
@@ -303,7 +318,7 @@ function acceptValue(state: CoordinatorState, job: Job, chunk: Chunk, value: str
     disagreements === 1 || workersOftenDiffer({ checks: { ...checks, comparisons: checks.comparisons + comparisons } })
   const differing = compared.filter(attempt => countedValue(attempt) !== value)
   // with a second key, a trusted worker could shift blame to the app and keep its unaudited wrong results
-  const isConclusive = isAdaptive(job) && comparesBytes(job) && repeat?.result !== undefined
+  const isConclusive = isAdaptive(job) && !hasOwnChecker(job) && repeat?.result !== undefined
   const suspects = isConclusive ? differing.filter(attempt => isAuthoritative(attempt) && attempt.own !== true) : []
   const wrong = differing.map(attempt => ({
     attempt,
@@ -323,8 +338,11 @@ function faultOf(
   now: number
 ): Blame {
   if (provedNondeterministic(job)) return 'nondeterminism'
-  if (hasResultChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
+  if (hasOwnChecker(job) && verdictAbout(job, chunk, attempt, accepted) !== 'no') return 'result-checker'
   if (job.record.spec.app.manifest.determinism === 'none') return 'none'
+  const excuse = attempt.own === true ? undefined : excuseFor(state, { job, chunk, attempt }, accepted)
+  // two colluders must not get an honest worker excluded
+  if (excuse !== undefined) return isCertain(state, job, chunk, accepted, now) ? excuse : 'unclear'
   if (isAppsFault) return 'app'
   if (attempt.own === true) return 'own-machine'
   return isCertain(state, job, chunk, accepted, now) ? 'worker' : 'unclear'
@@ -336,8 +354,7 @@ const MIN_STRIKE_CREDIBILITY = 0.989999
 /** True if a value is certain enough to blame dissenters. One untrusted vote never is. */
 function isCertain(state: CoordinatorState, job: Job, chunk: Chunk, value: string, now: number): boolean {
   const voters = revealedAttempts(chunk)
-  if (hasResultChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value))
-    return true
+  if (hasOwnChecker(job) || voters.some(voter => isAuthoritative(voter) && countedValue(voter) === value)) return true
   if (!outvotes(state, job, chunk, value, now) || !isSignificant(state, job, chunk, value)) return false
   // fixed-replica jobs do not wait for missing hosts, and attackers reconnect first after an outage
   if (!isAdaptive(job)) return now >= state.responsiveSince + RECONNECT_GRACE_MS
@@ -358,6 +375,8 @@ export function decideLateResults(state: CoordinatorState, job: Job, chunk: Chun
     comparesBytes(job) &&
     differing.some(({ worker }) => worker !== state.self) &&
     (!attemptsIn(chunk, 'VERIFIED').some(({ worker }) => worker === state.self) || isRepeatDue(state, job, chunk))
+  // bytes that differ from the accepted ones may well have the same content
+  if (comparesContent(job) && differing.length > 0 && !isStored(chunk)) return { kind: 'compare-again' }
   if (canReopen && mayTurnOutWrong(state, job, chunk, differing, now)) return { kind: 'reopen' }
   const wrong = differing.map(attempt => ({
     attempt,

@@ -40,6 +40,7 @@ import {
 import { othersMayCome, spansRecentOutage } from '../collusion/votes.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
 import { hitFormerLimit } from '../../scheduling/task.ts'
+import { noteAppFailure } from './exclusions.ts'
 
 interface Failure {
   readonly failureClass: string
@@ -68,6 +69,7 @@ export function onFailed(turn: Turn, found: AttemptContext, failure: Failure): v
   blame(turn, found, failure)
   if (failure.failureClass === 'transport') retryLater(turn, found, 'FAILED', failure.reason)
   else endAttempt(turn, found, 'FAILED', failure.reason)
+  if (failure.failureClass === 'app' && attempt.worker !== turn.state.self) noteAppFailure(turn, found)
   const failures = attemptsIn(chunk, 'FAILED').length
   chunk.retryAtMs = turn.now + backoff(RETRY, failures, jitter(job, chunk))
   const { hasCredibleFailures } = attemptPolicy(attempt)

@@ -8,7 +8,7 @@ import { countBegun } from '../collusion/unproven-workers.ts'
 import { countRun } from '../collusion/turn-facts.ts'
 import { comparesByClass } from '../comparability.ts'
 import { isAdaptive, type VerificationPolicy } from '../policy.ts'
-import { hasResultChecker } from './checker-verdicts.ts'
+import { hasOwnChecker } from './checker-verdicts.ts'
 
 /** Sets the chunk's quorum and updates the collusion rules' counters. Call it before adding the new attempt. */
 export function prepareVerification(
@@ -28,7 +28,7 @@ export function prepareVerification(
 
 /** True when a trusted worker's result will be the chunk's only one, so that there is nothing to copy. */
 export function canSkipCommitment(job: Job, chunk: Chunk): boolean {
-  return !hasResultChecker(job) && isUntouched(chunk)
+  return !hasOwnChecker(job) && isUntouched(chunk)
 }
 
 function isUntouched({ disputed, audit, attempts }: Chunk): boolean {

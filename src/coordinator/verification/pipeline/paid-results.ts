@@ -7,6 +7,7 @@ import { type Chunk, idOf, type Job } from '../../job-state.ts'
 import { RESULTS } from '../../tables.ts'
 import type { Turn } from '../../turn.ts'
 import { weighSupport } from './unpaid-results.ts'
+import { uncountCoverage } from './coverage.ts'
 
 // Payment cannot make a result final: workers can demand it at any time, and so get ahead of their audits. While a job
 // runs, a penalized worker's paid results are verified again. It keeps the pay, since receipts are monotonic. Paid
@@ -108,6 +109,7 @@ function restartPaidChunk(turn: Turn, job: Job, stored: Chunk, credible: readonl
     })
   }
   record.verified--
+  uncountCoverage(job, stored)
   record.decided--
   record.checks.revoked++
   // otherwise hosts could get penalized in turn and be paid repeatedly for the same chunk

@@ -8,7 +8,13 @@ import { signAttestation } from '../../../verification/commitment.ts'
 import { closeAdoption, type Attempt, attemptsIn, openAttempts, revealAttempt } from '../../attempt.ts'
 import type { ReferenceOutcome } from '../../events.ts'
 import { endAttempt, findAttempt, requeue } from '../../scheduling/attempts.ts'
-import { comparesByClass, isComparable, coordinatorClass, provedNondeterministic } from '../comparability.ts'
+import {
+  comparesByClass,
+  comparesBytes,
+  coordinatorClass,
+  isComparable,
+  provedNondeterministic
+} from '../comparability.ts'
 import { presentHostCount, outOfCredit } from '../collusion/credit.ts'
 import { awardedWorkers, mayRun } from '../../scheduling/eligibility.ts'
 import { mayCheck } from '../collusion/verifiers.ts'
@@ -17,7 +23,6 @@ import { type Chunk, chunksAt, type AttemptContext, idOf, type Job } from '../..
 import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
 import { reviewChunk } from './apply.ts'
-import { hasResultChecker } from './checker-verdicts.ts'
 import { isAuditedHere } from './decide.ts'
 import { onFailed } from './failures.ts'
 import { recallUnverifiable } from './nondeterminism.ts'
@@ -27,6 +32,8 @@ import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
 import { isPaused, takeFreshChunk } from '../../scheduling/work-left.ts'
+import { hasOwnChecker } from './checker-verdicts.ts'
+import { machineTraits } from '../machine-traits.ts'
 
 /** Starts pending reference runs, up to the concurrency limit. */
 export function startReferenceRuns(turn: Turn, job: Job): void {
@@ -159,6 +166,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
   )
     return
+  const delayMs = repeatDelayMs(turn, job, chunk)
   chunk.epoch++
   const attempt: Attempt = {
     epoch: chunk.epoch,
@@ -168,6 +176,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
     holdId: '',
     ...currentRevision(job),
     ...(comparesByClass(job) ? { numericClass: coordinatorClass(state, job) } : {}),
+    ...machineTraits(state, job),
     leasedAt: now,
     ahead: 0,
     state: 'RUNNING',
@@ -179,7 +188,19 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   job.record.executions++
   job.record.referenceRuns++
   requeue(turn, job, chunk)
-  turn.effect({ kind: 'run-reference', attempt: id })
+  turn.effect({ kind: 'run-reference', attempt: id, ...(delayMs > 0 ? { delayMs } : {}) })
+}
+
+/** Zip files count time in steps of two seconds. */
+const CLOCK_STEP_MS = 2000
+
+/** A repeat within the same second would hide a timestamp in the result, and get an honest worker blamed for it. */
+function repeatDelayMs({ state, now }: Turn, job: Job, chunk: Chunk): number {
+  const endedAt = referenceResult(state, chunk)?.endedAt
+  const differsInMetadata = comparesBytes(job) && Object.values(chunk.verdicts ?? {}).includes('yes')
+  if (endedAt === undefined || (job.live.hasDelayedRepeat === true && !differsInMetadata)) return 0
+  job.live.hasDelayedRepeat = true
+  return Math.min(CLOCK_STEP_MS, endedAt + CLOCK_STEP_MS - now)
 }
 
 export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOutcome): void {
@@ -194,7 +215,7 @@ export function onReferenceDone(turn: Turn, id: AttemptId, outcome: ReferenceOut
     const isTooLarge = lackedMemory(turn, job, outcome.reason)
     if (referenceResult(turn.state, chunk) !== undefined) giveUpRepeat(turn, found, outcome.reason)
     else if (isAuditedHere(chunk)) giveUpAudit(turn, found, outcome.reason)
-    else if (isTooLarge && !hasResultChecker(job)) leaveToWorkers(turn, found, outcome.reason)
+    else if (isTooLarge && !hasOwnChecker(job)) leaveToWorkers(turn, found, outcome.reason)
     else if (isTooLarge && mayRestart(found)) dropDispute(turn, found)
     else onFailed(turn, found, outcome)
     return

@@ -1,9 +1,9 @@
 import { type Attempt, countedValue, type RevealedAttempt, revealedAttempts } from '../../attempt.ts'
 import type { Chunk, Job } from '../../job-state.ts'
-import { isVerifiable } from '../comparability.ts'
+import { comparesContent, isVerifiable } from '../comparability.ts'
 import type { CoordinatorState } from '../../state.ts'
 import { canRunReference } from '../local-checks.ts'
-import { checksEachResult, hasResultChecker, verdictAbout } from './checker-verdicts.ts'
+import { checksEachResult, hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
 
 // A reference run that contradicts a worker is repeated before the worker is blamed. Only these two runs decide whether
 // the app is non-deterministic, so no worker can influence that verdict.
@@ -23,7 +23,7 @@ export function repeatOf({ attempts }: Chunk, reference: Attempt): Attempt | und
   )
 }
 
-/** Compares by the app's comparator if it has one, else by hash. */
+/** An app's own comparator must have said no; one that gave no answer contradicts nothing. */
 export function contradictsReference(
   job: Job,
   chunk: Chunk,
@@ -31,7 +31,8 @@ export function contradictsReference(
   { result: { value } }: RevealedAttempt
 ): boolean {
   if (countedValue(attempt) === value) return false
-  return !hasResultChecker(job) || verdictAbout(job, chunk, attempt, value) === 'no'
+  if (comparesContent(job)) return verdictAbout(job, chunk, attempt, value) !== undefined
+  return !hasOwnChecker(job) || verdictAbout(job, chunk, attempt, value) === 'no'
 }
 
 /** True when the chunk needs a repeat run that has not started yet. */

@@ -9,12 +9,15 @@ import type { Turn } from '../../turn.ts'
 import { mayCheckResult } from '../local-checks.ts'
 import { dropUnchecked, reviewChunk } from './apply.ts'
 import { ensureResultFiles } from './awaited-files.ts'
-import { nextResultCheck, verdictKey } from './checker-verdicts.ts'
+import { hasOwnChecker, hasResultChecker, nextResultCheck } from './checker-verdicts.ts'
+import { comparesContent } from '../comparability.ts'
+import { recordDifference } from './differences.ts'
+import { verdictKey } from './result-groups.ts'
 
 /** Retry delay if the result checker could not run. */
 const RETRY_MS = 5_000
-/** Maximum checks per chunk. */
-const MAX_VERDICTS = 64
+/** Maximum checks per chunk. The built-in comparator also serves votes, in which wrong results meet each other. */
+const MAX_VERDICTS = { ofScript: 64, builtin: 512 } as const
 
 /** Starts pending result checks whose files are local, up to the concurrency limit. */
 export function startResultChecks(turn: Turn, job: Job): void {
@@ -25,7 +28,7 @@ export function startResultChecks(turn: Turn, job: Job): void {
     const key = `${job.record.id}/${index}`
     const chunk = job.chunks[index]
     if (notBefore > turn.now || turn.state.resultChecks.has(key)) continue
-    const values = chunk?.state === 'ACTIVE' ? nextResultCheck(job, chunk) : undefined
+    const values = chunk?.state === 'ACTIVE' ? nextResultCheck(turn.state, job, chunk) : undefined
     if (chunk === undefined || values === undefined) {
       // the results to check are gone; the others may be enough
       job.live.resultChecksDue.delete(index)
@@ -47,34 +50,45 @@ function resultToCheck(chunk: Chunk, value: string): ResultToCheck {
 
 /** Caches the verdict on the chunk and re-evaluates it. */
 export function onResultsChecked(turn: Turn, job: Job, checked: ResultsChecked): void {
-  const { chunk: index, values, verdict, text = '', unavailableAt } = checked
+  const { chunk: index, values, comparison, text = '', unavailableAt } = checked
+  // equal bytes decide without the comparator, so such a job does not wait for it
+  const verdict = checked.verdict ?? (hasResultChecker(job) ? undefined : 'failed')
+  const isStale = job.live.staleChecks.delete(index)
   turn.state.resultChecks.delete(`${job.record.id}/${index}`)
   const chunk = job.chunks[index]
   // finished chunks are only partly in memory, so their stored record must not be overwritten
   if (chunk === undefined || chunk.state === 'DECIDED' || chunk.state === 'FAILED' || jobEnded(job.record.state)) return
   delete job.resultCheckFailure
   const about = { job: job.record.id, chunk: index }
+  if (isStale) return
   if (unavailableAt.length > 0) {
     dropUnchecked(turn, job, chunk, checked)
   } else if (verdict === undefined) {
     job.live.resultChecksDue.set(index, turn.now + RETRY_MS)
     job.resultCheckFailure = reason(
       'SANDBOX_UNAVAILABLE',
-      `the app's result checker cannot be run on this coordinator: ` +
+      `${checkerName(job)} cannot be run on this coordinator: ` +
         `${text}; it is tried again every ${RETRY_MS / 1000} s`
     )
     turn.warn(`results could not be checked: ${text}`, about)
     return
   } else {
     chunk.verdicts = { ...chunk.verdicts, [verdictKey(values)]: verdict }
+    if (comparison !== undefined && (verdict !== 'yes' || !comparesContent(job)))
+      recordDifference(turn, job, chunk, values, comparison)
     turn.saveChunk(job, chunk)
-    if (verdict === 'failed') turn.warn(`the app's result checker gave no answer: ${text}`, about)
+    if (verdict === 'failed') turn.warn(`${checkerName(job)} gave no answer: ${text}`, about)
     // untrusted workers could otherwise cause unlimited checks
-    if (Object.keys(chunk.verdicts).length > MAX_VERDICTS && !fallBackToReferenceRun(turn, job, chunk)) {
-      const why = `its results were checked ${MAX_VERDICTS} times, and no more than that is done for one chunk`
+    const max = hasOwnChecker(job) ? MAX_VERDICTS.ofScript : MAX_VERDICTS.builtin
+    if (Object.keys(chunk.verdicts).length > max && !fallBackToReferenceRun(turn, job, chunk)) {
+      const why = `its results were checked ${max} times, and no more than that is done for one chunk`
       failChunk(turn, job, chunk, 'NO_AGREEMENT', why)
       return
     }
   }
   reviewChunk(turn, job, chunk)
+}
+
+function checkerName(job: Job): string {
+  return hasOwnChecker(job) ? "the app's result checker" : 'the built-in comparator'
 }

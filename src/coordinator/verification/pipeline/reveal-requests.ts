@@ -17,6 +17,8 @@ import { type Chunk, type AttemptContext, idOf, isStored, type Job } from '../..
 import type { Turn } from '../../turn.ts'
 import { addToOpenBatch, leaveOpenBatch } from './audits.ts'
 import { attemptPolicy, isAuthoritative } from '../attempt-policy.ts'
+import { noteRunnable } from './exclusions.ts'
+import { tallyOf } from '../tallies.ts'
 
 /** A message this soon after a request may have crossed it, as when the coordinator was suspended. */
 const IN_FLIGHT_MS = 1000
@@ -69,6 +71,9 @@ export function noteCommit(turn: Turn, found: AttemptContext, hash: string): Com
     ...(slotFreeAt === undefined ? {} : { slotFreeAt })
   })
   releaseAttemptSlot(turn, found)
+  tallyOf(job, attempt.worker).results++
+  // its batch may take long to be accepted, and a machine that fails does so quickly
+  if (isAdaptive(job) && attempt.ofNewcomer !== true) noteRunnable(turn, job, found.chunk)
   job.live.deliveredAt.set(hostOf(attempt), turn.now)
   return committed
 }

@@ -27,7 +27,7 @@ import {
   revealedAttempts
 } from '../../attempt.ts'
 import { endAttempt, recallSuperseded, exclude, failChunk, requeue } from '../../scheduling/attempts.ts'
-import { comparesBytes } from '../comparability.ts'
+import { comparesBytes, comparesContent } from '../comparability.ts'
 import { attestationOf, specHashOf } from '../../scheduling/task.ts'
 import { accuserIn, isProven, isTrusted, reputationOf } from '../trust.ts'
 import { type Chunk, chunksAt, type AttemptContext, type Job } from '../../job-state.ts'
@@ -35,13 +35,16 @@ import type { CoordinatorState, Incident } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
 import { attemptsWanted, awardedWorkers, canBeTaken } from '../../scheduling/eligibility.ts'
 import { leaseQuotaObstacle, chargeRejectedResult } from '../../scheduling/lease-quota.ts'
-import { checksEachResult, verdictAbout } from './checker-verdicts.ts'
+import { checksEachResult, hasOwnChecker, verdictAbout } from './checker-verdicts.ts'
 import type { Blame } from './decide.ts'
 import { doubtPaidResults } from './paid-results.ts'
 import { reviewOnce, reviewResults, supportOf } from './unpaid-results.ts'
 import { outvotes } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { invalidatePoolFacts } from '../../scheduling/pool-scans.ts'
+import { differenceOf } from './differences.ts'
+import { noteDifference } from './exclusions.ts'
+import { tellRestrictions } from '../restrictions.ts'
 
 /** Rejects a result that differs from the accepted one, with evidence, and strikes its worker if at fault. */
 export function rejectWrongResult(
@@ -51,13 +54,18 @@ export function rejectWrongResult(
   fault: Blame
 ): void {
   if (fault === 'nondeterminism') return endAttempt(turn, found, 'RECALLED', UNVERIFIABLE)
+  const isExcused = fault === 'near-miss' || fault === 'outlier' || fault === 'numeric-class' || fault === 'machine'
+  if (isExcused) noteDifference(turn, found, fault)
   // without a signed witness there is no evidence to give the worker
-  if (fault === 'none' || ((fault === 'worker' || fault === 'unclear') && !hasWitness(found, accepted))) {
+  if (fault === 'none' || ((fault === 'worker' || fault === 'unclear' || isExcused) && !hasWitness(found, accepted))) {
     recallSuperseded(turn, found)
     if (fault !== 'none') demoteWorker(turn, found)
     return
   }
-  const text = `its result ${short(found.attempt.result.value)} differs from the accepted ${short(accepted)}`
+  const difference = differenceOf(found, accepted)
+  const text =
+    `its result ${short(found.attempt.result.value)} differs from the accepted ${short(accepted)}` +
+    (difference === undefined ? '' : ` (${difference})`)
   const evidence = evidenceAgainst(turn, found, accepted)
   if (fault === 'worker') {
     rejectAndStrike(turn, found, 'WRONG_RESULT', text, evidence)
@@ -76,11 +84,14 @@ export function rejectWrongResult(
   // otherwise an attacker that cannot be struck would make every chunk run five times
   if (fault === 'unclear' && !isAdaptive(found.job) && outvotes(turn.state, found.job, found.chunk, accepted, turn.now))
     chargeRejectedResult(turn, found.job, found.attempt, 'no')
-  const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : 'WRONG_RESULT'
+  const code = fault === 'result-checker' ? 'RESULT_CHECKER_FAILED' : isExcused ? 'RESULTS_DIFFER' : 'WRONG_RESULT'
   const why = reason(code, `${text}; no worker is struck, because ${BLAMELESS[fault]}`)
   endAttempt(turn, found, 'REJECTED', why, { evidence })
   demoteWorker(turn, found)
-  if (verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed') chargeHost(turn, found, 'failed')
+  // an allowlisted worker keeps its trust, but its unchecked results differ too
+  if (isExcused && isAuthoritative(found.attempt)) doubtPaidResults(turn, found.job, found.attempt.worker)
+  if (hasOwnChecker(found.job) && verdictAbout(found.job, found.chunk, found.attempt, accepted) === 'failed')
+    chargeHost(turn, found, 'failed')
 }
 
 /**
@@ -142,7 +153,8 @@ export function demoteWorker(turn: Turn, { job, chunk: audited, attempt }: Attem
  * would keep the other wrong results.
  */
 export function giveUpChunk(turn: Turn, job: Job, chunk: Chunk, code: ReasonCode, message: string): void {
-  const results = chunk.state === 'ACTIVE' && comparesBytes(job) ? revealedAttempts(chunk) : []
+  const results =
+    chunk.state === 'ACTIVE' && (comparesBytes(job) || comparesContent(job)) ? revealedAttempts(chunk) : []
   const votes = countsOf(results.map(countedValue))
   const max = Math.max(...votes.values())
   for (const attempt of results)
@@ -201,6 +213,10 @@ const BLAMELESS = {
   app: MACHINE_DEPENDENT,
   'own-machine': MACHINE_DEPENDENT,
   'result-checker': "the app's result checker gave no answer about it",
+  'near-miss': 'machines differ like that; the job can allow it with --tolerance',
+  outlier: "it is just outside the job's tolerance",
+  'numeric-class': 'the two come from different numeric classes',
+  machine: 'the two machines differ in their CPUs',
   unclear: 'too few others vouch for the accepted one'
 }
 
@@ -268,6 +284,7 @@ export function strike(turn: Turn, incident: Incident): void {
     )
       for (const name of [worker, ...(hosts.get(job.appClass) ?? [])]) doubtPaidResults(turn, job, name)
   recallWhereBanned(turn, reputation)
+  tellRestrictions(turn, worker)
 }
 
 /**

@@ -3,10 +3,11 @@ import type { CoordinatorState } from '../../state.ts'
 import type { Turn } from '../../turn.ts'
 import { fromHex } from '../../../util/hex.ts'
 import { attemptPolicy } from '../attempt-policy.ts'
-import { chunkNumericClass, comparesBytes, isVerifiable } from '../comparability.ts'
+import { chunkNumericClass, isVerifiable } from '../comparability.ts'
 import { canRunReference } from '../local-checks.ts'
 import { isAdaptive } from '../policy.ts'
 import { auditSecretOf, isAuditedThoughTrusted } from '../../../verification/audit-draw.ts'
+import { hasOwnChecker } from './checker-verdicts.ts'
 
 /** Per job: one running and one waiting. Reference runs are serial, so 100 busy slots would outpace them. */
 const MAX_OPEN_OWN_AUDITS = 2
@@ -22,7 +23,7 @@ export function drawTrustedResult(turn: Turn, found: AttemptContext): void {
     attempt.commitment === undefined ||
     chunk.audit !== undefined ||
     !isAdaptive(job) ||
-    !comparesBytes(job) ||
+    hasOwnChecker(job) ||
     !isVerifiable(job) ||
     !canRunReference(turn.state, job, chunkNumericClass(chunk)) ||
     !isAuditedThoughTrusted(auditSecretOf(job.record.seed, idOf(found)), fromHex(attempt.commitment.hash)) ||

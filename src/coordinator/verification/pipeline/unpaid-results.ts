@@ -12,6 +12,7 @@ import type { Turn } from '../../turn.ts'
 import { emptyOpenBatch, uncheckedResults } from './audits.ts'
 import { riskOf } from './decide.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
+import { uncountCoverage } from './coverage.ts'
 
 // Review of unpaid results after one of their workers is penalized. For paid ones, see paid-results.ts.
 
@@ -90,6 +91,7 @@ export function revokeResult(turn: Turn, job: Job, chunk: Chunk): void {
     job.late.delete(chunk.index)
     delete chunk.storedAt
     job.record.verified--
+    uncountCoverage(job, chunk)
     job.record.risk -= chunk.risk ?? 0
     turn.write(RESULTS.delete([job.record.id, chunk.index]))
   }

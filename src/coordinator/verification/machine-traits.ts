@@ -1,0 +1,34 @@
+import type { Attempt } from '../attempt.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState, WorkerView } from '../state.ts'
+import { isVerifiable, machineClassOf } from './comparability.ts'
+import { fixedReplicas } from './policy.ts'
+
+/**
+ * The number of CPUs that a container sees on every machine, if its results are compared. Programs such as x264 choose
+ * their threads by that number, and their output depends on it.
+ */
+export function pinnedCpus({ config }: CoordinatorState, job: Job): number | undefined {
+  const { trust } = job.record.spec.config
+  const isOpenToOthers = config.ownOnly !== true && (trust === 'open' || trust === 'verified')
+  const isCompared = isVerifiable(job) && (fixedReplicas(job) ?? (isOpenToOthers ? 2 : 1)) > 1
+  return job.needs.platform === 'docker' && isCompared ? Math.max(1, Math.ceil(job.needs.minCores)) : undefined
+}
+
+/**
+ * What an attempt records of its machine, to explain a differing result later.
+ * @param worker undefined for a reference run
+ */
+export function machineTraits(
+  state: CoordinatorState,
+  job: Job,
+  worker?: WorkerView
+): Pick<Attempt, 'machineClass' | 'isUnpinned'> {
+  const isContainer = job.needs.platform === 'docker'
+  // WebAssembly computes the same everywhere
+  if (!isContainer && job.record.spec.app.manifest.determinism !== 'class') return {}
+  const { numericClass, containers } = state.config
+  const machine = worker === undefined ? { numericClass, pinsCpus: containers?.pinsCpus } : worker.offer
+  const isUnpinned = isContainer && (machine?.pinsCpus !== true || pinnedCpus(state, job) === undefined)
+  return { machineClass: machineClassOf(job, machine?.numericClass), ...(isUnpinned ? { isUnpinned } : {}) }
+}

@@ -1,0 +1,52 @@
+import type { Coverage, CoverageKind } from '../../../model/coverage.ts'
+import { maxUndetected } from '../../../verification/sample-bound.ts'
+import { attemptsIn } from '../../attempt.ts'
+import type { Batch, Chunk, Job, JobRecord } from '../../job-state.ts'
+import { isAuthoritative } from '../attempt-policy.ts'
+import { checksEachResult } from './checker-verdicts.ts'
+
+/** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
+export function countCoverage(job: Job, chunk: Chunk): void {
+  uncountCoverage(job, chunk)
+  chunk.coverage = coverageKindOf(job, chunk)
+  const counts = (job.record.coverage ??= { compared: 0, trusted: 0, proven: 0, unverified: 0 })
+  counts[chunk.coverage]++
+}
+
+export function uncountCoverage({ record }: Job, chunk: Chunk): void {
+  if (chunk.coverage === undefined || record.coverage === undefined) return
+  record.coverage[chunk.coverage]--
+  delete chunk.coverage
+}
+
+function coverageKindOf(job: Job, chunk: Chunk): CoverageKind {
+  const supporters = attemptsIn(chunk, 'VERIFIED', 'SETTLED')
+  if (supporters.length > 1) return 'compared'
+  if (supporters.some(isAuthoritative)) return 'trusted'
+  if (checksEachResult(job)) return 'compared'
+  return supporters[0]?.commitment?.batch === undefined || chunk.disputed ? 'unverified' : 'proven'
+}
+
+/** Records the sample by which a batch is accepted. */
+export function countSample({ record }: Job, { draw, passed }: Batch): void {
+  const size = draw.results.length
+  const audited = Math.min(passed, draw.drawn.length)
+  const { samples = [] } = record
+  const known = samples.find(other => other.size === size && other.audited === audited)
+  record.samples = [...samples.filter(other => other !== known), { size, audited, batches: (known?.batches ?? 0) + 1 }]
+}
+
+const ALPHA = 0.05
+
+/** Undefined before the first result, and for a job that an earlier release ran. */
+export function checkCoverageOf({
+  coverage,
+  samples = [],
+  strikes,
+  nondeterministic
+}: JobRecord): Coverage | undefined {
+  if (coverage === undefined) return undefined
+  // each worker that was caught had a chance of its own to go unnoticed
+  const bound = nondeterministic === undefined ? maxUndetected(samples, ALPHA / (1 + strikes)) : Infinity
+  return { ...coverage, maxWrong: coverage.unverified + Math.min(coverage.proven, bound) }
+}

@@ -1,0 +1,100 @@
+import { reason, type Reason } from '../../../model/reasons.ts'
+import { withExclusion } from '../../../verification/worker-reputation.ts'
+import { attemptsIn } from '../../attempt.ts'
+import { type AttemptContext, type Chunk, chunksAt, type Job } from '../../job-state.ts'
+import { endAttempt } from '../../scheduling/attempts.ts'
+import { recordExclusionReason } from '../../scheduling/explanations.ts'
+import { invalidatePoolFacts } from '../../scheduling/pool-scans.ts'
+import type { Turn } from '../../turn.ts'
+import { comparesByClass } from '../comparability.ts'
+import { exclusionFrom, tellRestrictions, exclusionTerms } from '../restrictions.ts'
+import { mostlyDiffers, mostlyFails, tallyOf } from '../tallies.ts'
+import { reputationOf } from '../trust.ts'
+import { machineNameOf } from './differences.ts'
+import type { Excuse } from './honest-differences.ts'
+import { removeBidder } from '../../../market/auction.ts'
+
+const MAX_LISTED_EXCLUSIONS = 8
+/** Its owner may repair the machine. */
+const APP_EXCLUSION_MS = 24 * 3600_000
+
+const RESULTS_DIFFER = reason(
+  'RESULTS_DIFFER',
+  "its results differ from those of other machines. That is no strike: the job's owner can allow it with --tolerance"
+)
+
+/** Excludes a worker whose next results would be rejected too. */
+export function noteDifference(turn: Turn, { job, attempt: { worker } }: AttemptContext, excuse: Excuse): void {
+  const tally = tallyOf(job, worker)
+  tally.differed++
+  // a guest that mostly differs returns to its own class instead
+  if (excuse === 'numeric-class' && comparesByClass(job)) invalidatePoolFacts(turn.state, job)
+  else if (excuse === 'near-miss' || excuse === 'machine' || mostlyDiffers(tally))
+    excludeWorker(turn, job, worker, RESULTS_DIFFER)
+}
+
+export function noteAppFailure(turn: Turn, { job, attempt: { worker } }: AttemptContext): void {
+  tallyOf(job, worker).failed++
+  excludeIfAlone(turn, job, worker)
+}
+
+/** A credible worker has a result for the chunk, so the app's failures on it were due to their machines. */
+export function noteRunnable(turn: Turn, job: Job, chunk: Chunk): void {
+  for (const { worker, reason: why } of chunk.appFailures.length === 0 ? [] : attemptsIn(chunk, 'FAILED')) {
+    if (!chunk.appFailures.includes(worker) || worker === turn.state.self) continue
+    tallyOf(job, worker).failsAlone = why
+    excludeIfAlone(turn, job, worker)
+  }
+}
+
+function excludeIfAlone(turn: Turn, job: Job, worker: string): void {
+  const tally = tallyOf(job, worker)
+  const { failsAlone: why, failed, results } = tally
+  if (why === undefined || !mostlyFails(tally)) return
+  // where most machines fail, the others may have forged their results
+  const all = [...job.live.tallies.values()]
+  if (2 * all.filter(mostlyFails).length > all.length) return
+  const text = `${failed} of its ${failed + results} runs failed with ${why.code}, while other machines run the app`
+  // time and memory depend on a job's chunks, but a missing CPU instruction does not
+  const dependsOnJob = why.code === 'TIMEOUT' || why.code === 'MEMORY_EXCEEDED' || results > 0
+  excludeWorker(
+    turn,
+    job,
+    worker,
+    reason('APP_FAILS_HERE', text),
+    dependsOnJob ? undefined : turn.now + APP_EXCLUSION_MS
+  )
+}
+
+/** @param until set if it covers the user's other jobs of this app too */
+function excludeWorker(turn: Turn, job: Job, worker: string, why: Reason, until?: number): void {
+  const { state, now } = turn
+  const { record, live } = job
+  if (exclusionFrom(state, job, worker, now) !== undefined) return
+  const exclusion = {
+    jobId: record.id,
+    terms: exclusionTerms(job),
+    reason: why,
+    ...(until === undefined ? {} : { until })
+  }
+  turn.saveReputation(withExclusion(reputationOf(state, worker), exclusion))
+  const notice = {
+    worker,
+    terms: exclusion.terms,
+    text: `${machineNameOf(state, worker)} gets no more chunks: ${why.text}`
+  }
+  record.excluded = [...(record.excluded ?? []), notice].slice(-MAX_LISTED_EXCLUSIONS)
+  turn.saveJob(job)
+  turn.warn(`worker excluded: ${why.text}`, { worker, job: record.id })
+  live.awards.delete(worker)
+  live.extraAwards.delete(worker)
+  live.invitations.delete(worker)
+  if (live.round !== undefined) removeBidder(live.round, worker)
+  recordExclusionReason(state, job, worker, [why])
+  // finished runs stay, so that none escapes its audit
+  for (const chunk of chunksAt(job, job.active))
+    for (const attempt of attemptsIn(chunk, 'LEASED', 'RUNNING'))
+      if (attempt.worker === worker)
+        endAttempt(turn, { job, chunk, attempt }, 'RECALLED', reason('SUPERSEDED', why.text))
+  tellRestrictions(turn, worker)
+}

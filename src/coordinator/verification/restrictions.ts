@@ -1,0 +1,61 @@
+import { reason, type Reason } from '../../model/reasons.ts'
+import { MAX_RESTRICTIONS, type Restriction } from '../../model/restriction.ts'
+import { bansOf, type Exclusion } from '../../verification/worker-reputation.ts'
+import type { Job } from '../job-state.ts'
+import type { CoordinatorState } from '../state.ts'
+import type { Turn } from '../turn.ts'
+import { jobEnded } from '../../model/states.ts'
+
+// Bans and exclusions, as the scheduler, the operator and the worker see them. An exclusion is no penalty: it keeps a
+// machine from work for which it would not be paid.
+
+/** An exclusion lapses when anything changes that could have caused it. */
+export function exclusionTerms({ record: { user, spec }, appClass, needs }: Job): string {
+  return JSON.stringify([user, appClass, spec.config.tolerance, spec.config.taskTimeout, needs.minMemoryMiB])
+}
+
+export function exclusionFrom(state: CoordinatorState, job: Job, worker: string, now: number): Reason | undefined {
+  const applies = ({ terms, jobId, until }: Exclusion): boolean =>
+    (until === undefined ? jobId === job.record.id : until > now) && terms === exclusionTerms(job)
+  return state.reputations.get(worker)?.exclusions?.find(applies)?.reason
+}
+
+/** True if every connected worker is excluded from the job because its results differ. */
+export function allWorkersDiffer(state: CoordinatorState, job: Job): boolean {
+  if (job.record.excluded === undefined) return false
+  let hasWorkers = false
+  for (const { peer, connected } of state.workers.values()) {
+    if (connected && exclusionFrom(state, job, peer, Infinity)?.code !== 'RESULTS_DIFFER') return false
+    hasWorkers ||= connected
+  }
+  return hasWorkers
+}
+
+export function restrictionsOf(state: CoordinatorState, worker: string, now: number): readonly Restriction[] {
+  const reputation = state.reputations.get(worker)
+  if (reputation === undefined) return []
+  const bans = bansOf(reputation, now).map(({ strikes, ...ban }): Restriction => {
+    const code = state.incidents.findLast(incident => incident.worker === worker)?.reason.code
+    return { ...ban, reason: reason('BANNED', `${strikes} ${code === 'BAD_REVEAL' ? 'invalid' : 'wrong'} results`) }
+  })
+  const exclusions = (reputation.exclusions ?? []).flatMap(({ jobId, terms, until, reason: why }): Restriction[] => {
+    const job = state.jobs.get(jobId)
+    // every member may list the machines, so this names no member's app or job, and quotes no result
+    const app = job?.record.user === state.config.user ? `the app ${job.record.spec.app.manifest.name}` : 'an app'
+    if (until !== undefined) return until > now ? [{ reason: why, scope: `one version of ${app}`, until }] : []
+    const isCurrent = job !== undefined && !jobEnded(job.record.state) && terms === exclusionTerms(job)
+    return isCurrent ? [{ reason: why, scope: `one job of ${app}` }] : []
+  })
+  return [...bans, ...exclusions].slice(0, MAX_RESTRICTIONS)
+}
+
+/** Sends a worker its restrictions if they have changed. Workers of earlier releases ignore the message. */
+export function tellRestrictions(turn: Turn, peer: string): void {
+  const worker = turn.state.workers.get(peer)
+  if (worker?.connected !== true) return
+  const restrictions = [...restrictionsOf(turn.state, peer, turn.now)]
+  const told = restrictions.length === 0 ? undefined : JSON.stringify(restrictions)
+  if (told === worker.toldRestrictions) return
+  worker.toldRestrictions = told
+  turn.send(peer, { standing: { restrictions } })
+}

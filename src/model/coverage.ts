@@ -1,0 +1,30 @@
+/** How many of a job's accepted chunks were checked, and where the others came from. */
+export interface Coverage {
+  /** several runs agreed, or the app's checker accepted the result */
+  readonly compared: number
+  /** one run, on a trusted machine */
+  readonly trusted: number
+  /** one run on a proven worker, whose other results were sampled */
+  readonly proven: number
+  /** one run on an untrusted worker, without a sample */
+  readonly unverified: number
+  /** with 95 % confidence, no more of the last two kinds are wrong, unless workers that were compared colluded */
+  readonly maxWrong: number
+}
+
+export type CoverageKind = Exclude<keyof Coverage, 'maxWrong'>
+
+/** One line, such as "4 of 20 chunks compared; 16 unchecked from proven workers, of which up to 9 may be wrong". */
+export function describeCoverage({ compared, trusted, proven, unverified, maxWrong }: Coverage, done: number): string {
+  const earlier = done - compared - trusted - proven - unverified
+  const parts = [`${compared} of ${done} chunks compared`]
+  if (trusted > 0) parts.push(`${trusted} unchecked from trusted machines`)
+  if (unverified > 0) parts.push(`${unverified} unchecked from untrusted workers, any of which may be wrong`)
+  if (proven > 0)
+    parts.push(
+      `${proven} unchecked from proven workers, of which up to ${maxWrong - unverified} may be wrong ` +
+        '(at 95 %, unless workers collude)'
+    )
+  if (earlier > 0) parts.push(`${earlier} accepted earlier`)
+  return parts.join('; ')
+}
