@@ -120,10 +120,12 @@ function summary(running: readonly ListedJob[], machines: readonly MachineView[]
   const connected = machines.filter(machine => machine.connected)
   const busy = connected.filter(machine => machine.running > 0)
   if (connected.length === 0) return 'No machine is connected.'
-  const rest = connected.length - busy.length
-  if (busy.length + running.length === 0) return `${countOf(connected.length, 'machine')} ready, nothing to do.`
+  const banned = connected.filter(machine => machine.banned && machine.running === 0).length
+  const idle = connected.length - busy.length - banned
+  const bans = banned > 0 ? `, ${count(banned)} banned` : ''
+  if (busy.length + running.length === 0) return `${countOf(idle, 'machine')} ready${bans}, nothing to do.`
   const what = running.length === 0 ? 'for others' : `on ${countOf(running.length, 'job')}`
-  return `${countOf(busy.length, 'machine')} at work ${what}${rest > 0 ? `, ${count(rest)} idle` : ''}.`
+  return `${countOf(busy.length, 'machine')} at work ${what}${idle > 0 ? `, ${count(idle)} idle` : ''}${bans}.`
 }
 
 function RunningJob({ job }: { job: ListedJob }) {

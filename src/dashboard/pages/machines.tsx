@@ -12,12 +12,14 @@ import { machineStatusLabel, MachineGrid, sortMachines, nameOf } from '../parts/
 import { State } from '../parts/job-state.tsx'
 import { type Column, DataTable } from '../parts/data-table.tsx'
 import { Facts, StatTile, NotFoundPage, PageHead, Panel } from '../parts/shell.tsx'
-import { QueryView, Empty, sentence, LoadingIndicator } from '../parts/states.tsx'
+import { Empty, LoadingIndicator, Notice, QueryView, sentence } from '../parts/states.tsx'
 import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone } from '../format.ts'
 import { LoadPanels } from './machine-load.tsx'
+import { ALL_JOBS, describeRestriction } from '../../model/restriction.ts'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
-  if (machine.banned) return ['Banned', 'bad']
+  // a ban for one app or member leaves it other work
+  if (machine.banned) return [machine.restrictions?.[0]?.scope === ALL_JOBS ? 'Banned' : 'Partly banned', 'bad']
   if (machine.dismissed) return ['Dismissed', 'quiet']
   if (!machine.connected) return ['Offline', 'quiet']
   if (machine.suspended !== undefined) return ['Paused', 'waiting']
@@ -39,7 +41,7 @@ const columnsFor = (isOwner: boolean): readonly Column<MachineView>[] => [
       </Link>
     )
   },
-  { title: 'State', show: machine => <MachineState machine={machine} />, width: 110 },
+  { title: 'State', show: machine => <MachineState machine={machine} />, width: 140 },
   {
     title: 'Owner',
     show: ({ own, operator }) => {
@@ -124,6 +126,14 @@ function Actions({ machine }: { machine: MachineView }) {
   const dismiss = (done: string, atOnce: boolean): void => void act('PUT', `${path}/dismissed`, done, { atOnce })
   return (
     <>
+      {(machine.strikes > 0 || (machine.restrictions?.length ?? 0) > 0) && (
+        <Button
+          variant="default"
+          onClick={() => void act('POST', `${path}/pardon`, `${name} has no strikes or bans now`)}
+        >
+          Pardon
+        </Button>
+      )}
       {dismissed && (
         <Button onClick={() => void act('DELETE', `${path}/dismissed`, `${name} gets work again`)}>Reinstate</Button>
       )}
@@ -197,6 +207,7 @@ export function MachinePage({ peer }: { peer: string }) {
                 Details: `nightshift node describe ${shortPeer(machine.peer)}`,
                 'Mark as own': `nightshift node own ${shortPeer(machine.peer)}`,
                 'Unmark as own': `nightshift node own ${shortPeer(machine.peer)} --remove`,
+                Pardon: `nightshift node pardon ${shortPeer(machine.peer)}`,
                 Dismiss: `nightshift node dismiss ${shortPeer(machine.peer)}`,
                 Reinstate: `nightshift node dismiss ${shortPeer(machine.peer)} --remove`
               }}
@@ -204,6 +215,11 @@ export function MachinePage({ peer }: { peer: string }) {
               {isAdmin && <Actions machine={machine} />}
             </PageHead>
             <Stack gap="lg">
+              {machine.restrictions?.map((restriction, i) => (
+                <Notice key={i} tone={restriction.reason.code === 'BANNED' ? 'bad' : 'waiting'}>
+                  {sentence(describeRestriction(restriction))}
+                </Notice>
+              ))}
               {!machine.connected && !machine.banned && (
                 <Panel title="Offline">
                   <Text size="sm">

@@ -28,7 +28,9 @@ export function JobDetails({ job }: { job: ListedJob }) {
                 Assembler: run.assembler,
                 Confidence:
                   `${run.verification.confidence} %` +
-                  (run.verification.achieved === undefined ? '' : `, reached ${short(run.verification.achieved)} %`),
+                  (run.verification.achieved === undefined
+                    ? ''
+                    : `, ${short(run.verification.achieved)} % in the long run`),
                 Ran: `${countOf(run.executions, 'time')}, ${countOf(run.disputes, 'dispute')}`
               }),
           ...(run?.removedAt === undefined ? {} : { 'Kept until': moment(run.removedAt) }),

@@ -24,6 +24,7 @@ import { JobTasks } from './task-list.tsx'
 import { Timeline } from './timeline.tsx'
 import { SteeringButtons } from './settings.tsx'
 import { reuseLines } from '../../../model/reuse.ts'
+import { ChecksPanel } from './checks.tsx'
 
 export function JobPage({ id }: { id: string }) {
   const query = useApiQuery<{ job: ListedJob }>(`/v1/computing/jobs/${encodeURIComponent(id)}`)
@@ -129,6 +130,7 @@ function JobView({ job }: { job: ListedJob }) {
             </div>
           </Panel>
         )}
+        {hasChunks && <ChecksPanel run={run} />}
         {isDone ? [tabs, mosaic] : [mosaic, tabs]}
       </Stack>
       <ChunkDrawer job={job} chunk={chunk} onClose={() => setChunk(undefined)} />

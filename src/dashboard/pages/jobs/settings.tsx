@@ -13,6 +13,13 @@ const FIELDS: Readonly<Record<keyof JobSettings, JsonSchema>> = {
   taskTimeout: { type: 'number', minimum: 0, title: 'Chunk timeout', description: 'seconds' },
   jobTimeout: { type: 'number', minimum: 0, title: 'Job timeout', description: 'seconds; 0 for none' },
   memoryMiB: { type: 'integer', minimum: 512, title: 'Memory per chunk', description: 'MiB' },
+  tolerance: {
+    type: 'number',
+    minimum: 0,
+    maximum: 1,
+    title: 'Tolerance',
+    description: 'the share by which numbers in results may differ'
+  },
   retries: { type: 'integer', minimum: 0, maximum: 100, title: 'Retries per chunk' },
   priority: { type: 'integer', minimum: -100, maximum: 100, title: 'Priority' },
   allowPartial: { type: 'boolean', title: 'Deliver partial results if some chunks fail' }

@@ -11,6 +11,7 @@ import { StatTile, PageHead, Panel } from '../../parts/shell.tsx'
 import { QueryView, Empty, Notice, MutedText, sentence } from '../../parts/states.tsx'
 import { byc, bytes, count, duration, memory, moment, short, shortId, type Tone } from '../../format.ts'
 import { WorkHistoryPanel } from './history.tsx'
+import { describeRestriction } from '../../../model/restriction.ts'
 
 const DAYS = 14
 
@@ -49,6 +50,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
         <PauseButton isStopped={state === 'draining' || BY_OWNER.has(reason?.code ?? '')} />
       </PageHead>
       <Stack gap="lg">
+        <StandingNotices status={status} />
         {containersRefused !== undefined && (
           <Notice tone="quiet" title="This worker runs no containers of other people">
             {sentence(containersRefused.text)} To allow them, {containersRefused.remedy}.
@@ -68,6 +70,7 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
           <div className="figures">
             <StatTile name="Earned today">{byc(today.earned)}</StatTile>
             <StatTile name="Accepted today">{count(today.accepted)}</StatTile>
+            {today.rejected > 0 && <StatTile name="Rejected today">{count(today.rejected)}</StatTile>}
             <StatTile name="Running" of={count(allowance.tasks)}>
               {count(running.length)}
             </StatTile>
@@ -118,6 +121,35 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
       </Stack>
     </>
   )
+}
+
+/** Bans, exclusions and the latest rejected result, by coordinator. */
+function StandingNotices({ status }: { status: WorkerStatus }) {
+  return status.coordinators.map(({ peer, restrictions = [], lastRejection: last }) => {
+    if (restrictions.length === 0 && last === undefined) return null
+    const isBanned = restrictions.some(({ reason }) => reason.code === 'BANNED')
+    return (
+      <Notice
+        key={peer}
+        tone={isBanned ? 'bad' : 'waiting'}
+        title={`At ${coordinatorLabel(peer, status.coordinatorNames?.[peer])}`}
+      >
+        {restrictions.map((restriction, i) => (
+          <div key={i}>{sentence(describeRestriction(restriction))}</div>
+        ))}
+        {last !== undefined && (
+          <div>
+            A result was rejected ({moment(last.at)}). {sentence(last.reason.text)}
+          </div>
+        )}
+        {isBanned && (
+          <div>
+            The operator of that coordinator can lift a ban with <code>nightshift node pardon</code>.
+          </div>
+        )}
+      </Notice>
+    )
+  })
 }
 
 const HOUR_MS = 3_600_000
