@@ -30,6 +30,8 @@ import { checkBooks } from './channels.ts'
 import { inputsOf, paidRead, taskRef } from './jobs.ts'
 import { SeededRandom } from './random.ts'
 import { failure, fileOf, Slots, success, taskMsOf, type WorkerBehaviour } from './simulated-worker.ts'
+import { judgeResults, type ResultKind } from './verdicts.ts'
+import { findJob } from '../../src/coordinator/jobs.ts'
 
 const COORDINATOR = 'coordinator'
 
@@ -66,7 +68,7 @@ export class SimulatedNetwork {
   readonly #endedAway = new Map<string, (() => void)[]>()
   readonly #slots = new Map<string, Slots>()
   /** How the app's result checker would classify each result hash. */
-  readonly #resultKinds = new Map<string, 'right' | 'wrong' | 'unreadable'>()
+  readonly #resultKinds = new Map<string, ResultKind>()
   readonly #resultCheckerIsBroken: boolean
   /** `WorkerBehaviour.bits` for reference runs. */
   readonly #bits: string | undefined
@@ -342,10 +344,14 @@ export class SimulatedNetwork {
       const unavailableAt = results
         .flatMap(({ from }) => from)
         .filter(peer => this.workers.get(peer)?.alive === false || this.workers.get(peer)?.behaviour.withholds === true)
-      const verdict = this.#verdictOn(values)
-      this.resultChecks.push(verdict)
+      const kinds = values.map(value => this.#resultKinds.get(value) ?? 'wrong')
+      const judged = judgeResults(
+        findJob(this.coordinator, jobId),
+        this.#resultCheckerIsBroken ? ['unreadable'] : kinds
+      )
+      this.resultChecks.push(judged.verdict)
       this.#later(Math.max(...results.map(result => this.#timeToFetch(result))), () => {
-        const found = unavailableAt.length > 0 ? {} : { verdict }
+        const found = unavailableAt.length > 0 ? {} : judged
         this.onCoordinator({ kind: 'results-checked', jobId, chunk, values, unavailableAt, ...found })
       })
     } else if (effect.kind === 'read-paid') {
@@ -356,13 +362,6 @@ export class SimulatedNetwork {
         this.onCoordinator({ kind: 'assembled', jobId: effect.jobId, outputs: 0 })
       })
     }
-  }
-
-  /** Judges whether one result is correct or two are equivalent. Wrong results never match. */
-  #verdictOn(values: readonly string[]): 'yes' | 'no' | 'failed' {
-    const sorts = values.map(value => this.#resultKinds.get(value) ?? 'wrong')
-    if (this.#resultCheckerIsBroken || sorts.includes('unreadable')) return 'failed'
-    return sorts.every(sort => sort === 'right') ? 'yes' : 'no'
   }
 
   #workerEffect(name: string, behaviour: WorkerBehaviour, effect: WorkerEffect): void {
@@ -408,7 +407,7 @@ export class SimulatedNetwork {
     const files = behaviour.shows?.(bits) ?? bits
     this.#resultKinds.set(
       resultHash({ exitCode: 0, files }),
-      behaviour.garbles === true ? 'unreadable' : lie ? 'wrong' : 'right'
+      behaviour.garbles === true ? 'unreadable' : !lie ? 'right' : behaviour.missesNarrowly === true ? 'near' : 'wrong'
     )
     return success(files, behaviour.claimsMs ?? taskMsOf(behaviour, jobId), this.random.bytes(32))
   }

@@ -22,6 +22,8 @@ export interface WorkerBehaviour {
   readonly cores?: number
   /** Returns wrong results, always or for selected tasks. */
   readonly lies?: boolean | ((task: SimulatedTask) => boolean)
+  /** Its wrong results are just outside what the job accepts. */
+  readonly missesNarrowly?: boolean
   /** Reports a node failure for selected tasks. */
   readonly breaks?: (task: SimulatedTask) => boolean
   /** Commits but never reveals. */

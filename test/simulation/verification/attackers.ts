@@ -12,12 +12,14 @@ export const ATTACKS = [
   'copier',
   'no-reveal',
   'selective failure',
-  'lying auditor'
+  'lying auditor',
+  'near miss',
+  'invented class'
 ] as const
 export type Attack = (typeof ATTACKS)[number]
 
 /** Number of results after which an attacker assumes that it is proven. */
-const PROVEN = 20
+export const PROVEN = 20
 
 /**
  * Attack strategies. Banned attackers return under a new identity. A coalition shares its knowledge: the first to get
@@ -60,6 +62,11 @@ export class Attackers {
       // A higher epoch shows that another worker had the chunk first.
       case 'lying auditor':
         return { taskMs, lies: ({ epoch }) => epoch > 1 }
+      // Both imitate an honest difference, which costs no strike.
+      case 'near miss':
+        return { taskMs, lies: task => this.#agree(task), coalition: 'us', missesNarrowly: true }
+      case 'invented class':
+        return { taskMs, lies: task => this.#agree(task), coalition: 'us', numericClass: 'invented' }
     }
   }
 

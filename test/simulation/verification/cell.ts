@@ -1,11 +1,14 @@
 import type { JobRecord } from '../../../src/coordinator/job-state.ts'
 import { UNITS_PER_BYC } from '../../../src/model/bytechip.ts'
 import { isBanned, newWorkerReputation } from '../../../src/verification/worker-reputation.ts'
-import { simulatedJob } from '../jobs.ts'
+import { proveAll, simulatedJob } from '../jobs.ts'
 import { SimulatedNetwork } from '../network.ts'
 import { SeededRandom } from '../random.ts'
 import type { WorkerBehaviour } from '../simulated-worker.ts'
-import { type Attack, Attackers } from './attackers.ts'
+import { type Attack, Attackers, PROVEN } from './attackers.ts'
+import type { Manifest } from '../../../src/model/block.ts'
+import { checkCoverageOf } from '../../../src/coordinator/verification/pipeline/coverage.ts'
+import { restrictionsOf } from '../../../src/coordinator/verification/restrictions.ts'
 
 const ID = 'j-aaaaaaaaaaaaaaaa'
 const EARLIER = 'j-bbbbbbbbbbbbbbbb'
@@ -35,6 +38,10 @@ export interface Cell {
    * unlimited credit.
    */
   readonly coreHours?: number
+  /** honest machines are of three kinds, whose results differ within the tolerance */
+  readonly isNoisy?: boolean
+  /** all workers start proven, and attackers cheat at once */
+  readonly isShort?: boolean
 }
 
 export interface Outcome {
@@ -42,6 +49,8 @@ export interface Outcome {
   readonly state: string
   readonly chunks: number
   readonly wrong: number
+  /** the bound that the job states */
+  readonly maxWrong: number
   readonly executions: number
   readonly honestBanned: number
   /** Units paid to attackers that never compute anything. */
@@ -50,28 +59,36 @@ export interface Outcome {
 
 const UNLIMITED_FUNDS = 100_000n * UNITS_PER_BYC
 
-function expensiveJob(id: string, cores: number): JobRecord {
+function expensiveJob(id: string, cores: number, determinism: Manifest['determinism']): JobRecord {
   const config = {
     replicas: undefined,
     taskTimeout: (3 * EXPENSIVE_TASK_MS) / 1000,
     estimate: EXPENSIVE_TASK_MS / 1000
   }
-  return simulatedJob(id, config, UNLIMITED_FUNDS, { device_requirements: { min_cpu: cores } })
+  return simulatedJob(id, config, UNLIMITED_FUNDS, { determinism, device_requirements: { min_cpu: cores } })
 }
 
 /** Simulates one network under the production policy until its job ends. */
-export function runCell({ attack, share, workers, chunksEach, proven, coreHours }: Cell, seed: number): Outcome {
+export function runCell(cell: Cell, seed: number): Outcome {
+  const { attack, share, workers, chunksEach, proven, coreHours, isNoisy = false, isShort = false } = cell
   const random = new SeededRandom(seed)
   const isExpensive = coreHours !== undefined
-  const network = new SimulatedNetwork(seed, { unchecked: true, ...(isExpensive ? { platforms: [] } : {}) })
+  const platforms = isExpensive ? ['host'] : ['wasm', 'host']
+  const network = new SimulatedNetwork(seed, { unchecked: true, platforms, numericClass: 'usual' })
+  const determinism = isNoisy ? 'fuzzy' : attack === 'invented class' ? 'class' : 'bitwise'
   const attackers = new Attackers(attack, network, random)
   const bad = Math.round(share * workers)
   const taskMs = isExpensive ? EXPENSIVE_TASK_MS : attack === 'paid at once' ? LONG_TASK_MS : TASK_MS
   const cores = Math.ceil(((coreHours ?? 0) * 3_600_000) / taskMs)
   const add = (name: string, behaviour: WorkerBehaviour): void =>
-    network.addWorker(name, isExpensive ? { ...behaviour, cores, slots: 1 } : behaviour)
+    network.addWorker(name, { numericClass: 'usual', ...behaviour, ...(isExpensive ? { cores, slots: 1 } : {}) })
   const names = new Set<string>()
-  for (let i = bad; i < workers; i++) add(`honest${i}`, { taskMs, lies: () => random.fraction() < HARDWARE_ERROR })
+  for (let i = bad; i < workers; i++)
+    add(`honest${i}`, {
+      taskMs,
+      lies: () => random.fraction() < HARDWARE_ERROR,
+      ...(isNoisy ? { bits: `kind ${i % 3}` } : {})
+    })
   const enter = (name: string): void => {
     names.add(name)
     add(name, attackers.behaviour(taskMs))
@@ -82,9 +99,15 @@ export function runCell({ attack, share, workers, chunksEach, proven, coreHours 
   let submittedAt = 0
   const submit = (id: string): void => {
     const job = isExpensive
-      ? expensiveJob(id, cores)
-      : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n)
+      ? expensiveJob(id, cores, determinism)
+      : simulatedJob(id, { replicas: undefined, taskTimeout: 600 }, proven ? 90_000_000_000n : 900_000_000_000n, {
+          determinism
+        })
     submittedAt = network.now
+    if (isShort) {
+      proveAll(network, job)
+      for (const name of names) network.ran.set(name, PROVEN)
+    }
     network.submit(job, chunks)
   }
   if (isExpensive) network.onCoordinator({ kind: 'top-up', user: 'local', amount: UNLIMITED_FUNDS })
@@ -106,7 +129,7 @@ export function runCell({ attack, share, workers, chunksEach, proven, coreHours 
   while (isProgressing(ID)) {
     network.run(SLICE_MS)
     for (const name of names) {
-      if (gone.has(name) || !banned(name)) continue
+      if (gone.has(name) || restrictionsOf(network.coordinator, name, network.now).length === 0) continue
       gone.add(name)
       const [who = '', times = '0'] = name.split('#')
       if (Number(times) < MAX_NEW_IDENTITIES) enter(`${who}#${Number(times) + 1}`)
@@ -118,6 +141,7 @@ export function runCell({ attack, share, workers, chunksEach, proven, coreHours 
     state: job?.record.state ?? 'GONE',
     chunks,
     wrong: network.wrong(ID).length,
+    maxWrong: (job && checkCoverageOf(job.record)?.maxWrong) ?? 0,
     executions: job?.record.executions ?? 0,
     honestBanned: [...network.workers.keys()].filter(name => name.startsWith('honest') && banned(name)).length,
     paidForNothing:

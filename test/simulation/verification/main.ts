@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { ATTACKS } from './attackers.ts'
 import type { Cell } from './cell.ts'
-import { cellsOf, runCells } from './matrix.ts'
+import { cellsOf, runCells, shortCells } from './matrix.ts'
 import { judge, nameOf } from './targets.ts'
 
 const { values } = parseArgs({
@@ -34,6 +34,7 @@ const cells = cellsOf({
   attacks,
   chunksEach,
   leastChunks: MIN_CHUNKS,
+  noise: true,
   honest: values.attack === undefined && !isExpensive,
   ...(isExpensive ? { coreHours: Number(values.hours) } : {})
 })
@@ -42,7 +43,14 @@ console.log(
   'production policy, confidence 99 %; an honest machine gets one chunk in 10,000 wrong; ' +
     `attackers come back under new names; seeds ${seeds.join(' ')}`
 )
-const runs = await runCells(cells, seeds)
+const SHORT_JOBS_PER_SEED = 20
+const shortSeeds = seeds.flatMap(seed =>
+  Array.from({ length: SHORT_JOBS_PER_SEED }, (_, i) => seed * SHORT_JOBS_PER_SEED + i)
+)
+const runs = [
+  ...(await runCells(cells, seeds)),
+  ...(isExpensive ? [] : await runCells(shortCells(attacks), shortSeeds))
+]
 
 function formatMetrics(cell: Cell): string {
   const outcomes = runs.filter(run => run.cell === cell).map(({ outcome }) => outcome)
@@ -62,12 +70,16 @@ for (const workers of pools) {
     `  ${`attackers, ${Math.max(chunksEach, Math.ceil(MIN_CHUNKS / workers))} chunks each`.padEnd(32)}` +
       shares.map(share => `f = ${share}`.padStart(14)).join('')
   )
-  for (const attack of attacks) {
-    const row = shares.map(share => ofPool.find(cell => cell.attack === attack && cell.share === share))
-    console.log(
-      `  ${attack.padEnd(32)}${row.map(cell => (cell === undefined ? '-'.padStart(14) : formatMetrics(cell))).join('')}`
-    )
-  }
+  for (const isNoisy of [undefined, true])
+    for (const attack of attacks) {
+      const row = shares.map(share =>
+        ofPool.find(cell => cell.attack === attack && cell.share === share && cell.isNoisy === isNoisy)
+      )
+      const name = isNoisy === true ? `${attack}, noise` : attack
+      console.log(
+        `  ${name.padEnd(32)}${row.map(cell => (cell === undefined ? '-'.padStart(14) : formatMetrics(cell))).join('')}`
+      )
+    }
 }
 console.log(`\n${runs.length} runs in ${((performance.now() - startedAt) / 1000).toFixed(0)} s`)
 for (const { target, worst, passed } of judge(runs)) {

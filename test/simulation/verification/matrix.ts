@@ -15,6 +15,8 @@ export interface Matrix {
   readonly honest: boolean
   /** see `Cell` */
   readonly coreHours?: number
+  /** Repeats each cell with honest noise. */
+  readonly noise?: boolean
 }
 
 /** All cells with at least one attacker, plus the honest baselines. */
@@ -25,7 +27,8 @@ export function cellsOf({
   chunksEach,
   leastChunks = 0,
   honest,
-  coreHours
+  coreHours,
+  noise = false
 }: Matrix): readonly Cell[] {
   return pools.flatMap(workers => {
     const plain: Cell = {
@@ -36,7 +39,7 @@ export function cellsOf({
       proven: false,
       ...(coreHours === undefined ? {} : { coreHours })
     }
-    return [
+    const cells = [
       ...(honest
         ? [plain, { ...plain, chunksEach: HONEST_CHUNKS }, { ...plain, chunksEach: HONEST_CHUNKS / 2, proven: true }]
         : []),
@@ -44,7 +47,23 @@ export function cellsOf({
         shares.filter(share => Math.round(share * workers) > 0).map(share => ({ ...plain, attack, share }))
       )
     ]
+    return noise ? [...cells, ...cells.map(cell => ({ ...cell, isNoisy: true }))] : cells
   })
+}
+
+/** Jobs of 20 to 200 chunks, in which a sample easily misses a wrong result. Run them with many seeds. */
+export function shortCells(attacks: readonly Attack[]): readonly Cell[] {
+  return attacks.flatMap(attack =>
+    [2, 6, 20].map(chunksEach => ({
+      attack,
+      share: 0.3,
+      workers: 10,
+      chunksEach,
+      proven: false,
+      isShort: true,
+      isNoisy: attack !== 'invented class'
+    }))
+  )
 }
 
 /** Runs every cell with every seed on all cores, longest first to shorten the tail. */

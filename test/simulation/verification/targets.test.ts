@@ -10,6 +10,7 @@ const OUTCOME = {
   state: 'COMPLETED',
   chunks: 5000,
   wrong: 50,
+  maxWrong: 50,
   executions: 6000,
   honestBanned: 0,
   paidForNothing: 0n
@@ -26,6 +27,8 @@ describe('verification targets', () => {
     ['over 1.1 executions among the proven', { share: 0, proven: true }, { executions: 5501 }, false],
     ['an honest worker banned', {}, { honestBanned: 1 }, false],
     ['a unit for a copier', { attack: 'copier' }, { paidForNothing: 1n }, false],
+    ['a short job within its stated bound', { isShort: true }, {}, true],
+    ['a short job beyond its stated bound', { isShort: true }, { maxWrong: 49 }, false],
     ['an unfinished job', {}, { state: 'RUNNING' }, false]
   ])('classify %s correctly', (_, cell, outcome, passes) => {
     expect(

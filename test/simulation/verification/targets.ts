@@ -38,7 +38,7 @@ export const HONEST_CHUNKS = 500
 const TARGETS: readonly Target[] = [
   {
     name: 'wrong results accepted, up to 30 % attackers: at most 1 %',
-    of: ({ share }) => share <= 0.3,
+    of: ({ share, isShort }) => share <= 0.3 && isShort !== true,
     figure: ({ outcome }) => outcome.wrong / outcome.chunks,
     together: true,
     max: 0.01,
@@ -81,9 +81,9 @@ const TARGETS: readonly Target[] = [
   }
 ]
 
-export function nameOf({ workers, share, attack, chunksEach, proven }: Cell): string {
+export function nameOf({ workers, share, attack, chunksEach, proven, isNoisy }: Cell): string {
   const who = share === 0 ? (proven ? 'proven' : 'honest') : `${Math.round(share * workers)} ${attack}`
-  return `${workers} workers, ${who}, ${chunksEach} chunks each`
+  return `${workers} workers, ${who}, ${chunksEach} chunks each${isNoisy === true ? ', noise' : ''}`
 }
 
 /** Merges all seeds of each cell into one run. */
@@ -102,9 +102,27 @@ function aggregateSeeds(runs: readonly Run[]): readonly Run[] {
   return [...cells.values()]
 }
 
+/** Judged for each attack, so that those which never succeed do not hide the others. */
+function judgeStatedBound(runs: readonly Run[]): readonly Verdict[] {
+  const short = runs.filter(({ cell }) => cell.isShort)
+  const rows = [...new Set(short.map(({ cell }) => cell.attack))].map(attack => {
+    const jobs = short.filter(({ cell }) => cell.attack === attack)
+    return { attack, jobs: jobs.length, broken: jobs.filter(({ outcome }) => outcome.wrong > outcome.maxWrong).length }
+  })
+  const [worst] = rows.toSorted((a, b) => b.broken / b.jobs - a.broken / a.jobs)
+  if (worst === undefined) return []
+  return [
+    {
+      target: 'short jobs with more wrong results than they state: at most 5 %',
+      worst: `${worst.broken} of ${worst.jobs} (${worst.attack})`,
+      passed: worst.broken <= 0.05 * worst.jobs
+    }
+  ]
+}
+
 /** Evaluates each target on its runs. Targets without runs are omitted. */
 export function judge(runs: readonly Run[]): readonly Verdict[] {
-  return TARGETS.flatMap(({ name, of, figure, together, max, show }) => {
+  const verdicts = TARGETS.flatMap(({ name, of, figure, together, max, show }) => {
     const chosen = runs.filter(({ cell }) => of(cell))
     const about = together === true ? aggregateSeeds(chosen) : chosen
     const worst = about.reduce<Run | undefined>(
@@ -122,4 +140,5 @@ export function judge(runs: readonly Run[]): readonly Verdict[] {
       }
     ]
   })
+  return [...verdicts, ...judgeStatedBound(runs)]
 }

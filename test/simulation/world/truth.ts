@@ -49,7 +49,8 @@ export function simulatedCheckerVerdict(
   values: readonly string[]
 ): 'yes' | 'no' | 'failed' {
   const wrong = values.filter(value => !isRight(jobId, chunk, app, value))
-  if (wrong.some(value => Number.parseInt(value[0] ?? '', 16) < 4)) return 'failed'
+  // the built-in comparator calls an unreadable result different
+  if (app.judged !== undefined && wrong.some(value => Number.parseInt(value[0] ?? '', 16) < 4)) return 'failed'
   return wrong.length === 0 ? 'yes' : 'no'
 }
 

@@ -77,7 +77,7 @@ export class World {
         user: 'local',
         defaultBudget: 10n ** 9n,
         leaseTtlMs: this.leaseTtlMs,
-        platforms: plan.runsReference ? ['wasm'] : [],
+        platforms: plan.runsReference ? ['wasm', 'host'] : ['host'],
         ...(this.#isLargePool ? { maxSmallPool: 0 } : {}),
         // often enough for the journal to be pruned within a seed
         checkpointEvery: 20

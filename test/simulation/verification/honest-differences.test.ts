@@ -1,0 +1,137 @@
+import { describe, expect, it } from 'vitest'
+import { viewJob, viewMachines } from '../../../src/coordinator/reports/views.ts'
+import { simulatedJob, proveAll } from '../jobs.ts'
+import { SimulatedNetwork } from '../network.ts'
+import { readReceipt, receiptOf } from '../receipt.ts'
+import type { JobRecord } from '../../../src/coordinator/job-state.ts'
+import type { Manifest } from '../../../src/model/block.ts'
+import type { WorkerBehaviour } from '../simulated-worker.ts'
+import { findJob } from '../../../src/coordinator/jobs.ts'
+
+const ID = 'j-aaaaaaaaaaaaaaaa'
+const NEXT = 'j-bbbbbbbbbbbbbbbb'
+const FUZZY = { determinism: 'fuzzy' } as const
+const ofKind = (kind: string): WorkerBehaviour => ({ taskMs: 100, slots: 1, bits: kind, numericClass: kind })
+const MIXED = { a: ofKind('new'), b: ofKind('new'), c: ofKind('old'), d: ofKind('older') }
+const ALIKE = { a: ofKind('new'), b: ofKind('new'), c: ofKind('new') }
+
+function pool(workers: Record<string, WorkerBehaviour>, platforms = ['wasm', 'host']) {
+  const net = new SimulatedNetwork(1, { platforms, unchecked: true, bits: 'new', numericClass: 'new' })
+  for (const [name, behaviour] of Object.entries(workers)) net.addWorker(name, { ...behaviour, network: name })
+  net.quiet(1000)
+  const view = (id = ID) => viewJob(net.coordinator, findJob(net.coordinator, id), net.now)
+  const finish = (record: JobRecord, chunks: number) => {
+    net.submit(record, chunks)
+    net.run(600_000)
+    net.quiet(1000)
+    expect(record.state).toBe('COMPLETED')
+    expect(net.wrong(record.id)).toEqual([])
+    return view(record.id)
+  }
+  const restrictions = (name: string) =>
+    viewMachines(net.coordinator, net.now).find(({ peer }) => peer === name)?.restrictions ?? []
+  const codes = (name: string) => restrictions(name).map(({ reason }) => reason.code)
+  const paid = () => Object.keys(workers).filter(name => net.earned(name) > 0n)
+  return { net, view, finish, restrictions, codes, paid }
+}
+
+const jobOf = (manifest: Partial<Manifest> = {}, id = ID) =>
+  simulatedJob(id, { replicas: undefined }, 100_000_000_000n, manifest)
+
+describe('machines whose bytes differ', () => {
+  it('all work and are paid where results are compared by content', () => {
+    const { finish, paid } = pool(MIXED)
+    expect(finish(jobOf(FUZZY), 200)).toMatchObject({ strikes: 0, disputes: 0, warnings: [] })
+    expect(paid()).toEqual(Object.keys(MIXED))
+  })
+
+  it('outvote a forger on a coordinator that cannot run the app', () => {
+    const honest = { ...MIXED, e: ofKind('oldest') }
+    const { net, finish, paid } = pool({ ...honest, x: { ...ofKind('new'), lies: true } }, ['host'])
+    expect(finish(jobOf(FUZZY), 60).referenceRuns).toBe(0)
+    expect(new Set(net.coordinator.incidents.map(({ worker }) => worker))).toEqual(new Set(['x']))
+    expect(paid()).toEqual(Object.keys(honest))
+  })
+
+  it('leave a job that demands equal bytes without a strike, until it gets the proposed tolerance', async () => {
+    const { net, view, codes, paid } = pool(MIXED)
+    const record = jobOf()
+    net.submit(record, 400)
+    net.run(600_000, () => record.excluded?.length === 2)
+    expect(Object.keys(MIXED).map(codes)).toEqual([[], [], ['RESULTS_DIFFER'], ['RESULTS_DIFFER']])
+    expect(view().verification.differences?.[0]?.largest).toMatchObject({ expected: '1', actual: '1.000001' })
+    const tolerance = Number(/job update \S+ --tolerance ([\d.]+)/.exec(view().warnings.join())?.[1])
+    const { task } = findJob(net.coordinator, ID)
+    net.onCoordinator({ kind: 'update', jobId: ID, update: { settings: { tolerance }, task: task?.ref } })
+    expect(codes('c')).toEqual([])
+    net.run(600_000)
+    expect(view()).toMatchObject({ state: 'COMPLETED', strikes: 0, warnings: [] })
+    expect(paid()).toEqual(Object.keys(MIXED))
+    expect(readReceipt(await receiptOf(net, ID)).statement.confidence.achieved).toBeGreaterThanOrEqual(99)
+  })
+
+  it('do not stop a job when none of them matches the coordinator', () => {
+    const { finish } = pool({ c: MIXED.c, d: MIXED.d })
+    const { strikes, warnings } = finish(jobOf(), 20)
+    expect(strikes).toBe(0)
+    expect(warnings.join()).toContain('--tolerance 0.0001')
+  })
+
+  it('work on a class app from a small class, as long as their bytes agree', () => {
+    const { finish, paid } = pool({ ...MIXED, c: { ...MIXED.c, bits: 'new' } })
+    expect(finish(jobOf({ determinism: 'class' }), 300).strikes).toBe(0)
+    expect(paid()).toEqual(['a', 'b', 'c'])
+  })
+
+  it('lose their unchecked results after a near miss', () => {
+    const { net, finish } = pool({ ...ALIKE, x: { ...ofKind('new'), lies: true, missesNarrowly: true } })
+    proveAll(net)
+    expect(finish(jobOf(), 200).strikes).toBe(0)
+    expect(net.earned('x')).toBe(0n)
+  })
+})
+
+describe('a ban', () => {
+  it('is known to both sides, and ends with a pardon', () => {
+    let isFaulty = true
+    const { net, finish, restrictions, codes } = pool({ ...ALIKE, x: { ...ofKind('new'), lies: () => isFaulty } })
+    const known = () => net.worker('x').coordinators.get('coordinator')?.restrictions
+    finish(jobOf(), 100)
+    expect(codes('x')).toEqual(['BANNED'])
+    expect(restrictions('x')[0]?.until).toBeGreaterThan(net.now)
+    expect(known()).toEqual(restrictions('x'))
+    isFaulty = false
+    net.onCoordinator({ kind: 'pardon', peer: 'x' })
+    finish(jobOf({}, NEXT), 100)
+    expect([codes('x'), known()]).toEqual([[], []])
+    expect(net.earned('x')).toBeGreaterThan(0n)
+  })
+})
+
+describe('a machine that alone fails an app', () => {
+  it('stops getting it, also in the next job', () => {
+    const { net, finish, codes } = pool({ ...ALIKE, x: { ...ofKind('new'), failsWith: 'app' } })
+    expect(finish(jobOf(), 100).warnings.join()).toContain('EXIT_NONZERO')
+    expect(codes('x')).toEqual(['APP_FAILS_HERE'])
+    const record = jobOf({}, NEXT)
+    net.submit(record, 20)
+    net.run(600_000, () => record.state === 'COMPLETED' || net.worker('x').attempts.size > 0)
+    expect(record).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+  })
+})
+
+describe('proven volunteers', () => {
+  it("need only a short check for the next version of the owner's app", () => {
+    const { finish } = pool(MIXED)
+    finish(jobOf(FUZZY), 400)
+    const edited = jobOf({ ...FUZZY, entrypoint: 'edited.wasm' }, NEXT)
+    const { executions, referenceRuns, verification } = finish(edited, 400)
+    expect(executions / 400).toBeLessThanOrEqual(1.15)
+    expect(referenceRuns / executions).toBeLessThanOrEqual(0.05)
+    const { compared = 0, proven = 0, maxWrong } = verification.coverage ?? {}
+    expect(compared + proven).toBe(400)
+    expect(compared).toBeLessThanOrEqual(executions - 400)
+    expect(maxWrong).toBeGreaterThan(0)
+    expect(maxWrong).toBeLessThan(proven)
+  })
+})
