@@ -16,7 +16,7 @@ tokenizer.enable_truncation(256)
 tokenizer.enable_padding()
 options = onnxruntime.SessionOptions()
 options.intra_op_num_threads = 1
-model = onnxruntime.InferenceSession(f"{MODEL}/onnx/model_quantized.onnx", options, providers=["CPUExecutionProvider"])
+model = onnxruntime.InferenceSession(f"{MODEL}/onnx/model.onnx", options, providers=["CPUExecutionProvider"])
 
 
 def vectors_of(texts):
