@@ -201,8 +201,8 @@ describe('jobs on untrusted worker processes', () => {
     await expectBalancedLedger(api)
   })
 
-  it.runIf(FULL)('deletes all blobs of a finished job except its output', async () => {
-    const coordinator = await start('coordinator', 'c')
+  it.runIf(FULL)('keeps only the output of a finished job with --keep-results 0', async () => {
+    const coordinator = await start('coordinator', 'c', ['--keep-results', '0'])
     const api = await Api.of(coordinator.dataDir)
     for (const name of ['w1', 'w2']) await start('worker', name, dial(coordinator))
     const id = await submit(api)
