@@ -65,14 +65,14 @@ function togglePause(turn: Turn, job: Job): void {
 }
 
 /** Settings of which more can let a failed chunk succeed. */
-const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries']
+const ALLOWANCES: readonly string[] = ['taskTimeout', 'memoryMiB', 'retries', 'tolerance']
 
 function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly SettingChange[] {
   requireUnfinished(job)
   checkSettings(turn, job, update)
   const changes = applySettings(turn, job, update)
   if (job.record.state !== 'RUNNING' && job.record.state !== 'STALLED') return changes
-  if (changes.some(({ name, from = 0, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))) {
+  if (changes.some(({ name, from = -1, to }) => ALLOWANCES.includes(name) && Number(to) > Number(from))) {
     for (const chunk of chunksAt(job, new Set([...job.active, ...job.needsAttempt]))) forgetFailures(turn, job, chunk)
     for (const chunk of restartChunks(turn, job, ({ state }) => state === 'FAILED')) requeue(turn, job, chunk)
   }
