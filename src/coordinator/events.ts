@@ -14,6 +14,7 @@ import type { ReplacementApp } from './job-app.ts'
 import type { Chunk, JobRecord } from './job-state.ts'
 import type { Turn } from './turn.ts'
 import type { Comparison } from '../model/comparison.ts'
+import type { CoverageKind } from '../model/coverage.ts'
 
 /** All inputs of the coordinator core. */
 export type CoordinatorEvent =
@@ -109,6 +110,8 @@ export type CoordinatorEvent =
 
 export interface ReusedResult extends Required<Pick<Chunk, 'index' | 'value' | 'risk' | 'reused'>> {
   readonly files: readonly FileRef[]
+  /** how the earlier job has checked it */
+  readonly coverage?: CoverageKind
 }
 
 export interface SettingsUpdate {

@@ -93,6 +93,8 @@ export const ManifestSchema = Type.Object(
       { additionalProperties: true, default: {} }
     ),
     determinism: Choice(['bitwise', 'class', 'fuzzy', 'self-checked', 'none'], { default: 'bitwise' }),
+    /** if true, the app gets no chunk number or count; earlier releases accepted any value */
+    ignores_position: Type.Optional(Type.Unknown()),
     /** file of a `fuzzy` app that compares two results of a chunk */
     comparator: Type.Optional(Type.String({ minLength: 1, maxLength: 255 })),
     /** rules for the built-in comparator; other apps may use the name freely, so `checkCompareRules` validates it */

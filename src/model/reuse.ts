@@ -38,5 +38,5 @@ export function reuseLines({ job, chunks, notReused = {} }: ReuseView): readonly
 
 /** Whether the app gets no chunk number or count, so that a result holds wherever its chunk is in a job. */
 export function ignoresPosition(manifest: Manifest): boolean {
-  return 'ignores_position' in manifest && manifest.ignores_position === true
+  return manifest.ignores_position === true
 }

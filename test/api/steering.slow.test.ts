@@ -26,9 +26,7 @@ beforeAll(async () => {
   await owner.post('/v1/wallet/topup', { amount: '10', userId: 'ada' })
   ada = await connect({ url: network.coordinator.apiUrl, key: apiKey })
   placed = await pushPython(network.api, 'app', SCRIPT)
-  movable = await pushPython(network.api, 'app', SCRIPT, {
-    manifest: { name: 'movable', ...{ ignores_position: true } }
-  })
+  movable = await pushPython(network.api, 'app', SCRIPT, { manifest: { name: 'movable', ignores_position: true } })
 })
 afterAll(async () => await network.close())
 
@@ -71,9 +69,19 @@ it('reuses a result only if the app would see the same and it was verified as st
   await ada.jobs.remove(first.id)
   const third = await ada.run({ reuse: second.id, input: rows('a x c') })
   expect(await third.wait()).toMatchObject({ executions: 0, cost: '0', reuse: { chunks: 3 } })
+  expect((await third.status()).verification.coverage).toEqual((await second.wait()).verification.coverage)
   expect(await outputOf(third)).toEqual(await outputOf(second))
   expect(await ada.jobs.chunk(third.id, 0)).toMatchObject({ reused: { job: first.id } })
   await expect(ada.run({ reuse: third.id })).rejects.toMatchObject({ code: 'NS_E_BLOB_MISSING' })
+})
+
+it('changes the tolerance on retry, and reuses no result that was accepted under a wider one', async () => {
+  const job = await run('a bad', { config: { retries: 0 } })
+  await job.wait().catch(() => undefined)
+  await ada.jobs.retry(job.id, undefined, { tolerance: 0.01, allowPartial: true })
+  expect(await job.wait()).toMatchObject({ state: 'COMPLETED', settings: { tolerance: 0.01 } })
+  expect(await planned(job, 'a bad')).toEqual({ NO_RESULT: 1 })
+  expect(await planned(job, 'a bad', { config: { tolerance: 0.001 } })).toEqual({ NO_RESULT: 1, LESS_VERIFIED: 1 })
 })
 
 it('hides the position from an app that ignores it, and reuses its results wherever they are', async () => {

@@ -7,6 +7,7 @@ import type { Chunk, Job, JobRecord } from '../job-state.ts'
 import { resetChunk } from '../scheduling/attempts.ts'
 import { RESULTS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
+import { countCoverage } from '../verification/pipeline/coverage.ts'
 
 export function adoptResults(
   turn: Turn,
@@ -15,9 +16,14 @@ export function adoptResults(
 ): void {
   const { record } = job
   if (record.state !== 'PARTITIONING' || run !== job.partitions) return
-  for (const { index, files, ...result } of results) {
+  const earlier = turn.state.jobs.get(record.spec.reuse?.job ?? '')?.record
+  // its samples bound the errors in any part of its results; after a strike they would promise too much here
+  const samples = earlier?.strikes === 0 ? earlier.samples : undefined
+  for (const { index, files, coverage = 'unverified', ...result } of results) {
     const chunk: Chunk = { ...(job.chunks[index] as Chunk), ...result, state: 'DECIDED' }
     job.chunks[index] = chunk
+    if (coverage === 'proven' && samples !== undefined) record.samples = samples
+    countCoverage(job, chunk, coverage === 'proven' && samples === undefined ? 'unverified' : coverage)
     turn.saveChunk(job, chunk)
     turn.write(RESULTS.put([record.id, index], files))
     record.verified++
@@ -40,6 +46,8 @@ export function discardReused(turn: Turn, job: Job): void {
   }
   Object.assign(record, { verified: 0, decided: 0, risk: 0 })
   delete record.reused
+  delete record.coverage
+  delete record.samples
   job.paidChunks.clear()
 }
 

@@ -53,7 +53,7 @@ export class ReuseRules {
     const result = { value, reused, risk: hasUnverifiableResults(this.#earlier) ? CERTAIN : (chunk.risk ?? CERTAIN) }
     const wasRunHere = reused.by.some(run => run.worker === this.#state.self && run.value === value)
     if (!wasRunHere && reused.by.some(run => this.#wasCaught(run, reused.by.length === 1))) return 'HOST_CAUGHT'
-    return this.#isVerified(result, app) ? result : 'LESS_VERIFIED'
+    return this.#isVerified(result, app) ? { ...result, ...pick(chunk, ['coverage']) } : 'LESS_VERIFIED'
   }
 
   #wasCaught({ worker, network, leasedAt, trusted }: OriginalRun, isAlone: boolean): boolean {

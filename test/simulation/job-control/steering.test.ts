@@ -10,6 +10,7 @@ import { inputsOf, proveAll, reusableResults, simulatedJob, taskRef } from '../j
 import { SimulatedNetwork } from '../network.ts'
 import { readReceipt, receiptOf } from '../receipt.ts'
 import { failedChunkRemedy } from '../../../src/coordinator/remedies.ts'
+import { checkCoverageOf } from '../../../src/coordinator/verification/pipeline/coverage.ts'
 
 const [ID, NEXT] = ['j-aaaaaaaaaaaaaaaa', 'j-bbbbbbbbbbbbbbbb']
 const CHUNKS = 40
@@ -160,8 +161,12 @@ describe('a job that reuses an audited one', () => {
     expect(() => readReceipt(receipt.replace(inputHash, '0'.repeat(64)))).toThrow(/attestation/)
   })
 
-  it('runs nothing if it asks for no more', async () => {
-    expect(reuse((await finished()).net, {})).toEqual([])
+  it('runs nothing if it asks for no more, and claims no more checks than were made', async () => {
+    const { net } = await finished()
+    expect(reuse(net, {})).toEqual([])
+    const [first, second] = [ID, NEXT].map(id => checkCoverageOf((net.coordinator.jobs.get(id) as Job).record))
+    expect(first?.maxWrong).toBeGreaterThan(0)
+    expect(second).toEqual(first)
   })
 
   it.each(['before', 'after'])('runs the chunks of a worker that is caught %s they were taken over', async when => {

@@ -6,9 +6,9 @@ import { isAuthoritative } from '../attempt-policy.ts'
 import { checksEachResult } from './checker-verdicts.ts'
 
 /** Counts a stored result by how it was checked. Call it again when the result gains a supporter. */
-export function countCoverage(job: Job, chunk: Chunk): void {
+export function countCoverage(job: Job, chunk: Chunk, kind = coverageKindOf(job, chunk)): void {
   uncountCoverage(job, chunk)
-  chunk.coverage = coverageKindOf(job, chunk)
+  chunk.coverage = kind
   const counts = (job.record.coverage ??= { compared: 0, trusted: 0, proven: 0, unverified: 0 })
   counts[chunk.coverage]++
 }
