@@ -101,7 +101,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
 
   PRICE_TOO_HIGH: [
     'The bid exceeds the budget or `--max-price` (default: four times the suggested tariff).',
-    "Raise `--max-price` or `--budget`, or lower the worker's price."
+    "Raise `--max-price` or `--budget` with `job update`, or lower the worker's price."
   ],
   PRICE_REFUSED: ["The worker's price script declined the job.", 'Use other workers, or change the script.'],
   PRICE_SCRIPT_FAILED: [
@@ -140,7 +140,7 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
   ],
   BUDGET_EXHAUSTED: [
     'The remaining budget does not cover the next chunk, or a running one, which is then recalled.',
-    'Abort the job and resubmit with a higher `--budget`.'
+    'Raise it with `job update ID --budget`.'
   ],
   PURSE_EMPTY: ['The paying account cannot cover the next chunk.', 'Run `wallet topup AMOUNT`.'],
   MONTHLY_LIMIT: [
@@ -258,11 +258,11 @@ export const REASONS: Readonly<Record<ReasonCode, Explanation>> = {
     'The app exited with a non-zero code or an unhandled error.',
     'Read `job logs ID --chunk N`, and reproduce it with `app test`.'
   ],
-  TIMEOUT: ['The app exceeded its timeout (default 300 s).', 'Use smaller chunks, or raise `--task-timeout`.'],
+  TIMEOUT: ['The app exceeded its timeout (default 300 s).', 'Give it more time with `job retry ID --task-timeout`.'],
   MEMORY_EXCEEDED: [
     'The app exceeded 512 MiB or its larger `min_memory`. Or results were revoked because the coordinator ' +
       'lacks the memory to arbitrate.',
-    'Raise `min_memory`, or use smaller chunks.'
+    'Run `job retry ID --memory`, raise `min_memory`, or use smaller chunks.'
   ],
   OUTPUT_EXCEEDED: [
     'The app wrote over 2 GiB or 100,000 files, or overfilled `USER_CACHE_DIR`.',

@@ -14,7 +14,7 @@ import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } 
 import { waitsForCredit } from './verification/collusion/credit.ts'
 import { decisiveClasses } from './verification/collusion/decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from './scheduling/eligibility.ts'
-import { TOO_MANY_EXCLUDED, excludesTooManyHosts } from './verification/collusion/excluded-hosts.ts'
+import { tooManyExcluded, excludesTooManyHosts } from './verification/collusion/excluded-hosts.ts'
 import { HOSTS_MISSING, hostsAreMissing } from './verification/collusion/missing-hosts.ts'
 import { mayCheck, checksAwaitFunds } from './verification/collusion/verifiers.ts'
 import { whyClosed } from './scheduling/filters.ts'
@@ -212,7 +212,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
     return isForMoney ? noFundsReason(turn, job, cheapestOf(takers)) : undefined
   }
   // ignore past exclusions: if those hosts are back, the chunk can continue in their numeric class
-  if (excludesTooManyHosts(state, job, { ...stuck, leftOutShare: 0 })) return TOO_MANY_EXCLUDED
+  if (excludesTooManyHosts(state, job, { ...stuck, leftOutShare: 0 })) return tooManyExcluded(state, job)
   const begun = chunkNumericClass(stuck)
   if (comparesByClass(job) && begun !== undefined && !canContinueInClass(turn, job, begun)) {
     return reason(

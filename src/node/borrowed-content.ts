@@ -280,4 +280,4 @@ export class BorrowedContent implements OpenBlobStore, BorrowingStore {
   }
 }
 
-const RERUN_REMEDY = 'run the job again, and do not write to its input while it runs'
+const RERUN_REMEDY = 'run the job again, with --reuse to keep its results, and do not write to its input while it runs'

@@ -90,6 +90,9 @@ function withRetryHint(error: unknown, jobId: string): unknown {
   return new NightshiftError(error.code, error.message, { remedy: `${error.remedy}; ${hint}` })
 }
 
+const zipRemedy = (jobId: string): string =>
+  `pack the results into one file: nightshift job retry ${jobId} --assembler zip`
+
 /** A user's jobs with longer result lists assemble one at a time: the names can take 512 MiB per job. */
 const SHORT_LIST_BYTES = 1024 * 1024
 
@@ -220,6 +223,7 @@ const MAX_LIST_CHARS = 64 * 1024 * 1024
 
 /** Collects output files and rejects duplicate paths. */
 export class OutputCollector implements OutputSink {
+  readonly #jobId: string
   readonly #content: StepContent
   readonly #signal: AbortSignal
   readonly #maxChars: number
@@ -227,6 +231,7 @@ export class OutputCollector implements OutputSink {
   #chars = 0
 
   constructor(io: CoordinatorIo, jobId: string, signal: AbortSignal, maxChars = MAX_LIST_CHARS) {
+    this.#jobId = jobId
     this.#content = io.locks.openStep(jobId, io.blobs)
     this.#signal = signal
     this.#maxChars = maxChars
@@ -242,7 +247,7 @@ export class OutputCollector implements OutputSink {
     this.#chars += JSON.stringify(JSON.stringify(file)).length
     if (this.#chars > this.#maxChars)
       throw new NightshiftError('NS_E_TOO_LARGE', `the list of ${this.#files.size} output files is too long`, {
-        remedy: 'run the job again with an assembler that makes fewer files, such as "zip"'
+        remedy: zipRemedy(this.#jobId)
       })
     this.#files.set(checked, file)
   }
@@ -258,7 +263,7 @@ export class OutputCollector implements OutputSink {
       throw new NightshiftError(
         'NS_E_TOO_LARGE',
         `the output has ${dirs} directories, ${LIMITS.directories} are allowed`,
-        { remedy: 'run the job again with an assembler that makes fewer, such as "zip"' }
+        { remedy: zipRemedy(this.#jobId) }
       )
     return [...this.#files.values()].sort((a, b) => (a.path < b.path ? -1 : 1))
   }

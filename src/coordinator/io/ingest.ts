@@ -58,7 +58,7 @@ async function* readOrigin(blobs: BlobStore, file: FileRef, origin: ChunkOrigin)
     }
   if (checksum === origin.crc32) return
   throw new NightshiftError('NS_E_INPUT_UNREADABLE', `${file.path} was changed while the job was reading it`, {
-    remedy: 'run the job again, and do not write to its input while it runs'
+    remedy: 'run the job again, with --reuse to keep its results, and do not write to its input while it runs'
   })
 }
 

@@ -9,6 +9,8 @@ import { robustDurationMs } from '../../scheduling/estimates.ts'
 import { reputationOf } from '../trust.ts'
 import { COALITION, independentAmong, HostIndex } from './hosts.ts'
 import { poolFact } from '../../scheduling/pool-scans.ts'
+import { priceRemedy } from '../../billing/prices.ts'
+import { resubmission } from '../../remedies.ts'
 
 // A coalition becomes proven first and can bid any price. A job restricted to proven or cheap workers may therefore
 // get only colluders, even if they are a minority of the capable hosts.
@@ -114,9 +116,11 @@ function hostsExpected({ record, live: { round, missingSince } }: Job): number {
   return choosesWorkers && (round !== undefined || missingSince !== undefined) ? (record.mostHosts ?? 0) : 0
 }
 
-export const TOO_MANY_EXCLUDED: Reason = reason(
-  'NO_MATCHING_WORKER',
-  'many workers are unproven, too expensive, out of credit or quota, or failing, and the others may collude: ' +
-    'submit with --trust open, a higher --max-price or --replicas, ' +
-    'or trust a worker with "coordinator --trust <peer>"'
-)
+export function tooManyExcluded(state: CoordinatorState, job: Job): Reason {
+  const open = job.record.spec.config.trust === 'verified' ? `, or ${resubmission(job.record, '--trust open')}` : ''
+  return reason(
+    'NO_MATCHING_WORKER',
+    'many workers are unproven, too expensive, out of credit or quota, or failing, and the others may collude: ' +
+      `add workers, or trust one with "coordinator --trust <peer>"${open}${priceRemedy(state, job)}`
+  )
+}
