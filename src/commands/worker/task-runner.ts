@@ -31,6 +31,7 @@ import type { CommandHost } from './command-host.ts'
 import type { JobLink } from './job-link.ts'
 import type { QueuedCommand } from './queued-task.ts'
 import { RunPermits } from './run-permits.ts'
+import type { TaskNeeds } from '../../worker/owner/admission-entry.ts'
 
 /** Per stream and attempt. The rest is sent with the result. */
 const MAX_LIVE_OUTPUT_BYTES = 4 * 1024 * 1024
@@ -170,7 +171,8 @@ export class CommandRunner {
     // an in-place command cannot be retried with more memory
     let reservedMiB = spec.inPlace === true ? Infinity : memoryMiB
     if (isLimit) reservedMiB = Math.max(slot instanceof Slot ? MIN_APP_MEMORY_MIB : 0, memoryMiB)
-    const needs = {
+    const needs: TaskNeeds = {
+      kind: 'command',
       platform: 'host',
       memoryMiB,
       slots,

@@ -2,9 +2,10 @@ import { freemem, totalmem } from 'node:os'
 import { NightshiftError } from '../../model/errors.ts'
 import { type Reason, reason } from '../../model/reasons.ts'
 import type { RunGate } from '../../model/task.ts'
+import { AdmissionEntry as Entry, type TaskNeeds } from './admission-entry.ts'
 import { CpuThrottle } from './cpu-throttle.ts'
 import { BothGates, DutyCycleGate } from './duty-cycle.ts'
-import { type Contender, FairShare, NO_SHARE, type JobShare } from './fair-share.ts'
+import { type Contender, FairShare, NO_SHARE } from './fair-share.ts'
 
 /** Limits on concurrent tasks and their combined resources. */
 export interface AdmissionLimits {
@@ -43,54 +44,6 @@ const EPSILON = 1e-6
 
 /** Platforms without a cgroup CPU limit. */
 const RUNNERS: readonly string[] = ['python-wasm', 'wasm']
-
-/** A task's resource requirements. */
-interface Needs {
-  readonly platform: string
-  readonly memoryMiB: number
-  /** default: its share of the offered cores */
-  readonly cores?: number | undefined
-  /** how many it has to itself; default 0 */
-  readonly gpus?: number
-  readonly share?: JobShare
-  /** see `Contender` */
-  readonly hasTurn?: boolean
-  /** one of the owner's tasks: its slot is kept briefly for its successor, and others may be told of its job */
-  readonly isOwners?: boolean
-  /** its memory belongs to a warm process */
-  readonly isWarm?: boolean
-  /** its coordinator reassigns the chunk by itself, so a long pause need not evict the task */
-  readonly mayPause?: boolean | undefined
-  /** Only for the owner's commands, which have no suspension timeout: the slots taken, possibly a fraction. */
-  readonly slots?: number
-}
-
-interface Entry extends RunGate {
-  /** undefined while its content is downloading */
-  readonly needs: Needs | undefined
-  readonly enteredAtMs: number
-  /** only on a reservation, which stands in for a job's next task: ends it */
-  reservation?: NodeJS.Timeout
-  isOpen: boolean
-  /** its gate has been open at some point */
-  begun: boolean
-  /** it got a sandbox, so it holds memory while suspended */
-  hadSlot: boolean
-  /** its sandbox has reported CPU time, which confirms `hadSlot` */
-  hasRun: boolean
-  /** preempted by an older task rather than by the owner */
-  isPreempted: boolean
-  /** total time of its earlier suspensions */
-  suspendedMs: number
-  suspendedSinceMs: number | undefined
-  slotMs: number
-  readonly listeners: Set<() => void>
-  readonly givesUp: AbortController
-  /** call on removal */
-  readonly close: () => void
-  why: Reason | undefined
-  timer: NodeJS.Timeout | undefined
-}
 
 /** How long a task occupied a slot and waited for it, measured independently of the sandbox. */
 export interface SlotOccupancy {
@@ -164,12 +117,12 @@ export class Admission {
 
   /** Offered memory that other tasks leave for warm processes, busy or idle. */
   get warmMemoryMiB(): number {
-    const others = this.#entries.filter(({ hadSlot, needs }) => hadSlot && needs?.isWarm !== true)
+    const others = this.#entries.filter(({ hasSlot, needs }) => hasSlot && needs?.isWarm !== true)
     return this.#limits.suspended ? 0 : this.#limits.memoryMiB - memoryOf(others)
   }
 
   /** @param signal also aborts the task, without an eviction reason */
-  enter(needs: Needs, signal?: AbortSignal): AdmissionPermit {
+  enter(needs: TaskNeeds, signal?: AbortSignal): AdmissionPermit {
     const reserved = this.#entries.find(it => it.reservation !== undefined && it.needs?.share?.job === needs.share?.job)
     if (reserved !== undefined) this.#remove(reserved)
     const entry = this.#add(needs, signal)
@@ -192,14 +145,14 @@ export class Admission {
       held: () => ({ slotMs: entry.slotMs, waitedMs: performance.now() - entry.enteredAtMs - entry.slotMs }),
       leave: () => {
         if (!this.#remove(entry)) return
-        if (needs.isOwners === true && entry.hadSlot && !entry.givesUp.signal.aborted) this.#reserve(needs)
+        if (needs.isOwners === true && entry.hasSlot && !entry.givesUp.signal.aborted) this.#reserve(needs)
         this.#decide()
       }
     }
   }
 
   /** Without this a waiting job would get every other slot, whatever its priority and used time. */
-  #reserve(needs: Needs): void {
+  #reserve(needs: TaskNeeds): void {
     const waiting = this.#entries.filter(it => isWaiting(it) && !it.isOpen && it.reservation === undefined)
     const isOfJob = (entry: Entry): boolean => entry.needs?.share?.job === needs.share?.job
     if (waiting.length === 0 || waiting.some(isOfJob)) return
@@ -207,9 +160,9 @@ export class Admission {
     entry.reservation = setTimeout(() => this.#remove(entry) && this.#decide(), RESERVATION_MS)
   }
 
-  #describeWait({ gpus = 0, share }: Needs): string {
+  #describeWait({ gpus = 0, share }: TaskNeeds): string {
     if (this.#limits.suspended) return this.#limits.reason?.text ?? 'it is paused'
-    const holders = this.#entries.filter(({ hadSlot }) => hadSlot)
+    const holders = this.#entries.filter(({ hasSlot }) => hasSlot)
     const lacksGpus = gpus > 0 && gpusOf(holders) + gpus > this.gpuCount()
     const rivals = lacksGpus ? holders.filter(entry => gpusOf([entry]) > 0) : holders
     const names = rivals.flatMap(({ needs }) => (needs?.share?.job === share?.job ? [] : nameOf(needs)))
@@ -238,38 +191,8 @@ export class Admission {
     }
   }
 
-  #add(needs: Needs | undefined, signal: AbortSignal | undefined): Entry {
-    const listeners = new Set<() => void>()
-    const givesUp = new AbortController()
-    // `AbortSignal.any` is thirty times slower
-    const follow = (): void => givesUp.abort(signal?.reason)
-    if (signal?.aborted === true) follow()
-    signal?.addEventListener('abort', follow)
-    const entry: Entry = {
-      needs,
-      enteredAtMs: performance.now(),
-      isOpen: true,
-      begun: false,
-      hadSlot: false,
-      hasRun: false,
-      isPreempted: false,
-      suspendedMs: 0,
-      suspendedSinceMs: undefined,
-      slotMs: 0,
-      listeners,
-      givesUp,
-      close: () => {
-        clearTimeout(entry.timer)
-        clearTimeout(entry.reservation)
-        signal?.removeEventListener('abort', follow)
-      },
-      why: undefined,
-      timer: undefined,
-      onChange: listener => {
-        listeners.add(listener)
-        return () => listeners.delete(listener)
-      }
-    }
+  #add(needs: TaskNeeds | undefined, signal: AbortSignal | undefined): Entry {
+    const entry = new Entry(needs, signal)
     this.#entries = [...this.#entries, entry]
     return entry
   }
@@ -291,7 +214,7 @@ export class Admission {
     this.#setGates(isByOwner)
     this.#countSlotTime()
     const tasks = this.#entries.filter(({ needs }) => needs !== undefined)
-    const running = tasks.filter(({ hadSlot, isOpen }) => hadSlot && isOpen)
+    const running = tasks.filter(({ hasSlot, isOpen }) => hasSlot && isOpen)
     this.#fairShare.update(running.map(contenderOf), tasks.filter(isWaiting).map(contenderOf), performance.now())
   }
 
@@ -310,9 +233,10 @@ export class Admission {
       empty > 0 ? all.filter(({ needs, enteredAtMs }) => needs === undefined && now - enteredAtMs < LATE_MS) : []
     this.#idlePart = Math.min(1, empty / this.#awaited.length)
     const runnable = all.filter(({ needs, isOpen }) => needs !== undefined && isOpen)
-    const open = runnable.filter(({ hadSlot }) => hadSlot).concat(runnable.filter(({ hadSlot }) => !hadSlot))
+    const open = runnable.filter(({ hasSlot }) => hasSlot).concat(runnable.filter(({ hasSlot }) => !hasSlot))
     // a command starts as soon as its gate opens, also on a fraction of a slot
-    for (const [i, entry] of open.entries()) entry.hadSlot ||= i < this.#slots || entry.needs?.slots !== undefined
+    for (const [i, entry] of open.entries())
+      if (!entry.hasSlot && (i < this.#slots || entry.needs?.kind === 'command')) entry.moveTo('placed')
     // the other GPU tasks may be waiting for this one's device
     const withGpu = open.find(entry => gpusOf([entry]) > 0)
     this.#inSlots = open.filter(entry => gpusOf([entry]) === 0 || entry === withGpu).slice(0, this.#slots)
@@ -323,11 +247,11 @@ export class Admission {
    * running or preempt those that are.
    */
   #noteRun(entry: Entry): void {
-    entry.hasRun = true
-    if (entry.hadSlot || !entry.isOpen) return
-    const overtaken = this.#entries.find(({ hadSlot, hasRun }) => hadSlot && !hasRun)
-    if (overtaken !== undefined) overtaken.hadSlot = false
-    entry.hadSlot = true
+    if (!entry.hasSlot && entry.isOpen) {
+      this.#entries.find(({ stage }) => stage === 'placed')?.moveTo('admitted')
+      entry.moveTo('placed')
+    }
+    if (entry.stage === 'placed') entry.moveTo('running')
   }
 
   #setGates(isByOwner: boolean): void {
@@ -340,10 +264,10 @@ export class Admission {
     for (const entry of all) {
       const isLent = entry.needs === undefined || this.#isWithinLimits(entry.needs)
       const fits = running?.has(entry) ?? isLent
-      if (entry.isOpen || fits) entry.isPreempted = entry.begun && !fits && !isByOwner
+      if (entry.isOpen || fits) entry.isPreempted = entry.stage !== 'queued' && !fits && !isByOwner
       this.#setOpen(entry, fits)
       // it would otherwise hold its queue position until the owner raises the limits
-      if (!isLent && !entry.begun) this.#evict(entry)
+      if (!isLent && entry.stage === 'queued') this.#evict(entry)
     }
   }
 
@@ -352,11 +276,11 @@ export class Admission {
    * memory limit once per slot. New tasks must also fit in their order, so that large ones do not starve.
    */
   #selectRunnable(all: readonly Entry[]): ReadonlySet<Entry> {
-    const holders = all.filter(({ hadSlot }) => hadSlot)
+    const holders = all.filter(({ hasSlot }) => hasSlot)
     // the waiting tasks trade places among themselves
     const candidates = this.#candidates(all.filter(isWaiting), holders).reverse()
     const ordered = all.flatMap(entry => (isWaiting(entry) ? (candidates.pop() ?? []) : entry))
-    const next = this.#fitting(ordered).filter(({ hadSlot }) => !hadSlot)
+    const next = this.#fitting(ordered).filter(({ hasSlot }) => !hasSlot)
     const going = this.#fitting(holders)
     return new Set(this.#fitting([...going, ...next], memoryOf(holders) - memoryOf(going)))
   }
@@ -385,10 +309,10 @@ export class Admission {
   #fitting(entries: readonly Entry[], keptMiB = 0): Entry[] {
     const { tasks, memoryMiB } = this.#limits
     let [taken, memory, cores] = [0, 0, 0]
-    return entries.filter(({ needs, hadSlot }) => {
+    return entries.filter(({ needs, hasSlot }) => {
       if (needs === undefined) return true
       const own = this.#coresOf(needs)
-      const freeMiB = memoryMiB - memory - (hadSlot ? 0 : keptMiB)
+      const freeMiB = memoryMiB - memory - (hasSlot ? 0 : keptMiB)
       const isLeft =
         taken + this.#slotsOf(needs) <= tasks + EPSILON &&
         needs.memoryMiB <= freeMiB &&
@@ -401,21 +325,21 @@ export class Admission {
     })
   }
 
-  #isWithinLimits(needs: Needs): boolean {
+  #isWithinLimits(needs: TaskNeeds): boolean {
     const { memoryMiB, gpus = true } = this.#limits
-    return needs.memoryMiB <= memoryMiB && (gpus || (needs.gpus ?? 0) === 0)
+    return needs.memoryMiB <= memoryMiB && (gpus || !usesGpu(needs))
   }
 
   /** False if only one platform is in use and all its slots fit the limits. */
   #isLimited(): boolean {
     const { tasks, memoryMiB } = this.#limits
-    let first: Needs | undefined
+    let first: TaskNeeds | undefined
     for (const { needs } of this.#entries) {
       if (needs === undefined) continue
       first ??= needs
-      if (needs.slots !== undefined || needs.platform !== first.platform) return true
+      if (needs.kind === 'command' || needs.platform !== first.platform) return true
       // a sandbox would give a slot to a task that then waits for a GPU
-      if (!needs.gpus !== !first.gpus) return true
+      if (usesGpu(needs) !== usesGpu(first)) return true
       if (needs.memoryMiB * this.#slots > memoryMiB) return true
       if (this.#coresOf(needs) * this.#slots > this.#offeredCores + EPSILON) return true
     }
@@ -441,18 +365,18 @@ export class Admission {
     return Math.max(1, cores)
   }
 
-  #slotsOf({ slots = 1 }: Needs): number {
+  #slotsOf({ slots = 1 }: TaskNeeds): number {
     return Math.min(slots, Math.max(1, this.#limits.tasks))
   }
 
-  #coresOf({ cores, slots = 1 }: Needs): number {
+  #coresOf({ cores, slots = 1 }: TaskNeeds): number {
     return Math.min(this.#offeredCores, cores ?? (this.#offeredCores * slots) / this.#limits.tasks)
   }
 
   #setOpen(entry: Entry, isOpen: boolean): void {
-    entry.begun ||= isOpen
+    if (isOpen && entry.stage === 'queued') entry.moveTo('admitted')
     // an unstarted task waiting behind others is queued, not suspended
-    this.#setSuspended(entry, !isOpen && (entry.begun || this.#limits.suspended))
+    this.#setSuspended(entry, !isOpen && (entry.stage !== 'queued' || this.#limits.suspended))
     if (!isOpen && this.#limits.release) this.#evict(entry)
     if (entry.isOpen === isOpen) return
     entry.isOpen = isOpen
@@ -464,7 +388,7 @@ export class Admission {
     const now = performance.now()
     if (isSuspended) {
       entry.suspendedSinceMs = now
-      if (entry.needs?.slots === undefined)
+      if (entry.needs?.kind !== 'command')
         entry.timer = setTimeout(() => this.#onLongSuspension(entry), this.#maxSuspendedMs - entry.suspendedMs)
     } else {
       // pauses during a download do not accumulate
@@ -480,14 +404,14 @@ export class Admission {
   }
 
   /** A paused task keeps its progress until the owner needs its memory or GPU. */
-  #mayStayInMemory({ needs, hadSlot, isPreempted }: Entry): boolean {
-    if (needs?.mayPause !== true || !hadSlot || isPreempted || !this.#isWithinLimits(needs)) return false
-    const heldMiB = memoryOf(this.#entries.filter(other => other.hadSlot))
+  #mayStayInMemory({ needs, hasSlot, isPreempted }: Entry): boolean {
+    if (needs?.mayPause !== true || !hasSlot || isPreempted || !this.#isWithinLimits(needs)) return false
+    const heldMiB = memoryOf(this.#entries.filter(other => other.hasSlot))
     return heldMiB <= this.#limits.memoryMiB && freemem() >= MIN_AVAILABLE_MEMORY_SHARE * totalmem()
   }
 
   #withdraw(entry: Entry, why: Reason): void {
-    if (entry.hadSlot || (entry.needs === undefined && QUOTAS.includes(why.code))) return
+    if (entry.hasSlot || (entry.needs === undefined && QUOTAS.includes(why.code))) return
     entry.why ??= why
     this.#evict(entry)
   }
@@ -499,8 +423,8 @@ export class Admission {
   }
 }
 
-function isWaiting({ needs, hadSlot }: Entry): boolean {
-  return needs !== undefined && !hadSlot
+function isWaiting({ needs, hasSlot }: Entry): boolean {
+  return needs !== undefined && !hasSlot
 }
 
 function contenderOf(entry: Entry): Contender & { readonly entry: Entry } {
@@ -508,8 +432,12 @@ function contenderOf(entry: Entry): Contender & { readonly entry: Entry } {
   return { entry, share, slots, hasTurn }
 }
 
-function nameOf(needs: Needs | undefined): string {
+function nameOf(needs: TaskNeeds | undefined): string {
   return needs?.isOwners === true && needs.share !== undefined ? `job ${needs.share.job}` : 'tasks of other users'
+}
+
+function usesGpu({ gpus = 0 }: TaskNeeds): boolean {
+  return gpus > 0
 }
 
 function gpusOf(entries: readonly Entry[]): number {

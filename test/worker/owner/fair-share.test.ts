@@ -6,6 +6,7 @@ afterEach(() => void vi.useRealTimers())
 
 const machine = (tasks: number) => new Admission(tasks, { tasks, memoryMiB: 4096, suspended: false, release: false })
 const command = (job: string, priority = 0, gpus = 0) => ({
+  kind: 'command' as const,
   platform: 'host',
   memoryMiB: 1,
   slots: 1,
