@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { CommandScheduler } from '../../src/commands/scheduler/scheduler.ts'
-import { commandDemand } from '../../src/coordinator/pools/demand.ts'
+import { commandDemand } from '../../src/commands/scheduler/demand.ts'
 
 const EMPTY = { size: 0, data: '' }
 const SUCCESS = { exitCode: 0, stdout: EMPTY, stderr: EMPTY, changes: [], machine: '', slot: 1, attempts: 1 }

@@ -3,7 +3,7 @@ import { offerForJob, whatReleaseLacks } from '../scheduler/placement.ts'
 import { CommandScheduler } from '../scheduler/scheduler.ts'
 import { machineSummaries, notPlacedError, runningOn, slotStatus } from '../scheduler/status.ts'
 import type { JobMachine } from '../scheduler/task.ts'
-import { commandDemand, type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
+import { type JobDemand, type PoolOutlook } from '../../coordinator/pools/demand.ts'
 import { removeEntry } from '../shared/tree.ts'
 import {
   type CommandEvent,
@@ -32,6 +32,7 @@ import type { PersistentJob } from './persistent/persistent-job.ts'
 import type { FileSource } from './project-files.ts'
 import { RemoteFiles } from './remote-files.ts'
 import type { WorkerLink, WorkerLinks } from './worker-links.ts'
+import { commandDemand } from '../scheduler/demand.ts'
 
 /** After a restart of the coordinator, a machine that cannot take part may reconnect before those that can. */
 const RECONNECTION_MS = 15_000

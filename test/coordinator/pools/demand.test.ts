@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest'
 import { CommandScheduler } from '../../../src/commands/scheduler/scheduler.ts'
-import { commandDemand, DemandEstimator } from '../../../src/coordinator/pools/demand.ts'
+import { DemandEstimator } from '../../../src/coordinator/pools/demand.ts'
 import type { CommandJobSpec } from '../../../src/model/command.ts'
+import { commandDemand } from '../../../src/commands/scheduler/demand.ts'
 
 const SIZE = { cores: 4, memoryMiB: 8000, gpus: 0 }
 const OFFER = { name: 'node', slots: 4, memoryMiB: 8000, isSuspended: false }
