@@ -1,0 +1,94 @@
+import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import buildWhenChanged from '../support/build.ts'
+import { builtRelease, exec, ROOT } from '../upgrade/releases.ts'
+import type { Comparison } from '../../src/model/comparison.ts'
+import { UserMachines } from '../support/user-machines.ts'
+import { VolunteerPool } from '../support/volunteers.ts'
+
+const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
+const NUMPY = ['/usr/bin/python3', join(ROOT, 'test/bench/compare.py')]
+
+/** `npm run bench volunteers [pool|release|compare] [CHUNKS]` */
+export async function benchVolunteers([part, chunks = '400']: readonly string[]): Promise<void> {
+  buildWhenChanged()
+  if (part === undefined || part === 'pool') {
+    console.log('goals: nobody struck or unpaid; once proven, 1.15 runs per chunk and 5 % of them on the coordinator')
+    await withPool(ROOT, chunks, async pool => {
+      await report('first job', pool)
+      await report('proven', pool)
+      await pool.machines.output('echo "# a comment" >>ensemble/app/main.py')
+      await report('after an edit', pool)
+    })
+  }
+  if (part === undefined || part === 'release')
+    await withPool(await builtRelease('c6b7012e'), chunks, async pool => {
+      // 0.4 has no comparator, and a timestamp would move the whole job to the coordinator
+      await pool.machines.output(`jq 'del(.determinism, .compare)' given/ensemble/manifest.json >ensemble/manifest.json
+        sed -i '/\\.log/d; s/gzip.open/open/' ensemble/app/main.py`)
+      await report('release 0.4, without gzip and log', pool)
+    })
+  if (part === undefined || part === 'compare')
+    for (const name of ['array.npy', 'table.csv'])
+      for (const megabytes of [25, 100]) await timeComparison(name, megabytes)
+}
+
+async function withPool(
+  installation: string,
+  chunks: string,
+  use: (pool: VolunteerPool) => Promise<void>
+): Promise<void> {
+  const machines = await UserMachines.make({ installation })
+  // the nodes are daemons, which a signal to this process does not reach
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void machines.kill())
+  try {
+    const pool = await VolunteerPool.start(machines)
+    await pool.add(['native', 'native', 'haswell', 'nehalem'])
+    await pool.install('test/support/ensemble')
+    await machines.output(`seq ${chunks} >seeds.txt`)
+    await use(pool)
+  } finally {
+    await machines.close()
+  }
+}
+
+async function report(title: string, pool: VolunteerPool): Promise<void> {
+  const before = await pool.earnings()
+  const { executions, referenceRuns, chunks } = await pool.run('ensemble', SEEDS)
+  const unpaid = (await pool.earnings()).filter((earned, i) => earned === before[i]).length
+  const struck = (await pool.workers()).filter(({ strikes }) => strikes > 0).length
+  console.log(
+    `${title}: ${struck} struck, ${unpaid} unpaid, ${(executions / chunks.total).toFixed(3)} runs per chunk, ` +
+      `${((100 * referenceRuns) / executions).toFixed(1)} % on the coordinator`
+  )
+}
+
+/** The median of three runs of a whole process. */
+async function measure(command: readonly string[], env: NodeJS.ProcessEnv) {
+  const runs: number[][] = []
+  while (runs.length < 3)
+    runs.push((await exec('time', ['-f', '%e %M', ...command], { env })).stderr.split(' ').map(Number))
+  const [seconds = NaN, kib = NaN] = runs.toSorted(([a = 0], [b = 0]) => a - b)[1] ?? []
+  return { seconds, text: `${seconds} s, ${Math.round(kib / 1024)} MiB` }
+}
+
+async function timeComparison(name: string, megabytes: number): Promise<void> {
+  const dir = await mkdtemp(join(tmpdir(), 'nightshift-bench-'))
+  try {
+    const dirs = { FIRST_RESULT_DIR: join(dir, 'a'), SECOND_RESULT_DIR: join(dir, 'b'), OUTPUT_DIR: join(dir, 'out') }
+    for (const path of Object.values(dirs)) await mkdir(path)
+    const PYTHONPATH = join(ROOT, 'node_modules/.cache/nightshift/image-tools')
+    const env = { ...process.env, ...dirs, PYTHONPATH, COMPARE_SETTINGS: '{"rules":{}}' }
+    const files = [join(dir, 'a', name), join(dir, 'b', name)]
+    await exec('env', [...NUMPY, 'write', ...files, String(megabytes)], { env })
+    const ours = await measure([process.execPath, join(ROOT, 'dist/engines/programs/compare.js')], env)
+    const answer = await readFile(join(dirs.OUTPUT_DIR, ...(await readdir(dirs.OUTPUT_DIR))), 'utf8')
+    if ((JSON.parse(answer) as Comparison).largest.length > 0) throw new Error(`noise was rejected: ${answer}`)
+    const numpy = await measure([...NUMPY, 'compare', ...files], env)
+    const ratio = (ours.seconds / numpy.seconds).toFixed(2)
+    console.log(`${name} of ${megabytes} MB: ${ours.text}; numpy ${numpy.text}; ratio ${ratio} (goal 3)`)
+  } finally {
+    await rm(dir, { recursive: true })
+  }
+}

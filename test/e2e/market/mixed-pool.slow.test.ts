@@ -1,0 +1,74 @@
+import { readdir } from 'node:fs/promises'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { FORGER, pardonForger, runWithForger } from './mixed-pool.ts'
+import type { JobView } from '../../../src/model/job.ts'
+import { UserMachines } from '../../support/user-machines.ts'
+import { VolunteerPool } from '../../support/volunteers.ts'
+import type { WorkerStatus } from '../../../src/worker/reports.ts'
+import { until } from '../../support/command.ts'
+import { whyNoNetworks } from '../../support/netns.ts'
+
+const hasNetworks = (await whyNoNetworks()) === undefined
+const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
+const CHUNKS = 8
+
+describe.runIf(hasNetworks && process.arch === 'x64')(
+  'a simulation on volunteers whose CPUs differ, for a lab without containers',
+  () => {
+    let machines: UserMachines
+    let pool: VolunteerPool
+    let job: JobView
+    beforeAll(async () => {
+      machines = await UserMachines.make()
+      pool = await VolunteerPool.start(machines, '--no-containers')
+      await pool.add(['native', 'native', 'native', 'haswell', 'haswell', 'nehalem'])
+      await pool.install('test/support/ensemble')
+      await machines.output(`seq ${CHUNKS} >seeds.txt`)
+    }, 900_000)
+    afterAll(async () => await machines.close())
+
+    it('pays the honest ones, and catches one that changes a single value', { timeout: 900_000 }, async () => {
+      job = await runWithForger(pool, 'ensemble', SEEDS, ['main.py', 'os.chdir(', 'state[70, 3] += 0.01\nos.chdir('])
+      expect(job.referenceRuns).toBe(0)
+      expect(job.verification.differences?.[0]?.largest?.place).toMatch(/\b71\b.*\b4$/)
+      expect(job.verification.coverage).toMatchObject({ compared: CHUNKS, maxWrong: 0 })
+      await machines.output(`nightshift job get ${job.id} --out done; nightshift receipt verify done/receipt.json`)
+    })
+
+    it('delivers the log with the logs, which shows that the task saw one CPU', async () => {
+      const names = Array.from({ length: CHUNKS }, (_, i) => `${i + 1}.csv.gz`)
+      expect((await readdir(machines.path('out'))).sort()).toEqual(['.nightshift-result.json', ...names.sort()])
+      expect(await machines.output(`nightshift job logs ${job.id}`)).toMatch(/finished at \S+ on 1 CPU/)
+    })
+
+    it('tells the forger of its ban, until it is pardoned', async () => {
+      const codes = async () =>
+        (await pool.json<WorkerStatus>('status', FORGER)).coordinators.flatMap(({ restrictions = [] }) =>
+          restrictions.map(({ reason }) => reason.code)
+        )
+      expect(await codes()).toEqual(['BANNED'])
+      await pardonForger(pool)
+      await expect.poll(codes).toEqual([])
+      expect((await pool.workers()).filter(({ banned, strikes }) => banned || strikes > 0)).toEqual([])
+    })
+
+    it(
+      'stalls the app if it demands equal bytes, with a command that gets it through',
+      { timeout: 900_000 },
+      async () => {
+        const { id } = JSON.parse(
+          await machines.output(`seq 3 >seeds.txt
+        jq 'del(.determinism, .compare)' given/ensemble/manifest.json >ensemble/manifest.json
+        sed -i '/\\.log/d' ensemble/app/main.py
+        NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/ensemble nightshift job run --detach --app ./ensemble ${SEEDS} --output json`)
+        ) as JobView
+        const view = async () => await pool.json<JobView>(`job describe ${id}`)
+        const advice = async () =>
+          /nightshift job update \S+ --tolerance 0\.\d+/.exec((await view()).warnings.join())?.[0]
+        await until(async () => (await advice()) !== undefined, 600_000)
+        await machines.output(`${await advice()}; nightshift job wait ${id} --timeout 600`)
+        expect(await view()).toMatchObject({ state: 'COMPLETED', strikes: 0 })
+      }
+    )
+  }
+)

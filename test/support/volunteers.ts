@@ -1,0 +1,124 @@
+import { chmod, cp, mkdir, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { exec, mainOf, ROOT } from '../upgrade/releases.ts'
+import { until } from './command.ts'
+import { APP_DIR } from '../../src/runtime/task-layout.ts'
+import type { CoordinatorAccount } from '../../src/worker/reports.ts'
+import type { JobView } from '../../src/model/job.ts'
+import type { MachineView } from '../../src/coordinator/reports/views.ts'
+import { UserMachines } from './user-machines.ts'
+
+/** The variables cover numpy and libm on a machine where older-cpu.c has no effect. */
+const CPU_KINDS = {
+  native: { hiddenFlags: 'none', env: {} },
+  haswell: { hiddenFlags: 'avx512', env: { CPU_LEVEL: 3, OPENBLAS_CORETYPE: 'Haswell' } },
+  nehalem: {
+    hiddenFlags: 'avx',
+    env: { CPU_LEVEL: 2, OPENBLAS_CORETYPE: 'Nehalem', GLIBC_TUNABLES: 'glibc.cpu.hwcaps=-AVX2,-FMA' }
+  }
+}
+export type CpuKind = keyof typeof CPU_KINDS
+type Volunteer = `host${number}`
+
+/** Gives containers an older CPU, and replaces the app's files by those in `dir`/forged. */
+function bubblewrapWrapper(dir: string, kind: CpuKind): string {
+  const env = Object.entries({ LD_PRELOAD: '/extra/cpu.so', ...CPU_KINDS[kind].env })
+  return `#!/bin/bash
+    shopt -s nullglob
+    [[ " $* " = *" --tmpfs /extra "* ]] || exec /usr/bin/bwrap "$@"
+    args=()
+    while [ "$1" != -- ]; do
+      [ "$1 $2" != '--remount-ro /extra' ] || args+=(--ro-bind ${dir}/cpu.so /extra/cpu.so)
+      args+=("$1")
+      shift
+    done
+    for file in ${dir}/forged/*; do args+=(--ro-bind "$file" "${APP_DIR}/\${file##*/}"); done
+    exec /usr/bin/bwrap "\${args[@]}" ${env.map(([name, value]) => `--setenv ${name} ${value}`).join(' ')} "$@"`
+}
+
+/** A lab's coordinator and volunteers with different CPUs, each on a host of its own. Nobody is root. */
+export class VolunteerPool {
+  readonly machines: UserMachines
+  readonly names: Volunteer[] = []
+  readonly #invitation: string
+
+  private constructor(machines: UserMachines, invitation: string) {
+    this.machines = machines
+    this.#invitation = invitation
+  }
+
+  /** @param options of `nightshift coordinator` */
+  static async start(machines: UserMachines, options = ''): Promise<VolunteerPool> {
+    machines.start(`exec nightshift coordinator ${options} >coordinator.log 2>&1`)
+    await until(async () => (await machines.run('nightshift node list')).code === 0)
+    const { invitation } = JSON.parse(await machines.output('nightshift invite --output json')) as {
+      invitation: string
+    }
+    return new VolunteerPool(machines, invitation)
+  }
+
+  async json<T>(command: string, on: Volunteer | 'laptop' = 'laptop'): Promise<T> {
+    return JSON.parse(await this.machines.output(`nightshift ${command} --output json`, { on })) as T
+  }
+
+  async workers(): Promise<readonly MachineView[]> {
+    return (await this.json<{ nodes: MachineView[] }>('node list')).nodes
+  }
+
+  /** What each volunteer holds receipts for. */
+  async earnings(): Promise<readonly number[]> {
+    const wallets = this.names.map(
+      async on => await this.json<{ coordinators: CoordinatorAccount[] }>('wallet peers', on)
+    )
+    return (await Promise.all(wallets)).map(({ coordinators }) => Number(coordinators[0]?.receipted ?? 0))
+  }
+
+  /** Files in this directory replace those of every app that the volunteer runs. */
+  forgeriesOf(name: Volunteer): string {
+    return this.machines.path('..', name, 'cpu/forged')
+  }
+
+  async add(kinds: readonly CpuKind[]): Promise<void> {
+    for (const kind of kinds) {
+      const on = `host${this.names.length + 1}` as const
+      this.names.push(on)
+      await this.machines.addMachine(on)
+      await mkdir(this.forgeriesOf(on), { recursive: true })
+      const dir = join(this.forgeriesOf(on), '..')
+      await exec('gcc', ['-shared', '-fPIC', '-o', join(dir, 'cpu.so'), join(ROOT, 'test/support/older-cpu.c')])
+      await writeFile(join(dir, 'bwrap'), bubblewrapWrapper(dir, kind), { mode: 0o755 })
+      const lscpu = `#!/bin/sh\n/usr/bin/lscpu "$@" | sed 's/ ${CPU_KINDS[kind].hiddenFlags}[^ ]*//g'`
+      await writeFile(join(dir, 'lscpu'), lscpu, { mode: 0o755 })
+      // the default profile would pause under the load of the others
+      await this.machines.output(
+        `nightshift config set profile always
+        PATH=${dir}:$PATH nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
+        { on }
+      )
+    }
+    await until(
+      async () => (await this.workers()).filter(it => it.platforms.includes('docker')).length === this.names.length
+    )
+  }
+
+  /** Copies an app of this repository to the lab. Its image is built here, since the lab reaches no registry. */
+  async install(path: string): Promise<void> {
+    const [dir, name] = [join(ROOT, path), basename(path)]
+    const archive = this.machines.path(`${name}.tar`)
+    const env = { ...process.env, NIGHTSHIFT_TRUSTED_FOLDERS: dir }
+    await exec(process.execPath, [mainOf(ROOT), 'image', 'build', dir, '--out', archive], { env })
+    await chmod(archive, 0o644)
+    await cp(dir, this.machines.path('given', name), { recursive: true })
+    await this.machines.output(`cp -r given/${name} .
+      rm -f ${name}/{image.json,requirements.txt}
+      nightshift image import ${name}.tar --name localhost/${name}:1
+      rm -f ${name}.tar`)
+  }
+
+  /** Runs an installed app to its end. */
+  async run(app: string, options: string): Promise<JobView> {
+    const output = await this.machines.output(`rm -rf out
+      NIGHTSHIFT_TRUSTED_FOLDERS=$PWD/${app} nightshift job run --app ./${app} ${options} --out out --timeout 900 --output json`)
+    return await this.json(`job describe ${(JSON.parse(output) as JobView).id}`)
+  }
+}
