@@ -7,6 +7,7 @@ import type { Logger } from '../util/logger.ts'
 import { type CoordinatorAccount, coordinatorAccounts, type DayOfWork, daysOfWork } from '../worker/reports.ts'
 import type { WorkerState } from '../worker/state.ts'
 import { systemClock } from './system-services.ts'
+import { FailureStreak } from '../util/failure-streak.ts'
 
 /** Coordinator accounts and daily earnings, for the "wallet" command to read while the worker is stopped. */
 const WALLET_FILE = 'wallet.json'
@@ -63,7 +64,7 @@ export class WalletFile {
   readonly #timer: NodeJS.Timeout
   readonly #rate = new TokenBucket(WRITE_RATE_CHARS.perSecond, WRITE_RATE_CHARS.burst, performance.now())
   #written = ''
-  #isFailing = false
+  readonly #writes = new FailureStreak()
   #writing: Promise<void> = Promise.resolve()
 
   constructor(dataDir: string, state: WorkerState, log: Logger) {
@@ -94,10 +95,9 @@ export class WalletFile {
     try {
       await replaceFile(this.#file, text)
       this.#written = text
-      this.#isFailing = false
+      this.#writes.succeeded()
     } catch (err) {
-      if (!this.#isFailing) this.#log.warn({ err }, 'the file that "wallet peers" shows could not be written')
-      this.#isFailing = true
+      this.#writes.failed(() => this.#log.warn({ err }, 'the file that "wallet peers" shows could not be written'))
     }
   }
 }

@@ -1,7 +1,7 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { orUndefined } from '../util/fallible.ts'
-import { hasThreads, signalProcess } from './processes.ts'
+import { childProcesses, hasThreads, signalProcess } from './processes.ts'
 
 /** Most sandboxes exit within this time. */
 const TYPICAL_EXIT_MS = 10
@@ -30,7 +30,6 @@ function killDescendants(first: number): void {
   const found = [first]
   for (const pid of found)
     for (const thread of orUndefined(() => readdirSync(`/proc/${pid}/task`)) ?? []) {
-      const children = orUndefined(() => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g))
-      for (const child of (children ?? []).map(Number).reverse()) if (signalProcess(child, 'SIGKILL')) found.push(child)
+      for (const child of childProcesses(pid, thread).reverse()) if (signalProcess(child, 'SIGKILL')) found.push(child)
     }
 }

@@ -2,9 +2,9 @@ import { errorMessage } from '../model/errors.ts'
 import type { Executor, Task, TaskIo, TaskOutcome } from '../model/task.ts'
 import { abortable } from '../util/deadline.ts'
 import { cancelledFailure, sandboxFailure, withoutRun } from './failures.ts'
+import { type Backoff, backoff } from '../util/backoff.ts'
 
-const FIRST_RETRY_MS = 5000
-const MAX_RETRY_MS = 600_000
+const RETRY: Backoff = { firstMs: 5000, maxMs: 600_000 }
 
 interface LazyOptions extends Pick<Executor, 'platform' | 'isolation'> {
   /** Opens and self-tests the real executor. */
@@ -51,7 +51,7 @@ export class LazyExecutor implements Executor {
   async expectTask(appHash: string): Promise<void> {
     if (this.#isSuspended) return
     // onSelfTest reports a failure
-    const inner = await (this.#opening ??= this.#open(FIRST_RETRY_MS)).catch(() => undefined)
+    const inner = await (this.#opening ??= this.#open()).catch(() => undefined)
     await inner?.expectTask?.(appHash)
   }
 
@@ -70,11 +70,11 @@ export class LazyExecutor implements Executor {
   /** `signal` aborts only this wait, because other tasks share the startup. */
   async #ready(signal: AbortSignal): Promise<Executor> {
     signal.throwIfAborted()
-    this.#opening ??= this.#open(FIRST_RETRY_MS)
+    this.#opening ??= this.#open()
     return await abortable(this.#opening, signal)
   }
 
-  async #open(retryMs: number): Promise<Executor> {
+  async #open(attempt = 1): Promise<Executor> {
     const { signal } = this.#closing
     signal.throwIfAborted()
     try {
@@ -82,8 +82,9 @@ export class LazyExecutor implements Executor {
     } catch (error) {
       signal.throwIfAborted()
       this.#options.onSelfTest(errorMessage(error))
+      const retryMs = backoff(RETRY, attempt, 0.5)
       this.#retry = setTimeout(() => {
-        this.#opening = this.#open(Math.min(2 * retryMs, MAX_RETRY_MS))
+        this.#opening = this.#open(attempt + 1)
         this.#opening.catch(() => undefined)
       }, retryMs).unref()
       throw error

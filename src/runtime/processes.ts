@@ -4,6 +4,7 @@ import { setPriority } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { processExists } from '../fs/scratch-directory.ts'
+import { orUndefined } from '../util/fallible.ts'
 
 /** A process mark is the pid plus the start time, which stays unique when pids are reused. */
 export function processMark(pid: number = process.pid): string | undefined {
@@ -150,6 +151,12 @@ async function reniceAutogroup(pid: number, niceness: number): Promise<void> {
 /** Converts niceness to a CPU weight, starting from the default weight. Each step is 20 % less. */
 export function cpuWeight(niceness: number, defaultWeight: number): number {
   return Math.max(1, Math.round(defaultWeight / 1.25 ** niceness))
+}
+
+/** The children of one thread, oldest first; none if it has exited. */
+export function childProcesses(pid: number, thread: number | string = pid): number[] {
+  const listed = orUndefined(() => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8'))
+  return (listed?.match(/\d+/g) ?? []).map(Number)
 }
 
 /** Reads `/proc/<pid>/<file>`; undefined if the process has exited. */

@@ -20,6 +20,8 @@ const RECORD_BYTES = 1024
 
 /** A blob store that owns files and must be closed. */
 export interface OpenBlobStore extends DurableBlobStore {
+  /** If set, `delete` waits for it first. */
+  beforeDelete?: ((sha256: string) => Promise<void>) | undefined
   /**
    * Hard-links a large blob from the store in `dir`; either store may then delete its link. False if the blob is
    * missing or cannot be linked. The content is not verified, so that store must be trusted and owned by this user.
@@ -60,6 +62,7 @@ export async function openBlobStore(
 }
 
 class DirectoryBlobStore implements DirectoryStore {
+  beforeDelete: OpenBlobStore['beforeDelete']
   readonly #small: SmallBlobs
   readonly #large: LargeBlobs
   readonly #reserve: DiskReserve
@@ -109,6 +112,7 @@ class DirectoryBlobStore implements DirectoryStore {
 
   async delete(sha256: string): Promise<void> {
     if (!BLOB_KEY.test(sha256)) return
+    if (this.beforeDelete !== undefined) await this.beforeDelete(sha256)
     if (!(await this.#small.delete(sha256))) await this.#large.delete(sha256)
   }
 

@@ -1,4 +1,5 @@
 """No-op tasks per second of Dask distributed with two worker processes."""
+import os
 import sys
 import time
 
@@ -16,11 +17,11 @@ def main():
         with Client(cluster) as client:
             client.gather(client.map(nothing, range(500), pure=False))
             rates = []
-            for _ in range(3):
+            for _ in range(int(os.environ.get("NIGHTSHIFT_BENCH_ROUNDS", 3))):
                 start = time.perf_counter()
                 client.gather(client.map(nothing, range(tasks), pure=False))
                 rates.append(tasks / (time.perf_counter() - start))
-    print(sorted(rates)[1])
+    print(sorted(rates)[len(rates) // 2])
 
 
 if __name__ == '__main__':

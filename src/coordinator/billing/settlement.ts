@@ -72,16 +72,16 @@ export function setPay(turn: Turn, job: Job, chunk: Chunk): void {
   const vouched = Math.max(0, ...accepted.map(attempt => vouchedMs(turn.state, job, attempt)))
   for (const attempt of accepted) if (attempt.mostMs !== undefined) notePace(job, attempt)
   const [only] = accepted
-  const half = Math.min(vouched, times[Math.floor((times.length - 1) / 2)] ?? 0)
-  const mostMs =
-    MAX_MEDIAN_MULTIPLE * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : half)
+  const medianMs = Math.min(vouched, times[Math.floor((times.length - 1) / 2)] ?? 0)
+  const payCapMs =
+    MAX_MEDIAN_MULTIPLE * (accepted.length === 1 && only !== undefined ? usualMs(turn.state, job, only) : medianMs)
   const released: Transfer[] = []
   for (const attempt of accepted) {
     if (attempt.mostMs === undefined) continue
     const ran = ranMs(attempt)
     // own workers extend unlimited credit, so a cap would let a member hide nearly free long chunks among short ones
-    const isCredible = ran <= mostMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
-    const paidMs = isCredible ? ran : Math.min(ran, Math.max(mostMs, guaranteedPaidMs(turn.state, job, ran)))
+    const isCredible = ran <= payCapMs || !workerPolicy(turn.state, attempt.worker).limitsCredit
+    const paidMs = isCredible ? ran : Math.min(ran, Math.max(payCapMs, guaranteedPaidMs(turn.state, job, ran)))
     const pay = payFor(termsOf(attempt), paidMs)
     coverPay(turn, { job, chunk, attempt }, pay)
     if (pay < attempt.price) released.push(...lowerPrice(job, chunk, attempt, pay))

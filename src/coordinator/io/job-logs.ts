@@ -6,6 +6,7 @@ import { DiskReserve } from '../../fs/disk-reserve.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { RootedDir } from '../../fs/rooted-dir.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
+import { FailureStreak } from '../../util/failure-streak.ts'
 
 export interface LogLine {
   readonly chunk: number
@@ -30,7 +31,7 @@ export class JobLogs {
   readonly fresh = new JobListeners()
   #pending = new Map<string, string[]>()
   #writing: Promise<void> = Promise.resolve()
-  #isFailing = false
+  readonly #writes = new FailureStreak()
 
   /**
    * @param onError called once per series of write failures; the job continues
@@ -71,11 +72,10 @@ export class JobLogs {
     this.#writing = this.#writing
       .then(async () => {
         await this.#flush(attempt.jobId)
-        this.#isFailing = false
+        this.#writes.succeeded()
       })
       .catch((error: unknown) => {
-        if (!this.#isFailing) this.#onError(error)
-        this.#isFailing = true
+        this.#writes.failed(() => this.#onError(error))
       })
   }
 

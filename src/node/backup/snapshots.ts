@@ -40,8 +40,6 @@ export class Snapshots {
   readonly #store: Store
   readonly #blobs: OpenBlobStore
   readonly #turns = new Limiter(1)
-  /** set while a snapshot is taken */
-  #save: ((sha256: string) => Promise<void>) | undefined
 
   private constructor(dataDir: string, store: Store, blobs: OpenBlobStore) {
     this.#dataDir = dataDir
@@ -49,16 +47,10 @@ export class Snapshots {
     this.#blobs = blobs
   }
 
-  /** Removes old snapshots, and intercepts the deletions of `blobs` from now on. */
+  /** Removes old snapshots. */
   static async open(dataDir: string, store: Store, blobs: OpenBlobStore): Promise<Snapshots> {
     if (existsSync(join(dataDir, SNAPSHOTS_DIR))) await removeTree(join(dataDir, SNAPSHOTS_DIR))
-    const snapshots = new Snapshots(dataDir, store, blobs)
-    const remove = blobs.delete.bind(blobs)
-    blobs.delete = async sha256 => {
-      if (snapshots.#save !== undefined) await snapshots.#save(sha256)
-      await remove(sha256)
-    }
-    return snapshots
+    return new Snapshots(dataDir, store, blobs)
   }
 
   /** @throws NS_E_DISK, leaving nothing behind */
@@ -98,7 +90,7 @@ export class Snapshots {
       await saved
       saving.delete(sha256)
     }
-    this.#save = save
+    this.#blobs.beforeDelete = save
     try {
       await Promise.all([writeBackup(join(dir, 'state'), this.#store.range(ALL_KEYS)), this.#linkKeys(dir)])
       await this.#linkDirectories(dir)
@@ -108,7 +100,7 @@ export class Snapshots {
         if (failures.length > 0) break
       }
     } finally {
-      this.#save = undefined
+      this.#blobs.beforeDelete = undefined
       await Promise.all(saving.values())
       await target.close()
     }

@@ -4,13 +4,14 @@ import { NightshiftError } from '../../model/errors.ts'
 import type { JoinCode } from '../../network/join-code.ts'
 import { joinCoordinator, type Joined, type JoinOptions, requestJoin } from '../../network/join-protocol.ts'
 import type { Logger } from '../../util/logger.ts'
+import { backoff } from '../../util/backoff.ts'
 
 const FIRST_RETRY_MS = 500
 const MAX_RETRY_MS = 15_000
 
 /** Exponential with jitter: a coordinator rate-limits connections per address, and a pool starts all at once. */
 async function backOff(failures: number, signal: AbortSignal): Promise<void> {
-  const ms = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures) * (0.5 + Math.random() / 2)
+  const ms = backoff({ firstMs: FIRST_RETRY_MS, maxMs: MAX_RETRY_MS }, failures + 1, Math.random() / 2)
   await delay(ms, undefined, { signal })
 }
 

@@ -1,21 +1,20 @@
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
+import { childProcesses, processFile } from '../processes.ts'
 
 /** Bounds the walk when a task starts very many processes or threads. */
 const MAX_THREADS = 4096
 
-const read = async (path: string): Promise<string> => await readFile(path, 'utf8').catch(() => '')
-
 /** Resident memory of this process and its descendants, without cached files. Undefined without /proc. */
 export async function ownMemoryBytes(): Promise<number | undefined> {
   if (process.platform !== 'linux') return undefined
-  const pids = [String(process.pid)]
+  const pids = [process.pid]
   let [kibibytes, threads] = [0, 0]
   for (const pid of pids) {
-    for (const [, size] of (await read(`/proc/${pid}/status`)).matchAll(/^Rss(?:Anon|Shmem):\s+(\d+)/gm))
+    for (const [, size] of ((await processFile(pid, 'status')) ?? '').matchAll(/^Rss(?:Anon|Shmem):\s+(\d+)/gm))
       kibibytes += Number(size)
     for (const thread of await readdir(`/proc/${pid}/task`).catch(() => [])) {
       if (++threads > MAX_THREADS) return kibibytes * 1024
-      pids.push(...((await read(`/proc/${pid}/task/${thread}/children`)).match(/\d+/g) ?? []))
+      pids.push(...childProcesses(pid, thread))
     }
   }
   return kibibytes * 1024

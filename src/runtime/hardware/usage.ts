@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import type { MachineLoad } from '../../model/machine-load.ts'
 import { MIB } from '../../model/units.ts'
 import { ignoreMissing } from '../../util/fallible.ts'
+import { childProcesses } from '../processes.ts'
 
 const TICK_MS = 10
 
@@ -96,12 +97,7 @@ export function ownMs(): number {
     const stat = cgroupAccounted.has(pid) ? undefined : text(`/proc/${pid}/stat`)
     if (stat === undefined) continue
     sum += cpuMsOf(stat)
-    pending.push(
-      ...(text(`/proc/${pid}/task/${pid}/children`) ?? '')
-        .split(' ')
-        .filter(child => child !== '')
-        .map(Number)
-    )
+    pending.push(...childProcesses(pid))
   }
   return sum
 }
