@@ -1,16 +1,20 @@
-import { expect, it } from 'vitest'
-import { readBlock } from '../../../src/data/blocks/block-directory.ts'
-import { openBlockSandbox } from '../../../src/sdk/local/block-sandbox.ts'
-import { folder } from '../../support/folder.ts'
-import { TERMINAL } from '../../../src/cli/terminal.ts'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { CommandFolder, endOf, waitForStderr } from '../../support/command.ts'
 
-it('traps SIGTSTP during an app test, so that the app cannot run unsupervised', async () => {
-  const manifest = { name: 'a', version: '1.0', type: 'app', platform: 'host' }
-  const app = await readBlock(await folder({ 'manifest.json': manifest, 'app/main.sh': '' }))
-  const before = process.listenerCount('SIGTSTP')
-  const options = { allowWasm: false, timeoutS: 1, memoryMiB: 64, allowProcessIsolation: true }
-  const sandbox = await openBlockSandbox(TERMINAL, app, options)
-  const meanwhile = process.listenerCount('SIGTSTP')
-  await sandbox.close()
-  expect([meanwhile, process.listenerCount('SIGTSTP')]).toEqual([before + 1, before])
+it('refuses SIGTSTP during an app test, so that the app cannot run unsupervised', async () => {
+  const home = await CommandFolder.make()
+  onTestFinished(async () => await home.remove())
+  await mkdir(join(home.dir, 'a/app'), { recursive: true })
+  const manifest = { name: 'a', version: '1.0', platform: 'host', entrypoint: 'main.sh' }
+  await writeFile(join(home.dir, 'a/manifest.json'), JSON.stringify(manifest))
+  await writeFile(join(home.dir, 'a/app/main.sh'), 'echo app-is-running >&2; sleep 600')
+  const test = home.start(['app', 'test', 'a'])
+  const ended = endOf(test)
+  await waitForStderr(test, 'app-is-running')
+  test.kill('SIGTSTP')
+  await waitForStderr(test, 'cannot suspend')
+  test.kill('SIGINT')
+  expect((await ended).code).toBe(3)
 })

@@ -334,6 +334,10 @@ it('saves concurrent results through a symlink to another disk', async () => {
   await Promise.all(
     [...'abcdefgh'].map(async name => await saveResult(TERMINAL, client, 'tuesday', join(dir, 'disk', name)))
   )
+  await saveResult(TERMINAL, client, 'tuesday', join(dir, 'alone'))
+  for (const name of 'abcdefgh')
+    for (const file of ['total.txt', 'parts/1.txt'])
+      expect(await readFile(join(disk, name, file))).toEqual(await readFile(join(dir, 'alone', file)))
 })
 
 it.runIf(process.getuid?.() === 0)(
