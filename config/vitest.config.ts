@@ -1,11 +1,11 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
-import { durationReporter } from '../test/shares/duration-reporter.ts'
+import { progressReporter } from '../test/tiers/tiers.ts'
 import { failureReporter } from '../test/support/failure-reporter.ts'
 import { FULL, SLOW } from '../test/support/full.ts'
 
-const { NIGHTSHIFT_TEST_RECORD: record, NIGHTSHIFT_TEST_STAGE: stage } = process.env
-const recorders = FULL && record === '1' && stage !== undefined ? [durationReporter(stage)] : []
+const { NIGHTSHIFT_TEST_PROGRESS: progress, NIGHTSHIFT_TEST_STAGE: stage } = process.env
+const recorders = progress !== undefined && stage !== undefined ? [progressReporter(stage, progress)] : []
 const longerTiers = [...(FULL ? [] : ['test/**/*.full.test.ts']), ...(SLOW ? [] : ['test/**/*.slow.test.ts'])]
 
 /** Directories whose tests need no node, sandbox or system package: the quick tier. */

@@ -1,5 +1,4 @@
 import { it } from 'vitest'
-import { casesOfShare } from '../shares/shares.ts'
 import { COORDINATOR_POINTS, crashAt, WORKER_POINTS } from '../support/crash.ts'
 
 const POINTS = [
@@ -7,9 +6,6 @@ const POINTS = [
   ...WORKER_POINTS.map(point => ['worker', point] as const)
 ]
 
-it.each(casesOfShare('test/e2e/crash.full.test.ts', POINTS))(
-  'recovers from kill -9 of a %s at %s',
-  async (role, point) => {
-    await crashAt(role, point)
-  }
-)
+it.each(POINTS)('recovers from kill -9 of a %s at %s', async (role, point) => {
+  await crashAt(role, point)
+})

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest'
 import { SeededRandom } from '../simulation/random.ts'
 import { crashRig } from '../support/crash.ts'
-import { SOAK } from '../support/full.ts'
 import { Api, type StartedNode } from '../support/nodes.ts'
+import { TEST_SEED } from '../support/full.ts'
 
 describe('a storm', () => {
   const JOBS = 20
   const KILLS = 200
   it(`${KILLS} kills over ${JOBS} jobs lose nothing, pay nothing twice, and the balance is exact`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (SOAK ? Date.now() % 1_000_000 : 1))
+    const seed = TEST_SEED
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays its choices)`)
     const random = new SeededRandom(seed)
     const rig = await crashRig()

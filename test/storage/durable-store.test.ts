@@ -9,7 +9,7 @@ import { checkMirror } from '../../src/storage/mirror-files.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { DiskReserve } from '../../src/fs/disk-reserve.ts'
 import { SeededRandom } from '../simulation/random.ts'
-import { SOAK } from '../support/full.ts'
+import { SOAK, TEST_SEED } from '../support/full.ts'
 import { damage } from './damage.ts'
 
 describe('a store with a mirror', () => {
@@ -285,7 +285,7 @@ describe('a store with a mirror', () => {
 
   const MUTATIONS = SOAK ? 1000 : 8
   it(`detects or survives ${MUTATIONS} random corruptions without returning a wrong value`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (SOAK ? Date.now() % 1_000_000 : 1))
+    const seed = TEST_SEED
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const seeded = new SeededRandom(seed)
     const random = (): number => seeded.fraction()

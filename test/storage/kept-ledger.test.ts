@@ -20,7 +20,7 @@ import { archiveDirs, checkArchive, openJournalArchive, repairArchive } from '..
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { checkedValue, withChecksum } from '../../src/storage/stamps.ts'
 import { SeededRandom } from '../simulation/random.ts'
-import { SLOW, SOAK } from '../support/full.ts'
+import { SLOW, SOAK, TEST_SEED } from '../support/full.ts'
 import { namedSigner } from '../support/signer.ts'
 import { damage } from './damage.ts'
 
@@ -156,7 +156,7 @@ describe("a coordinator's persisted ledger", () => {
   }
 
   it(`survives or repairs ${MUTATIONS} random single-file corruptions`, async () => {
-    const seed = Number(process.env['NIGHTSHIFT_SEED'] ?? (SOAK ? Date.now() % 1_000_000 : 1))
+    const seed = TEST_SEED
     console.log(`seed ${seed} (NIGHTSHIFT_SEED replays it)`)
     const random = new SeededRandom(seed)
     const tally = { harmless: 0, healed: 0, repaired: 0, archive: 0 }

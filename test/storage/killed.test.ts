@@ -10,7 +10,7 @@ import { checkMirror } from '../../src/storage/mirror-files.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
-import { FULL, SLOW, SOAK } from '../support/full.ts'
+import { FULL, SLOW, TEST_SEED } from '../support/full.ts'
 
 const CRASH_SCRIPT = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
 /** Crash points tried per run. The full tier tries all. */
@@ -62,7 +62,7 @@ describe('a store whose process is killed at any step', () => {
     last: number,
     check: (base: string, end: End, step: number) => Promise<void>
   ): Promise<void> {
-    const random = new SeededRandom(SOAK ? Date.now() % 1_000_000 : 1)
+    const random = new SeededRandom(TEST_SEED)
     for (let tried = 0; tried < SAMPLE; tried++) {
       const step = SAMPLE === Infinity ? tried + 1 : 1 + Math.floor(random.fraction() * last)
       const base = join(dir, `at-${step}`)

@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { allExamples } from '../../../src/sdk/examples/catalog.ts'
-import { casesOfShare } from '../../shares/shares.ts'
 import { CommandFolder } from '../../support/command.ts'
 
 /** Needs a container platform, and takes an hour on a small machine. */
@@ -18,7 +17,7 @@ describe('every example', async () => {
     await folder.remove()
   })
 
-  it.each(casesOfShare('test/e2e/apps/examples.full.test.ts', names))(
+  it.each(names)(
     '%s produces a correct result',
     async name => {
       const { code, stdout, stderr } = await folder.run(['example', 'run', name])
