@@ -31,7 +31,20 @@ describe('a compressed layer', () => {
     await expect(read(layer, compress(layer))).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
   })
 
-  it.runIf(READS_ZSTD)('is rejected with a second zstd frame or an oversized window', async () => {
+  it.runIf(READS_ZSTD)('may have many zstd frames and skippable ones, as zstd:chunked has', async () => {
+    const layer = await tar([file('a', '0'.repeat(400_000)), file('b', [...Array(50_000).keys()].join())])
+    const cuts = [0, 0, 100, 1000, 450_000]
+    const frames = cuts.map((at, i) => {
+      const input = layer.subarray(at, cuts[i + 1])
+      return execFileSync('zstd', i % 2 === 0 ? ['--no-check'] : [`--stream-size=${input.length}`], { input })
+    })
+    const packed = Buffer.concat([...frames, Buffer.from('502a4d1803000000616263', 'hex')])
+    await read(layer, packed)
+    for (const damaged of [packed.subarray(0, -1), packed.subarray(0, -20), Buffer.concat([packed, Buffer.alloc(9)])])
+      await expect(read(layer, damaged)).rejects.toMatchObject({ code: 'NS_E_IMAGE' })
+  })
+
+  it.runIf(READS_ZSTD)('is rejected with a zstd frame that its digest omits, or an oversized window', async () => {
     const layer = await tar([file('a')])
     await read(layer, compress(layer))
     await expect(read(layer, Buffer.concat([compress(layer), compress(layer)]))).rejects.toThrow(/a layer/)
