@@ -1,9 +1,20 @@
-import { errorMessage } from '../model/errors.ts'
+import { errorMessage, NightshiftError } from '../model/errors.ts'
 
 /** Why a peer is unreachable, and how to fix it. */
 export interface DialFailure {
   readonly why: string
   readonly remedy?: string
+}
+
+/** Neither the direct route nor the proxy has led to a peer. */
+export class ProxyDialError extends NightshiftError {
+  constructor(cause: unknown) {
+    super('NS_E_UNREACHABLE', `there is no direct connection, and ${errorMessage(cause)}`, {
+      remedy:
+        cause instanceof NightshiftError ? cause.remedy : 'check that the node runs, and that HTTPS_PROXY is right',
+      cause
+    })
+  }
 }
 
 const HANDSHAKE_ERRORS = [
@@ -39,6 +50,7 @@ const BY_CODE: Readonly<Record<string, DialFailure>> = {
 export function explainDialError(error: unknown, inPrivate: boolean, seconds: number): DialFailure {
   const { code, name, errors } = error as { code?: string; name?: string; errors?: readonly unknown[] }
   if (errors?.[0] !== undefined) return explainDialError(errors[0], inPrivate, seconds)
+  if (error instanceof ProxyDialError) return { why: error.message, remedy: error.remedy }
   if (name === 'TimeoutError' || name === 'AbortError' || code === 'ETIMEDOUT') {
     return {
       why: `no answer within ${seconds} s`,

@@ -4,6 +4,7 @@ import type { OpenConnectionOptions } from '@libp2p/interface-internal'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { CONFIGURED_DIAL_PRIORITY, routeOf, ROUTES } from './libp2p/dial-queue.ts'
 import { toError } from './stream-io.ts'
+import { ProxyDialError } from './dial-errors.ts'
 
 /** How long a route is tried alone before the next one starts. */
 const HEAD_START_MS = 1000
@@ -36,7 +37,10 @@ export async function dialRoutes(
   try {
     return await Promise.any(dials)
   } catch (error) {
-    throw toError((error as AggregateError).errors.at(-1) ?? new Error('it has no address'))
+    const last: unknown = (error as AggregateError).errors.at(-1)
+    // libp2p's error for several addresses hides what the proxy has answered.
+    const ofProxy = last instanceof AggregateError ? last.errors.find(it => it instanceof ProxyDialError) : undefined
+    throw toError(ofProxy ?? last ?? new Error('it has no address'))
   } finally {
     connected.abort(new Error('another route has connected'))
   }

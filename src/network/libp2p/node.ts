@@ -35,6 +35,7 @@ import { confinePublicRelays, PublicRelays } from './public-relays.ts'
 import { RelayTransport } from './relay-transport.ts'
 import { relayServer } from './relay-server.ts'
 import type { Traffic } from './traffic.ts'
+import { fallBackToProxy } from './proxy-fallback.ts'
 
 const MAX_PEER_RECORDS = 4096
 const REJECT_DELAY_MS = 100
@@ -202,6 +203,7 @@ function boundedTcp(
 ): ReturnType<typeof tcp> {
   return components => {
     const transport = tcp({ maxConnections: local ? 4000 : 2000, backlog: local ? 1024 : 128 })(components)
+    fallBackToProxy(transport)
     const dial = transport.dial.bind(transport)
     const dialAdmitted: typeof dial = async (address, options) => {
       const peer = peerOf(address)

@@ -223,7 +223,13 @@ export class ApiClient {
       return new NightshiftError(
         'NS_E_NO_COORDINATOR',
         `${this.label} does not answer at ${contact.addresses.join(' or ')}: ${why}`,
-        { remedy: 'try again later; if its address has changed, ask for a new invitation or login code', cause }
+        {
+          remedy:
+            cause instanceof NightshiftError && cause.code === 'NS_E_UNREACHABLE'
+              ? cause.remedy
+              : 'try again later; if its address has changed, ask for a new invitation or login code',
+          cause
+        }
       )
     return new NightshiftError(
       this.#role === 'worker' ? 'NS_E_NO_WORKER' : 'NS_E_NO_COORDINATOR',
