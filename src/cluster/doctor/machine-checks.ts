@@ -14,7 +14,11 @@ import {
 import { containerGpuLimits } from '../../runtime/gpus/containers.ts'
 import { canGetCgroups } from '../../runtime/programs/systemd-scope.ts'
 import { bubblewrapFeatures } from '../../runtime/sandbox/bubblewrap.ts'
-import { NETWORK_NAMESPACE_REMEDY } from '../../runtime/sandbox/diagnosis.ts'
+import {
+  NETWORK_NAMESPACE_REMEDY,
+  appArmorConfinesBubblewrap,
+  appArmorRemedy
+} from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation, sandboxProblem } from '../../runtime/sandbox/isolation.ts'
 import { readHardware } from '../../runtime/hardware/hardware.ts'
 import { errorMessage } from '../../model/errors.ts'
@@ -28,6 +32,7 @@ import { dataRoot } from '../../util/paths.ts'
 import { formatBytes } from '../../util/format.ts'
 import { GPUS_NEED_ENGINE } from '../../worker/withheld.ts'
 import os from 'node:os'
+import { findPerl } from '../../commands/runtime/launcher.ts'
 
 /** A node fsyncs before every acknowledgement. Above this latency the disk delays results and payments. */
 const SLOW_SYNC_MS = 50
@@ -169,6 +174,12 @@ async function isolation(): Promise<Finding> {
 }
 
 async function commandViews(): Promise<Finding> {
+  if (findPerl() === undefined)
+    return warning(
+      'NO_PERL',
+      'there is no Perl, so this machine cannot run the commands of "map"',
+      'install the package "perl"'
+    )
   const snapshot = "another machine's commands get only a snapshot of their project, and this machine's programs"
   if ((await sandboxProblem()) !== undefined) return note('VIEW', `without a sandbox, ${snapshot}`)
   const { overlay, fuse } = await probeViews(existsSync(dataRoot()) ? dataRoot() : os.tmpdir())
@@ -176,10 +187,15 @@ async function commandViews(): Promise<Finding> {
     return note(
       'VIEW',
       `commands run in a copy of their directory, and ${snapshot}: ${overlay}`,
-      'use Linux 5.11 or newer with unrestricted user namespaces, and a data directory on a local disk'
+      appArmorConfinesBubblewrap()
+        ? appArmorRemedy()
+        : 'use Linux 5.11 or newer with unrestricted user namespaces, and a data directory on a local disk'
     )
   if (fuse === undefined) return ok('VIEW', "another machine's commands see that machine's file system")
-  return note('VIEW', `${snapshot}: ${fuse}`, 'as root: modprobe fuse && chmod 666 /dev/fuse')
+  const remedy = fuse.includes('/dev/fuse')
+    ? 'as root: modprobe fuse && chmod 666 /dev/fuse'
+    : 'have an administrator allow FUSE mounts in user namespaces'
+  return note('VIEW', `${snapshot}: ${fuse}`, remedy)
 }
 
 /** A container engine is needed only for egress and alternative OCI runtimes. */

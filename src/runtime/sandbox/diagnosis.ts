@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, basename } from 'node:path'
 import { PACKAGE_ROOT } from '../../util/program-files.ts'
 
 /** Why this machine has no sandbox, and how to get one. */
@@ -63,12 +63,24 @@ export function appArmorRestrictsNamespaces(root = '/'): boolean {
   return sysctl(root, 'kernel.apparmor_restrict_unprivileged_userns') === '1'
 }
 
-function appArmorRemedy(): string {
+/** The default since Ubuntu 25.04. It allows a sandbox, but no mounts inside it. */
+const STRICT_PROFILE = '/etc/apparmor.d/bwrap-userns-restrict'
+const DISABLED_PROFILES = '/etc/apparmor.d/disable'
+
+export function appArmorConfinesBubblewrap(): boolean {
+  return existsSync(STRICT_PROFILE) && !existsSync(join(DISABLED_PROFILES, basename(STRICT_PROFILE)))
+}
+
+export function appArmorRemedy(): string {
+  // Of two profiles for one program, AppArmor attaches neither.
+  const disable = appArmorConfinesBubblewrap()
+    ? `sudo apparmor_parser -R ${STRICT_PROFILE}; sudo ln -s ${STRICT_PROFILE} ${DISABLED_PROFILES}/ && `
+    : ''
   const source = `'${APPARMOR_PROFILE.replaceAll("'", `'\\''`)}'`
   const target = '/etc/apparmor.d/nightshift-bwrap'
   return (
     'install the AppArmor profile that lets bubblewrap create user namespaces: ' +
-    `"sudo install -m 644 ${source} ${target} && sudo apparmor_parser -r ${target}"`
+    `"${disable}sudo install -m 644 ${source} ${target} && sudo apparmor_parser -r ${target}"`
   )
 }
 

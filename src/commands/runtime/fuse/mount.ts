@@ -1,3 +1,4 @@
+import { text } from 'node:stream/consumers'
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import type { Duplex } from 'node:stream'
 import { cachedProgramSource } from '../../../util/program-files.ts'
@@ -6,6 +7,8 @@ import { SYSCALLS } from '../syscalls.ts'
 import { type FuseRequest, initReply, OPCODE, parseFuseRequest, replyHeader } from './messages.ts'
 
 const [MS_RDONLY, MS_NOSUID, MS_NODEV] = [1, 2, 4]
+/** Ubuntu's AppArmor rules grant user namespaces per program, and bubblewrap is the one that has a profile. */
+const NAMESPACE_ARGS = ['--unshare-user', '--uid', '0', '--gid', '0', '--cap-add', 'ALL', '--dev-bind', '/', '/']
 
 /** A FUSE mount in a user namespace of its own, which needs neither root nor `fusermount`. */
 export class FuseMount {
@@ -17,6 +20,7 @@ export class FuseMount {
   readonly #invalidations: Duplex
   readonly #closed: Promise<void>
   readonly #unconfirmed: { readonly count: number; readonly resolve: () => void }[] = []
+  #relayPid = 0
   #sentCount = 0
   #confirmedCount = 0
 
@@ -24,17 +28,19 @@ export class FuseMount {
     this.path = path
     const flags = MS_NOSUID | MS_NODEV | (isReadOnly ? MS_RDONLY : 0)
     const relay = [findPerl() ?? 'perl', '-e', 'eval $ENV{RELAY}; die $@', String(SYSCALLS.mount), path, String(flags)]
-    this.#child = spawn('unshare', ['--map-root-user', '--mount', '--propagation', 'slave', ...relay], {
+    this.#child = spawn('bwrap', [...NAMESPACE_ARGS, '--info-fd', '4', ...relay], {
       cwd: '/',
       env: { PATH: process.env['PATH'] ?? '', RELAY: cachedProgramSource('static/fuse-relay.pl').toString() },
       detached: true,
-      stdio: ['pipe', 'pipe', 'pipe', 'pipe']
+      stdio: ['pipe', 'pipe', 'pipe', 'pipe', 'pipe']
     })
     this.#invalidations = this.#child.stdio[3] as Duplex
     for (const stream of [this.#child.stdin, this.#invalidations]) stream.on('error', () => undefined)
     this.#invalidations.on('data', (bytes: Buffer) => this.#confirm(bytes.length))
     const opening = Promise.withResolvers<void>()
-    this.opened = opening.promise
+    this.opened = Promise.all([text(this.#child.stdio[4] as Duplex), opening.promise]).then(([info]) => {
+      this.#relayPid = (JSON.parse(info) as { readonly 'child-pid': number })['child-pid']
+    })
     this.#readRequests(request => {
       if (request.opcode !== OPCODE.init) return onRequest(request)
       this.reply(request.unique, initReply())
@@ -56,7 +62,7 @@ export class FuseMount {
 
   /** The start of a command line that runs in the mount's namespace. */
   get enter(): readonly string[] {
-    return ['nsenter', '--user', '--mount', '--preserve-credentials', '--target', String(this.#child.pid)]
+    return ['nsenter', '--user', '--mount', '--preserve-credentials', '--target', String(this.#relayPid)]
   }
 
   /** @param result a body, or an errno */
