@@ -58,6 +58,7 @@ type Weekday = (typeof WEEKDAYS)[number]
 
 const closed = { additionalProperties: false }
 const Percent = Type.Number({ minimum: 1, maximum: 100 })
+const Megabits = Type.Union([Type.Number({ minimum: 1, maximum: 1_000_000 }), Type.Null()])
 const Caps = Type.Object({ cpu: Percent, memory: Percent }, closed)
 const Patterns = Type.Array(Type.String({ minLength: 1, maxLength: 200 }), { maxItems: 1000 })
 const Lists = Type.Object({ allow: Patterns, deny: Patterns }, closed)
@@ -119,6 +120,8 @@ const fields = {
   /** pause while other programs take more than this, percent of all cores; null: never */
   pauseAbove: Type.Union([Percent, Type.Null()]),
   onBattery: Type.Union([Type.Literal('pause'), Type.Literal('run')]),
+  /** keep the machine from suspending while it has work and mains power */
+  keepAwake: Type.Boolean(),
   /** when to work; null: always. Days without an entry have no hours. `timeZone`: IANA name, or `local` */
   schedule: Type.Union([
     Type.Null(),
@@ -152,6 +155,9 @@ const fields = {
       closed
     )
   ]),
+  /** caps for the transfer of inputs, apps, images and results, megabits per second; null: none */
+  downloadMbit: Megabits,
+  uploadMbit: Megabits,
   /** disk quota for content, images and results; no task fits in less than the minimum */
   diskGib: Type.Number({ minimum: 0.1, maximum: 1_000_000 }),
   /** GPUs are lent never, while the machine is idle, or always */
@@ -211,8 +217,11 @@ const DESKTOP: OwnerRules = {
   inUseAbove: 25,
   pauseAbove: 75,
   onBattery: 'pause',
+  keepAwake: true,
   schedule: null,
   traffic: null,
+  downloadMbit: null,
+  uploadMbit: null,
   diskGib: 10,
   gpu: 'idle',
   nice: 10,

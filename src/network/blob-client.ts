@@ -17,6 +17,8 @@ import { hasExcessWindow, type Incoming, incoming, applyReadAheadShare, ReadAhea
 import { PeerFault } from './peer-faults.ts'
 import { scalePeerTimeout } from './peer-timeouts.ts'
 import { framed, toError } from './stream-io.ts'
+import { DOWNLOADS } from '../util/limits/bandwidth.ts'
+import { Limiter } from '../util/limits/limiter.ts'
 
 const EMPTY = new Uint8Array(0)
 /** Pieces are stored in parts of this size, so that a peer stalling mid-piece cannot pin megabytes per stream. */
@@ -26,6 +28,8 @@ const PART_BYTES = 128 * 1024
 export class BlobClient {
   readonly #streams: BlobStreamPool
   readonly #shares = new ReadAheadShares()
+  /** Under a bandwidth cap, more fetches at a time would each be slow enough to time out. */
+  readonly #cappedFetches = new Limiter(2)
   readonly #stop = new AbortController()
 
   constructor(node: Libp2p) {
@@ -45,6 +49,12 @@ export class BlobClient {
       )
     }
     if (await into.has(ref.sha256)) return
+    if (!DOWNLOADS.isSet) return await this.#transfer(peer, ref, into, signal)
+    const release = await this.#cappedFetches.acquire({ scope: peer, signal })
+    await this.#transfer(peer, ref, into, signal).finally(release)
+  }
+
+  async #transfer(peer: string, ref: BlobRef, into: Pick<BlobStore, 'put'>, signal: AbortSignal): Promise<void> {
     const watchdog = new Watchdog(
       BLOB_STALL_TIMEOUT_MS,
       () => unreachable(peer, `no data received for ${BLOB_STALL_TIMEOUT_MS / 1000} s`),
@@ -72,10 +82,13 @@ export class BlobClient {
   }
 
   async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
-    const { taken, length } = await this.#firstPiece(peer, ref, watchdog)
+    // A cap delays the requests. Delaying the reads would let the peer send all pieces in flight at full speed.
+    const inFlight = DOWNLOADS.isSet ? 1 : LIMITS.blobPiecesInFlight
+    if (DOWNLOADS.isSet) await awaitBandwidth(ref, 0, watchdog)
+    const { taken, length } = await this.#firstPiece(peer, ref, inFlight, watchdog)
     let finished = false
     try {
-      for await (const part of pieces(taken, peer, ref, length, watchdog)) {
+      for await (const part of pieces(taken, peer, ref, { firstLength: length, inFlight }, watchdog)) {
         applyReadAheadShare(taken)
         yield part
       }
@@ -91,13 +104,18 @@ export class BlobClient {
    * Acquires a stream and its read-ahead share, requests the first pieces and waits for the first reply. Retries on
    * another stream if a pooled one is stale.
    */
-  async #firstPiece(peer: string, ref: BlobRef, watchdog: Watchdog): Promise<{ taken: BlobStream; length: number }> {
+  async #firstPiece(
+    peer: string,
+    ref: BlobRef,
+    inFlight: number,
+    watchdog: Watchdog
+  ): Promise<{ taken: BlobStream; length: number }> {
     for (;;) {
       const taken = await this.#streams.take(peer, watchdog.signal)
       this.#shares.begin(taken)
       try {
         if (hasExcessWindow(taken)) throw new Error('the receive window exceeds the read-ahead share')
-        for (let piece = 0; piece < LIMITS.blobPiecesInFlight; piece++) requestPiece(taken, ref, piece)
+        for (let piece = 0; piece < inFlight; piece++) requestPiece(taken, ref, piece)
         return { taken, length: await readPieceLength(taken, peer, ref, 0, watchdog) }
       } catch (error) {
         const why = toError(error)
@@ -115,13 +133,14 @@ async function* pieces(
   taken: BlobStream,
   peer: string,
   ref: BlobRef,
-  firstLength: number,
+  { firstLength, inFlight }: { readonly firstLength: number; readonly inFlight: number },
   watchdog: Watchdog
 ): AsyncGenerator<Uint8Array> {
   const count = Math.ceil(ref.size / LIMITS.blobPieceBytes)
   try {
     for (let piece = 0; piece < count; piece++) {
-      if (piece > 0) requestPiece(taken, ref, piece + LIMITS.blobPiecesInFlight - 1)
+      if (piece > 0 && DOWNLOADS.isSet) await awaitBandwidth(ref, piece + inFlight - 1, watchdog)
+      if (piece > 0) requestPiece(taken, ref, piece + inFlight - 1)
       const length = piece === 0 ? firstLength : await readPieceLength(taken, peer, ref, piece, watchdog)
       for (let left = length; left > 0; left -= PART_BYTES) {
         const part = Buffer.allocUnsafeSlow(Math.min(left, PART_BYTES))
@@ -132,6 +151,11 @@ async function* pieces(
   } catch (error) {
     throw fetchError(peer, toError(error))
   }
+}
+
+async function awaitBandwidth({ size }: BlobRef, piece: number, { signal, progress }: Watchdog): Promise<void> {
+  const bytes = Math.min(LIMITS.blobPieceBytes, size - piece * LIMITS.blobPieceBytes)
+  if (bytes > 0) await DOWNLOADS.take(bytes, signal, progress)
 }
 
 /** Ignores backpressure: while we waited, a peer that never reads could make us buffer megabytes. */

@@ -46,6 +46,7 @@ import { systemClock, systemRandom } from './system-services.ts'
 import { commandJobSource } from '../commands/service/job-source.ts'
 import type { NodeService } from './node-service.ts'
 import { RESERVE_BYTES } from '../fs/disk-reserve.ts'
+import { KeepAwake } from './keep-awake.ts'
 
 const TICK_MS = 250
 const DISK_POLL_MS = 2000
@@ -308,6 +309,10 @@ async function openServices(
   const { dataDir } = options
   later.commands.resolve(CommandService.open(io, dataDir, later.transport().dialCommands))
   const commands = opened.add('commands', await later.commands.promise)
+  const hasWork = (): boolean =>
+    [...io.state.openJobs].some(({ record }) => record.pausedAt === undefined) ||
+    commands.jobMachines().some(({ isBusy }) => isBusy)
+  opened.add('sleep inhibitor', new KeepAwake('The coordinator runs jobs', hasWork))
   const access = new CoordinatorAccess(io, peer => commands.history.workOf(peer))
   const service = await openService(serviceOptions, parts, access, commandJobSource(commands))
   opened.add('webhooks', service.webhooks)

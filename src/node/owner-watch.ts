@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { DAY_MS } from '../model/units.ts'
 import { untrustedDirs } from '../runtime/containers/directories.ts'
-import { inputWatch, isOnBattery } from '../runtime/hardware/owner-activity.ts'
+import { inputWatch } from '../runtime/hardware/owner-activity.ts'
 import { CpuLoad, dirSize } from '../runtime/hardware/usage.ts'
 import { errorMessage, NightshiftError } from '../model/errors.ts'
 import type { OwnerProfile, OwnerRules, OwnerSettings } from '../model/owner-rules.ts'
@@ -17,6 +17,8 @@ import { rulesOf } from '../worker/owner/settings.ts'
 import type { OwnerUpdate } from '../worker/state.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { readStateFile } from '../fs/read-file.ts'
+import { isOnBattery } from '../runtime/hardware/power.ts'
+import { DOWNLOADS, UPLOADS } from '../util/limits/bandwidth.ts'
 
 /** In the worker's data directory. */
 const OWNER_FILE = 'owner.json'
@@ -191,6 +193,8 @@ export class OwnerWatch {
   #publishRules(rules: OwnerRules): void {
     this.#days = rules.traffic?.days ?? 1
     this.#quotaBytes = rules.diskGib * 1024 ** 3
+    DOWNLOADS.set(rules.downloadMbit)
+    UPLOADS.set(rules.uploadMbit)
     this.#watched.post({ rules })
   }
 

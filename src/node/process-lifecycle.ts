@@ -114,6 +114,11 @@ export function followParent({ exitWithParent }: { readonly exitWithParent?: boo
   if ('unref' in process.stdin) process.stdin.unref()
 }
 
+/** Whether a command such as `up` has started this node, to leave it running. */
+export function isBackgroundNode({ exitWithParent }: { readonly exitWithParent?: boolean }): boolean {
+  return process.send !== undefined && exitWithParent !== true
+}
+
 /** Resolves at the parent's first message. Exits if the parent goes away before that. */
 export async function waitForParent(): Promise<void> {
   if (!process.connected) exitNow()

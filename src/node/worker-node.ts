@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises'
 import { isNew } from '../worker/billing/accounts.ts'
 import { checkpointGraceMs } from '../model/checkpoint.ts'
 import { coordinatorName } from '../model/invitation.ts'
@@ -17,7 +18,7 @@ import { Admission } from '../worker/owner/admission.ts'
 import { hasNoTrafficLeft } from '../worker/owner/allowance.ts'
 import { imageDenied, runShareOf } from '../worker/owner/restrictions.ts'
 import { coordinatorAccounts, daysOfWork, workerStatus } from '../worker/reports.ts'
-import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn } from '../worker/state.ts'
+import { type LoadWorkerExtension, type WorkerEvent, WorkerTurn, type TaskResult } from '../worker/state.ts'
 import { TaskRunner } from '../worker/task-runner.ts'
 import { finishWorkerTurn, handleWorkerEvent } from '../worker/worker.ts'
 import { CommandWorker } from '../commands/worker/command-worker.ts'
@@ -38,6 +39,10 @@ import { handOver } from './worker-handover.ts'
 import { DRAIN_MS, type WorkerOptions } from './worker-options.ts'
 import { WorkerPlatforms } from './worker-platforms.ts'
 import { startWorkerWatches, type WorkerLoop } from './worker-watches.ts'
+import { KeepAwake } from './keep-awake.ts'
+
+/** At shutdown every process gets SIGTERM, and a task may get it before its worker. */
+const SIGNAL_LAG_MS = 300
 
 /**
  * Builds and starts a worker. Its components close in the reverse order.
@@ -61,6 +66,7 @@ export async function startWorker(options: WorkerOptions, extend?: LoadWorkerExt
     const loop: WorkerLoop = startLoop(data, shared, tasks)
     platforms.selfTests.onChange = () => loop.post({ kind: 'offered', offered: platforms.offered() })
     opened.add('wallet file', new WalletFile(dataDir, state, log))
+    opened.add('sleep inhibitor', keepAwake(data, shared))
     await startWorkerWatches(data, { ...shared, ...tasks, transport, loop })
     return handleOf(data, { ...shared, ...tasks, transport, loop, history })
   })
@@ -153,7 +159,18 @@ function startTasks({ options, opened, state, blobs, slots }: WorkerData, shared
     onUnused
   })
   const isNeeded = (sha256: string, size?: number): boolean => state.attempts.isReferenced(sha256, size)
-  const effectRunner = new WorkerEffectRunner({ ...common, transport, runner, beforeResult, isNeeded, post })
+  const holdResult = async (result: TaskResult): Promise<void> => {
+    if (!result.ok && (result.code === 'SANDBOX_CRASHED' || result.exitCode > 128)) await delay(SIGNAL_LAG_MS)
+    await beforeResult?.()
+  }
+  const effectRunner = new WorkerEffectRunner({
+    ...common,
+    transport,
+    runner,
+    beforeResult: holdResult,
+    isNeeded,
+    post
+  })
   opened.add('tasks', effectRunner)
   return { hook, runner, effectRunner }
 }
@@ -178,6 +195,13 @@ function startLoop(data: WorkerData, { commands }: Shared, { hook, effectRunner 
     onFatal: data.fail
   })
   return opened.add('loop', loop)
+}
+
+function keepAwake({ state }: WorkerData, { commands }: Shared): KeepAwake {
+  // Tasks that the owner's rules have suspended are no reason to stay awake.
+  const hasWork = (): boolean =>
+    !state.owner.allowance.suspended && state.attempts.unfinished.size + commands.running().length > 0
+  return new KeepAwake('The worker runs tasks', hasWork, () => state.owner.rules?.keepAwake === true)
 }
 
 function handleOf(

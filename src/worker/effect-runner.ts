@@ -15,7 +15,7 @@ import type { Admission, AdmissionLimits } from './owner/admission.ts'
 import type { Allowance } from './owner/allowance.ts'
 import { runPriceScript } from './price-script.ts'
 import type { PriceRequest } from './pricing.ts'
-import type { WorkerEvent, WorkerState, WorkerTurn } from './state.ts'
+import { type WorkerEvent, type WorkerState, type WorkerTurn, type TaskResult } from './state.ts'
 import type { TaskHook, TaskRunner } from './task-runner.ts'
 
 interface EffectServices {
@@ -28,7 +28,7 @@ interface EffectServices {
   readonly hook: TaskHook
   readonly log: Logger
   /** awaited between the end of a task and its report */
-  readonly beforeResult?: (() => Promise<void>) | undefined
+  readonly beforeResult?: (result: TaskResult) => Promise<void>
   /** whether an attempt references this blob */
   readonly isNeeded: (sha256: string, size?: number) => boolean
   readonly post: (event: WorkerEvent) => void
@@ -104,7 +104,7 @@ export class WorkerEffectRunner {
   #runTask(key: string, task: LeasedTask): void {
     const abort = new AbortController()
     const done = this.#services.runner.run(key, task, abort.signal).then(async result => {
-      if (this.#services.beforeResult !== undefined) await this.#services.beforeResult()
+      if (this.#services.beforeResult !== undefined) await this.#services.beforeResult(result)
       this.#tasks.delete(key)
       this.#services.post({ kind: 'task-done', key, result, content: this.#services.locks.lockedBy(key) })
     })

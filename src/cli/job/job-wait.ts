@@ -15,6 +15,7 @@ import { lostTimeText } from './lost-time.ts'
 import { reuseLines } from '../../model/reuse.ts'
 import { quoted } from '../../util/shell-line.ts'
 import { describeCoverage } from '../../model/coverage.ts'
+import { KeepAwake } from '../../node/keep-awake.ts'
 
 export interface WaitCommand extends CommandOptions {
   readonly out?: string
@@ -50,6 +51,11 @@ export async function waitForJob(id: string, command: WaitCommand): Promise<numb
 
 /** Waits until the job has ended and fetches its result. Only a job with a result gives exit code 0. */
 export async function waitForResult(waiting: AwaitedJob): Promise<number> {
+  const awake = new KeepAwake('Waiting for the results of a job')
+  return await followToEnd(waiting).finally(() => awake.close())
+}
+
+async function followToEnd(waiting: AwaitedJob): Promise<number> {
   const { leaving } = waiting
   try {
     await follow(waiting)

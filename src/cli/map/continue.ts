@@ -11,6 +11,7 @@ import { dataDirectory } from '../../util/paths.ts'
 import { EXIT, say } from '../output.ts'
 import { closedPipeStatus, execute, type MapSettings, watchOutput } from './execute.ts'
 import { MapJob } from './map-job.ts'
+import { enterDelegatedScope } from '../../runtime/programs/systemd-scope.ts'
 
 /**
  * `nightshift job continue`: the process of a detached job. It has no signal handlers, so that a shutdown interrupts
@@ -19,6 +20,7 @@ import { MapJob } from './map-job.ts'
 export async function continueMapJob(id: string, env: NodeJS.ProcessEnv): Promise<number> {
   const directory = new JobDirectory(id)
   if (!directory.isUnfinished || !directory.claim() || !directory.isUnfinished) return EXIT.done
+  await enterDelegatedScope()
   const output = watchOutput()
   const job = MapJob.detached(directory)
   const run = async (): Promise<number> => {

@@ -18,6 +18,7 @@ import type { MapOptions } from './options.ts'
 import { Printer } from './printing.ts'
 import { type Progress, ProgressDisplay } from './progress.ts'
 import { printSummary, type Report } from './summary.ts'
+import { KeepAwake } from '../../node/keep-awake.ts'
 
 const NOTHING_RAN: Report = {
   total: 0,
@@ -114,6 +115,7 @@ async function runPlan(
     progress[exitCode === 0 ? 'succeeded' : 'failed']++
   }
   const isLive = options.lineBuffer === true && options.output !== 'json'
+  const awake = new KeepAwake('A map is running')
   const summary = await plan
     .run(client, {
       signal: AbortSignal.any([signal, output]),
@@ -165,6 +167,7 @@ async function runPlan(
       }
     })
     .finally(() => {
+      awake.close()
       display?.close()
       joblog?.close()
     })

@@ -10,7 +10,7 @@ import { limitHeapGrowth } from '../../util/v8-flags.ts'
 import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { present } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
-import { followParent, serveUntilStopped, hardenProcess } from '../../node/process-lifecycle.ts'
+import { followParent, serveUntilStopped, hardenProcess, isBackgroundNode } from '../../node/process-lifecycle.ts'
 import { type NodeCommand, nodeOptions, reportReady, withNodeOptions, withOwnCluster } from './node-command.ts'
 import { type RemoteApiCommand, remoteApiOf, withRemoteApi } from './remote-api.ts'
 import { say } from '../output.ts'
@@ -86,7 +86,7 @@ async function runCoordinator(given: CoordinatorCommand): Promise<void> {
     : undefined
   const command = await withOwnCluster(given, dataDir)
   const remoteApi = await remoteApiOf(command)
-  if (command.containersOfOthers === true) await enterDelegatedScope()
+  if (command.containersOfOthers === true || isBackgroundNode(command)) await enterDelegatedScope()
   // Imported lazily (about a second), so that --help and usage errors are instant.
   const [serve, { savePort, findStablePort }] = await Promise.all([
     loadServer(command),

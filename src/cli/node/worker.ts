@@ -17,7 +17,13 @@ import { numberIn, repeatable, type Run, integerInRange } from '../options.ts'
 import { say } from '../output.ts'
 import { type ContainerConsent, containerConsent } from './container-consent.ts'
 import { audienceLine, withLending } from './lending-worker.ts'
-import { followParent, serveUntilStopped, waitForParent, hardenProcess } from '../../node/process-lifecycle.ts'
+import {
+  followParent,
+  serveUntilStopped,
+  waitForParent,
+  hardenProcess,
+  isBackgroundNode
+} from '../../node/process-lifecycle.ts'
 import {
   type NodeCommand,
   nodeOptions,
@@ -121,7 +127,7 @@ async function runWorker(given: WorkerCommand): Promise<void> {
     command.lentTo === undefined
       ? await containerConsent(command, dataDir)
       : { isGiven: command.containersOfOthers === true, needsCgroups: command.needsCgroups }
-  if (consent.isGiven) await enterDelegatedScope()
+  if (consent.isGiven || isBackgroundNode(command)) await enterDelegatedScope()
   const options = workerOptions({ ...command, containersOfOthers: consent.isGiven, needsCgroups: consent.needsCgroups })
   const node = await serveWorker(withLegacyFlags(options, command))
   await consent.remember?.().catch((error: unknown) => say(`the answer could not be saved: ${errorMessage(error)}`))

@@ -1,3 +1,4 @@
+import { inspect } from 'node:util'
 import { isIP } from 'node:net'
 import type { Connection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -157,7 +158,9 @@ export class HolePunching {
     } catch (error) {
       this.#library ??= 'missing'
       const why = errorMessage(error).split('\n')[0]
-      const remedy = 'install Nightshift again with its optional dependencies'
+      const remedy = /GLIBC/.test(inspect(error))
+        ? 'direct connections need a system with glibc 2.30 or later'
+        : 'install Nightshift again with its optional dependencies'
       this.#init.log.warn({ why, remedy }, 'WebRTC is not available: traffic stays on the relay')
       return undefined
     }

@@ -3,7 +3,6 @@ import { type Stats, statSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import battery from 'systeminformation/lib/battery.js'
 
 const run = promisify(execFile)
 
@@ -57,40 +56,58 @@ const IN_USE_MS = 10_000
 /** Polls the desktop, caching "in use" readings. */
 function desktopWatch(): InputIdle {
   let nextPollAt = -Infinity
+  const sessions = new DesktopSessions()
   return async now => {
     if (now < nextPollAt && nextPollAt <= now + IN_USE_MS) return 0
-    const idle = await desktopIdle(now)
+    const idle = sessions.idleMs(await describeSessions(), now)
     nextPollAt = idle === 0 ? now + IN_USE_MS : -Infinity
     return idle
   }
 }
 
-/** Idle time of the active graphical sessions. Spawns loginctl only if a session exists. */
-async function desktopIdle(now: number): Promise<number | undefined> {
+/** Spawns loginctl only if a session exists. */
+async function describeSessions(): Promise<string> {
   const sessions = (await readdir(SESSIONS).catch(() => [])).filter(id => /^\w+$/.test(id))
-  if (sessions.length === 0) return undefined
-  const text = await commandOutput('loginctl', [
-    'show-session',
-    ...sessions.slice(0, 32),
-    '-p',
-    'Type',
-    '-p',
-    'State',
-    '-p',
-    'IdleHint',
-    '-p',
-    'IdleSinceHint'
-  ])
-  const idle = (text ?? '')
-    .split('\n\n')
-    .map(session => {
-      const properties = new Map(session.split('\n').map(line => line.split('=', 2) as [string, string]))
-      if (!['x11', 'wayland', 'mir'].includes(properties.get('Type') ?? '') || properties.get('State') !== 'active')
-        return undefined
-      return properties.get('IdleHint') === 'yes' ? now - Number(properties.get('IdleSinceHint') ?? 0) / 1000 : 0
-    })
-    .filter(ms => ms !== undefined)
-  return idle.length === 0 ? undefined : Math.min(...idle)
+  if (sessions.length === 0) return ''
+  const properties = ['Id', 'Class', 'Desktop', 'Service', 'Type', 'State', 'IdleHint', 'IdleSinceHint', 'LockedHint']
+  const args = ['show-session', ...sessions.slice(0, 32), ...properties.flatMap(name => ['-p', name])]
+  return (await commandOutput('loginctl', args)) ?? ''
+}
+
+/**
+ * Derives idleness from logind's hints. GNOME reports when a session is idle. KDE reports only that it is locked, and
+ * logind keeps no time for that. A plain window manager reports neither.
+ */
+export class DesktopSessions {
+  /** for each session that was ever seen locked: since when, or undefined while it is unlocked */
+  readonly #lockedSince = new Map<string, number | undefined>()
+
+  /**
+   * The idle time of the active graphical sessions; undefined if none reports it.
+   * @param description the output of `loginctl show-session`
+   */
+  idleMs(description: string, now: number): number | undefined {
+    const idle = description
+      .split('\n\n')
+      .map(session => new Map(session.split('\n').map(line => line.split('=', 2) as [string, string])))
+      .flatMap(session => this.#idleMsOf(session, now) ?? [])
+    return idle.length === 0 ? undefined : Math.min(...idle)
+  }
+
+  #idleMsOf(session: ReadonlyMap<string, string>, now: number): number | undefined {
+    const isGraphical = ['x11', 'wayland', 'mir'].includes(session.get('Type') ?? '')
+    if (!isGraphical || session.get('State') !== 'active' || session.get('Class') === 'greeter') return undefined
+    const id = session.get('Id') ?? ''
+    const changedAt = Number(session.get('IdleSinceHint') ?? 0) / 1000
+    if (session.get('LockedHint') === 'yes') this.#lockedSince.set(id, this.#lockedSince.get(id) ?? now)
+    else if (this.#lockedSince.has(id)) this.#lockedSince.set(id, undefined)
+    if (session.get('IdleHint') === 'yes') return now - changedAt
+    if (this.#lockedSince.has(id)) return now - (this.#lockedSince.get(id) ?? now)
+    // GNOME has no time either until its first idle period.
+    return changedAt > 0 || /^(gnome|ubuntu|gdm)/i.test(session.get('Desktop') || (session.get('Service') ?? ''))
+      ? 0
+      : undefined
+  }
 }
 
 async function hidIdle(): Promise<number | undefined> {
@@ -103,20 +120,10 @@ async function hidIdle(): Promise<number | undefined> {
 const COMMAND_TIMEOUT_MS = 2000
 
 /** Undefined when the program is missing or fails. */
-async function commandOutput(program: string, args: readonly string[]): Promise<string | undefined> {
+export async function commandOutput(program: string, args: readonly string[]): Promise<string | undefined> {
   try {
     return (await run(program, [...args], { timeout: COMMAND_TIMEOUT_MS, maxBuffer: 1024 * 1024 })).stdout
   } catch {
     return undefined
-  }
-}
-
-/** False if there is no battery or the state is unknown. */
-export async function isOnBattery(): Promise<boolean> {
-  try {
-    const { hasBattery, acConnected } = await battery()
-    return hasBattery && !acConnected
-  } catch {
-    return false
   }
 }

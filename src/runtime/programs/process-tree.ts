@@ -7,8 +7,8 @@ import { freeBytes } from '../../fs/disk-reserve.ts'
 import { hasProcfs, processFile, signalProcess } from '../processes.ts'
 import type { GroupUsage } from './control-groups.ts'
 import { treeFromPs } from './ps.ts'
+import { pageBytes } from '../hardware/page-size.ts'
 
-const PAGE_BYTES = 4096
 /** Across the whole tree. */
 const MAX_OPEN_FILES = 65_536
 /** Above any task's limit. Bounds the scan, which a fork bomb would outrun. */
@@ -170,6 +170,6 @@ async function measureOne(pid: number, proc: ProcReader): Promise<{ cpuMs: numbe
   const thread = threads.at(-1) ?? pid
   const [stat, memory] = await Promise.all([proc.file(pid, 'stat'), proc.file(pid, `task/${thread}/statm`)])
   const [, resident = '0', shared = '0'] = memory?.split(' ') ?? []
-  const bytes = (Number(resident) - Number(shared)) * PAGE_BYTES
+  const bytes = (Number(resident) - Number(shared)) * pageBytes()
   return { cpuMs: stat === undefined ? 0 : cpuMsOf(stat), bytes, threads: threads.length }
 }

@@ -17,11 +17,11 @@ const POLL_MS = 10
 const NODE_LEAF = 'node'
 
 /**
- * Moves this process into a delegated scope, unless it can already create cgroups. Never throws: without a scope, tasks
- * are sampled instead.
+ * Moves this process into a delegated scope of its own. There it can create cgroups, and an OOM kill in the terminal's
+ * scope no longer ends it, or the reverse. Never throws: without a scope, tasks are sampled instead.
  */
 export async function enterDelegatedScope(): Promise<void> {
-  if (!(await mayLeaveCgroup()) || (await ControlGroups.open())?.limitsCpu === true) return
+  if (!(await mayLeaveCgroup())) return
   // Stays behind in the login session. After a logout, an empty session would end, and with it the user's systemd
   // instance and this process.
   const anchor = spawnIdleProcess()

@@ -22,7 +22,7 @@ export function whyNoNewWork({ draining, owner }: WorkerState): Reason | undefin
  * are known to get that signal, even a success may be partial output.
  */
 export function isPreempted({ config: { ephemeral }, draining }: WorkerState, hasSucceeded: boolean): boolean {
-  return ephemeral !== undefined && draining === 'stopping' && (!hasSucceeded || ephemeral.signalReachesTasks === true)
+  return draining === 'stopping' && (!hasSucceeded || ephemeral?.signalReachesTasks === true)
 }
 
 export function drainingReason(draining: NonNullable<WorkerState['draining']>): Reason {

@@ -78,6 +78,12 @@ function Limits({ rules, save }: LimitsProps) {
             checked={now.onBattery === 'run'}
             onChange={event => change({ onBattery: event.currentTarget.checked ? 'run' : 'pause' })}
           />
+          <Switch
+            mt="sm"
+            label="Stay awake while there is work"
+            checked={now.keepAwake}
+            onChange={event => change({ keepAwake: event.currentTarget.checked })}
+          />
         </Panel>
       </div>
       <div className="pair">
@@ -102,6 +108,21 @@ function Limits({ rules, save }: LimitsProps) {
                 change({ traffic: typeof value === 'number' ? { gib: value, days: now.traffic?.days ?? 30 } : null })
               }
             />
+            {(
+              [
+                ['downloadMbit', 'Download speed limit'],
+                ['uploadMbit', 'Upload speed limit']
+              ] as const
+            ).map(([setting, label]) => (
+              <NumberInput
+                key={setting}
+                label={label}
+                suffix=" Mbit/s"
+                min={1}
+                value={now[setting] ?? ''}
+                onChange={value => change({ [setting]: typeof value === 'number' ? value : null })}
+              />
+            ))}
           </Stack>
         </Panel>
         <Panel title="Coordinators and apps">
