@@ -10,7 +10,7 @@ import { addCommand, type Run, integerInRange } from './options.ts'
 import { EXIT, type Format, print, printResult, say } from './output.ts'
 import { present } from '../util/format.ts'
 import { type ServiceRole, ROLES } from '../cluster/service/unit-files.ts'
-import { platformServiceManager } from '../cluster/service/manager.ts'
+import { platformServiceManager, enableLinger, isLingering, NO_LINGER } from '../cluster/service/manager.ts'
 import {
   dataDirectoryIn,
   installedFile,
@@ -27,6 +27,7 @@ import {
 } from '../cluster/service/install.ts'
 import { serviceSpec } from '../cluster/service/spec.ts'
 import { checkStatePath } from '../fs/ownership.ts'
+import { promptYesNo } from './prompt.ts'
 
 export function define(service: Command, run: Run): void {
   service.enablePositionalOptions()
@@ -74,11 +75,21 @@ async function install(
   given: readonly string[],
   command: InstallCommand
 ): Promise<number> {
-  if (role !== undefined) return await installRole(role, given, command)
   const codes: number[] = []
-  for (const role of await configuredRoles())
-    codes.push(await installRole(role, ['--data', dataDirectory(role)], command))
+  if (role !== undefined) codes.push(await installRole(role, given, command))
+  else
+    for (const role of await configuredRoles())
+      codes.push(await installRole(role, ['--data', dataDirectory(role)], command))
+  if (command.dryRun !== true && !given.includes('--dry-run') && command.output !== 'json') await offerLinger()
   return Math.max(...codes)
+}
+
+async function offerLinger(): Promise<void> {
+  if (process.platform !== 'linux' || (await isLingering()) === true) return
+  const question = 'Keep your services running after you log out, and start them at boot?'
+  if (process.stdin.isTTY && (await promptYesNo(question)) === true)
+    await enableLinger().catch((error: unknown) => say(errorMessage(error)))
+  if ((await isLingering()) !== true) say(`${NO_LINGER.text}\n  what to do: ${NO_LINGER.remedy}`)
 }
 
 async function installRole(role: ServiceRole, given: readonly string[], command: InstallCommand): Promise<number> {
@@ -97,10 +108,7 @@ async function installRole(role: ServiceRole, given: readonly string[], command:
   const { outcome, changed } = await installService(manager, spec, () => {
     if (command.output !== 'json') say(`${file} is installed; the ${role} starts …`)
   })
-  const code = report(command, role, outcome, { file, changed })
-  if (command.output !== 'json' && process.platform === 'linux')
-    say('  it runs while you are logged in; "loginctl enable-linger" lets it run always')
-  return code
+  return report(command, role, outcome, { file, changed, linger: await isLingering() })
 }
 
 /** Prints the outcome of a start and returns the exit code. */
@@ -200,12 +208,13 @@ async function status(name: ServiceRole | undefined, command: ServiceCommand): P
   return services.every(({ installed, active }) => active || !installed) ? EXIT.done : EXIT.error
 }
 
-function statusLines({ role, text, pid, active, why, remedy }: ServiceReport): string[] {
+function statusLines({ role, text, pid, active, why, remedy, programMissing }: ServiceReport): string[] {
   if (text === undefined) return [`${role}: not installed`]
+  const isPast = active && programMissing !== true
   return present(
     `${role}: ${text}${pid === undefined ? '' : `, process ${pid}`}`,
-    why !== undefined && `  ${active === true ? 'it ended before' : 'why'}: ${why}`,
-    remedy !== undefined && active !== true && `  what to do: ${remedy}`
+    why !== undefined && `  ${isPast ? 'it ended before' : 'why'}: ${why}`,
+    remedy !== undefined && !isPast && `  what to do: ${remedy}`
   )
 }
 

@@ -21,6 +21,7 @@ import { type Run, withOutput } from './options.ts'
 import { type CommandOptions, printResult, say } from './output.ts'
 import { lifecycleHints, nextMachineLines, workerLine } from './machine-lines.ts'
 import { allowProcessIsolationOption, decideUnsandboxed, type SandboxFlags } from './sandbox-consent.ts'
+import { requireNodeBinaries } from '../cluster/missing-node.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -75,6 +76,7 @@ async function up(command: UpCommand): Promise<void> {
       remedy: 'give the option to "nightshift up" there; "nightshift join --address HOST:PORT" says where it has moved'
     })
   if (hasWorker || command.allowProcessIsolation === true) await setUnsandboxed(await decideUnsandboxed(command))
+  await requireNodeBinaries(dataDirectory('coordinator'), dataDirectory('worker'))
   say('starting …')
   if (place?.kind === 'joined') {
     await ensureLocalWorker()

@@ -71,8 +71,8 @@ export async function startNodeProcess(
     () => child.send('start', () => undefined),
     () => waiting.abort()
   )
+  const signal = deadline(START_TIMEOUT_MS, waiting.signal, ...(stop === undefined ? [] : [stop]))
   try {
-    const signal = deadline(START_TIMEOUT_MS, waiting.signal, ...(stop === undefined ? [] : [stop]))
     const [ready] = await Promise.race([
       once(child, 'message', { signal }) as Promise<[Ready]>,
       once(child, 'exit', { signal }).then(([code]) => {
@@ -88,11 +88,13 @@ export async function startNodeProcess(
   } catch (error) {
     if (child.pid !== undefined && child.kill('SIGKILL')) await once(child, 'exit')
     stop?.throwIfAborted()
-    throw new NightshiftError(
-      'NS_E_CLUSTER',
-      `a node did not come up: ${errorMessage(error)}${await logTail(logFile)}`,
-      { cause: error }
-    )
+    const isLate = signal.aborted && !waiting.signal.aborted
+    const why = isLate
+      ? `it was not ready after ${START_TIMEOUT_MS / 1000} s; the machine may be overloaded`
+      : errorMessage(error)
+    throw new NightshiftError('NS_E_CLUSTER', `a node did not come up: ${why}${await logTail(logFile)}`, {
+      cause: error
+    })
   } finally {
     waiting.abort()
   }

@@ -142,7 +142,16 @@ export class NightshiftError extends Error {
 /** Wraps any thrown value in a NightshiftError with `code`, unless it already is one. */
 export function asNightshiftError(value: unknown, code: ErrorCode = 'NS_E_INTERNAL'): NightshiftError {
   if (value instanceof NightshiftError) return value
-  return new NightshiftError(code, errorMessage(value), { cause: value })
+  const message = errorMessage(value)
+  const node = code === 'NS_E_INTERNAL' ? /^spawn (\/.*\/node) ENOENT$/.exec(message)?.[1] : undefined
+  return node === undefined ? new NightshiftError(code, message, { cause: value }) : missingNodeError(node)
+}
+
+export function missingNodeError(path: string): NightshiftError {
+  return new NightshiftError('NS_E_CLUSTER', `the Node that this node was started with is gone: ${path}`, {
+    remedy:
+      'run "nightshift down", then "nightshift up" or "nightshift lend"; for a service, "nightshift service install"'
+  })
 }
 
 /** The fields of an error in the API and in JSON output. */

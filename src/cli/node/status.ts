@@ -8,12 +8,14 @@ import type { WorkerStatus } from '../../worker/reports.ts'
 import { coordinatorOfflineText } from '../connection.ts'
 import { LiveText } from '../progress.ts'
 import { type Run, withOutput } from '../options.ts'
-import { colours, type CommandOptions, print, printResult } from '../output.ts'
+import { colours, type CommandOptions, print, printResult, say } from '../output.ts'
 import { formatBytes, formatDuration, present, reasonText, roundedAmount } from '../../util/format.ts'
 import { joinLines } from '../machine-lines.ts'
 import { containerNotice } from '../../node/worker-notices.ts'
 import { readNodes, type NodeStatus, unreachedText, machineAwayText } from '../../cluster/node-status.ts'
 import { describeRestriction } from '../../model/restriction.ts'
+import { findMissingNode } from '../../cluster/missing-node.ts'
+import { localNodeDirs } from '../../sdk/client/connect.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -28,6 +30,10 @@ async function status(command: CommandOptions & { readonly watch?: boolean }): P
   if (command.watch !== true) {
     const nodes = await readNodes(command.data)
     printResult(command.output, nodes.length === 1 ? nodes[0] : { nodes }, ...nodes.flatMap(nodeLines))
+    for (const dataDir of command.data === undefined ? localNodeDirs() : [command.data]) {
+      const missing = await findMissingNode(dataDir)
+      if (missing !== undefined) say(`${dataDir}: ${missing.message}\n  what to do: ${missing.remedy}`)
+    }
     return
   }
   await watch(command.data)

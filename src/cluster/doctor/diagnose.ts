@@ -27,6 +27,8 @@ import {
   type SeenAuction
 } from './node-checks.ts'
 import { failedSelfTest, runSelfTests } from './self-tests.ts'
+import { checkInstallation } from './service-checks.ts'
+import { checkSleep } from './sleep-checks.ts'
 
 /** Findings about the machine, or about the node of one data directory. */
 export interface DoctorReport {
@@ -42,8 +44,13 @@ export async function diagnose(options: {
   const dirs = options.data === undefined ? usedDirectories() : [options.data]
   const selfTests = options.selfTests === false ? [] : [runSelfTests()]
   return await Promise.all([
-    findingsOf(checkMachine(), ...selfTests).then(findings => ({ findings })),
-    ...dirs.map(async dataDir => ({ dataDir, findings: await findingsOf(checkNode(dataDir)) }))
+    findingsOf(checkMachine(), checkSleep(options.data ?? dataDirectory('worker')), ...selfTests).then(findings => ({
+      findings
+    })),
+    ...dirs.map(async dataDir => ({
+      dataDir,
+      findings: await findingsOf(checkNode(dataDir), checkInstallation(dataDir))
+    }))
   ])
 }
 

@@ -12,6 +12,7 @@ import { machineAwayText, type CoordinatorStatus, unreachedText } from '../node-
 import { formatDuration, formatTime, present, reasonText } from '../../util/format.ts'
 import { broken, type Finding, note, ok, warning } from './machine-checks.ts'
 import { describeRestriction } from '../../model/restriction.ts'
+import { isNewer, versionOfAgent } from '../../model/versions.ts'
 
 /** The fields of `GET /v1/computing/reachability` used here. */
 export interface DialResult extends Pick<Reachability, 'dialable'> {
@@ -107,7 +108,7 @@ export function checkVersions(
       warning('VERSION_OLD', `the node runs version ${running}, and ${installed} is installed`, 'start it again')
     )
   const versions = peers.flatMap(({ peer, agent }) => {
-    const version = /^nightshift\/(\d+\.\d+\.\d+[\w.+-]{0,40})$/.exec(agent)?.[1]
+    const version = versionOfAgent(agent)
     return version === undefined ? [] : [{ peer, version }]
   })
   const newer = versions.filter(({ version }) => isNewer(version, running))
@@ -121,15 +122,19 @@ export function checkVersions(
         'update Nightshift when it suits you'
       )
     )
-  if (findings.length > 0) return findings
+  const older = versions.filter(({ version }) => isNewer(running, version))
+  if (older[0] !== undefined)
+    findings.push(
+      note(
+        'PEERS_OLDER',
+        `${older.length} of ${versions.length} peers run an older version, e.g. ` +
+          `${shortPeer(older[0].peer)} ${older[0].version}; this node runs ${running}`,
+        'ask their owners to update; on a coordinator, "nightshift node list" shows which'
+      )
+    )
+  if (findings.some(({ code }) => code !== 'PEERS_OLDER')) return findings
   const compared = versions.length === 0 ? '' : `, as new as that of ${counted(versions.length, 'peer')}`
-  return [ok('VERSION', `version ${running}${compared}`)]
-}
-
-function isNewer(one: string, other: string): boolean {
-  const [a = [], b = []] = [one, other].map(version => version.split(/[.-]/).slice(0, 3).map(Number))
-  for (const [i, part] of a.entries()) if (part !== b[i]) return part > (b[i] ?? 0)
-  return false
+  return [ok('VERSION', `version ${running}${compared}`), ...findings]
 }
 
 export function checkCoordinator({ condition, workers, away }: CoordinatorStatus): readonly Finding[] {

@@ -16,7 +16,8 @@ import {
   findConflictingNode,
   type StartOutcome,
   startService,
-  lastServiceFailure
+  lastServiceFailure,
+  findMissingProgram
 } from './service-node.ts'
 
 /** @throws NS_E_USAGE when it is not installed */
@@ -36,6 +37,8 @@ export interface ServiceReport extends Partial<ServiceState> {
   readonly installed: boolean
   readonly active: boolean
   readonly file?: string
+  /** its Node or Nightshift was removed */
+  readonly programMissing?: true | undefined
   readonly why?: string | undefined
   readonly remedy?: string | undefined
 }
@@ -52,10 +55,20 @@ export async function serviceReports(roles: readonly ServiceRole[]): Promise<Ser
     await manager.check()
     const state = await manager.state(role)
     const held = await findConflictingNode(role, dataDirectoryIn(manager.command(text), role), state)
-    const problem = held ?? (state.failed || state.restarts > 0 ? await lastServiceFailure(manager, role) : undefined)
+    const missing = await findMissingProgram(manager, role)
+    const problem =
+      missing ?? held ?? (state.failed || state.restarts > 0 ? await lastServiceFailure(manager, role) : undefined)
     const stopped = { why: 'it was stopped', remedy: `"nightshift service start ${role}"` }
     const { why, remedy } = problem ?? (state.active ? {} : stopped)
-    services.push({ role, installed: true, file: manager.file(role), ...state, why, remedy })
+    services.push({
+      role,
+      installed: true,
+      file: manager.file(role),
+      ...state,
+      why,
+      remedy,
+      programMissing: missing && true
+    })
   }
   return services
 }

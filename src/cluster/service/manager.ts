@@ -184,3 +184,21 @@ export async function systemdVersion(): Promise<number> {
   const text = await programOutput('systemctl', '--version').catch(() => '')
   return Number(/^systemd (\d+)/.exec(text)?.[1] ?? 0)
 }
+
+/** Whether this user's services run without a login. Undefined where there is no logind to ask. */
+export async function isLingering(): Promise<boolean | undefined> {
+  const args = ['show-user', String(process.getuid?.()), '--property=Linger', '--value']
+  return await programOutput('loginctl', ...args).then(
+    text => text.trim() === 'yes',
+    () => undefined
+  )
+}
+
+export async function enableLinger(): Promise<void> {
+  await programOutput('loginctl', '--no-ask-password', 'enable-linger')
+}
+
+export const NO_LINGER = {
+  text: 'the service stops when you log out, and does not start at boot',
+  remedy: 'run "loginctl enable-linger"; if that is refused, "sudo loginctl enable-linger $USER"'
+} as const

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -8,6 +9,7 @@ import { dataDirectory } from '../../util/paths.ts'
 import { removeFile } from '../../fs/remove-tree.ts'
 import { platformServiceManager, programOutput, type ServiceManager, type ServiceState } from './manager.ts'
 import { type ServiceRole, ROLES } from './unit-files.ts'
+import { quoted } from '../../util/shell-line.ts'
 
 /** Why a service is not running. */
 interface ServiceFailure {
@@ -64,14 +66,35 @@ export async function findConflictingNode(
   }
 }
 
+/** The command that writes an installed service again, with the same options. */
+export function reinstallCommand(command: readonly string[]): string {
+  return ['nightshift', 'service', 'install', ...command.slice(2)].map(quoted).join(' ')
+}
+
+/** Detects a service whose Node or Nightshift was removed, as by `nvm uninstall`. */
+export async function findMissingProgram(
+  manager: ServiceManager,
+  role: ServiceRole
+): Promise<ServiceFailure | undefined> {
+  const command = manager.command((await installedFile(manager, role)) ?? '')
+  const missing = command.slice(0, 2).find(path => !existsSync(path))
+  if (missing === undefined) return undefined
+  return {
+    kind: 'trouble',
+    why: `the ${missing === command[0] ? 'Node' : 'Nightshift'} of this service is gone: ${missing}`,
+    remedy: `install the service again: ${reinstallCommand(command)}`
+  }
+}
+
 /** Startup timeout. The first start also prepares the sandboxes. */
 const START_TIMEOUT_MS = 60_000
 const POLL_MS = 250
 
 /** Starts a service, and waits until its node answers or has failed. */
 export async function startService(manager: ServiceManager, role: ServiceRole, dataDir: string): Promise<StartOutcome> {
-  const held = await findConflictingNode(role, dataDir, await manager.state(role))
-  if (held !== undefined) return held
+  const problem =
+    (await findMissingProgram(manager, role)) ?? (await findConflictingNode(role, dataDir, await manager.state(role)))
+  if (problem !== undefined) return problem
   await manager.restart(role)
   const before = await manager.state(role)
   for (const end = Date.now() + START_TIMEOUT_MS; Date.now() < end; await delay(POLL_MS)) {

@@ -4,12 +4,13 @@ import { delimiter, join, resolve } from 'node:path'
 import { appArmorRestrictsNamespaces } from '../../runtime/sandbox/diagnosis.ts'
 import { detectIsolation } from '../../runtime/sandbox/isolation.ts'
 import { DRAIN_SECONDS } from '../../node/worker-options.ts'
-import {} from '../../fs/private-directory.ts'
 import { dataDirectory, directoryEnv, homeSharing } from '../../util/paths.ts'
 import { builtProgram } from '../../util/program-files.ts'
 import type { ServiceRole, ServiceSpec } from './unit-files.ts'
 import { systemdVersion } from './manager.ts'
 import { TEAM_FOLDERS } from '../../fs/ownership.ts'
+import { readOwnCluster } from '../../node/own-cluster.ts'
+import { dataDirectoryIn } from './service-node.ts'
 
 /** On top of its drain, a node needs a few seconds to close its files. */
 const STOP_MARGIN_SECONDS = 22
@@ -22,6 +23,7 @@ const INHERITED_VARIABLES = [
   'VIRTUAL_ENV',
   'CONDA_PREFIX',
   'JAVA_HOME',
+  'DOCKER_CONFIG',
   'NODE_EXTRA_CA_CERTS',
   'NIGHTSHIFT_COMPAT',
   ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].flatMap(name => [name, name.toLowerCase()]),
@@ -52,10 +54,17 @@ export async function serviceSpec(
     host: homeSharing() === 'none' ? undefined : hostname(),
     memoryMax,
     stopSeconds: Math.ceil(DRAIN_SECONDS) + STOP_MARGIN_SECONDS,
+    onlyLends: await onlyLends(role, args),
     namespaces: (await detectIsolation()) === 'namespaces' && !appArmorRestrictsNamespaces(),
     setuidBwrap: await isSetuid('bwrap'),
     systemd: await systemdVersion()
   }
+}
+
+/** Whether a node with these arguments starts none of its owner's commands. A coordinator continues detached jobs. */
+export async function onlyLends(role: ServiceRole, args: readonly string[]): Promise<boolean> {
+  if (role === 'coordinator' || args.some(arg => /^--own(=|$)/.test(arg))) return false
+  return (await readOwnCluster(dataDirectoryIn(args, role))) === undefined
 }
 
 const PATH_OPTIONS = ['--data', '--config', '--network-key', '--tls-cert', '--tls-key']

@@ -14,6 +14,8 @@ export interface ServiceSpec {
   readonly stopSeconds: number
   /** the only machine that may start it, where several read the same home directory */
   readonly host?: string
+  /** the node starts none of its owner's commands, which would inherit the unit's restrictions */
+  readonly onlyLends: boolean
   /** systemd may put the node into a user namespace, and bubblewrap still works there */
   readonly namespaces: boolean
   /** bubblewrap is installed set-uid, so the service must be allowed new privileges */
@@ -36,9 +38,8 @@ export function systemdUnit({
   host,
   memoryMax,
   stopSeconds,
-  namespaces,
-  setuidBwrap,
-  systemd
+  systemd,
+  ...sandboxing
 }: ServiceSpec): string {
   const worker = role === 'worker'
   return sections({
@@ -63,25 +64,42 @@ export function systemdUnit({
       // An OOM-killed app must not stop the node.
       'OOMPolicy=continue',
       `MemoryMax=${memoryMax}`,
-      'TasksMax=8192',
-      'LimitNOFILE=65536',
-      // Too small for a core dump. With 0, the node could not set its apps' limit to `CORE_LIMIT_BYTES`.
-      'LimitCORE=1',
       ...(worker
         ? ['Nice=10', 'CPUWeight=20', 'IOSchedulingClass=best-effort', 'IOSchedulingPriority=7', 'OOMScoreAdjust=300']
         : ['IOSchedulingClass=best-effort', 'IOSchedulingPriority=4']),
       'UMask=0077',
-      // No RestrictSUIDSGID: it blocks openat2, which bubblewrap 0.12 needs.
-      ...(setuidBwrap
-        ? []
-        : ['NoNewPrivileges=yes', 'LockPersonality=yes', 'RestrictRealtime=yes', 'SystemCallArchitectures=native']),
-      ...(namespaces && !setuidBwrap ? ['ProtectSystem=full'] : []),
+      ...restrictions(sandboxing),
       'StandardOutput=journal',
       'StandardError=journal',
       `SyslogIdentifier=nightshift-${role}`
     ],
     Install: ['WantedBy=default.target']
   })
+}
+
+function restrictions({
+  onlyLends,
+  namespaces,
+  setuidBwrap
+}: Pick<ServiceSpec, 'onlyLends' | 'namespaces' | 'setuidBwrap'>): readonly string[] {
+  // The hard limits of a login session. systemd lowers them to what it may grant.
+  if (!onlyLends) return ['TasksMax=infinity', 'LimitNOFILE=524288', 'LimitCORE=1:infinity']
+  return [
+    'TasksMax=8192',
+    'LimitNOFILE=65536',
+    // Too small for a core dump. With 0, the node could not set its apps' limit to `CORE_LIMIT_BYTES`.
+    'LimitCORE=1',
+    // No RestrictSUIDSGID: it blocks openat2, which bubblewrap 0.12 needs.
+    ...(setuidBwrap
+      ? []
+      : ['NoNewPrivileges=yes', 'LockPersonality=yes', 'RestrictRealtime=yes', 'SystemCallArchitectures=native']),
+    ...(namespaces && !setuidBwrap ? ['ProtectSystem=full'] : [])
+  ]
+}
+
+/** Whether a unit has the restrictions of a node that only lends. */
+export function isHardenedUnit(text: string): boolean {
+  return /^NoNewPrivileges=yes$/m.test(text)
 }
 
 function sections(all: Readonly<Record<string, readonly string[]>>): string {

@@ -107,7 +107,8 @@ it('compares the running version with the installed one and with peers', () => {
     )
   ).toMatchObject([
     { code: 'VERSION_OLD', severity: 'warning' },
-    { code: 'PEERS_NEWER', text: expect.stringContaining('1 of 2 peers') }
+    { code: 'PEERS_NEWER', text: expect.stringContaining('1 of 2 peers run a newer version') },
+    { code: 'PEERS_OLDER', text: expect.stringContaining('0.0.9') }
   ])
 })
 

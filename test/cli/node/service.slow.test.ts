@@ -25,6 +25,7 @@ const SPEC: ServiceSpec = {
   env: { NIGHTSHIFT_DATA: '/opt/a & b' },
   memoryMax: '90%',
   stopSeconds: 55,
+  onlyLends: true,
   namespaces: true,
   setuidBwrap: false,
   systemd: 252
@@ -159,6 +160,16 @@ describe.skipIf(process.platform !== 'linux')('nightshift service', () => {
     expect(stdout).not.toContain('hunter2')
   })
 
+  it("hardens only a service that runs none of its owner's commands", async () => {
+    const unit = async (files: Record<string, string>, ...args: string[]) =>
+      (await nightshift({ NIGHTSHIFT_DATA: await folder(files) }, 'install', '--dry-run', ...args)).stdout
+    expect(await unit({}, 'worker')).toContain('NoNewPrivileges=yes')
+    for (const own of [await unit({ 'worker/own-cluster.json': '{}' }), await unit({}, 'coordinator')]) {
+      expect(own).toContain('ExecStart')
+      expect(own).not.toMatch(/NoNewPrivileges|ProtectSystem|LockPersonality|RestrictRealtime|SystemCallArch/)
+    }
+  })
+
   it('defaults to the roles set up by "up" or "join", and fails if there are none', async () => {
     const dir = await folder({ 'worker/own-cluster.json': '{}' })
     const { stdout } = await nightshift({ NIGHTSHIFT_DATA: dir }, 'install', '--dry-run')
@@ -258,6 +269,14 @@ exit 0
     const { dir, env } = await fakeSystemd('activating auto-restart 0 3', log)
     await mkdir(join(dir, 'systemd/user'), { recursive: true })
     await writeFile(join(dir, 'systemd/user/nightshift-worker.service'), systemdUnit(SPEC))
+    for (const command of ['status', 'start'])
+      expect((await nightshift(env, command, 'worker')).stdout).toMatch(
+        /gone: \/opt.*\n.*service install worker --operator/
+      )
+    await writeFile(
+      join(dir, 'systemd/user/nightshift-worker.service'),
+      systemdUnit({ ...SPEC, command: [process.execPath, MAIN, 'worker'] })
+    )
     const why = /NS_E_DISK: the disk is full\n {2}what to do: free some space/
     expect(await nightshift(env, 'status')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
     expect(await nightshift(env, 'start', 'worker')).toMatchObject({ code: 1, stdout: expect.stringMatching(why) })
