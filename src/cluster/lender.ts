@@ -38,8 +38,9 @@ export async function requireFreeWorker(): Promise<void> {
 /**
  * Stores whom this machine lends to, and restarts its worker with that. With nobody left, the worker ends for good.
  * @param options.start whether to start a worker that is not running; default true
+ * @param options.freesDisk whether to delete the cached images while the worker is stopped
  */
-export async function applyLending(lending: Lending, { start = true } = {}): Promise<void> {
+export async function applyLending(lending: Lending, { start = true, freesDisk = false } = {}): Promise<void> {
   const dataDir = dataDirectory('worker')
   const isLending = (await runningWorkerStatus())?.lentTo !== undefined
   const manager = await managerOf('worker', dataDir)
@@ -47,11 +48,14 @@ export async function applyLending(lending: Lending, { start = true } = {}): Pro
     // The service goes first: without the file it would start a worker that accepts any coordinator.
     if (manager !== undefined && (await readOwnCluster(dataDir)) === undefined) await removeService(manager, 'worker')
     if (isLending) await stopBackgroundNode('worker', dataDir)
+    if (freesDisk) await freeDisk(dataDir)
     return await forgetLending(dataDir)
   }
   await ensurePrivateDirectory(dataDir)
   if (isLending && JSON.stringify(await readLending(dataDir)) === JSON.stringify(lending)) return
   if (isLending && manager === undefined) await stopBackgroundNode('worker', dataDir)
+  if (isLending && freesDisk) await manager?.stop('worker')
+  if (freesDisk) await freeDisk(dataDir)
   await writeLending(dataDir, lending)
   if (!isLending && !start) return
   if (manager === undefined) {
@@ -60,6 +64,13 @@ export async function applyLending(lending: Lending, { start = true } = {}): Pro
   }
   const outcome = await startService(manager, 'worker', dataDir)
   if (outcome.kind === 'trouble') throw new NightshiftError('NS_E_CLUSTER', outcome.why, { remedy: outcome.remedy })
+}
+
+async function freeDisk(dataDir: string): Promise<void> {
+  // After `up`, the worker and its caches serve the owner.
+  if ((await readOwnCluster(dataDir)) !== undefined || (await runningNode('worker', dataDir)) !== undefined) return
+  const { removeCachedImages } = await import('../runtime/containers/remove-images.ts')
+  await removeCachedImages(dataDir)
 }
 
 /**

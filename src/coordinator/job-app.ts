@@ -112,6 +112,7 @@ function requirements(record: JobRecord): RequirementsView {
     isolation: config.isolation,
     network: app.manifest.platform_config.network ?? 'none',
     arch: image === undefined ? '' : nodeArch(image.architecture),
+    ...(image?.variants === undefined ? {} : { variantArchs: image.variants.map(it => nodeArch(it.architecture)) }),
     runtime: app.manifest.platform === 'docker' ? (app.manifest.platform_config.runtime ?? '') : '',
     image: image?.reference ?? '',
     ...(image === undefined ? {} : { imageBytes: image.unpackedBytes ?? imageBytes(image) }),

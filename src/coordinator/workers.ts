@@ -154,6 +154,7 @@ function viewOf(offer: Offer, now: number): OfferView {
     isolation: inOneLine(offer.isolation) as Isolation,
     runtimes: offer.runtimes.map(inOneLine),
     egress: offer.egress,
+    ...(offer.picksVariant === true ? { picksVariant: true } : {}),
     ...(offer.pinsCpus === true ? { pinsCpus: true } : {}),
     priceLevel: offer.priceLevel,
     operator: inOneLine(offer.operator),

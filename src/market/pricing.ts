@@ -98,6 +98,7 @@ type OfferedMachine = Pick<
   | 'isolation'
   | 'egress'
   | 'arch'
+  | 'picksVariant'
   | 'runtimes'
   | 'gpuMemory'
   | 'whyNoGpus'
@@ -168,8 +169,11 @@ export function mismatches(needs: RequirementsView, offer: OfferedMachine): read
       )
     )
   }
-  if (needs.arch !== '' && needs.arch !== offer.arch)
-    reasons.push(reason('ARCH_MISMATCH', `its image is for ${needs.arch}, this machine offers ${offer.arch}`))
+  const archs = [needs.arch, ...(needs.variantArchs ?? [])]
+  if (needs.arch !== '' && !archs.includes(offer.arch))
+    reasons.push(reason('ARCH_MISMATCH', `its image is for ${archs.join(' and ')}, this machine offers ${offer.arch}`))
+  else if (archs.length > 1 && offer.picksVariant !== true)
+    reasons.push(reason('ARCH_MISMATCH', 'its image has several architectures, which needs a newer Nightshift here'))
   if (needs.runtime !== '' && !offer.runtimes.includes(needs.runtime)) {
     reasons.push(
       reason(

@@ -5,6 +5,7 @@ export const INVITATION_PREFIX = 'nsinvite_'
 export const LOGIN_CODE_PREFIX = 'nslogin_'
 
 const MAX_NAME_CHARS = 64
+export const MAX_DESCRIPTION_CHARS = 500
 
 /** How to reach a coordinator over libp2p. The peer id authenticates it, so no certificate is needed. */
 export interface Contact {
@@ -18,8 +19,16 @@ export interface Contact {
 
 /** A coordinator chooses its own name, so it is reduced to one line of visible characters. */
 export function coordinatorName(given: string): string {
-  const visible = given.replaceAll(/\s+/g, ' ').replaceAll(/\p{C}/gu, '')
-  return Array.from(visible.trim()).slice(0, MAX_NAME_CHARS).join('').trim()
+  return Array.from(visibleLine(given)).slice(0, MAX_NAME_CHARS).join('').trim()
+}
+
+/** What a volunteer sees of a coordinator's or an app's description: its start, as one line of visible characters. */
+export function descriptionLine(given = ''): string {
+  return visibleLine(given.slice(0, MAX_DESCRIPTION_CHARS))
+}
+
+function visibleLine(text: string): string {
+  return text.replaceAll(/\s+/g, ' ').replaceAll(/\p{C}/gu, '').trim()
 }
 
 /** "Glacier lab (1S63hNAg)". The id is always shown, because anyone can take any name. */

@@ -99,6 +99,8 @@ export interface OfferView {
   readonly runtimes: readonly string[]
   /** its containers see only the CPUs that a lease names */
   readonly pinsCpus?: boolean
+  /** it chooses its own variant of a multi-architecture image */
+  readonly picksVariant?: boolean
   /** containers may reach the internet through an egress filter */
   readonly egress: boolean
   /** price relative to the suggested tariff, per mille */
@@ -133,6 +135,8 @@ export interface RequirementsView extends ToolNeeds {
   readonly gpuCount: number
   /** as Node names it; empty for any */
   readonly arch: string
+  /** further architectures that the image has a variant for */
+  readonly variantArchs?: readonly string[]
   /** an OCI runtime; empty for the engine's own */
   readonly runtime: string
   /** name of the container image; empty where there is none */
@@ -147,6 +151,17 @@ const ImagePartSchema = Type.Object(
   closed
 )
 
+const ImageVariantSchema = Type.Object(
+  {
+    config: ImagePartSchema,
+    /** lowest first */
+    layers: Type.Array(ImagePartSchema, { minItems: 1, maxItems: 256 }),
+    /** OCI name, e.g. `amd64` */
+    architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' })
+  },
+  closed
+)
+
 /**
  * A container image, pinned to its content. The config contains the hash of every
  * unpacked layer, so its own hash identifies the whole image.
@@ -155,21 +170,30 @@ export const ImageSchema = Type.Object(
   {
     /** normalised name, e.g. `docker.io/library/python:3.13-slim` */
     reference: Type.String({ minLength: 1, maxLength: 512 }),
-    config: ImagePartSchema,
-    /** lowest first */
-    layers: Type.Array(ImagePartSchema, { minItems: 1, maxItems: 256 }),
-    /** OCI name, e.g. `amd64` */
-    architecture: Type.String({ pattern: '^[a-z0-9]{1,32}$' }),
+    ...ImageVariantSchema.properties,
     /** true when a public registry has it; absent for private and local images */
     registry: Type.Optional(Type.Boolean()),
     /** a lower bound of its unpacked size, where the coordinator has measured it */
-    unpackedBytes: Type.Optional(Type.Integer({ minimum: 0 }))
+    unpackedBytes: Type.Optional(Type.Integer({ minimum: 0 })),
+    /** the same image for other architectures; workers of 0.4 and earlier reject this field */
+    variants: Type.Optional(Type.Array(ImageVariantSchema, { minItems: 1, maxItems: 8 }))
   },
   closed
 )
 
 export type ImagePart = Static<typeof ImagePartSchema>
 export type Image = Static<typeof ImageSchema>
+export type ImageVariant = Static<typeof ImageVariantSchema>
+
+/** The blobs of an image and of all its variants. */
+export function imageParts(image: Image): readonly ImagePart[] {
+  return [image, ...(image.variants ?? [])].flatMap(({ config, layers }) => [config, ...layers])
+}
+
+/** The image that a machine of this OCI architecture runs. */
+export function imageFor({ variants, ...image }: Image, architecture: string): Image {
+  return { ...image, ...variants?.find(variant => variant.architecture === architecture) }
+}
 
 /** Size of an image in transfer. */
 export function imageBytes(image: Image): number {

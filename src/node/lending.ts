@@ -9,6 +9,7 @@ const FILE = 'lending.json'
 const Text = Type.String({ minLength: 1, maxLength: 4096 })
 const BorrowerSchema = Type.Object({
   name: Type.String({ maxLength: 200 }),
+  description: Type.Optional(Type.String({ maxLength: 4096 })),
   peer: Text,
   addresses: Type.Array(Text, { maxItems: 64 }),
   /** the owner's answer about this coordinator's containers; absent if they were never asked */

@@ -7,6 +7,7 @@ import { BoundedMap } from '../util/bounded-map.ts'
 import { tryParseJson } from '../util/json.ts'
 import type { Logger } from '../util/logger.ts'
 import type { TaskResult, WorkerEvent, WorkerState } from '../worker/state.ts'
+import { descriptionLine } from '../model/invitation.ts'
 
 const FILE = 'history.json'
 const MAX_JOBS = 200
@@ -17,6 +18,7 @@ const JobOfWorkSchema = Type.Object({
   coordinator: Type.String(),
   job: Type.String(),
   app: Type.String(),
+  description: Type.Optional(Type.String()),
   /** tasks that ended here, and those of them that gave no result */
   tasks: Type.Number(),
   failed: Type.Number(),
@@ -63,12 +65,19 @@ export class WorkHistory {
     if (task === undefined || (!result.ok && result.usage.wallMs === 0)) return
     const { coordinator, id } = task
     const key = keyOf({ coordinator, job: id.jobId })
-    const announced = state.coordinators.get(coordinator)?.bids.get(id.jobId)?.announce.appName ?? ''
-    const { app = announced, tasks = 0, failed = 0, runMs = 0 } = this.#jobs.get(key) ?? {}
+    const announced = state.coordinators.get(coordinator)?.bids.get(id.jobId)?.announce
+    const {
+      app = announced?.appName ?? '',
+      description = descriptionLine(announced?.appDescription),
+      tasks = 0,
+      failed = 0,
+      runMs = 0
+    } = this.#jobs.get(key) ?? {}
     this.#jobs.set(key, {
       coordinator,
       job: id.jobId,
       app,
+      ...(description === '' ? {} : { description }),
       tasks: tasks + 1,
       failed: result.ok ? failed : failed + 1,
       runMs: runMs + result.usage.wallMs,

@@ -55,6 +55,9 @@ export async function openWorkerData(
   state.extension = await extend?.(state, store)
   // drop cached apps and the input of tasks that died with the previous process
   await blobs.keepOnly(neededContent(state))
+  // The next start would drop them too, but after `lend remove` there may be none.
+  if (options.lentTo !== undefined)
+    opened.onClose('cached content', async () => await blobs.keepOnly(neededContent(state)))
   const settings = ownerSettings === undefined ? undefined : await readOwnerSettings(dataDir, ownerSettings)
   if (settings !== undefined) state.owner.rules = settings.rules
   const { slots, cores } = config

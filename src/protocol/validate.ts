@@ -24,6 +24,7 @@ import type {
   UsageReport
 } from './control.ts'
 import { MAX_RESTRICTIONS } from '../model/restriction.ts'
+import { MAX_DESCRIPTION_CHARS } from '../model/invitation.ts'
 
 const NAME_CHARS = 256
 /** names of images */
@@ -261,6 +262,7 @@ function announce(value: Announce): void {
   amount('announce.maxPrice', value.maxPrice)
   text('announce.appHash', value.appHash, NAME_CHARS)
   text('announce.appName', value.appName, NAME_CHARS)
+  text('announce.appDescription', value.appDescription ?? '', MAX_DESCRIPTION_CHARS)
   text('announce.member', value.member ?? '', STATE_CHARS)
 }
 

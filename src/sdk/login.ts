@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { NightshiftError } from '../model/errors.ts'
-import { type Contact, loginStatement } from '../model/invitation.ts'
+import { type Contact, loginStatement, descriptionLine } from '../model/invitation.ts'
 import { loadIdentity } from '../network/identity.ts'
 import { type Invitation, readInvitation, readLoginCode } from '../network/invitation.ts'
 import { nodeSigner } from '../protocol/signing.ts'
@@ -14,11 +14,17 @@ import { replaceFile } from '../fs/replace-file.ts'
 import { configDirectory } from '../util/paths.ts'
 
 /** Asks the coordinator whether an invitation still holds, which also shows that this machine reaches it. */
-export async function checkInvitation(text: string): Promise<Invitation & { readonly spending: boolean }> {
+export async function checkInvitation(
+  text: string
+): Promise<Invitation & { readonly spending: boolean; readonly description?: string }> {
   const invitation = readInvitation(text)
   const path = `/v1/auth/invitations/${invitation.id}`
-  const { spending } = await anonymousClient(invitation).get<{ readonly spending: unknown }>(path)
-  return { ...invitation, spending: spending === true }
+  const { spending, description } = await anonymousClient(invitation).get<Record<string, unknown>>(path)
+  return {
+    ...invitation,
+    spending: spending === true,
+    ...(typeof description === 'string' ? { description: descriptionLine(description) } : {})
+  }
 }
 
 /** Lets a stored login follow its coordinator to new addresses. The connection proves the peer id, as before. */

@@ -3,7 +3,13 @@ import { hostname } from 'node:os'
 import type { CoordinatorAccess } from '../coordinator/access/coordinator-access.ts'
 import { createSemaphore } from '../util/limits/semaphore.ts'
 import { NightshiftError } from '../model/errors.ts'
-import { type Contact, coordinatorName, loginStatement, privateCoordinatorError } from '../model/invitation.ts'
+import {
+  type Contact,
+  coordinatorName,
+  loginStatement,
+  privateCoordinatorError,
+  descriptionLine
+} from '../model/invitation.ts'
 import { shortPeer } from '../model/labels.ts'
 import { LIMITS } from '../model/limits.ts'
 import type { Clock, Random, Store } from '../model/services.ts'
@@ -34,6 +40,8 @@ interface InvitationContext {
 export interface NewInvitation {
   /** renames the coordinator; default: its current name */
   readonly name?: string
+  /** tells volunteers what their machines work on; default: the current one */
+  readonly description?: string
   /** default: until revoked */
   readonly lifeMs?: number
   /** whether volunteers may log in and spend their earnings; default true */
@@ -69,7 +77,7 @@ export class Invitations {
   readonly #loginCodes = new BoundedMap<string, PendingLogin>(MAX_LOGIN_CODES)
   readonly #mutex = createSemaphore(1)
   /** stored with the first invitation or login code */
-  #published: { readonly name?: string } | undefined
+  #published: { readonly name?: string; readonly description?: string } | undefined
 
   private constructor(context: InvitationContext) {
     this.#context = context
@@ -92,8 +100,18 @@ export class Invitations {
     return this.#published?.name
   }
 
+  get description(): string {
+    return this.#published?.description ?? ''
+  }
+
   /** @throws NS_E_INVITATION in a private network */
-  async create({ name: given, lifeMs, spending = true, addresses = [] }: NewInvitation): Promise<InvitationView> {
+  async create({
+    name: given,
+    description,
+    lifeMs,
+    spending = true,
+    addresses = []
+  }: NewInvitation): Promise<InvitationView> {
     const { coordinator, clock, random, store } = this.#context
     if (coordinator.status().isPrivate) throw privateCoordinatorError()
     const name = coordinatorName(given ?? this.name ?? hostname())
@@ -110,14 +128,15 @@ export class Invitations {
       }
       const view = this.#view(record)
       const ended = this.#makeRoom()
+      const published = { name, description: descriptionLine(description ?? this.description) }
       await store.batch([
         INVITATIONS.put(record.id, record),
-        PEER_API.put({ name }),
+        PEER_API.put(published),
         ...ended.map(id => INVITATIONS.delete(id))
       ])
       for (const id of ended) this.#invitations.delete(id)
       this.#invitations.set(record.id, record)
-      this.#published = { name }
+      this.#published = published
       return view
     })
   }

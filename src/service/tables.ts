@@ -27,7 +27,7 @@ export const JOIN_TOKENS = stored('join-token').collection<JoinTokenRecord>()
 /** by id */
 export const INVITATIONS = stored('invitation').collection<InvitationRecord>()
 /** present once the API is served over libp2p; holds the coordinator's public name */
-export const PEER_API = stored('peer-api').value<{ readonly name?: string }>()
+export const PEER_API = stored('peer-api').value<{ readonly name?: string; readonly description?: string }>()
 /** expiry times of revoked access tokens, by token id */
 export const REVOKED_TOKENS = stored('ended-token').collection<number>()
 /** by cookie hash */

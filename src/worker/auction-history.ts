@@ -3,12 +3,13 @@ import { formatByc } from '../model/bytechip.ts'
 import { reasonFromWire } from '../protocol/codec.ts'
 import type { Announce, Message, RoundResult } from '../protocol/control.ts'
 import type { AuctionView, WorkerState } from './state.ts'
+import { descriptionLine } from '../model/invitation.ts'
 
 /** Records an announcement and the response, one entry per job. */
 export function rememberAuction(
   { auctions }: WorkerState,
   coordinator: string,
-  { jobId, appName, round, chunksPending, workMs, maxPrice }: Announce,
+  { jobId, appName, appDescription, round, chunksPending, workMs, maxPrice }: Announce,
   { bid, noBid }: Message,
   now: number
 ): void {
@@ -17,6 +18,7 @@ export function rememberAuction(
     coordinator,
     job: jobId,
     app: appName,
+    ...(appDescription === undefined ? {} : { description: descriptionLine(appDescription) }),
     round,
     at: now,
     times: (auctions.get(key)?.times ?? 0) + 1,

@@ -218,6 +218,7 @@ export function sendOffer(turn: WorkerTurn, peer: string): void {
       priceLevel: advertisedLevel(state),
       validForMs: OFFER_TTL_MS,
       freeFor: freeForMs(state, turn.now),
+      picksVariant: true,
       ...(state.offered.pinsCpus === true ? { pinsCpus: true } : {}),
       ...(suspended === undefined ? {} : { suspended })
     }

@@ -18,6 +18,7 @@ import { isObject } from '../util/json.ts'
 import { SharedLoad } from '../util/shared-load.ts'
 import type { LeasedTask } from './attempts.ts'
 import { specExcess, type TaskBounds } from './leases.ts'
+import { imageArchitecture, imageFor } from '../model/machine.ts'
 
 /** The spec and app files shared by all tasks of a job. */
 export interface JobBundle {
@@ -206,7 +207,7 @@ export class JobBundles {
     for (const file of spec.files) await this.#content.fetch(owner, coordinator, file, signal)
     return {
       // tasks with one key share a runner, which a recall kills, so derive the key here and scope it to the user
-      spec: { ...spec, bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
+      spec: { ...forThisMachine(spec), bundleKey: `${userOf(task)}/${bundleKey(spec.files)}` },
       files: await blobInputs(spec.files, this.#blobs),
       ran: provenanceHashesOf(spec)
     }
@@ -235,4 +236,11 @@ function diskFullError(): NightshiftError {
 
 function malformed(why: string): NightshiftError {
   return new NightshiftError('NS_E_PROTOCOL', `the task specification cannot be used here: ${why}`)
+}
+
+/** Chooses the image's variant. The worker still attests to the whole spec, whose hash pins every variant. */
+function forThisMachine(spec: TaskSpec): TaskSpec {
+  const { container } = spec
+  if (container === undefined) return spec
+  return { ...spec, container: { ...container, image: imageFor(container.image, imageArchitecture()) } }
 }

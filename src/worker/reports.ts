@@ -56,6 +56,8 @@ export interface WorkerStatus {
   >[]
   /** names by peer id, of the coordinators that have one; absent in nodes of earlier releases */
   readonly coordinatorNames?: Readonly<Record<string, string>>
+  /** what coordinators said of themselves when their invitations were accepted, by peer id */
+  readonly coordinatorDescriptions?: Readonly<Record<string, string>>
   /** set by `nightshift lend`: the only coordinators that it serves */
   readonly lentTo?: readonly string[]
   readonly today: { readonly earned: string; readonly accepted: number; readonly rejected: number }
@@ -127,6 +129,7 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
       ...(lastRejection === undefined ? {} : { lastRejection })
     })),
     coordinatorNames: coordinatorNames(state),
+    coordinatorDescriptions: coordinatorDescriptions(state),
     ...(state.config.lentTo === undefined ? {} : { lentTo: [...state.config.lentTo.keys()] }),
     today: { earned: formatByc(day.amount), accepted: day.accepted, rejected: day.rejected },
     price: {
@@ -141,6 +144,14 @@ export function workerStatus(state: WorkerState, now: number, commands: readonly
 function coordinatorNames({ advertisedNames, config }: WorkerState): Readonly<Record<string, string>> {
   const invited = [...(config.lentTo ?? [])].map(([peer, { name }]) => [peer, name] as const)
   return Object.fromEntries([...advertisedNames, ...invited])
+}
+
+function coordinatorDescriptions({ config }: WorkerState): Readonly<Record<string, string>> {
+  return Object.fromEntries(
+    [...(config.lentTo ?? [])].flatMap(([peer, { description }]) =>
+      description === undefined ? [] : [[peer, description]]
+    )
+  )
 }
 
 function stateOf({ draining, owner: { allowance } }: WorkerState, running: number): WorkerStatus['state'] {

@@ -52,7 +52,10 @@ export interface WorkerConfig {
   /** the owner's coordinators; only their apps may call installed programs */
   readonly own?: ReadonlySet<string>
   /** the only coordinators that it serves, by peer id; default: any */
-  readonly lentTo?: ReadonlyMap<string, { readonly name: string; readonly containers?: boolean }>
+  readonly lentTo?: ReadonlyMap<
+    string,
+    { readonly name: string; readonly description?: string; readonly containers?: boolean }
+  >
   /** it serves only `own`, and kills its tasks at `workUntil` (milliseconds since the epoch, or Infinity) */
   readonly ephemeral?: { readonly workUntil: number; readonly signalReachesTasks?: boolean }
   /** at startup; `WorkerState.machine` has the current values */
@@ -361,6 +364,8 @@ export interface AuctionView {
   readonly coordinator: string
   readonly job: string
   readonly app: string
+  /** of the app */
+  readonly description?: string
   readonly round: number
   /** time of the latest announcement, milliseconds */
   readonly at: number

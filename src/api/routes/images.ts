@@ -9,6 +9,7 @@ import { streamRequestBodies, clientDisconnectSignal, SHORT_BODY_BYTES } from '.
 import { ReadQueues } from '../user-queues.ts'
 import { streams, type Routes } from './common-schemas.ts'
 import { LIMITS } from '../../model/limits.ts'
+import { OWNER } from '../../service/users.ts'
 
 /** Minimum interval between progress lines of a pull. */
 const PROGRESS_MS = 500
@@ -83,7 +84,8 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
       }
     },
     async ({ body, user }, reply) => {
-      const lines = pulls.of(user.id, () => pull(images, body, user.role !== 'admin', clientDisconnectSignal(reply)))
+      const caller = { isForGuest: user.role !== 'admin', isForOwner: user.id === OWNER }
+      const lines = pulls.of(user.id, () => pull(images, body, caller, clientDisconnectSignal(reply)))
       return await sendStreaming(reply, 'lines', lines)
     }
   )
@@ -101,7 +103,7 @@ export function imageRoutes(server: Routes, { coordinator: { images } }: Service
 function pull(
   images: ImageLibrary,
   { name, onlyOwn = false }: Static<typeof PullSchema>,
-  isForGuest: boolean,
+  caller: { readonly isForGuest: boolean; readonly isForOwner: boolean },
   signal: AbortSignal
 ): AsyncIterable<object> {
   const out = new Readable({ objectMode: true, read: () => undefined })
@@ -109,7 +111,7 @@ function pull(
   let reportedAt = 0
   images
     .ensure(name, {
-      isForGuest,
+      ...caller,
       onlyOwn,
       signal,
       onProgress: (bytes, total) => {

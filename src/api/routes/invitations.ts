@@ -5,6 +5,7 @@ import { DAY_MS } from '../../model/units.ts'
 import { hostPortToMultiaddr } from '../../network/join-token.ts'
 import type { Service } from '../../service/service.ts'
 import { ById, type Routes } from './common-schemas.ts'
+import { MAX_DESCRIPTION_CHARS } from '../../model/invitation.ts'
 
 const closed = { additionalProperties: false }
 const Addresses = Type.Optional(
@@ -16,6 +17,9 @@ const Addresses = Type.Optional(
 const NewInvitation = Type.Object(
   {
     name: Type.Optional(Type.String({ maxLength: 64, description: "the coordinator's name; default: the last one" })),
+    description: Type.Optional(
+      Type.String({ maxLength: MAX_DESCRIPTION_CHARS, description: 'shown to volunteers; default: the last one' })
+    ),
     lifeMs: Type.Optional(Type.Number({ minimum: 1, maximum: 36_500 * DAY_MS, description: 'default: until revoked' })),
     spending: Type.Optional(Type.Boolean({ description: 'whether volunteers may log in; default true' })),
     addresses: Addresses
@@ -58,7 +62,7 @@ export function invitationRoutes(server: Routes, { invitations }: Service): void
     { config: anyone, schema: { summary: 'Check that an invitation is valid', security: [], params: ById } },
     async ({ params }) => {
       const { name, spending } = invitations.valid(params.id)
-      return { name, spending }
+      return { name, spending, description: invitations.description || undefined }
     }
   )
   server.post(

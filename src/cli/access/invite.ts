@@ -17,6 +17,7 @@ const PATH = '/v1/auth/invitations'
 export function define(command: Command, run: Run): void {
   withCoordinator(withOutput(command))
     .option('--name <name>', "the coordinator's name, which volunteers see; default: the last one, or the hostname")
+    .option('--description <text>', 'what volunteers will work on, in up to 500 characters; default: the last one')
     .option('--expires <time>', 'how long it can be accepted, like 30d; default: until revoked', parseDurationOption)
     .option('--no-spending', 'volunteers can lend, but not log in to spend their earnings')
     .option('--address <host:port>', 'address to try first, such as a DNS name; repeatable', repeatable)
@@ -28,15 +29,22 @@ export function define(command: Command, run: Run): void {
 
 interface InviteCommand extends CommandOptions {
   readonly name?: string
+  readonly description?: string
   /** milliseconds */
   readonly expires?: number
   readonly spending: boolean
   readonly address?: readonly string[]
 }
 
-async function invite({ data, output, name, expires, spending, address }: InviteCommand): Promise<void> {
+async function invite({ data, output, name, description, expires, spending, address }: InviteCommand): Promise<void> {
   const client = await coordinatorToInviteTo(data)
-  const made = await client.post<InvitationView>(PATH, { name, lifeMs: expires, spending, addresses: address })
+  const made = await client.post<InvitationView>(PATH, {
+    name,
+    description,
+    lifeMs: expires,
+    spending,
+    addresses: address
+  })
   printResult(output, made, made.invitation)
   if (output === 'json') return
   say(`Pass this line on, or publish it. Volunteers lend a machine to ${made.name} with:`)

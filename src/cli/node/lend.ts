@@ -14,6 +14,7 @@ import { addCommand, type Run, withOutput } from '../options.ts'
 import { type CommandOptions, printResult, printRows, say } from '../output.ts'
 import { readSecret } from '../user-input.ts'
 import { askAboutContainers } from './container-consent.ts'
+import { requireNodeBinaries } from '../../cluster/missing-node.ts'
 
 export function define(command: Command, run: Run): void {
   withOutput(command)
@@ -49,6 +50,7 @@ async function lend(given: string | undefined, command: LendCommand): Promise<vo
   }
   if (command.output !== 'json') await announceStart()
   await applyLending(lending)
+  await requireNodeBinaries(dataDirectory('worker'))
   const status = await localWorkerStatus(accepted?.borrower.peer)
   if (status === undefined)
     throw new NightshiftError('NS_E_NO_WORKER', 'the worker has ended', { remedy: '"nightshift doctor" says why' })
@@ -85,11 +87,13 @@ async function accept(
   command: LendCommand
 ): Promise<{ readonly borrower: Borrower; readonly spending: boolean }> {
   const { checkInvitation, moveLogin } = await import('../../sdk/login.ts')
-  const { name, peer, addresses, spending } = await checkInvitation(text)
+  const { name, description, peer, addresses, spending } = await checkInvitation(text)
   await moveLogin({ peer, addresses })
   const known = coordinators.find(borrower => borrower.peer === peer)
+  if (description !== undefined && command.output !== 'json')
+    say(`${coordinatorLabel(peer, name)} says: ${description}`)
   const consent = await consentFor(coordinatorLabel(peer, name), known ?? {}, command)
-  return { borrower: { name, peer, addresses: [...addresses], ...consent }, spending }
+  return { borrower: { name, description, peer, addresses: [...addresses], ...consent }, spending }
 }
 
 async function consentFor(label: string, saved: Consent, command: LendCommand): Promise<Consent> {
@@ -140,7 +144,8 @@ async function list({ output }: CommandOptions): Promise<void> {
     coordinator: row => coordinatorLabel(row.peer, row.name),
     containers: row => (row.containers ? 'yes' : 'no'),
     earned: row => `${roundedAmount(row.earned)} BYC`,
-    state: row => row.state
+    state: row => row.state,
+    description: row => row.description ?? ''
   })
 }
 
@@ -148,7 +153,7 @@ async function remove(named: string, { output }: CommandOptions): Promise<void> 
   const before = await currentLending()
   const removed = findBorrower(before.coordinators, named)
   const coordinators = before.coordinators.filter(borrower => borrower !== removed)
-  await applyLending({ ...before, coordinators }, { start: false })
+  await applyLending({ ...before, coordinators }, { start: false, freesDisk: true })
   printResult(
     output,
     { removed, coordinators },

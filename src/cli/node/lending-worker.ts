@@ -30,7 +30,9 @@ export async function withLending<T extends LendingCommand>(command: T, dataDir:
     dht: false,
     containersOfOthers: coordinators.some(({ containers }) => containers === true),
     needsCgroups: coordinators.some(({ needsCgroups }) => needsCgroups === true),
-    lentTo: new Map(coordinators.map(({ peer, name, containers }) => [peer, { name, containers }]))
+    lentTo: new Map(
+      coordinators.map(({ peer, name, description, containers }) => [peer, { name, description, containers }])
+    )
   }
 }
 

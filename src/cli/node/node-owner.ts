@@ -61,7 +61,7 @@ async function auctions(command: CommandOptions & { readonly limit: number }): P
   printRows(command.output, 'auctions', all.slice(0, command.limit), {
     when: ({ at }) => exactTime(at),
     job: ({ job }) => job,
-    app: ({ app }) => app,
+    app: ({ app, description }) => (description === undefined ? app : `${app}: ${description.slice(0, 60)}`),
     coordinator: ({ coordinator }) => coordinatorLabel(coordinator, coordinatorNames[coordinator]),
     asked: ({ asked, times }) =>
       times === 0

@@ -11,6 +11,7 @@ import { type Columns, type CommandOptions, EXIT, type Format, printResult, prin
 import { formatBytes, formatDuration, formatTime, reasonText, roundedAmount } from '../../util/format.ts'
 import { defineOwnerCommands } from './node-owner.ts'
 import { describeRestriction } from '../../model/restriction.ts'
+import { versionText } from '../../model/versions.ts'
 
 export function define(node: Command, run: Run): void {
   withCoordinator(addCommand(node, 'list', 'list workers with their state and load'))
@@ -92,7 +93,12 @@ async function list(command: CommandOptions & { readonly show?: readonly ColumnS
   // the user's own machines are neither paid nor verified
   const usual = nodes.every(({ own }) => own) ? MACHINE_COLUMNS : { ...MACHINE_COLUMNS, ...RESULTS, ...EARNED }
   const columns = sets === undefined ? usual : sets.reduce((all, set) => ({ ...all, ...set }), WORKER)
-  printRows(command.output, 'nodes', nodes, columns)
+  printRows(
+    command.output,
+    'nodes',
+    nodes,
+    nodes.some(({ outdated }) => outdated) ? { ...columns, version: versionText } : columns
+  )
 }
 
 function stateOf({ dismissed, banned, own, trusted, connected }: MachineView): string {
@@ -122,6 +128,7 @@ async function describe(peer: string, command: CommandOptions): Promise<void> {
     `worker ${machine.peer}${machine.name === '' ? '' : `, ${machine.name}`}: ` +
       `${stateOf(machine)}${sinceText(machine)}, ` +
       `${counted(machine.strikes, 'strike')}, earned ${roundedAmount(machine.earned)} BYC`,
+    machine.version !== undefined && `  version ${versionText(machine)}`,
     ...restrictionLines(machine),
     ...Object.entries(passes).map(([app, count]) => `  ${counted(count, 'result')} verified for ${app}`),
     ...incidents.map(

@@ -15,6 +15,7 @@ import { ContentAccess } from './content.ts'
 import { EphemeralAccess } from './ephemeral.ts'
 import { JobAccess } from './jobs.ts'
 import { LedgerAccess } from './ledger.ts'
+import { isNewer, versionOfAgent } from '../../model/versions.ts'
 
 /** Offline machines listed in the status. */
 const MAX_OFFLINE_LISTED = 10
@@ -95,7 +96,11 @@ export class CoordinatorAccess {
 
   /** Workers that are connected, or that the coordinator remembers. */
   workers(): readonly MachineView[] {
-    return viewMachines(this.#io.state, this.#io.clock.now()).map(machine => this.#withCommands(machine))
+    const versions = this.#versions()
+    return viewMachines(this.#io.state, this.#io.clock.now()).map(machine => ({
+      ...this.#withCommands(machine),
+      ...versions.get(machine.peer)
+    }))
   }
 
   /**
@@ -104,7 +109,12 @@ export class CoordinatorAccess {
    */
   worker(end: string): MachineRecord | undefined {
     const record = viewMachine(this.#io.state, this.#find(end), this.#io.clock.now())
-    return record && { ...record, machine: this.#withCommands(record.machine) }
+    return (
+      record && {
+        ...record,
+        machine: { ...this.#withCommands(record.machine), ...this.#versions().get(record.machine.peer) }
+      }
+    )
   }
 
   /** @param end as for `worker` */
@@ -144,6 +154,15 @@ export class CoordinatorAccess {
   /** Registers a machine that redeemed a join code. */
   async addOwnMachine(peer: string, name?: string): Promise<void> {
     await this.#io.request({ kind: 'own-machine', peer, isOwn: true, name })
+  }
+
+  #versions(): ReadonlyMap<string, Pick<MachineView, 'version' | 'outdated'>> {
+    return new Map(
+      this.introductions().flatMap(({ peer, agent }) => {
+        const version = versionOfAgent(agent)
+        return version === undefined ? [] : [[peer, { version, outdated: isNewer(VERSION, version) }] as const]
+      })
+    )
   }
 
   #withCommands(machine: MachineView): MachineView {

@@ -1,7 +1,7 @@
 import type { Block } from '../../model/block.ts'
 import { NightshiftError } from '../../model/errors.ts'
 import type { JobSpec } from '../../model/job.ts'
-import type { Image } from '../../model/machine.ts'
+import { type Image, imageArchitecture, nodeArch } from '../../model/machine.ts'
 import { jobEnded } from '../../model/states.ts'
 import { deadline } from '../../util/deadline.ts'
 import type { CoordinatorState } from '../state.ts'
@@ -49,10 +49,23 @@ export async function resolveImages(
     images[block.hash] ??= await io.images.ensure(container, {
       credentials,
       isForGuest,
+      isForOwner: !isForGuest,
+      architectures: block.manifest.type === 'app' ? workerArchitectures(io.state) : [],
       signal: deadline(PULL_TIMEOUT_MS)
     })
   }
   return images
+}
+
+/** Sandboxes exist only for these. An untrusted worker must not make the coordinator pull further variants. */
+const ARCHITECTURES = ['amd64', 'arm64']
+
+/** The architectures of the known workers. Empty if variants would exclude an older worker that can run the job. */
+function workerArchitectures({ workers }: CoordinatorState): readonly string[] {
+  const able = [...workers.values()].filter(({ offer }) => offer?.platforms.includes('docker') === true)
+  const of = (architecture: string) => able.filter(({ offer }) => offer?.arch === nodeArch(architecture))
+  if (of(imageArchitecture()).some(({ connected, offer }) => connected && offer?.picksVariant !== true)) return []
+  return ARCHITECTURES.filter(architecture => of(architecture).some(({ offer }) => offer?.picksVariant === true))
 }
 
 /** Names of the images that jobs in progress need. */

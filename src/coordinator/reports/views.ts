@@ -131,6 +131,10 @@ export interface MachineView {
   readonly diskMiB: number
   /** GPU models available to apps */
   readonly gpus: readonly string[]
+  /** its release of Nightshift, known while it is connected */
+  readonly version?: string
+  /** that release is older than the coordinator's */
+  readonly outdated?: boolean
   readonly cpuModel: string
   readonly arch: string
   /** single-core benchmark, 1000 for the reference machine; 0 if unknown */

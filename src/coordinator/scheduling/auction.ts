@@ -30,6 +30,7 @@ import { costTerms, obstacles } from './placement.ts'
 import { executionsWanted, isDormant, pendingChunks } from './work-left.ts'
 import { invalidatePoolFacts, isLargePool, scanIntervalMs } from './pool-scans.ts'
 import { assignGuests } from '../verification/collusion/guest-classes.ts'
+import { descriptionLine } from '../../model/invitation.ts'
 
 /** Caps the validity that a bid declares. */
 const MAX_BID_MS = 60_000
@@ -90,12 +91,15 @@ function timeToAnnounce(state: CoordinatorState, job: Job, asked: readonly strin
 }
 
 function announcement(state: CoordinatorState, job: Job, peer: string, pending: number) {
-  const { record, needs } = job
+  const { record } = job
+  const { variantArchs, ...needs } = job.needs
+  const description = descriptionLine(record.spec.app.manifest.description)
   return {
     jobId: record.id,
     round: job.roundNumber,
     requirements: {
       ...needs,
+      arch: variantArchs?.find(arch => arch === state.workers.get(peer)?.offer?.arch) ?? needs.arch,
       gpus: [...needs.gpus],
       programs: [...needs.programs],
       pythonModules: [...needs.pythonModules]
@@ -105,7 +109,8 @@ function announcement(state: CoordinatorState, job: Job, peer: string, pending: 
     trust: record.spec.config.trust,
     maxPrice: priceCeilingFor(state, job, peer),
     appHash: record.spec.app.hash,
-    appName: record.spec.app.manifest.name
+    appName: record.spec.app.manifest.name,
+    ...(description === '' ? {} : { appDescription: description })
   }
 }
 

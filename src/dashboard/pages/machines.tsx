@@ -16,6 +16,7 @@ import { Empty, LoadingIndicator, Notice, QueryView, sentence } from '../parts/s
 import { byc, count, countOf, memory, moment, PLATFORM_LABELS, since, type Tone } from '../format.ts'
 import { LoadPanels } from './machine-load.tsx'
 import { ALL_JOBS, describeRestriction } from '../../model/restriction.ts'
+import { versionText } from '../../model/versions.ts'
 
 function stateOf(machine: MachineView): readonly [word: string, tone: Tone] {
   // a ban for one app or member leaves it other work
@@ -248,6 +249,7 @@ export function MachinePage({ peer }: { peer: string }) {
               <Panel title="Resources">
                 <Facts
                   facts={{
+                    Version: versionText(machine) || 'not known',
                     CPU: `${machine.cpuModel || 'not known'}, ${countOf(machine.cores, 'core')}`,
                     Memory: memory(machine.memoryMiB),
                     Disk: memory(machine.diskMiB),

@@ -47,7 +47,7 @@ export const COORDINATOR_SCHEMAS = {
   block: blockRecord,
   'guest-block': marker,
   tag: object({ hash: text, active: boolean }),
-  image: object({ image, origin: oneOf('registry', 'engine', 'import'), usedAt: number }),
+  image: object({ image, origin: oneOf('registry', 'engine', 'import'), usedAt: number, isOwners: flag }),
 
   // workers
   reputation: object({

@@ -51,7 +51,8 @@ export const image = object({
   layers: Type.Array(blob),
   architecture: text,
   registry: Type.Optional(boolean),
-  unpackedBytes: Type.Optional(number)
+  unpackedBytes: Type.Optional(number),
+  variants: Type.Optional(Type.Array(object({ config: blob, layers: Type.Array(blob), architecture: text })))
 })
 export const blockRecord = object({
   manifest: opaque,

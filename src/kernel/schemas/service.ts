@@ -69,7 +69,7 @@ export const SERVICE_SCHEMAS = {
     spending: boolean,
     addresses: list(text)
   }),
-  'peer-api': object({ name: optional(text) }),
+  'peer-api': object({ name: optional(text), description: optional(text) }),
   'ended-token': number,
   session: object({ id: text, proof: text, userId: text, keyId: optional(text), endsAt: number }),
   secret: object({

@@ -2,16 +2,15 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { errorMessage, NightshiftError } from '../../model/errors.ts'
 import { totalSize } from '../../model/files.ts'
-import { type Image, imageBytes, type ImagePart } from '../../model/machine.ts'
+import { type Image, imageParts, type ImageVariant, type ImagePart } from '../../model/machine.ts'
 import { comparePaths } from '../../model/paths.ts'
 import type { DurableBlobStore, Store } from '../../model/services.ts'
-import { roundedMib } from '../../model/units.ts'
 import { BoundedMap } from '../../util/bounded-map.ts'
 import { packArchive, readArchive } from './archive.ts'
-import { verifiedLayer } from './layers.ts'
-import { parseConfig } from './manifests.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
-import { type Credentials, isLoopback, readToParse, RegistryClient } from './registry.ts'
+import { type Credentials, isLoopback, RegistryClient } from './registry.ts'
+import { counted, type Pull, pullVariant } from './pull.ts'
+import { findDockerLogin } from './docker-login.ts'
 
 const PREFIX = 'image/'
 const AFTER = 'image0'
@@ -53,6 +52,8 @@ interface StoredImage {
   readonly image: Image
   readonly origin: 'registry' | 'engine' | 'import'
   readonly usedAt: number
+  /** pulled with the owner's Docker login, so that it does not exist for other users */
+  readonly isOwners?: true
 }
 
 interface EnsureOptions {
@@ -60,6 +61,10 @@ interface EnsureOptions {
   readonly credentials?: Credentials | undefined
   /** the caller may not reach loopback or private registries (SSRF) */
   readonly isForGuest?: boolean
+  /** the caller is this machine's user, whose `docker login` may be used */
+  readonly isForOwner?: boolean
+  /** OCI architectures whose variants are wanted too, where the image has them */
+  readonly architectures?: readonly string[]
   /** refuse to pull if the name can only refer to a public image */
   readonly onlyOwn?: boolean
   readonly signal: AbortSignal
@@ -77,6 +82,8 @@ export class ImageLibrary {
   #records: Promise<Map<string, StoredImage>> | undefined
   /** layers already downloaded, so that an interrupted pull can resume */
   readonly #fetched = new BoundedMap<string, true>(MAX_FETCHED_LAYERS)
+  /** the digest that each image's name had in its registry, and the architectures looked for */
+  readonly #resolved = new WeakMap<Image, { readonly digest: string; readonly architectures: readonly string[] }>()
 
   constructor(options: LibraryOptions) {
     this.#options = options
@@ -87,9 +94,14 @@ export class ImageLibrary {
    * @throws NS_E_IMAGE, NS_E_UNREACHABLE, NS_E_TOO_LARGE
    */
   async ensure(name: string, options: EnsureOptions): Promise<Image> {
+    return withVariants(await this.#ensure(name, options), options.architectures)
+  }
+
+  async #ensure(name: string, options: EnsureOptions): Promise<Image> {
     const reference = parseReference(name)
     const full = formatReference(reference)
-    const cached = await this.#findComplete(full)
+    const stored = await this.#findComplete(full)
+    const cached = stored?.isOwners === true && options.isForOwner !== true ? undefined : stored
     if (cached?.origin === 'import') return await this.#touch(cached)
     const local = await this.#options.local?.(full)
     if (local?.pulled === false) return await this.#fromEngine(full, local, cached, options)
@@ -97,7 +109,13 @@ export class ImageLibrary {
     // A registry at a private address often needs no login, yet is not public.
     if (options.onlyOwn === true && reference.registry !== 'docker.io' && (await client.isPrivateHost()))
       return { ...(await this.ensure(name, { ...options, onlyOwn: false })), registry: false }
-    if (options.onlyOwn === true && local === undefined && (cached === undefined || cached.image.registry === true))
+    const mayLogIn = options.isForOwner === true && options.credentials === undefined
+    const login = mayLogIn ? findDockerLogin(reference.registry) : undefined
+    // A public image is pulled without the login, so that workers and other users may have it too.
+    const needsLogin = login !== undefined && (await client.currentDigest(reference, options.signal)) === 'refused'
+    const canOnlyBePublic =
+      !needsLogin && local === undefined && (cached === undefined || cached.image.registry === true)
+    if (options.onlyOwn === true && canOnlyBePublic)
       throw new NightshiftError('NS_E_IMAGE', `this coordinator has no image ${full} of its own`, {
         remedy: 'leave "onlyOwn" out to get it from its registry'
       })
@@ -110,7 +128,10 @@ export class ImageLibrary {
       )
     }
     try {
-      return await this.#fromRegistry(client, reference, full, cached, options)
+      if (!needsLogin) return await this.#fromRegistry(client, reference, cached, options)
+      const credentials = await login()
+      const loggedIn = new RegistryClient(reference.registry, credentials)
+      return await this.#fromRegistry(loggedIn, reference, cached, { ...options, credentials, isOwners: true })
     } catch (error) {
       options.signal.throwIfAborted()
       const canFallBack =
@@ -204,68 +225,58 @@ export class ImageLibrary {
   async #fromRegistry(
     client: RegistryClient,
     reference: ImageReference,
-    full: string,
     cached: StoredImage | undefined,
-    options: EnsureOptions
+    { architectures = [], credentials, signal, onProgress, isOwners }: EnsureOptions & Pick<StoredImage, 'isOwners'>
   ): Promise<Image> {
-    const { blobs, maxBytes } = this.#options
-    const manifest = await client.imageManifest(reference, this.#options.architecture, options.signal)
-    const config = partOf(manifest.config)
-    const layers = manifest.layers.map(partOf)
-    const known = cached !== undefined && cached.image.config.sha256 === config.sha256
-    if (known && (cached.image.registry === true) === (options.credentials === undefined))
-      return await this.#touch(cached)
-    const packed = totalSize(layers)
-    if (packed > maxBytes)
-      throw new NightshiftError(
-        'NS_E_TOO_LARGE',
-        `the image ${full} has ${roundedMib(packed)} MiB packed, ${roundedMib(maxBytes)} MiB unpacked are allowed here`,
-        { remedy: 'raise --max-image-size of the coordinator' }
-      )
-    const bytes = await readToParse(
-      await client.blob(reference, `sha256:${config.sha256}`, options.signal),
-      options.signal
+    const { blobs, maxBytes, architecture, now } = this.#options
+    const isPublic = credentials === undefined
+    const before = (cached?.image.registry === true) === isPublic ? cached : undefined
+    const last = before && this.#resolved.get(before.image)
+    const hasVariants = architectures.every(wanted => last?.architectures.includes(wanted))
+    if (before && last && hasVariants && last.digest === (await client.currentDigest(reference, signal)))
+      return await this.#touch(before)
+    const manifest = await client.imageManifest(reference, architecture, signal)
+    const knownLayers = new Set(
+      (await this.list())
+        .flatMap(({ image }) => [image, ...(image.variants ?? [])])
+        .flatMap(({ layers }) => layers.map(({ sha256 }) => sha256))
     )
-    requireSize(config, bytes.byteLength)
-    const parsed = parseConfig(bytes, full)
-    await blobs.put(bytes, { expect: config.sha256 })
-    const allowance = { bytes: maxBytes, signal: options.signal }
-    // Reuse only known layers. A malicious registry could list any local blob as a layer to exfiltrate it to a worker.
-    const knownLayers = new Set((await this.list()).flatMap(({ image }) => image.layers.map(({ sha256 }) => sha256)))
-    let done = 0
-    for (const [i, layer] of layers.entries()) {
-      const before = done
-      const reportProgress = (bytes: number): void => options.onProgress?.(before + bytes, packed)
-      done += layer.size
-      if ((knownLayers.has(layer.sha256) || this.#fetched.has(layer.sha256)) && (await blobs.has(layer.sha256))) {
-        requireSize(layer, await blobs.size(layer.sha256))
-        continue
-      }
-      const data = await client.blob(reference, `sha256:${layer.sha256}`, options.signal)
-      await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, reportProgress), allowance), {
-        expect: layer.sha256,
-        signal: options.signal
-      })
-      this.#fetched.set(layer.sha256, true)
+    const pull: Pull = { client, reference, blobs, maxBytes, knownLayers, fetched: this.#fetched, signal, onProgress }
+    const same = manifest.config.digest === `sha256:${before?.image.config.sha256}` ? before : undefined
+    const main: Image = same?.image ?? {
+      reference: formatReference(reference),
+      ...(await pullVariant(manifest, pull)),
+      ...(isPublic ? { registry: true } : {})
     }
-    const image: Image = {
-      reference: full,
-      config,
-      layers,
-      architecture: parsed.architecture,
-      // layers that were here already are not counted
-      unpackedBytes: Math.max(packed, maxBytes - allowance.bytes),
-      ...(options.credentials === undefined ? { registry: true } : {})
-    }
-    await this.#storeAndEvict({ image, origin: 'registry', usedAt: this.#options.now() })
+    const { digest, hasIndex } = manifest
+    // By digest, since the tag may move meanwhile.
+    const added = hasIndex
+      ? await this.#pullVariants(main, architectures, { ...pull, reference: { ...reference, digest } })
+      : []
+    const kept = (main.variants ?? []).filter(old => !added.some(it => it.architecture === old.architecture))
+    const image = added.length === 0 ? main : { ...main, variants: [...kept, ...added] }
+    this.#resolved.set(image, { digest, architectures: [architecture, ...architectures] })
+    if (same?.image === image) return await this.#touch(same)
+    await this.#storeAndEvict({ image, origin: 'registry', usedAt: now(), ...(isOwners && { isOwners }) })
     return image
+  }
+
+  /** Pulls the variants that are missing or have changed. */
+  async #pullVariants(image: Image, architectures: readonly string[], pull: Pull): Promise<ImageVariant[]> {
+    const variants: ImageVariant[] = []
+    for (const architecture of architectures.filter(wanted => wanted !== image.architecture)) {
+      const manifest = await pull.client.imageManifest(pull.reference, architecture, pull.signal)
+      if (imageParts(image).some(({ sha256 }) => manifest.config.digest === `sha256:${sha256}`)) continue
+      const { unpackedBytes: _, ...variant } = await pullVariant(manifest, pull)
+      if (variant.architecture === architecture) variants.push(variant)
+    }
+    return variants
   }
 
   async #findComplete(full: string): Promise<StoredImage | undefined> {
     const cached = (await this.#all()).get(full)
     if (cached === undefined) return undefined
-    for (const { sha256 } of [cached.image.config, ...cached.image.layers])
-      if (!(await this.#options.blobs.has(sha256))) return undefined
+    for (const { sha256 } of imageParts(cached.image)) if (!(await this.#options.blobs.has(sha256))) return undefined
     return cached
   }
 
@@ -293,7 +304,7 @@ export class ImageLibrary {
       .filter(({ image }) => image.reference !== stored.image.reference)
       .sort((a, b) => Number(isProtected(b)) - Number(isProtected(a)) || b.usedAt - a.usedAt)
     const { quotaBytes } = this.#options
-    const quotaCost = (image: Image): number => Math.max(imageBytes(image), quotaBytes / MAX_IMAGES)
+    const quotaCost = (image: Image): number => Math.max(totalSize(imageParts(image)), quotaBytes / MAX_IMAGES)
     const needed = this.#options.needed()
     let total = quotaCost(stored.image)
     const dropped: string[] = []
@@ -318,13 +329,12 @@ export class ImageLibrary {
     const needed = new Set(
       all
         .filter(({ image }) => !gone.has(image.reference))
-        .flatMap(({ image }) => [image.config, ...image.layers].map(part => part.sha256))
+        .flatMap(({ image }) => imageParts(image).map(part => part.sha256))
     )
     await this.#options.store.batch(names.map(name => ({ key: PREFIX + name, value: undefined })))
     for (const name of names) records.delete(name)
     for (const { image } of all.filter(({ image }) => gone.has(image.reference))) {
-      for (const { sha256 } of [image.config, ...image.layers])
-        if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
+      for (const { sha256 } of imageParts(image)) if (!needed.has(sha256)) await this.#options.blobs.delete(sha256)
     }
   }
 }
@@ -336,28 +346,10 @@ async function recordsIn(store: Store): Promise<Map<string, StoredImage>> {
   return records
 }
 
-async function* counted(
-  data: AsyncIterable<Uint8Array>,
-  onProgress: EnsureOptions['onProgress']
-): AsyncGenerator<Uint8Array> {
-  let done = 0
-  for await (const piece of data) {
-    onProgress?.((done += piece.length))
-    yield piece
-  }
-}
-
-function partOf({ digest, size }: { readonly digest: string; readonly size: number }): ImagePart {
-  return { sha256: digest.slice('sha256:'.length), size }
-}
-
-/** Eviction relies on declared sizes. A false one could evict every other image or evade the quota. */
-function requireSize({ sha256, size }: ImagePart, found: number | undefined): void {
-  if (found !== size)
-    throw new NightshiftError(
-      'NS_E_IMAGE',
-      `its part sha256:${sha256.slice(0, 12)}… does not have the ${size} bytes announced`
-    )
+/** A job gets only the variants that it asks for, since each one excludes workers of earlier releases. */
+function withVariants({ variants = [], ...image }: Image, architectures: readonly string[] = []): Image {
+  const wanted = variants.filter(({ architecture }) => architectures.includes(architecture))
+  return wanted.length === 0 ? image : { ...image, variants: wanted }
 }
 
 function fetchError(full: string, error: unknown): unknown {

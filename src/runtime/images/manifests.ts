@@ -79,7 +79,9 @@ function trimDescriptor({ digest, size, platform }: Static<typeof Descriptor>): 
   return {
     digest,
     size,
-    ...(platform === undefined ? {} : { platform: { architecture: platform.architecture, os: platform.os } })
+    ...(platform === undefined
+      ? {}
+      : { platform: { architecture: platform.architecture, os: platform.os, variant: platform.variant?.slice(0, 16) } })
   }
 }
 
@@ -107,10 +109,11 @@ export function parseConfig(bytes: Uint8Array, what: string): ConfigDocument {
   return { architecture: value.architecture, os: value.os, rootfs: { diff_ids: value.rootfs.diff_ids } }
 }
 
-/** The digest of the manifest for an architecture; undefined when the index has none. */
+/** The digest of the manifest for an architecture, at its lowest CPU level; undefined when the index has none. */
 export function manifestFor(index: IndexDocument, architecture: string): string | undefined {
-  return index.manifests.find(({ platform }) => platform?.os === 'linux' && platform.architecture === architecture)
-    ?.digest
+  return index.manifests
+    .filter(({ platform }) => platform?.os === 'linux' && platform.architecture === architecture)
+    .sort((a, b) => (a.platform?.variant ?? '').localeCompare(b.platform?.variant ?? '', 'en'))[0]?.digest
 }
 
 function parseJson(bytes: Uint8Array, what: string): unknown {

@@ -13,11 +13,23 @@ import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { throttledConnector } from '../../util/http/tls-throttle.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
+import { DOWNLOADS } from '../../util/limits/bandwidth.ts'
 
 /** Registry credentials. Never logged or stored with a job. */
 export interface Credentials {
   readonly username: string
   readonly token: string
+}
+
+interface ResolvedManifest extends ManifestDocument {
+  /** of the document that the name leads to: the index, if there is one */
+  readonly digest: string
+  readonly hasIndex: boolean
+}
+
+interface RegistryRequest {
+  readonly method: string
+  readonly authorization: string | undefined
 }
 
 const ACCEPT = [
@@ -91,13 +103,36 @@ export class RegistryClient {
     return bytes
   }
 
+  /**
+   * Asks for the digest that a name has now. Docker Hub does not count a HEAD request as a pull.
+   * @returns `refused` if the registry wants a login, or another one; undefined if it does not say
+   */
+  async currentDigest({ repository, digest, tag }: ImageReference, signal: AbortSignal): Promise<string | undefined> {
+    try {
+      const response = await this.#get(
+        repository,
+        `${repository}/manifests/${digest ?? tag ?? 'latest'}`,
+        signal,
+        'HEAD'
+      )
+      return response.headers.get('docker-content-digest') ?? undefined
+    } catch (error) {
+      if (!(error instanceof NightshiftError)) throw error
+      // Some registries hide a private image behind a 404.
+      return error.code === 'NS_E_IMAGE' ? 'refused' : undefined
+    }
+  }
+
   /** The manifest of an image for an architecture, or for another one when the image lacks it. */
-  async imageManifest(reference: ImageReference, architecture: string, signal: AbortSignal): Promise<ManifestDocument> {
+  async imageManifest(reference: ImageReference, architecture: string, signal: AbortSignal): Promise<ResolvedManifest> {
     const full = formatReference(reference)
     let tagOrDigest = reference.digest ?? reference.tag ?? 'latest'
+    let digest: string | undefined
     for (let depth = 0; depth < 3; depth++) {
-      const read = parseDocument(await this.manifest(reference, tagOrDigest, signal), full)
-      if (read.kind === 'manifest') return read.manifest
+      const bytes = await this.manifest(reference, tagOrDigest, signal)
+      digest ??= `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+      const read = parseDocument(bytes, full)
+      if (read.kind === 'manifest') return { ...read.manifest, digest, hasIndex: depth > 0 }
       const chosen =
         manifestFor(read.index, architecture) ?? manifestFor(read.index, 'amd64') ?? manifestFor(read.index, 'arm64')
       if (chosen === undefined)
@@ -112,14 +147,18 @@ export class RegistryClient {
     return bodyOf(await this.#get(repository, `${repository}/blobs/${digest}`, signal), signal)
   }
 
-  async #get(repository: string, path: string, signal: AbortSignal): Promise<Response> {
-    let response = await this.#fetch(this.#base + path, this.#authorization.get(repository), signal)
+  async #get(repository: string, path: string, signal: AbortSignal, method = 'GET'): Promise<Response> {
+    let response = await this.#fetch(
+      this.#base + path,
+      { method, authorization: this.#authorization.get(repository) },
+      signal
+    )
     if (response.status === 401) {
       const challenge = response.headers.get('www-authenticate') ?? ''
       await response.body?.cancel()
       const authorization = await this.#authorize(challenge, repository, signal)
       this.#authorization.set(repository, authorization)
-      response = await this.#fetch(this.#base + path, authorization, signal)
+      response = await this.#fetch(this.#base + path, { method, authorization }, signal)
     }
     if (response.ok) return response
     await response.body?.cancel()
@@ -132,7 +171,11 @@ export class RegistryClient {
         'NS_E_IMAGE',
         `the registry ${this.#host} refuses ${path}: ` +
           (this.#credentials === undefined ? 'authentication is required' : 'the login is not accepted'),
-        { remedy: 'set "private_image": true, "username" and "token" in the block\'s platform_config' }
+        {
+          remedy:
+            `as the coordinator's owner, run "docker login ${this.#host}" on its machine; or ` +
+            'set "private_image": true, "username" and "token" in the block\'s platform_config'
+        }
       )
     }
     if (status === 429)
@@ -169,7 +212,7 @@ export class RegistryClient {
     const url = new URL(realm)
     if (fields['service'] !== undefined) url.searchParams.set('service', fields['service'])
     url.searchParams.set('scope', `repository:${repository}:pull`)
-    const response = await this.#fetch(url.href, basic, signal)
+    const response = await this.#fetch(url.href, { method: 'GET', authorization: basic }, signal)
     if (!response.ok) {
       await response.body?.cancel()
       throw this.#refusal(response.status === 404 ? 401 : response.status, repository)
@@ -181,9 +224,9 @@ export class RegistryClient {
     return `Bearer ${bearer}`
   }
 
-  async #fetch(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+  async #fetch(url: string, request: RegistryRequest, signal: AbortSignal): Promise<Response> {
     for (let retries = 0; ; retries++) {
-      const response = await this.#fetchOnce(url, authorization, signal)
+      const response = await this.#fetchOnce(url, request, signal)
       const waitMs = response.status === 429 || response.status === 503 ? retryAfterMs(response.headers) : 0
       if (waitMs === 0 || waitMs > MAX_RETRY_AFTER_MS || retries === MAX_RETRIES) return response
       await response.body?.cancel()
@@ -191,11 +234,11 @@ export class RegistryClient {
     }
   }
 
-  async #fetchOnce(url: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+  async #fetchOnce(url: string, request: RegistryRequest, signal: AbortSignal): Promise<Response> {
     const slow = new AbortController()
     const timer = setTimeout(() => slow.abort(), RESPONSE_TIMEOUT_MS)
     try {
-      return await this.#follow(url, authorization, AbortSignal.any([signal, slow.signal]))
+      return await this.#follow(url, request, AbortSignal.any([signal, slow.signal]))
     } catch (error) {
       signal.throwIfAborted()
       if (error instanceof NightshiftError) throw error
@@ -213,7 +256,7 @@ export class RegistryClient {
   }
 
   /** Follows redirects manually, checking each target to prevent SSRF. */
-  async #follow(start: string, authorization: string | undefined, signal: AbortSignal): Promise<Response> {
+  async #follow(start: string, { method, authorization }: RegistryRequest, signal: AbortSignal): Promise<Response> {
     let url = new URL(start)
     for (let left = MAX_REDIRECTS; left > 0; left--) {
       if (url.origin !== new URL(this.#base).origin) await this.#checkAddress(url)
@@ -221,6 +264,7 @@ export class RegistryClient {
       const isFirstHost = url.origin === new URL(start).origin
       const response = await fetch(url, {
         headers: { accept: ACCEPT, ...(authorization === undefined || !isFirstHost ? {} : { authorization }) },
+        method,
         redirect: 'manual',
         // Missing from the DOM fetch types.
         ...({ dispatcher: this.#dispatcher } as object),
@@ -309,6 +353,7 @@ async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<
   try {
     for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
       received += bytes.byteLength
+      if (DOWNLOADS.isSet) await DOWNLOADS.take(bytes.byteLength, signal)
       yield bytes
       // If aborted after the last bytes, Node 20's `fetch` would hang.
       signal.throwIfAborted()

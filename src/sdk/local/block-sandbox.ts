@@ -288,7 +288,7 @@ async function openContainerExecutor(
         : (await imageTools(frontend).makeImage(container, recipe, signal)).archive(container, signal)
     const image = await frontend.transfer(`getting the image ${container}`, undefined, async counter =>
       archive === undefined
-        ? await library.ensure(container, { signal, onProgress: counter.set })
+        ? await library.ensure(container, { signal, onProgress: counter.set, isForOwner: blockDir !== undefined })
         : await library.import(counter.count(archive), container, signal)
     )
     const task = platformSettingsOf(block, { [block.hash]: image }).container

@@ -94,6 +94,7 @@ export function sparseFile(bytes: number): Entry {
 }
 
 export interface MakeOptions {
+  readonly architecture?: string
   readonly reference?: string
   readonly config?: Readonly<Record<string, unknown>>
   readonly gzip?: boolean
@@ -106,10 +107,11 @@ export function sha256(bytes: Uint8Array): string {
 }
 
 export function makeImage(layers: readonly Uint8Array[], options: MakeOptions = {}): TestImage {
+  const { architecture = process.arch === 'x64' ? 'amd64' : process.arch } = options
   const packed = layers.map(layer => (options.gzip === false ? layer : gzipSync(layer, { level: 1 })))
   const config = Buffer.from(
     JSON.stringify({
-      architecture: process.arch === 'x64' ? 'amd64' : process.arch,
+      architecture,
       os: 'linux',
       config: { Env: ['PATH=/usr/local/bin:/usr/bin:/bin'], ...options.config },
       rootfs: { type: 'layers', diff_ids: options.diffIds ?? layers.map(layer => `sha256:${sha256(layer)}`) },
@@ -122,7 +124,7 @@ export function makeImage(layers: readonly Uint8Array[], options: MakeOptions = 
       reference: options.reference ?? 'docker.io/library/test:latest',
       config: { sha256: sha256(config), size: config.byteLength },
       layers: packed.map(bytes => ({ sha256: sha256(bytes), size: bytes.byteLength })),
-      architecture: process.arch === 'x64' ? 'amd64' : process.arch
+      architecture
     },
     parts,
     imagePart: part => Promise.resolve(pieces(parts.get(part.sha256)))

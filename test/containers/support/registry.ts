@@ -20,6 +20,7 @@ export class Registry {
   readonly #login: Login | undefined
   #child: ChildProcess | undefined
   #log = ''
+  readonly #manifestSizes = new Map<string, number>()
 
   private constructor(host: string, config: string, login: Login | undefined) {
     this.host = host
@@ -50,6 +51,11 @@ export class Registry {
     const registry = new Registry(`127.0.0.1:${port}`, config, login)
     await registry.resume()
     return registry
+  }
+
+  /** Serves the same content in another network namespace. */
+  get command(): readonly string[] {
+    return ['docker-registry', 'serve', this.#config]
   }
 
   get log(): string {
@@ -112,7 +118,30 @@ export class Registry {
       manifest,
       'application/vnd.oci.image.manifest.v1+json'
     )
+    this.#manifestSizes.set(`sha256:${sha256(manifest)}`, manifest.length)
     return `sha256:${sha256(manifest)}`
+  }
+
+  /** Pushes a multi-architecture image. The keys are platforms, such as `arm64` or `amd64/v4`. */
+  async pushIndex(images: Readonly<Record<string, TestImage>>, repository: string, tag: string): Promise<void> {
+    const manifests: object[] = []
+    for (const [platform, image] of Object.entries(images)) {
+      const [architecture, variant] = platform.split('/')
+      const digest = await this.push(image, repository, `${tag}-${manifests.length}`)
+      manifests.push({
+        mediaType: 'application/vnd.oci.image.manifest.v1+json',
+        digest,
+        size: this.#manifestSizes.get(digest),
+        platform: { os: 'linux', architecture, variant }
+      })
+    }
+    const mediaType = 'application/vnd.oci.image.index.v1+json'
+    await this.#send(
+      'PUT',
+      `/v2/${repository}/manifests/${tag}`,
+      Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType, manifests })),
+      mediaType
+    )
   }
 
   async #send(method: string, path: string, body?: Uint8Array, type?: string): Promise<Response> {

@@ -1,5 +1,5 @@
 import type { Collection } from '../../../kernel/collection.ts'
-import type { Image } from '../../../model/machine.ts'
+import { type Image, imageParts } from '../../../model/machine.ts'
 import type { BlobRef, DurableBlobStore, Write } from '../../../model/services.ts'
 import { jobFinal } from '../../../model/states.ts'
 import { HashSet } from '../../../util/hash-set.ts'
@@ -343,8 +343,8 @@ async function addContentInUse(io: CoordinatorIo, used: HashSet): Promise<void> 
   for await (const { files } of BLOCKS.values(store)) for (const { sha256 } of files) used.add(sha256)
   for await (const [key, files] of OUTPUTS.entries(store))
     if (state.jobs.has(key.split('/')[0] ?? '')) for (const { sha256 } of files) used.add(sha256)
-  const addImage = ({ config, layers }: Image): void => {
-    for (const { sha256 } of [config, ...layers]) used.add(sha256)
+  const addImage = (image: Image): void => {
+    for (const { sha256 } of imageParts(image)) used.add(sha256)
   }
   for (const { image } of await io.images.list()) addImage(image)
   for (const { record } of state.jobs.values()) {

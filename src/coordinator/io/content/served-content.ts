@@ -5,6 +5,7 @@ import { parseAttempt, type Variables } from '../../../model/task.ts'
 import { isTrusted } from '../../verification/trust.ts'
 import type { CoordinatorState } from '../../state.ts'
 import type { CoordinatorIo } from '../coordinator-io.ts'
+import { imageParts } from '../../../model/machine.ts'
 
 /**
  * Authorizes blob fetches: a worker may read the input, app, image and checkpoint of its leases. Hashes are not
@@ -52,7 +53,7 @@ export function secretsOfLeases(
 
 function appContent({ app, images, revisions = [] }: JobSpec): ReadonlySet<string> {
   const image = images?.[app.hash]
-  const parts = image === undefined ? [] : [image.config, ...image.layers]
+  const parts = image === undefined ? [] : imageParts(image)
   const earlierTasks = revisions.flatMap(({ specHash }) => specHash ?? [])
   return new Set([...[...app.files, ...parts].map(({ sha256 }) => sha256), ...earlierTasks])
 }

@@ -22,7 +22,10 @@ export function WorkHistoryPanel({ status: { coordinatorNames = {} } }: { status
               rows={jobs}
               idOf={({ coordinator, job }) => `${coordinator} ${job}`}
               columns={[
-                { title: 'App', show: ({ app }) => app },
+                {
+                  title: 'App',
+                  show: ({ app, description }) => (description === undefined ? app : `${app}: ${description}`)
+                },
                 {
                   title: 'For',
                   show: ({ coordinator }) => coordinatorLabel(coordinator, coordinatorNames[coordinator])

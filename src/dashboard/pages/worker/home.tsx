@@ -99,6 +99,11 @@ export function WorkerHomePage({ status }: { status: WorkerStatus }) {
             />
           )}
         </Panel>
+        {Object.entries(status.coordinatorDescriptions ?? {}).map(([peer, description]) => (
+          <Panel key={peer} title={`About ${coordinatorLabel(peer, status.coordinatorNames?.[peer])}`}>
+            {description}
+          </Panel>
+        ))}
         <WorkHistoryPanel status={status} />
         <Panel title="Resource usage">
           <ResourceUsage status={status} />
