@@ -43,7 +43,9 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
     await run('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${resolve()}`, join(dir, 'nightshift.git')])
     await run('cp', ['-a', NODE_LTS, dir])
     await run('chown', ['-R', `${UID}:${UID}`, dir])
-    await shell('npm config set prefix ~/prefix; npm install --global --install-links git+file://$HOME/nightshift.git')
+    await shell(
+      'npm config set prefix ~/prefix; npm install --global --install-links --allow-git=all git+file://$HOME/nightshift.git'
+    )
   }, INSTALL_TIMEOUT_MS)
   afterAll(async () => await internet.close())
 
@@ -93,13 +95,13 @@ describe.runIf(process.getuid?.() === 0)('the committed tree, installed from a g
   })
 
   it('refuses a global install that npm would leave without a command', async () => {
-    const install = `npm config set prefix ~/prefix; npm install --global git+file://${dir}/nightshift.git`
+    const install = `npm config set prefix ~/prefix; npm install --global --allow-git=all git+file://${dir}/nightshift.git`
     await expect(shell(install, { home: join(dir, 'refused') })).rejects.toThrow('--install-links')
   })
 
   it.runIf(FULL)('works as a dependency', { timeout: INSTALL_TIMEOUT_MS }, async () => {
     const script = `mkdir client; cd client; echo {} > package.json
-      npm install --silent git+file://$HOME/nightshift.git
+      npm install --silent --allow-git=all git+file://$HOME/nightshift.git
       node_modules/.bin/nightshift --version
       node --input-type=module -e "import { connect } from 'nightshift'; console.log(typeof connect)"`
     expect(await shell(script)).toMatch(/^\d+\.\d+\.\d+\+[\da-f]{8,}\nfunction\n$/)
