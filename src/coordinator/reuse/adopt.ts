@@ -49,6 +49,9 @@ export function discardReused(turn: Turn, job: Job): void {
   delete record.coverage
   delete record.samples
   job.paidChunks.clear()
+  // a restart has indexed them as done
+  job.freshFrom = 0
+  job.reusedAhead.clear()
 }
 
 /** A job's receipt discloses the seed that it took over, which may also draw the audits of a retry of the other job. */
