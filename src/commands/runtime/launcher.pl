@@ -12,7 +12,7 @@ $_ += 0 for values %constant;
 my ($MOUNT, $UMOUNT, $UNSHARE, $PRCTL, $LLISTXATTR, $LSETXATTR) =
   @constant{qw(mount umount2 unshare prctl llistxattr lsetxattr)};
 my ($SECCOMP_SET_MODE_FILTER, $SPEC_ALLOW, $NEW_LISTENER, $WAIT_KILLABLE_RECV) = (1, 4, 8, 32);
-my ($AF_UNIX, $SOCK_STREAM) = (1, 1);
+my ($AF_UNIX, $SOCK_STREAM, $AT_FDCWD) = (1, 1, 0xffffff9c);
 my ($WNOHANG, $ENOENT, $EINTR, $MNT_DETACH, $CLONE_NEWNS) = (1, 2, 4, 2, 0x20000);
 my ($PR_SET_CHILD_SUBREAPER, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_CLEAR_ALL) = (36, 47, 4);
 my ($child, $killed, $reaps, $root, $observer, @observed, %limits);
@@ -159,9 +159,15 @@ sub take_report {
   }
 }
 
+# The kernel ignores the upper half of a descriptor, where the mark for the observer's filter goes.
+sub unlink_unobserved {
+  my ($path) = @_;
+  $observer ? syscall($constant{unlinkat}, $constant{own_open} << 32 | $AT_FDCWD, "$path", 0) == 0 : unlink $path;
+}
+
 sub remove {
   for my $path (@_) {
-    next if unlink $path or $! == $ENOENT;
+    next if unlink_unobserved($path) or $! == $ENOENT;
     remove(map { "$path/$_" } names($path));
     rmdir $path or die "cannot remove $path: $!\n";
   }
@@ -171,7 +177,7 @@ sub remove {
 sub undo {
   my ($merged, $upper, @paths) = @_;
   for (@paths) {
-    my $is_removed = unlink("$merged/$_") || rmdir "$merged/$_";
+    my $is_removed = unlink_unobserved("$merged/$_") || rmdir "$merged/$_";
     return $_ if !$is_removed || lstat "$upper/$_";
   }
   '';

@@ -4,7 +4,7 @@ import { AUDIT_ARCH, type SyscallName, SYSCALLS } from '../syscalls.ts'
 
 /**
  * The launcher and the observer are under the filter too, and must not wait for themselves. They mark their own calls
- * with a flag that `open` ignores, and with an unusual size for the structure of `openat2`.
+ * with a bit that `open` and `unlinkat` ignore, and with an unusual size for the structure of `openat2`.
  */
 export const OBSERVER_CONSTANTS = { own_open: 0x4000_0000, own_how_bytes: 184, no_follow: constants.O_NOFOLLOW }
 
@@ -23,10 +23,11 @@ const unless = (index: number, test: number, value: number): Rule => [argument(i
 const UNOBSERVED_OPENS = constants.O_DIRECTORY | O_PATH | OBSERVER_CONSTANTS.own_open
 const ALWAYS: readonly SyscallName[] = [
   ...(['creat', 'truncate', 'ftruncate', 'rename', 'renameat', 'renameat2'] as const),
-  ...(['unlink', 'unlinkat', 'mkdir', 'mkdirat', 'bind', 'connect'] as const)
+  ...(['unlink', 'mkdir', 'mkdirat', 'bind', 'connect'] as const)
 ]
 const CONDITIONAL: readonly (readonly [SyscallName, Rule])[] = [
   ['openat2', unless(3, JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_how_bytes)],
+  ['unlinkat', [[LOAD, ARGUMENTS_OFFSET + 4], [JUMP_IF_EQUAL, OBSERVER_CONSTANTS.own_open, 1], NOTIFY, ALLOW]],
   ['sendto', unless(5, JUMP_IF_EQUAL, 0)],
   ['flock', [argument(1), [JUMP_IF_SET, LOCK_EX, 1], ALLOW, NOTIFY]],
   // SQLite calls F_SETLK several times for each query. What it protects shows as a conflict over the database.
