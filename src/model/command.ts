@@ -248,6 +248,8 @@ export interface FileAccess {
   readonly seen?: string | undefined
   /** set if that version was missing or empty; `checked` if the command may have tested for that */
   readonly emptiness?: 'checked' | 'unchecked' | undefined
+  /** it was opened for other programs to inherit, as by a shell's `>>` */
+  readonly isRedirection?: boolean | undefined
   /** it held an exclusive lock when it wrote */
   readonly wasGuarded?: boolean | undefined
 }

@@ -46,8 +46,8 @@ export class ChangeSet {
     return this.changes.map(({ path }) => {
       const file = observed.get(resolve(this.#prefix, path))
       if (file === undefined) return null
-      const { use, seen, emptiness, wasGuarded } = file
-      return { use, seen, emptiness, wasGuarded }
+      const { baseSize: _size, hasFailedRename: _rename, ...access } = file
+      return access
     })
   }
 

@@ -136,6 +136,13 @@ describe('a file that several commands change', () => {
     expect(count()).toBe(3)
   })
 
+  it('gets entries that all begin alike in input order', async () => {
+    const files = { 'go.sh': 'echo start >>log; sleep 0.$((9 - 2 * $1)); echo $1 >>log' }
+    const { map, sh } = await project(files, { command: 'sh go.sh {}', values: numbers(3), jobs: 3 })
+    await map()
+    expect(sh('xargs <log')).toBe('start 1 start 2 start 3\n')
+  })
+
   it('keeps each version that was copied over an existing file', async () => {
     const request = { command: 'sh go.sh {}', files: ['?'], overwrite: true }
     const { map, sh } = await project({ a: '1\n', b: '2\n', c: '3\n', last: '0\n', 'go.sh': 'cp $1 last' }, request)

@@ -37,11 +37,14 @@ it('loses no write of sequential commands, named or not', async () => {
   expect(treeOf(cwd)).toEqual({ ...script, all: '123', unnamed: '123' })
 })
 
-it('keeps a file that a command replaced without having been sent it', async () => {
-  const files = { 'log.sh': 'printf $1 >>run.log', '.gitignore': '*.log' }
+it.each([
+  ['>', { 'run.log': '1', 'run.log.old': 'history' }],
+  ['>>', { 'run.log': 'history1' }]
+])('keeps a file that a command wrote with %s without having been sent it', async (operator, logs) => {
+  const files = { 'log.sh': `printf $1 ${operator}run.log`, '.gitignore': '*.log' }
   const cwd = await folder({ ...files, 'run.log': 'history' })
   await client.map({ cwd, command: 'sh log.sh', values: [1], overwrite: true })
-  expect(treeOf(cwd)).toEqual({ ...files, 'run.log': '1', 'run.log.old': 'history' })
+  expect(treeOf(cwd)).toEqual({ ...files, ...logs })
 })
 
 it('refuses an oversized project, and names the remedy', async () => {

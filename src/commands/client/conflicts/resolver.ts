@@ -172,7 +172,7 @@ export class ConflictResolver<C extends FilledCommand> {
       return this.#session.lose(task, problem, ending)
     }
     for (const { path, conflict, access } of conflicts) {
-      if (conflict === 'filled' && access.use === 'appended') uses.set(path, 'read')
+      if (conflict === 'filled' && access.use === 'appended' && access.emptiness === 'checked') uses.set(path, 'read')
       if (conflict !== undefined && conflict !== 'unknown') notices.file(NOTICES[conflict], list.root.display(path))
     }
     this.#waiting.push({

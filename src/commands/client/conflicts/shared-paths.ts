@@ -147,17 +147,18 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   async #reliesOnEmptiness(
-    { outsideRuns, result }: ObservedRun<C>,
+    { task, outsideRuns, result }: ObservedRun<C>,
     { path, change, access }: Subject
   ): Promise<boolean> {
     if (access.emptiness === undefined || !('content' in change) || this.#isEmpty(path)) return false
+    const { notices, list } = this.#session.context
+    if (redirectedUse(list, this.#code, task, path) !== undefined) return false
     const wasChecked = access.emptiness === 'checked'
     if (access.use === 'overwritten') return wasChecked && (this.#paths.has(path) || result.wasSent?.(path) !== false)
     if (wasChecked && outsideRuns === 0) return true
     if (!repeatsHeader(await this.#openingAt(path), await openingOf(change.content))) return false
     // The entries of a log may begin alike too, and a log is no reason to repeat a request.
-    if (wasChecked || outsideRuns === 0 || TABLE.test(path)) return true
-    const { notices, list } = this.#session.context
+    if (wasChecked || outsideRuns === 0 || (TABLE.test(path) && access.isRedirection !== true)) return true
     notices.file('sameOpening', list.root.display(path))
     return false
   }

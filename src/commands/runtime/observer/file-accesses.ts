@@ -19,7 +19,7 @@ export function parseAccesses(report: string, pathPrefix: string, tracesReads: b
   const files = new Map<string, ObservedFile>()
   for (let i = 0; i + 1 < fields.length; i += 2) {
     const [calls = '', ...numbers] = (fields[i + 1] ?? '').split(' ')
-    const [isCached = 0, hasForgotten = 0, size = -1, mtimeMs = 0, baseSize = -1] = numbers.map(Number)
+    const [isCached = 0, hasForgotten = 0, size = -1, mtimeMs = 0, baseSize = -1, isInherited = 0] = numbers.map(Number)
     const wasEmpty = size <= 0
     const wasChecked = isCached + hasForgotten > 0 || calls.includes('+')
     // `[ -e log ] || : >log` only makes sure that there is a file to append to.
@@ -30,6 +30,7 @@ export function parseAccesses(report: string, pathPrefix: string, tracesReads: b
       use: mayHaveReadBefore && use !== 'read' ? 'unknown' : use,
       seen: mayHaveReadBefore ? undefined : accessStamp(size < 0 ? undefined : { size, mtimeMs }),
       emptiness: wasEmpty ? (wasChecked ? 'checked' : 'unchecked') : undefined,
+      isRedirection: isInherited > 0 || undefined,
       wasGuarded: calls.includes('g') || undefined,
       baseSize,
       hasFailedRename: calls.includes('d')

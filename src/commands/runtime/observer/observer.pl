@@ -12,7 +12,8 @@ use warnings;
 
 my ($RECEIVE, $SEND, $SET_FLAGS, $CONTINUE, $SYNC_WAKE_UP) = (0xc0502100, 0xc0182101, 0x40082104, 1, 1);
 my ($O_WRONLY, $O_RDWR, $O_CREAT, $O_NOCTTY, $O_TRUNC, $O_APPEND) = (1, 2, 0x40, 0x100, 0x200, 0x400);
-my ($O_EXCL, $O_NONBLOCK, $O_PATH, $AT_FDCWD, $AT_SYMLINK_NOFOLLOW) = (0x80, 0x800, 0x200000, -100, 0x100);
+my ($O_EXCL, $O_NONBLOCK, $O_CLOEXEC, $O_PATH) = (0x80, 0x800, 0x80000, 0x200000);
+my ($AT_FDCWD, $AT_SYMLINK_NOFOLLOW) = (-100, 0x100);
 my ($RESOLVE_CACHED, $RENAME_EXCHANGE, $STATX_BASIC_STATS, $IN_ACCESS_ONCE) = (0x20, 2, 0x7ff, 0x80000001);
 my ($S_IFMT, $S_IFREG, $S_IFDIR, $S_IFLNK) = (0xf000, 0x8000, 0x4000, 0xa000);
 my ($F_GETLK, $F_WRLCK, $F_UNLCK, $LOCK_SH_NB, $LOCK_UN) = (5, 1, 2, 5, 8);
@@ -165,7 +166,8 @@ sub note {
   return if index($file->{calls}, $call) >= 0;
   $file->{calls} .= @guards ? "${call}g" : $call;
   return if $call !~ /[a+]/;
-  $file->{base} //= $type == $S_IFREG ? size_before_append($path, $size) : 0;
+  my $is_inherited = $opening[1] & $O_CLOEXEC ? 0 : 1;
+  $file->{append} //= ($type == $S_IFREG ? size_before_append($path, $size) : 0) . " $is_inherited";
   return if $traces_reads && $call eq 'a' || $file->{calls} =~ /[^a+l]/;
   create_for($path, @opening) if !$type;
   watch_reads($path);
@@ -320,7 +322,7 @@ sub report {
   }
   my @written = grep { $files{$_}{calls} ne 'r' } keys %files;
   $files{$_}{calls} =~ s/d/m/ for grep { $files{$_}{calls} =~ /d/ && !-d } @written;
-  my @fields = map { ($_, join ' ', @{ $files{$_} }{qw(calls before)}, $files{$_}{base} // -1) } @written;
+  my @fields = map { ($_, join ' ', @{ $files{$_} }{qw(calls before)}, $files{$_}{append} // ()) } @written;
   tell_worker('u', @fields);
 }
 
