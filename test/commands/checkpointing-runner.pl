@@ -7,6 +7,9 @@ while (sysread $in, my $request, 65536) {
   my $file = "$ENV{NIGHTSHIFT_CHECKPOINTS}/starts";
   open my $starts, '>>', $file or die "$file: $!";
   syswrite $starts, 'x';
+  open my $log, '>>', 'log' or die "log: $!";
+  syswrite $log, -s $file;
+  close $log;
   exit 85 if -s $file < 3;
   frame('R', -s $file);
   frame('E', '');

@@ -209,10 +209,12 @@ describe('checkpoints', () => {
     'gives a persistent process its directory back after exit code 85 (%s)',
     async placement => {
       const argv = ['perl', '-e', await readFile(new URL('checkpointing-runner.pl', import.meta.url), 'utf8')]
-      const job = await cluster.start({ persistent: { argv }, checkpoint: {}, placement }, [], { close: false })
+      const cwd = await cluster.project()
+      const job = await cluster.start({ cwd, persistent: { argv }, checkpoint: {}, placement }, [], { close: false })
       await cluster.api.call('POST', `${ROUTES}/${job.id}/requests`, { requests: [{ seq: 1, data: '' }], close: true })
       const [result] = (await job.done).results
       expect([result?.exitCode, text(result?.replies).slice(9)]).toEqual([0, '3'])
+      expect(await readFile(join(cwd, 'log'), 'utf8')).toBe('123')
     }
   )
 })

@@ -1,15 +1,17 @@
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { isDiskLow } from '../../../fs/disk-reserve.ts'
+import { tryLstat } from '../../../fs/entries.ts'
 import { CHECKPOINT_EXIT_CODE } from '../../../model/checkpoint.ts'
 import type { CommandFailure } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import type { LogStream, RunGate } from '../../../model/task.ts'
 import { MIB } from '../../../model/units.ts'
 import { CheckpointPolicy, MAX_IDLE_EXITS } from '../../../runtime/checkpoints/policy.ts'
+import { orUndefined } from '../../../util/fallible.ts'
 import { SettableGate } from '../gate.ts'
 import type { Launcher } from '../launcher.ts'
-import { removeEntry } from '../../shared/tree.ts'
+import { type FoundFile, removeEntry } from '../../shared/tree.ts'
 import { extractCheckpointFile, findCheckpointFile, writeCheckpointFile } from './checkpoint-file.ts'
 import {
   type CapturedOutput,
@@ -25,6 +27,7 @@ import {
 const MIN_USEFUL_RUN_MS = 1000
 /** Lets a write that SIGSTOP has caught in the kernel finish. */
 const FREEZE_MS = 20
+const OWN_SAVE_POLL_MS = 20
 
 /** The task was ended for a planned stop, and its state was saved if that was possible. */
 export class TaskStopped extends Error {}
@@ -217,9 +220,23 @@ export class Checkpointer {
   ): Promise<void> {
     for (;;) {
       await delay(this.#options.intervalMs, undefined, { signal: ended }).catch(() => undefined)
+      if (!ended.aborted) await this.#awaitOwnSave(run, ended)
       if (ended.aborted || run.stop.aborted) return
       await this.#save(run, freeze)
     }
+  }
+
+  /** A restart would repeat what the task has written since it saved its state, so wait for it to save again. */
+  async #awaitOwnSave({ state }: CheckpointedRun<Ending>, ended: AbortSignal): Promise<void> {
+    // An entry can vanish under a running task.
+    const { files = [], outputs = [] } = orUndefined(() => state?.()) ?? {}
+    const savedAt = files.reduce((latest, { stats }) => Math.max(latest, stats.mtimeMs), 0)
+    if (savedAt === 0 || !outputs.some(({ stats }) => stats.isFile() && stats.mtimeMs > savedAt)) return
+    const latest = files.filter(({ stats }) => stats.mtimeMs === savedAt)
+    const giveUpAt = performance.now() + this.#options.intervalMs
+    // Only a rename shows that a save is complete.
+    const isReplaced = ({ file, stats }: FoundFile): boolean => tryLstat(file)?.ino !== stats.ino
+    while (!ended.aborted && performance.now() < giveUpAt && !latest.some(isReplaced)) await delay(OWN_SAVE_POLL_MS)
   }
 
   /**
