@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs'
 import { resolve } from 'node:path'
 import { chomp, MAX_RECORD_BYTES, readLines } from '../../../data/engines/input/records.ts'
-import { asBuffer, type Bytes, badInput } from '../../../data/engines/input/streams.ts'
+import { asBuffer, BadInput, badInput, type Bytes } from '../../../data/engines/input/streams.ts'
 import { columnNames, openTextTable, tableRows } from '../../../data/engines/input/table.ts'
 import { decodeUtf8 } from '../../../data/engines/input/text.ts'
 import { errorMessage, NightshiftError } from '../../../model/errors.ts'
@@ -91,11 +91,7 @@ async function* batches<T extends Entry>(
   } catch (error) {
     if (!(error instanceof NightshiftError))
       throw badInput(`cannot read ${name}: ${errorMessage(error)}`, 'check its name and permissions')
-    // the input layer ends its remedies with engine parameters, which commands do not have
-    const remedy = error.remedy
-      .replace(/, or [^,]*(engine parameter|format ").*/, '')
-      .replace(/cut a file without line breaks.*/, 'pass large data on standard input with --pipe')
-    throw new NightshiftError(error.code, error.message, { remedy })
+    throw error instanceof BadInput ? badInput(error.message, error.commandRemedy) : error
   }
 }
 

@@ -163,12 +163,18 @@ function reportTitle(
   { warn, isLenient }: HeaderOptions
 ): void {
   const quote = (index: number): string => JSON.stringify(rows[index]?.fields.join(delimiter).slice(0, 100))
-  const remedy = 'remove the lines above the header, or give their number in the engine parameter "skip" (0 for none)'
-  if (isDoubtful) throw badInput(`the header of ${file} could be ${quote(0)} or ${quote(headerIndex)}`, remedy)
+  const remedies = [
+    'remove the lines above the header',
+    'give their number in the engine parameter "skip" (0 for none)'
+  ] as const
+  if (isDoubtful) throw badInput(`the header of ${file} could be ${quote(0)} or ${quote(headerIndex)}`, ...remedies)
   // group names stand above the column names, with gaps; a single gap is just an unnamed column
   const { fields = [], extent = 0 } = rows[headerIndex] ?? {}
   const gaps = fields.slice(0, extent).flatMap((name, i) => (name === '' && i > 0 ? [i + 1] : []))
   if (gaps.length > 1 && isLenient !== true)
-    throw badInput(`columns ${gaps.slice(0, 10).join(', ')} of ${file} have no name in ${quote(headerIndex)}`, remedy)
+    throw badInput(
+      `columns ${gaps.slice(0, 10).join(', ')} of ${file} have no name in ${quote(headerIndex)}`,
+      ...remedies
+    )
   if (headerIndex > 0) warn?.(`${file}: skipped the title ${quote(0)} above the header ${quote(headerIndex)}`)
 }

@@ -1,5 +1,5 @@
 import { LIMITS } from '../../../model/limits.ts'
-import { asBuffer, type Bytes, badInput } from './streams.ts'
+import { asBuffer, BadInput, badInput, type Bytes } from './streams.ts'
 import { bomLength, decodeUtf8, openText, type Text, type TextOptions } from './text.ts'
 
 // Finds record boundaries without parsing fields, which would take ten times as long.
@@ -80,11 +80,14 @@ export function isBlank(bytes: Buffer, delimiter = '', start = 0, end = bytes.le
   return true
 }
 
-export const recordTooLong = (file: string, isTable: boolean): Error =>
-  badInput(
+export function recordTooLong(file: string, isTable: boolean): Error {
+  const check = isTable ? 'look for a quote that is never closed; ' : ''
+  return new BadInput(
     `${file} has ${isTable ? 'a record' : 'a line'} of more than ${MAX_RECORD_BYTES} bytes`,
-    `${isTable ? 'look for a quote that is never closed; ' : ''}cut a file without line breaks by "bytes"`
+    `${check}cut a file without line breaks by "bytes"`,
+    `${check}pass large data on standard input with --pipe`
   )
+}
 
 async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable<RecordBlock> {
   const isTable = syntax.delimiter !== undefined
@@ -123,7 +126,8 @@ async function* blocks(data: Bytes, file: string, syntax: Syntax): AsyncIterable
   if (unclosed.length > 0)
     throw badInput(
       `${file} ends inside a quoted field of the record that starts with the line ${citedLine(unclosed)}`,
-      'close the quote, or cut the file by plain lines instead (format "lines")'
+      'close the quote',
+      'cut the file by plain lines instead (format "lines")'
     )
   yield { bytes: tail, ends }
 }
@@ -163,7 +167,8 @@ function recordEnds(bytes: Buffer, { delimiter, splitsAtCr, maxRecords = -1, fil
       if (field.kind === 'doubtful' && file !== undefined)
         throw badInput(
           `it is unclear where the quoted field in the line ${citedLine(bytes.subarray(ends.at(-1)))} of ${file} ends`,
-          'close its quote and double the quotes inside, or cut the file by plain lines instead (format "lines")'
+          'close its quote and double the quotes inside',
+          'cut the file by plain lines instead (format "lines")'
         )
       at = 'end' in field ? field.end : quote + 1
     }

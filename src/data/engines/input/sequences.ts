@@ -48,7 +48,8 @@ function fastqStarts(file: string): StartTest {
     } else if (!isBlank(bytes, '', start, end))
       throw badInput(
         `line ${number} of ${file} should start a FASTQ record with "@"`,
-        'correct the record before it, or cut the file by plain lines instead (format "lines")'
+        'correct the record before it',
+        'cut the file by plain lines instead (format "lines")'
       )
     return false
   }

@@ -2,8 +2,19 @@ import { NightshiftError } from '../../../model/errors.ts'
 
 export type Bytes = AsyncIterable<Uint8Array>
 
-export function badInput(message: string, remedy: string): NightshiftError {
-  return new NightshiftError('NS_E_INPUT_UNREADABLE', message, { remedy })
+export class BadInput extends NightshiftError {
+  /** the remedy for the input of `map`, which has no engine parameters */
+  readonly commandRemedy: string
+
+  constructor(message: string, remedy: string, commandRemedy: string) {
+    super('NS_E_INPUT_UNREADABLE', message, { remedy })
+    this.commandRemedy = commandRemedy
+  }
+}
+
+/** @param withParameter another remedy, which needs an engine parameter */
+export function badInput(message: string, remedy: string, withParameter?: string): NightshiftError {
+  return new BadInput(message, withParameter === undefined ? remedy : `${remedy}, or ${withParameter}`, remedy)
 }
 
 export const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)

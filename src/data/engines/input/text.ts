@@ -103,6 +103,7 @@ export function decodeUtf8(bytes: Buffer, file: string): string {
   if (isUtf8(bytes)) return bytes.toString('utf8')
   throw badInput(
     `${file} has text that is not in UTF-8`,
-    'convert it (iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW), or name its encoding in the engine parameter "encoding"'
+    'convert it (iconv -f WINDOWS-1252 -t UTF-8 FILE > NEW)',
+    'name its encoding in the engine parameter "encoding"'
   )
 }
