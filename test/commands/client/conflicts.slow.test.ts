@@ -197,7 +197,12 @@ describe('a file that several commands change', () => {
   })
 
   it('is taken by only one of the commands that move it', async () => {
-    const files = { 'in/a': '', 'in/b': '', 'in/c': '', 'take.sh': 'f=$(ls in | head -1); mv in/$f $f.$1' }
+    const files = {
+      'in/a': '',
+      'in/b': '',
+      'in/c': '',
+      'take.sh': 'until f=$(ls in | head -1); mv in/$f $f.$1; do :; done'
+    }
     const { map, sh } = await project(files, { command: 'sh take.sh {}', values: numbers(3), jobs: 3, overwrite: true })
     await map()
     expect(sh('ls in; echo ?.? | tr -d .123')).toBe('a b c\n')
