@@ -1,4 +1,4 @@
-import type { CompareRule, Difference } from '../../model/comparison.ts'
+import type { CompareRule, Difference, DifferenceSeverity } from '../../model/comparison.ts'
 import type { Region } from './region.ts'
 
 /** Something of the baseline, and the same thing of the other result. */
@@ -30,10 +30,15 @@ export const NEAR_FACTOR = 2
 export class Mismatch extends Error {
   readonly finding: FileDifference
 
-  constructor(place: string, expected: string | number | undefined, actual: string | number | undefined) {
+  constructor(
+    place: string,
+    expected: string | number | undefined,
+    actual: string | number | undefined,
+    severity: DifferenceSeverity = 'different'
+  ) {
     super(place)
     const show = (value: typeof expected): string => (value === undefined ? 'nothing' : String(value))
-    this.finding = { severity: 'different', place, expected: show(expected), actual: show(actual) }
+    this.finding = { severity, place, expected: show(expected), actual: show(actual) }
   }
 }
 

@@ -93,6 +93,12 @@ export class TextCursor {
     return this.bytes.toString('latin1', this.at, this.numberEnd).trim()
   }
 
+  /** The text that ends so many bytes after the position. */
+  textBefore(ahead: number): string {
+    const end = this.#offset + this.at + ahead
+    return this.#region.text(Math.max(0, end - MAX_NUMBER_CHARS), Math.min(end, MAX_NUMBER_CHARS))
+  }
+
   /** The part of the line around the position, quoted. */
   excerpt(): string {
     const position = this.#offset + this.at

@@ -2,6 +2,7 @@ import { both, type FilePair, Mismatch } from '../pair.ts'
 import { IS_WORD_BYTE, LOOKAHEAD, TextCursor } from './text-cursor.ts'
 import { syntaxOf, type TextSyntax } from './text-syntax.ts'
 import { compareNumbers, type Locate, type NumberSink } from './tolerance.ts'
+import type { DifferenceSeverity } from '../../../model/comparison.ts'
 
 const [NEWLINE, SPACE] = [0x0a, 0x20]
 const MAX_PADDING = 32
@@ -32,7 +33,7 @@ function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: Num
       numbers++
       const column = syntax.onNumber()
       if (a.isInteger && b.isInteger) {
-        if (!isSameText(a, b)) throw new Mismatch(locate().place, a.numberText(), b.numberText())
+        if (!isSameText(a, b)) throw new Mismatch(locate().place, a.numberText(), b.numberText(), severityAt(a, b))
       } else {
         precision.decimals = Math.max(a.decimals, b.decimals)
         precision.digits = Math.max(a.digits, b.digits)
@@ -51,7 +52,7 @@ function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: Num
     }
     const byte = a.bytes[a.at] as number
     if (byte !== b.bytes[b.at] || a.at === a.end || b.at === b.end)
-      throw new Mismatch(`line ${line}`, a.excerpt(), b.excerpt())
+      throw new Mismatch(`line ${line}`, a.excerpt(), b.excerpt(), severityAt(a, b))
     a.at++
     b.at++
     syntax.onByte(byte)
@@ -61,6 +62,17 @@ function walk({ regions, rule, report }: FilePair, syntax: TextSyntax, sink: Num
       numbers = 0
     }
   }
+}
+
+/** Three decimals, after a point or after a comma in a line whose delimiter is something else. */
+const ENDS_IN_FRACTION = /(\d\.|[;\t]"?-?\d+,)\d{3,}$/
+
+/** Digits in a string, before a unit or after a decimal comma count as text, but rounding may have changed them. */
+function severityAt(a: TextCursor, b: TextCursor): DifferenceSeverity {
+  let shared = 0
+  while (a.at + shared < a.end && a.bytes[a.at + shared] === b.bytes[b.at + shared]) shared++
+  const next = String.fromCharCode(a.bytes[a.at + shared] ?? 0, b.bytes[b.at + shared] ?? 0)
+  return /\d/.test(next) && ENDS_IN_FRACTION.test(a.textBefore(shared)) ? 'uncertain' : 'different'
 }
 
 /** In an aligned table, a number that gains a sign or a digit loses a space. */
