@@ -25,6 +25,7 @@ import { Collector, boundedReason } from './collector.ts'
 import { followChunks, hasHash, type OnChunk } from './follow-chunks.ts'
 import { imageOf, mapManifest } from './manifest.ts'
 import { changedDefaults } from '../../../util/changed-defaults.ts'
+import { describeCoverage } from '../../../model/coverage.ts'
 
 /** Commands per slot that run alone first, to measure how long one takes. */
 const TRIALS_PER_SLOT = 2
@@ -311,6 +312,10 @@ export class ChunkJobs<C extends FilledCommand> {
       events.onStatus?.({ jobId: job.job, waiting: view.state === 'STALLED' ? view.reason?.text : undefined })
     })
     await logs
+    const { coverage } = end.verification
+    if (allowsUntrustedWorkers(end.verification) && coverage !== undefined)
+      for (const text of [...end.warnings, `checked: ${describeCoverage(coverage, end.chunks.done)}`])
+        events.onNotice?.(text)
     this.#session.lost = [...this.#session.lost, ...(end.lost ?? [])]
     this.#running.delete(job.job)
     context.journal.noteJob({ over: job.job })
