@@ -11,6 +11,8 @@ export const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
 /** Not below node_modules, where a release's build would take its own source for a package. */
 const RELEASE_CACHE = join(ROOT, '.cache/releases')
+/** Releases list them, but build and run without them. */
+const UNUSED_PACKAGES = ['@types/markdown-it', '@seriousme/openapi-schema-validator']
 const BUILT = '.built'
 
 /** Every release, oldest first. */
@@ -54,7 +56,9 @@ async function buildRelease(commit: string, dir: string): Promise<void> {
 async function directDependencies(dir: string): Promise<string[]> {
   const { packages } = JSON.parse(await readFile(join(dir, 'package-lock.json'), 'utf8'))
   const ranges: object = { ...packages[''].dependencies, ...packages[''].devDependencies }
-  return Object.keys(ranges).map(name => `${name}@${packages[`node_modules/${name}`].version}`)
+  return Object.keys(ranges)
+    .filter(name => !UNUSED_PACKAGES.includes(name))
+    .map(name => `${name}@${packages[`node_modules/${name}`].version}`)
 }
 
 /** Keeps a command away from the directories of the user who runs the tests. */
