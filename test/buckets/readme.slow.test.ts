@@ -77,7 +77,7 @@ describe.skipIf(SERVERS.s3 === undefined)(
     }
 
     it('makes an app and runs it, from the shell and from a program', async () => {
-      await shell(await codeBelow('## An app of your own'))
+      await shell(await codeBelow('## Run a job'))
       expect(JSON.parse(await readFile(here('result/total.json'), 'utf8'))).toMatchObject({ lines: 1000 })
       await rm(here('result'), { recursive: true })
       await writeFile(here('run.mjs'), await codeBelow('In TypeScript or JavaScript'))
