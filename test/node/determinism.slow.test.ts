@@ -115,11 +115,8 @@ describe('nondeterministic apps', () => {
     100_000
   )
 
-  it('rejects a fuzzy app without a comparator, and --replicas for a self-checked app', async () => {
+  it('rejects --replicas for a self-checked app', async () => {
     const { api } = network
-    await expect(pushPython(api, 'app', HALVES, { manifest: { determinism: 'fuzzy' } })).rejects.toThrow(
-      'names no comparator'
-    )
     const app = await pushPython(api, 'app', HALVES, {
       manifest: { determinism: 'self-checked', checker: 'check.py' },
       files: { 'check.py': CHECK }

@@ -1,6 +1,6 @@
 // Preloaded into a program, this hides CPU features from it, so that its libraries run their code for an older CPU at
-// native speed. CPU_LEVEL is 3 (AVX2, as on Haswell) or 2 (SSE4.2, as on Nehalem). It needs CPUID faulting, and does
-// nothing without that.
+// native speed. CPU_LEVEL is 3 (AVX2, as on Haswell), 2 (SSE4.2, as on Nehalem) or 1 (SSE2, as in QEMU by default). It
+// needs CPUID faulting, and does nothing without that.
 #define _GNU_SOURCE
 #include <asm/prctl.h>
 #include <cpuid.h>
@@ -23,7 +23,8 @@ static void answer_cpuid(int number, siginfo_t *info, void *context) {
   __cpuid_count(leaf, subleaf, a, b, c, d);
   syscall(SYS_arch_prctl, ARCH_SET_CPUID, 0);
   if (leaf == 1) a = level == 3 ? 0x306c3 : 0x106a5;
-  if (leaf == 1 && level == 2) c &= ~(bit_AVX | bit_FMA | bit_F16C);
+  if (leaf == 1 && level <= 2) c &= ~(bit_AVX | bit_FMA | bit_F16C);
+  if (leaf == 1 && level == 1) c &= ~(bit_SSSE3 | bit_SSE4_1 | bit_SSE4_2);
   if (leaf == 7) {
     b &= level == 3 && subleaf == 0 ? bit_AVX2 | bit_BMI | bit_BMI2 : 0;
     a = c = d = 0;

@@ -15,7 +15,9 @@ const CPU_KINDS = {
   nehalem: {
     hiddenFlags: 'avx',
     env: { CPU_LEVEL: 2, OPENBLAS_CORETYPE: 'Nehalem', GLIBC_TUNABLES: 'glibc.cpu.hwcaps=-AVX2,-FMA' }
-  }
+  },
+  // too old for numpy
+  sse2: { hiddenFlags: 'avx', env: { CPU_LEVEL: 1 } }
 }
 export type CpuKind = keyof typeof CPU_KINDS
 type Volunteer = `host${number}`
@@ -78,6 +80,12 @@ export class VolunteerPool {
     return this.machines.path('..', name, 'cpu/forged')
   }
 
+  /** Applies to the containers that start from now on. */
+  async setCpu(name: Volunteer, kind: CpuKind): Promise<void> {
+    const dir = join(this.forgeriesOf(name), '..')
+    await writeFile(join(dir, 'bwrap'), bubblewrapWrapper(dir, kind), { mode: 0o755 })
+  }
+
   async add(kinds: readonly CpuKind[]): Promise<void> {
     for (const kind of kinds) {
       const on = `host${this.names.length + 1}` as const
@@ -86,12 +94,12 @@ export class VolunteerPool {
       await mkdir(this.forgeriesOf(on), { recursive: true })
       const dir = join(this.forgeriesOf(on), '..')
       await exec('gcc', ['-shared', '-fPIC', '-o', join(dir, 'cpu.so'), join(ROOT, 'test/support/older-cpu.c')])
-      await writeFile(join(dir, 'bwrap'), bubblewrapWrapper(dir, kind), { mode: 0o755 })
+      await this.setCpu(on, kind)
       const lscpu = `#!/bin/sh\n/usr/bin/lscpu "$@" | sed 's/ ${CPU_KINDS[kind].hiddenFlags}[^ ]*//g'`
       await writeFile(join(dir, 'lscpu'), lscpu, { mode: 0o755 })
       // the default profile would pause under the load of the others
       await this.machines.output(
-        `nightshift config set profile always
+        `nightshift config set profile always nice 0
         PATH=${dir}:$PATH nightshift lend ${this.#invitation} --containers-of-others --name ${on}`,
         { on }
       )

@@ -18,7 +18,8 @@ find . -type f | sort | while read -r video; do
     continue
   }
   rm "$problem"
-  ffmpeg -v error -y -i "$name.mp4" -vf 'thumbnail=100,scale=320:-2' -frames:v 1 "$name.jpg" </dev/null
+  # From the input, since a slightly different encoding could make another frame the most typical one.
+  ffmpeg -v error -y -i "$video" -vf 'thumbnail=100,scale=320:-2' -frames:v 1 "$name.jpg" </dev/null
   ffprobe -v error -count_frames -select_streams v -show_entries stream=width,height,nb_read_frames,duration -of json "$name.mp4" >"$name.json"
   echo "$video done"
 done

@@ -167,7 +167,7 @@ describe('invalid manifests', () => {
       { ...PLAIN, determinism: 'mostly' },
       ['determinism', '"bitwise", "class", "fuzzy", "self-checked" or "none"', 'got "mostly"']
     ],
-    ['fuzzy without a comparator', { ...PLAIN, determinism: 'fuzzy' }, ['fuzzy', 'comparator']],
+    ['a misspelt rule', { ...PLAIN, determinism: 'fuzzy', compare: { '*': { tol: 1 } } }, ['compare', 'tol']],
     ['self-checked without a checker', { ...PLAIN, determinism: 'self-checked' }, ['self-checked', 'checker']],
     [
       'a missing comparator',

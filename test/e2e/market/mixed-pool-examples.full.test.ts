@@ -21,9 +21,9 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
 
   it('video pays the honest ones, and catches one that changes a single frame', async () => {
     await pool.install('examples/video')
-    // without the example's precautions, as most people would write the ffmpeg line
-    await machines.output(`sed -i 's/ -x264-params mbtree=0 -threads 1//; s/lanczos+bitexact/lanczos/' video/app/main.sh
-      mkdir videos
+    // x264 gives the same bytes from SSSE3 on
+    await pool.setCpu('host4', 'sse2')
+    await machines.output(`mkdir videos
       for i in $(seq 8); do
         ffmpeg -v error -f lavfi -i testsrc2=s=480x360:d=1,hue=h=$((i * 40)) -f lavfi -i sine=$((i * 110)):d=1 \\
           -preset ultrafast videos/$i.mp4
@@ -37,6 +37,7 @@ describe.runIf(hasNetworks && canHideFeatures)('on volunteers whose CPUs differ'
 
   it('feature-extraction pays the honest ones, and catches one that changes a single value', async () => {
     await pool.install('examples/feature-extraction')
+    await pool.setCpu('host4', 'nehalem')
     await machines.output('grep . /usr/share/common-licenses/GPL-3 | head -n 400 >texts.txt')
     const options = '--input texts.txt --param partitioner.count=20'
     const result = 'sums / np.linalg.norm(sums, axis=1, keepdims=True)'
