@@ -1,4 +1,5 @@
 import { Duplex, PassThrough, pipeline, Readable } from 'node:stream'
+import { NightshiftError } from '../../model/errors.ts'
 
 // A `zstd:chunked` layer has a frame for each file, and its index in skippable frames. The decoder of Node 22 stops
 // after one frame, so the frames are delimited here (RFC 8878) and each gets a decoder of its own.
@@ -38,7 +39,7 @@ async function* decodeFrames(input: Input, newDecoder: () => Duplex): AsyncGener
     } else if (magic.readUInt32LE() === FRAME_MAGIC) {
       // Errors surface through the decoder.
       yield* pipeline(Readable.from(frameBytes(magic, input), { objectMode: false }), newDecoder(), () => undefined)
-    } else throw new Error('trailing data after a zstd frame')
+    } else throw new NightshiftError('NS_E_IMAGE', 'a layer of the image has trailing data')
   }
 }
 
@@ -73,7 +74,8 @@ class Input {
 
   async *pieces(count: number): AsyncGenerator<Buffer> {
     for (let left = count; left > 0;) {
-      if (!(await this.hasMore())) throw new Error('a zstd frame is truncated')
+      if (!(await this.hasMore()))
+        throw new NightshiftError('NS_E_IMAGE', 'a layer of the image ends inside a zstd frame')
       const piece = this.#unread.subarray(0, left)
       this.#unread = this.#unread.subarray(piece.length)
       left -= piece.length
