@@ -163,8 +163,10 @@ function escrowNote(state: CoordinatorState, { user }: JobRecord): string {
 export function noFundsReason(turn: Turn, job: Job, price: bigint): Reason {
   const { state } = turn
   const { id, user, budget } = job.record
+  // the price can still rest on an --estimate that was too low
+  const soFar = committedFunds(state, job) / BigInt(Math.max(1, job.record.verified - (job.record.reused ?? 0)))
   // twice the estimate, because a run holds more than its expected price
-  const rest = 2n * price * BigInt(executionsWanted(job) + job.active.size + 1)
+  const rest = 2n * (soFar > price ? soFar : price) * BigInt(executionsWanted(job) + job.active.size + 1)
   const inBudget = budgetLeft(state, job)
   const inAccount = userFunds(state, user)
   const inLimit = limitLeft(turn, user)
