@@ -44,6 +44,8 @@ export default defineConfig({
   test: {
     globalSetup: 'test/support/build.ts',
     reporters: ['default', ...(SLOW ? [failureReporter] : []), ...recorders],
+    // passing tests are listed only above this
+    slowTestThreshold: 30_000,
     // many tests wait for processes and timers, so two cores need more than two workers
     maxWorkers: Math.max(4, availableParallelism()),
     projects: [
