@@ -60,7 +60,7 @@ export const ERRORS: Readonly<Record<ErrorCode, Explanation>> = {
     'Repeat it, or continue the job with `job retry`.'
   ],
   NS_E_NOT_PLACED: [
-    'The job stalled for longer than `--placement-timeout`. It stays queued.',
+    'The job stalled for longer than `--placement-timeout`. It stays queued, but a `map` ends.',
     'Fix what `job explain` reports, or run `job abort`.'
   ],
   NS_E_FUNDS: [

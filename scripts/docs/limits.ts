@@ -7,7 +7,7 @@ const INTRODUCTION = `# Limits
 [codes.md](codes.md) explains the error codes.
 
 - A **peer** is one node key. A **host** is an IPv4 address or an IPv6 /64, and a **subnet** an IPv4 address or an
-  IPv6 /48. All peers behind one relay count as one host.
+  IPv6 /48. All peers behind one relay count as one host. Verification counts a whole subnet as one host.
 - A peer is **untrusted** unless the node's owner allowlisted it, and **known** if the node has worked with it.`
 
 const TABLE_HEAD = '| Limit | Value | Scope | Beyond it |\n|---|---|---|---|'
