@@ -60,10 +60,12 @@ describe.each(RELEASES)('data of release $commit', ({ commit, format }) => {
 
   it('has a ledger and payment receipts whose signatures still hold', async () => {
     const { dir, expected } = await unpackFixture(commit)
-    const { coordinator = '', 'worker-1': worker = '' } = expected.peers
+    // one that was paid at least twice
+    const name = commit === 'c6b7012e' ? 'worker-3' : 'worker-1'
+    const { coordinator = '', [name]: worker = '' } = expected.peers
     const ledger = await loadLedger(sourceOf(await open(join(dir, 'coordinator'))), { self: coordinator, ...verifier })
     expect(ledger.head.hash).toBe(expected.answers['ledger verify --data coordinator'].journal.head)
-    const record = (await loadRecords(worker, verifier, sourceOf(await open(join(dir, 'worker-1'))))).get(coordinator)
+    const record = (await loadRecords(worker, verifier, sourceOf(await open(join(dir, name))))).get(coordinator)
     const [previous, last] = record?.channel.kept.slice(-2) ?? []
     expect(last?.receipt).toMatchObject({ prevHash: previous?.hash })
     expect(record?.agreedStart && incarnationIsValid(coordinator, record.agreedStart, verifier)).toBe(true)
