@@ -1,6 +1,6 @@
 // Where the app and the input of recent jobs are on this machine, so that commands can name them later. The coordinator
 // must not keep this: it could then have a client upload any file.
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, unlinkSync, statSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { JOB_ID_PATTERN } from '../../model/ids.ts'
 import { orUndefined } from '../../util/fallible.ts'
@@ -27,7 +27,7 @@ export function rememberPaths(id: string, { app, input, hidden }: LocalPaths): v
     const files = readdirSync(dir).map(name => join(dir, name))
     if (files.length < 2 * MAX_JOBS) return
     const byAge = files.map(file => ({ file, at: statSync(file).mtimeMs })).sort((a, b) => b.at - a.at)
-    for (const { file } of byAge.slice(MAX_JOBS)) rmSync(file, { force: true })
+    for (const { file } of byAge.slice(MAX_JOBS)) unlinkSync(file)
   })
 }
 

@@ -1,4 +1,4 @@
-import { closeSync, mkdtempSync, openSync, readFileSync, readSync, rmSync } from 'node:fs'
+import { closeSync, mkdtempSync, openSync, readFileSync, readSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import sharp, { type Metadata, type Sharp } from 'sharp'
 import { withScratch } from '../joining.ts'
@@ -117,7 +117,7 @@ export class Page {
           extractBand(this.file.path, layout, band, path)
           const grey = new Page({ ...this.file, path }, readLayouts(path)[0], await headerOf(path, 0))
           bands.push(await grey.#decode(mkdtempSync(join(dir, 'band-'))))
-          rmSync(path)
+          unlinkSync(path)
         }
         const page = interleavedPage(layout)
         await writeTiff(target, [{ ...page, pixels: () => interleaved(bands, page, page.format) }], { compress: false })
