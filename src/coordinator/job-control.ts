@@ -12,7 +12,7 @@ import { type Chunk, chunksAt, type Job } from './job-state.ts'
 import { advanceJob, findJob, indexChunks, startJob } from './jobs.ts'
 import { requeue, resetChunk } from './scheduling/attempts.ts'
 import { hitFormerLimit } from './scheduling/task.ts'
-import { isPaused } from './scheduling/work-left.ts'
+import { isJobPaused } from './scheduling/work-left.ts'
 import { clearStall, reviewStalled } from './stalled.ts'
 import type { Turn } from './turn.ts'
 
@@ -37,7 +37,7 @@ export function controlJob(turn: Turn, request: JobControl): void {
     case 'pause':
     case 'resume':
       requireUnfinished(job)
-      if (isPaused(job) === (request.kind === 'pause')) return
+      if (isJobPaused(job) === (request.kind === 'pause')) return
       togglePause(turn, job)
       return note()
   }
@@ -76,7 +76,7 @@ function updateJob(turn: Turn, job: Job, update: SettingsUpdate): readonly Setti
     for (const chunk of chunksAt(job, new Set([...job.active, ...job.needsAttempt]))) forgetFailures(turn, job, chunk)
     for (const chunk of restartChunks(turn, job, ({ state }) => state === 'FAILED')) requeue(turn, job, chunk)
   }
-  if (changes.length > 0 && !isPaused(job)) clearStall(turn, job)
+  if (changes.length > 0 && !isJobPaused(job)) clearStall(turn, job)
   return changes
 }
 

@@ -22,7 +22,7 @@ import { canBeginFresh } from './scheduling/next-chunk.ts'
 import { isProven } from './verification/trust.ts'
 import type { Award } from './awards.ts'
 import { type Chunk, chunksAt, type Job } from './job-state.ts'
-import { isPaused, pendingChunks } from './scheduling/work-left.ts'
+import { isJobPaused, pendingChunks } from './scheduling/work-left.ts'
 import type { CoordinatorState, WorkerView } from './state.ts'
 import type { Turn } from './turn.ts'
 import { whyBatchesWait } from './verification/pipeline/audits.ts'
@@ -45,7 +45,7 @@ const GRACE_MS = 1500
 export function reviewStalled(turn: Turn, job: Job): void {
   const { record } = job
   if (record.state !== 'RUNNING' && record.state !== 'STALLED') return
-  if (isPaused(job)) {
+  if (isJobPaused(job)) {
     if (record.reason?.code === 'JOB_PAUSED') return
     clearStall(turn, job)
     return setState(turn, job, 'STALLED', pausedReason(record.id))
@@ -95,7 +95,7 @@ function whyNotChecked(state: CoordinatorState, job: Job): Reason | undefined {
 /** The main reason why a job is blocked; undefined if it is merely between steps. */
 export function whyStalled(turn: Turn, job: Job): Reason | undefined {
   const { state } = turn
-  if (isPaused(job)) return pausedReason(job.record.id)
+  if (isJobPaused(job)) return pausedReason(job.record.id)
   if (job.live.resultChecksDue.size > 0 && hasOwnChecker(job) && !canRunReference(state, job)) {
     return reason(
       'PLATFORM_NOT_OFFERED',

@@ -17,7 +17,7 @@ import { hasExcessWindow, type Incoming, incoming, applyReadAheadShare, ReadAhea
 import { PeerFault } from './peer-faults.ts'
 import { scalePeerTimeout } from './peer-timeouts.ts'
 import { framed, toError } from './stream-io.ts'
-import { DOWNLOADS } from '../util/limits/bandwidth.ts'
+import { DOWNLOAD_CAP } from '../util/limits/bandwidth.ts'
 import { Limiter } from '../util/limits/limiter.ts'
 
 const EMPTY = new Uint8Array(0)
@@ -49,7 +49,7 @@ export class BlobClient {
       )
     }
     if (await into.has(ref.sha256)) return
-    if (!DOWNLOADS.isSet) return await this.#transfer(peer, ref, into, signal)
+    if (!DOWNLOAD_CAP.isSet) return await this.#transfer(peer, ref, into, signal)
     const release = await this.#cappedFetches.acquire({ scope: peer, signal })
     await this.#transfer(peer, ref, into, signal).finally(release)
   }
@@ -83,8 +83,8 @@ export class BlobClient {
 
   async *#pull(peer: string, ref: BlobRef, watchdog: Watchdog): AsyncGenerator<Uint8Array> {
     // A cap delays the requests. Delaying the reads would let the peer send all pieces in flight at full speed.
-    const inFlight = DOWNLOADS.isSet ? 1 : LIMITS.blobPiecesInFlight
-    if (DOWNLOADS.isSet) await awaitBandwidth(ref, 0, watchdog)
+    const inFlight = DOWNLOAD_CAP.isSet ? 1 : LIMITS.blobPiecesInFlight
+    if (DOWNLOAD_CAP.isSet) await awaitBandwidth(ref, 0, watchdog)
     const { taken, length } = await this.#firstPiece(peer, ref, inFlight, watchdog)
     let finished = false
     try {
@@ -139,7 +139,7 @@ async function* pieces(
   const count = Math.ceil(ref.size / LIMITS.blobPieceBytes)
   try {
     for (let piece = 0; piece < count; piece++) {
-      if (piece > 0 && DOWNLOADS.isSet) await awaitBandwidth(ref, piece + inFlight - 1, watchdog)
+      if (piece > 0 && DOWNLOAD_CAP.isSet) await awaitBandwidth(ref, piece + inFlight - 1, watchdog)
       if (piece > 0) requestPiece(taken, ref, piece + inFlight - 1)
       const length = piece === 0 ? firstLength : await readPieceLength(taken, peer, ref, piece, watchdog)
       for (let left = length; left > 0; left -= PART_BYTES) {
@@ -155,7 +155,7 @@ async function* pieces(
 
 async function awaitBandwidth({ size }: BlobRef, piece: number, { signal, progress }: Watchdog): Promise<void> {
   const bytes = Math.min(LIMITS.blobPieceBytes, size - piece * LIMITS.blobPieceBytes)
-  if (bytes > 0) await DOWNLOADS.take(bytes, signal, progress)
+  if (bytes > 0) await DOWNLOAD_CAP.take(bytes, signal, progress)
 }
 
 /** Ignores backpressure: while we waited, a peer that never reads could make us buffer megabytes. */

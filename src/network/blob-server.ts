@@ -11,7 +11,7 @@ import type { Logger } from '../util/logger.ts'
 import { HostRates, type Share, Throttle } from './limits/host-rates.ts'
 import { PeerFault } from './peer-faults.ts'
 import { finish, framed, StreamReader, toError, untilClosed, write } from './stream-io.ts'
-import { UPLOADS } from '../util/limits/bandwidth.ts'
+import { UPLOAD_CAP } from '../util/limits/bandwidth.ts'
 
 export const BLOB_PROTOCOL = '/nightshift/blob/1.0.0'
 /** Maximum size of a request or reply header. */
@@ -152,7 +152,7 @@ export class BlobServer {
       while (left > 0 || head !== undefined) {
         const bytes = left > 0 ? await cursor.next(left) : new Uint8Array(0)
         left -= bytes.length
-        if (UPLOADS.isSet) await UPLOADS.take(bytes.length, stalled.signal, stalled.progress)
+        if (UPLOAD_CAP.isSet) await UPLOAD_CAP.take(bytes.length, stalled.signal, stalled.progress)
         await write(stream, head === undefined ? bytes : framed(head, bytes), stalled.signal)
         head = undefined
         stalled.progress()

@@ -18,7 +18,7 @@ import type { OwnerUpdate } from '../worker/state.ts'
 import { checkStatePath } from '../fs/ownership.ts'
 import { readStateFile } from '../fs/read-file.ts'
 import { isOnBattery } from '../runtime/hardware/power.ts'
-import { DOWNLOADS, UPLOADS } from '../util/limits/bandwidth.ts'
+import { DOWNLOAD_CAP, UPLOAD_CAP } from '../util/limits/bandwidth.ts'
 
 /** In the worker's data directory. */
 const OWNER_FILE = 'owner.json'
@@ -193,8 +193,8 @@ export class OwnerWatch {
   #publishRules(rules: OwnerRules): void {
     this.#days = rules.traffic?.days ?? 1
     this.#quotaBytes = rules.diskGib * 1024 ** 3
-    DOWNLOADS.set(rules.downloadMbit)
-    UPLOADS.set(rules.uploadMbit)
+    DOWNLOAD_CAP.set(rules.downloadMbit)
+    UPLOAD_CAP.set(rules.uploadMbit)
     this.#watched.post({ rules })
   }
 

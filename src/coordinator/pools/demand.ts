@@ -3,7 +3,7 @@ import type { ReasonCode } from '../../model/reasons.ts'
 import { runsHere } from '../verification/local-checks.ts'
 import { isTransient, reportedObstacles } from '../reported-obstacles.ts'
 import { whyClosed } from '../scheduling/filters.ts'
-import { isPaused, pendingChunks } from '../scheduling/work-left.ts'
+import { isJobPaused, pendingChunks } from '../scheduling/work-left.ts'
 import type { CoordinatorState } from '../state.ts'
 
 /** What one job, of either kind, could use more workers for. */
@@ -43,7 +43,7 @@ export function chunkDemands(state: CoordinatorState, now: number): JobDemand[] 
   return [...state.openJobs].flatMap(job => {
     const { record, needs } = job
     if ((record.state !== 'RUNNING' && record.state !== 'STALLED') || runsHere(state, job)) return []
-    if (isPaused(job)) return []
+    if (isJobPaused(job)) return []
     const allowed = Math.max(job.needsAttempt.size, (record.spec.config.parallel ?? Infinity) - job.active.size)
     const gpus = Math.max(needs.gpuCount, needs.gpus.length)
     const task = { cores: Math.max(1, needs.minCores), memoryMiB: needs.minMemoryMiB, gpus }

@@ -91,18 +91,18 @@ export function executionsWanted(job: Job): number {
   return job.needsAttempt.size + freshChunks(job) * plannedReplicas(job)
 }
 
-export function isPaused({ record }: Job): boolean {
+export function isJobPaused({ record }: Job): boolean {
   return record.pausedAt !== undefined
 }
 
 /** Whether the job may begin no further chunk. Those that it has begun still get their checks. */
 export function isAtParallelLimit(job: Job): boolean {
-  return isPaused(job) || job.active.size >= (job.record.spec.config.parallel ?? Infinity)
+  return isJobPaused(job) || job.active.size >= (job.record.spec.config.parallel ?? Infinity)
 }
 
 /** Whether the job is paused and has finished the chunks that it had begun. */
 export function isDormant(job: Job): boolean {
-  return isPaused(job) && job.active.size === 0
+  return isJobPaused(job) && job.active.size === 0
 }
 
 export function takeFreshChunk(job: Job): Chunk {

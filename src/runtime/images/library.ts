@@ -9,7 +9,7 @@ import { BoundedMap } from '../../util/bounded-map.ts'
 import { packArchive, readArchive } from './archive.ts'
 import { formatReference, type ImageReference, parseReference } from './references.ts'
 import { type Credentials, isLoopback, RegistryClient } from './registry.ts'
-import { counted, type Pull, pullVariant } from './pull.ts'
+import { withProgress, type Pull, pullVariant } from './pull.ts'
 import { findDockerLogin } from './docker-login.ts'
 
 const PREFIX = 'image/'
@@ -216,7 +216,7 @@ export class ImageLibrary {
       layers,
       architecture: made,
       unpackedBytes
-    } = await readArchive(counted(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
+    } = await readArchive(withProgress(await local.save(signal), onProgress), blobs, { maxBytes, architecture, signal })
     const image: Image = { reference: full, config, layers: [...layers], architecture: made, unpackedBytes }
     await this.#storeAndEvict({ image, origin: 'engine', usedAt: this.#options.now() })
     return image

@@ -53,10 +53,10 @@ export async function pullVariant(
       continue
     }
     const data = await client.blob(reference, `sha256:${layer.sha256}`, signal)
-    await blobs.put(verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', counted(data, reportProgress), allowance), {
-      expect: layer.sha256,
-      signal
-    })
+    await blobs.put(
+      verifiedLayer(layer, parsed.rootfs.diff_ids[i] ?? '', withProgress(data, reportProgress), allowance),
+      { expect: layer.sha256, signal }
+    )
     fetched.set(layer.sha256, true)
   }
   // layers that were here already are not counted
@@ -68,7 +68,7 @@ export async function pullVariant(
   }
 }
 
-export async function* counted(
+export async function* withProgress(
   data: AsyncIterable<Uint8Array>,
   onProgress: Pull['onProgress']
 ): AsyncGenerator<Uint8Array> {

@@ -13,7 +13,7 @@ import { retryAfterMs } from '../../util/http/retry-after.ts'
 import { throttledConnector } from '../../util/http/tls-throttle.ts'
 import { type ManifestDocument, manifestFor, MAX_DOCUMENT_BYTES, parseDocument } from './manifests.ts'
 import { formatReference, type ImageReference } from './references.ts'
-import { DOWNLOADS } from '../../util/limits/bandwidth.ts'
+import { DOWNLOAD_CAP } from '../../util/limits/bandwidth.ts'
 
 /** Registry credentials. Never logged or stored with a job. */
 export interface Credentials {
@@ -353,7 +353,7 @@ async function* bodyOf({ body }: Response, signal: AbortSignal): AsyncGenerator<
   try {
     for await (const bytes of body as unknown as AsyncIterable<Uint8Array>) {
       received += bytes.byteLength
-      if (DOWNLOADS.isSet) await DOWNLOADS.take(bytes.byteLength, signal)
+      if (DOWNLOAD_CAP.isSet) await DOWNLOAD_CAP.take(bytes.byteLength, signal)
       yield bytes
       // If aborted after the last bytes, Node 20's `fetch` would hang.
       signal.throwIfAborted()

@@ -32,5 +32,5 @@ class BandwidthCap {
 }
 
 // The caps belong to the process, since peers and registries share the machine's connection.
-export const DOWNLOADS = new BandwidthCap()
-export const UPLOADS = new BandwidthCap()
+export const DOWNLOAD_CAP = new BandwidthCap()
+export const UPLOAD_CAP = new BandwidthCap()

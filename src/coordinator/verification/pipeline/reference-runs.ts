@@ -31,7 +31,7 @@ import { askForReveals } from './reveal-requests.ts'
 import { lacksChecks } from '../collusion/votes.ts'
 import { isAuthoritative } from '../attempt-policy.ts'
 import { scansPool, isLargePool } from '../../scheduling/pool-scans.ts'
-import { isPaused, takeFreshChunk } from '../../scheduling/work-left.ts'
+import { isJobPaused, takeFreshChunk } from '../../scheduling/work-left.ts'
 import { hasOwnChecker } from './checker-verdicts.ts'
 import { machineTraits } from '../machine-traits.ts'
 
@@ -88,7 +88,7 @@ function startQueuedRun(turn: Turn, job: Job): void {
 
 /** Runs the next requeued or fresh chunk. */
 function runNextChunk(turn: Turn, job: Job): void {
-  if (!mayRunReference(turn.state, job) || isPaused(job)) return
+  if (!mayRunReference(turn.state, job) || isJobPaused(job)) return
   for (const index of job.needsAttempt) {
     const chunk = job.chunks[index]
     if (chunk === undefined || (chunk.retryAtMs ?? 0) > turn.now) continue
@@ -161,7 +161,7 @@ export function startReferenceRun(turn: Turn, job: Job, chunk: Chunk): void {
   const { state, now } = turn
   if (
     !mayRunReference(state, job) ||
-    (isPaused(job) && chunk.state === 'PENDING') ||
+    (isJobPaused(job) && chunk.state === 'PENDING') ||
     !isComparable(chunk, coordinatorClass(state, job)) ||
     (openAttempts(chunk).some(({ worker }) => worker === state.self) && !isRepeatDue(state, job, chunk))
   )
