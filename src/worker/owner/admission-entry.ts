@@ -45,7 +45,7 @@ const NEXT_STAGES: Readonly<Record<Stage, readonly Stage[]>> = {
 export class AdmissionEntry implements RunGate {
   /** undefined while its content is downloading */
   readonly needs: TaskNeeds | undefined
-  readonly enteredAtMs = performance.now()
+  readonly enteredAtMs: number
   readonly listeners = new Set<() => void>()
   readonly givesUp = new AbortController()
   /** only on a reservation, which stands in for a job's next task: ends it */
@@ -64,7 +64,8 @@ export class AdmissionEntry implements RunGate {
   // `AbortSignal.any` is thirty times slower
   readonly #follow = (): void => this.givesUp.abort(this.#signal?.reason)
 
-  constructor(needs: TaskNeeds | undefined, signal: AbortSignal | undefined) {
+  constructor(needs: TaskNeeds | undefined, signal: AbortSignal | undefined, nowMs: number) {
+    this.enteredAtMs = nowMs
     this.needs = needs
     this.#signal = signal
     if (signal?.aborted === true) this.#follow()

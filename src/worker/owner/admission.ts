@@ -192,7 +192,7 @@ export class Admission {
   }
 
   #add(needs: TaskNeeds | undefined, signal: AbortSignal | undefined): Entry {
-    const entry = new Entry(needs, signal)
+    const entry = new Entry(needs, signal, performance.now())
     this.#entries = [...this.#entries, entry]
     return entry
   }
