@@ -8,6 +8,7 @@ import { Api, ended, type StartedNode, startNode } from '../support/nodes.ts'
 import { NODES, unpackFixture } from './fixture.ts'
 import { cliOf, environmentIn, RELEASES, ROOT } from './releases.ts'
 import { readRecords, schemaViolations } from './stored-records.ts'
+import { parseByc } from '../../src/model/bytechip.ts'
 
 const TIMEOUT_MS = 300_000
 
@@ -49,7 +50,15 @@ it.each(RELEASES)(
     // workers may be paid as soon as it starts
     const ofUsers = ({ accounts }: any) => (accounts as { id: string }[]).filter(({ id }) => /^(user:|mint)/.test(id))
     const balance = 'wallet balance --data coordinator'
-    expect(ofUsers(await cli(balance))).toMatchObject(ofUsers(answers[balance]))
+    // Since 0.4, the holds of running chunks grow with the clock, which moves the owner's funds into escrow.
+    const withEscrow = (answer: any) => ({
+      others: ofUsers(answer).filter(({ id }) => id !== 'user:local'),
+      owner: (answer.accounts as { id: string; balance: string }[])
+        .filter(({ id }) => /^(user:local|escrow:)/.test(id))
+        .reduce((sum, account) => sum + parseByc(account.balance), 0n)
+    })
+    const fundsOf = commit === 'c6b7012e' ? withEscrow : ofUsers
+    expect(fundsOf(await cli(balance))).toMatchObject(fundsOf(answers[balance]))
     for (const id of [jobs.finished, jobs.failed]) {
       const { state, chunks, cost, executions, receipt, createdAt } = answers[`job describe ${id} --data coordinator`]
       expect(await api.job(id)).toMatchObject({ state, chunks, cost, executions, receipt, createdAt })
