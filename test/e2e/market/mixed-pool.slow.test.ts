@@ -10,7 +10,7 @@ import { whyNoNetworks } from '../../support/netns.ts'
 
 const hasNetworks = (await whyNoNetworks()) === undefined
 const SEEDS = '--partitioner lines --param partitioner.count=1 --input seeds.txt'
-const CHUNKS = 8
+const CHUNKS = 12
 
 describe.runIf(hasNetworks && process.arch === 'x64')(
   'a simulation on volunteers whose CPUs differ, for a lab without containers',
