@@ -82,7 +82,8 @@ it('rejects a request that hides its Content-Length behind too many headers', as
     return String(await once(client, 'data'))
   }
   expect(await answerBehind(200)).toContain('200 OK')
-  for (const headers of [998, 2100]) expect(await answerBehind(headers)).toContain('NS_E_TOO_LARGE')
+  // Node 26 refuses so many headers itself
+  for (const headers of [998, 2100]) expect(await answerBehind(headers)).toMatch(/NS_E_TOO_LARGE|^HTTP\/1\.1 431 /)
 })
 
 it('does not parse the host of an absolute request URL, which can take 100 ms', async () => {

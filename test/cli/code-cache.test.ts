@@ -17,7 +17,9 @@ it('caches parts but not the entry, and ignores a cache that V8 rejects', async 
   await writeFile(join(dist, 'parts/a-hash.cjs'), 'exports.n = 2')
   expect(new CachedLoader(dist).load(file)).toEqual({ sum: 21 })
   await writeFile(cache, 'damaged')
-  expect(new CachedLoader(dist).load(file)).toEqual({ sum: 22 })
+  // another text, because V8 also remembers in memory what it has compiled
+  await writeFile(join(dist, 'parts/a-hash.cjs'), 'exports.n = 3')
+  expect(new CachedLoader(dist).load(file)).toEqual({ sum: 23 })
 })
 
 it('has the parts of the build that start a node or run a map', async () => {

@@ -105,15 +105,8 @@ describe('removeClusterDirectory', () => {
     async () => {
       const dir = await folder()
       // In /proc/PID/status the name precedes the Uid line, which it spoofs.
-      symlinkSync(process.execPath, join(dir, '\rUid:\t0'))
-      const words = [
-        join(dir, '\rUid:\t0'),
-        '-e',
-        'console.log(); process.stdin.resume()',
-        '--',
-        '--data',
-        join(dir, 'w')
-      ]
+      symlinkSync('/bin/bash', join(dir, '\rUid:\t0'))
+      const words = [join(dir, '\rUid:\t0'), '-pc', 'echo; read line', '--', '--data', join(dir, 'w')]
       const other = spawn('setpriv', ['--ruid', '65534', ...words])
       try {
         await once(other.stdout, 'data')

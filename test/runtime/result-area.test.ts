@@ -100,7 +100,9 @@ for folder in range(15):
   })
 
   describe.runIf(process.getuid?.() === 0)('with restricted permissions or inodes', () => {
-    test('is removed by a non-root node despite inaccessible directories', async () => {
+    test('is removed by a non-root node despite inaccessible directories', async ({ skip }) => {
+      const hasSharedLibrary = Reflect.get(process.config.variables, 'node_shared') === true
+      skip(hasSharedLibrary, 'after seteuid, the loader does not look for libnode beside the program')
       const dir = scratch()
       chownSync(dir, 65534, 65534)
       const areas = new ResultAreas(dir, { uid: 65534, gid: 65534 })

@@ -64,8 +64,9 @@ describe('a store with a mirror', () => {
 
   it('stays usable after a serialization error', async () => {
     const store = await openIt()
-    const deep: unknown = JSON.parse('['.repeat(100_000) + ']'.repeat(100_000))
-    await expect(store.batch([new Collection('a').put('b', deep)])).rejects.toThrow('call stack')
+    const circular: unknown[] = []
+    circular.push(circular)
+    await expect(store.batch([new Collection('a').put('b', circular)])).rejects.toThrow(/circular|call stack/)
     await store.batch([{ key: 'c', value: 'd' }])
     expect(await all(store)).toEqual({ c: 'd' })
     await store.close()
