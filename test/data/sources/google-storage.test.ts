@@ -109,7 +109,8 @@ function keyWith(lengths: Readonly<Record<string, number>>): string | Buffer {
 
 it('accepts RSA keys of up to 4096 bits in PKCS#1 and PKCS#8', async () => {
   expect(await openWithKey(privateKey.export({ type: 'pkcs1', format: 'pem' }))).toBe('opened')
-  expect(await openWithKey(keyWith({ n: 512, d: 512, p: 256, q: 256, dp: 256, dq: 256, qi: 256 }))).toBe('opened')
+  const longest = generateKeyPairSync('rsa', { modulusLength: 4096 }).privateKey
+  expect(await openWithKey(longest.export({ type: 'pkcs8', format: 'pem' }))).toBe('opened')
 })
 
 it.each([
