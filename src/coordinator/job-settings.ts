@@ -92,7 +92,7 @@ export function applySettings(turn: Turn, job: Job, { settings, task }: Settings
   record.maxPrice = maxPriceOf(spec, record.budget)
   returnExcessFunds(turn, job)
   if (changes.some(({ name }) => name === 'memoryMiB' || name === 'maxPrice')) discardBids(job)
-  if (changes.some(({ name }) => name === 'tolerance')) toleranceChanged(turn.state, turn, job)
+  if (changes.some(({ name }) => name === 'tolerance')) toleranceChanged(turn, job)
   job.nextRoundAt = 0
   invalidatePoolFacts(turn.state, job)
   turn.saveJob(job)

@@ -1,17 +1,15 @@
 import { openAttempts } from '../attempt.ts'
-import { appTerms } from '../job-app.ts'
+import { adoptSpec } from '../job-app.ts'
 import { chunksAt, type Job } from '../job-state.ts'
 import { invalidatePoolFacts } from '../scheduling/pool-scans.ts'
-import type { CoordinatorState } from '../state.ts'
-import { JOB_SPECS } from '../tables.ts'
 import type { Turn } from '../turn.ts'
 import { comparesByClass, coordinatorClass } from './comparability.ts'
 import { tellRestrictions } from './restrictions.ts'
 
-/** Call after a job's tolerance has changed. Undecided results are compared again, and excluded workers come back. */
-export function toleranceChanged(state: CoordinatorState, turn: Turn, job: Job): void {
+/** Call after adopting a new tolerance. Undecided results are compared again, and excluded workers come back. */
+export function toleranceChanged(turn: Turn, job: Job): void {
+  const { state } = turn
   const { record, live } = job
-  job.appClass = appTerms(record).appClass
   // its own two runs may now be equal; what was accepted meanwhile stays unverified
   if (record.nondeterministic !== undefined) record.nondeterministic = { ...record.nondeterministic, isReplaced: true }
   for (const chunk of chunksAt(job, new Set([...job.active, ...job.unpaid, ...job.needsAttempt]))) {
@@ -37,8 +35,7 @@ export function toleranceChanged(state: CoordinatorState, turn: Turn, job: Job):
 /** Two reference runs differed only in metadata. The job goes on comparing content, exactly. */
 export function compareContentExactly(turn: Turn, job: Job): void {
   const { record } = job
-  record.spec = { ...record.spec, config: { ...record.spec.config, tolerance: 0 } }
+  adoptSpec(turn, job, { ...record.spec, config: { ...record.spec.config, tolerance: 0 } }, undefined)
   record.ignoresMetadata = true
-  turn.write(JOB_SPECS.put(record.id, record.spec))
-  toleranceChanged(turn.state, turn, job)
+  toleranceChanged(turn, job)
 }

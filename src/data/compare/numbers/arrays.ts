@@ -1,10 +1,10 @@
 import { Type } from '@sinclair/typebox'
 import { Value } from '@sinclair/typebox/value'
 import { MIB } from '../../../model/units.ts'
-import { type Both, both, type FilePair, Mismatch, requireSame } from '../pair.ts'
+import { type Both, both, type FilePair, requireSame } from '../pair.ts'
 import { READ_BLOCK_BYTES, expect, firstDifferingByte, type Region, Unsupported } from '../region.ts'
 import { elementType, type ElementType } from './elements.ts'
-import { compareNumbers, type Locate, type NumberSink } from './tolerance.ts'
+import { compareNumbers, type Locate, mismatchAt, type NumberSink } from './tolerance.ts'
 
 const MAX_HEADER_BYTES = 16 * MIB
 /** A matrix this narrow and long is a table, whose columns may have different units. */
@@ -119,9 +119,7 @@ function walk(layout: ArrayLayout, elementBytes: number, data: Both<Region>, sin
       })
       if (read === undefined) {
         for (; at < length && !isSame; at += elementBytes) {
-          if (a.compare(b, at, at + bytes, at, at + bytes) === 0) continue
-          const { place, expected, actual } = locate()
-          throw new Mismatch(place, expected, actual)
+          if (a.compare(b, at, at + bytes, at, at + bytes) !== 0) throw mismatchAt(locate)
         }
       } else if (isTable) {
         for (let index = start / elementBytes; at < length; at += elementBytes, index++)

@@ -108,7 +108,7 @@ class Survey implements NumberSink {
   }
 }
 
-function mismatchAt(locate: Locate): Mismatch {
+export function mismatchAt(locate: Locate): Mismatch {
   const { place, expected, actual } = locate()
   return new Mismatch(place, expected, actual)
 }
