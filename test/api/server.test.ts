@@ -83,7 +83,8 @@ it('rejects a request that hides its Content-Length behind too many headers', as
   }
   expect(await answerBehind(200)).toContain('200 OK')
   // Node 26 refuses so many headers itself
-  for (const headers of [998, 2100]) expect(await answerBehind(headers)).toMatch(/NS_E_TOO_LARGE|^HTTP\/1\.1 431 /)
+  const refusal = Number.parseInt(process.versions.node) >= 26 ? /NS_E_TOO_LARGE|^HTTP\/1\.1 431 / : /NS_E_TOO_LARGE/
+  for (const headers of [998, 2100]) expect(await answerBehind(headers)).toMatch(refusal)
 })
 
 it('does not parse the host of an absolute request URL, which can take 100 ms', async () => {
