@@ -438,7 +438,12 @@ export interface LiveState {
   /** by worker */
   readonly tallies: Map<string, WorkerTally>
   /** numeric classes whose workers take part in another; see verification/collusion/guest-classes.ts */
-  guests?: { readonly classes: ReadonlySet<string>; readonly joined: string }
+  guests?: {
+    readonly classes: ReadonlySet<string>
+    readonly joined: string
+    /** no chunk can be decided unless guests agree with other classes */
+    readonly areNeeded: boolean
+  }
   /** a reference run was repeated at a later time */
   hasDelayedRepeat?: true
   /** chunks whose running comparison began under an earlier tolerance */

@@ -10,7 +10,14 @@ import { canAfford } from './billing/agreements.ts'
 import { noFundsReason } from './billing/funds.ts'
 import { persistentFirst, reportedObstacles } from './reported-obstacles.ts'
 import { changeClass } from './verification/collusion/class-changes.ts'
-import { byNumericClass, chunkNumericClass, comparesByClass, coordinatorClass } from './verification/comparability.ts'
+import {
+  byNumericClass,
+  chunkNumericClass,
+  comparesByClass,
+  coordinatorClass,
+  ownClass
+} from './verification/comparability.ts'
+import { mostlyDiffers } from './verification/tallies.ts'
 import { waitsForCredit } from './verification/collusion/credit.ts'
 import { decisiveClasses } from './verification/collusion/decisive-classes.ts'
 import { awardedWorkers, canBeTaken, mayRun } from './scheduling/eligibility.ts'
@@ -166,7 +173,12 @@ function tooFewToAgree(
   if (isAdaptive(job)) {
     const credible = reachableCredibility(state, job, fitting, now)
     if (credible < 1 - job.policy.epsilon) {
-      const isForClass = byNumericClass(job, fitting).size > 1 || fitting.some(it => isProven(state, job, it.peer, now))
+      const isForClass =
+        byNumericClass(job, fitting).size > 1 ||
+        fitting.some(
+          ({ peer }) =>
+            isProven(state, job, peer, now) || (comparesByClass(job) && mostlyDiffers(job.live.tallies.get(peer)))
+        )
       return isForClass ? classesDiffer(job, fitting) : notCredible(job, fitting, credible)
     }
   }
@@ -215,6 +227,7 @@ function noChunkToLease(turn: Turn, job: Job): Reason | undefined {
   if (excludesTooManyHosts(state, job, { ...stuck, leftOutShare: 0 })) return tooManyExcluded(state, job)
   const begun = chunkNumericClass(stuck)
   if (comparesByClass(job) && begun !== undefined && !canContinueInClass(turn, job, begun)) {
+    if (job.live.guests?.areNeeded === true) return classesDiffer(job, awardedWorkers(state, job))
     return reason(
       'NUMERIC_CLASS_DIFFERS',
       `chunk ${stuck.index} was begun on numeric class "${begun}", ` +
@@ -262,7 +275,7 @@ function mayTakeFirst({ state }: Turn, job: Job, peer: string): boolean {
 
 /** There are enough workers, but not within one numeric class. */
 function classesDiffer(job: Job, fitting: readonly WorkerView[]): Reason {
-  const classes = [...byNumericClass(job, fitting)]
+  const classes = [...byNumericClass(job, fitting, ownClass)]
   const listed = classes.slice(0, 5).map(([numericClass, members]) => `${members.length} of "${numericClass}"`)
   const maxIndependent = Math.max(...classes.map(([, members]) => independentAmong(members)))
   return reason(

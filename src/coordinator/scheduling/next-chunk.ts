@@ -10,7 +10,7 @@ import {
   isReservedForProven,
   waitingChunksFor
 } from '../verification/collusion/verifiers.ts'
-import { chunkNumericClass } from '../verification/comparability.ts'
+import { awaitsGuestAgreement, chunkNumericClass } from '../verification/comparability.ts'
 import { mayStartTimingRun, needsCreditForChecks } from '../verification/collusion/credit.ts'
 import { mayRun } from './eligibility.ts'
 import { exceedsWastedAttempts } from './wasted-attempts.ts'
@@ -82,7 +82,7 @@ function* waitingForUnproven(
 function hasFresh(turn: Turn, job: Job, worker: WorkerView): boolean {
   const { freshFrom, chunks, active } = job
   if (!hasFreshChunk(job) || exceedsWastedAttempts(turn.state, job, worker)) return false
-  if (awaitsIngest((chunks[freshFrom] as Chunk).input)) return false
+  if (awaitsIngest((chunks[freshFrom] as Chunk).input) || awaitsGuestAgreement(job)) return false
   if (!needsCreditForChecks(turn.state, job)) return true
   const { maxUndecided, isFairDraw } = factsOf(turn, job)
   if (maxUndecided === Infinity) return true

@@ -40,14 +40,27 @@ export function comparesByClass({ record }: Job): boolean {
 
 /** A worker's numeric class for this job; empty if results are comparable across all machines. */
 export function workerClass(job: Job, worker: WorkerView): string {
-  return isGuest(job, worker) ? (job.live.guests?.joined ?? '') : relevantPart(job, worker.offer?.numericClass)
+  return isGuest(job, worker) ? (job.live.guests?.joined ?? '') : ownClass(job, worker)
+}
+
+/** The class of a worker's machine, even if it is a guest of another. */
+export function ownClass(job: Job, worker: WorkerView): string {
+  return relevantPart(job, worker.offer?.numericClass)
 }
 
 /** True while a worker takes part in another numeric class than its own. */
 export function isGuest(job: Job, worker: WorkerView | undefined): boolean {
   const { guests, tallies } = job.live
   if (guests === undefined || guests.classes.size === 0 || worker === undefined) return false
-  return guests.classes.has(relevantPart(job, worker.offer?.numericClass)) && !mostlyDiffers(tallies.get(worker.peer))
+  return guests.classes.has(ownClass(job, worker)) && !mostlyDiffers(tallies.get(worker.peer))
+}
+
+/** Chunks that may start before it is known whether the classes agree. If they do not, nobody is paid for these. */
+const TRIAL_CHUNKS = 3
+
+/** True while further chunks must wait for the first agreement between classes. */
+export function awaitsGuestAgreement({ live, record, active }: Job): boolean {
+  return live.guests?.areNeeded === true && record.verified === 0 && active.size >= TRIAL_CHUNKS
 }
 
 /** The class of reference runs. */
@@ -86,10 +99,14 @@ export function withoutOpen(chunk: Chunk): Chunk {
   return { ...chunk, attempts: chunk.attempts.filter(attempt => !attemptIsOpen(attempt.state)) }
 }
 
-export function byNumericClass(job: Job, workers: readonly WorkerView[]): ReadonlyMap<string, readonly WorkerView[]> {
+export function byNumericClass(
+  job: Job,
+  workers: readonly WorkerView[],
+  classOf = workerClass
+): ReadonlyMap<string, readonly WorkerView[]> {
   const classes = new Map<string, WorkerView[]>()
   for (const worker of workers) {
-    const numericClass = workerClass(job, worker)
+    const numericClass = classOf(job, worker)
     const members = classes.get(numericClass)
     if (members === undefined) classes.set(numericClass, [worker])
     else members.push(worker)

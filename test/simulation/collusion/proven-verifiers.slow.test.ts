@@ -56,7 +56,8 @@ it.each(['work on another job', 'are of another numeric class'])(
       if (!name.startsWith('w')) net.coordinator.reputations.set(name, { ...newWorkerReputation(name), apps })
       net.addWorker(name, { taskMs: 50_000, slots: 1, network: name, numericClass: 'a', ...how })
     }
-    for (const name of ['p0', 'p1', 'p2']) add(name, { numericClass: 'b' })
+    // three hosts would be too few for a class of their own
+    for (const name of ['p0', 'p1', 'p2', ...(isByClass ? ['p3'] : [])]) add(name, { numericClass: 'b' })
     net.quiet(300)
     if (!isByClass) net.submit(simulatedJob(OTHER, { ...CONFIG, replicas: 1 }, BUDGET), 3)
     net.quiet(300)

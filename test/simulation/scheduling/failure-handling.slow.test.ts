@@ -375,7 +375,7 @@ describe('a job without eligible workers', () => {
     network.run(10_000)
     expect(network.coordinator.jobs.get(ID)?.record).toMatchObject({
       state: 'STALLED',
-      reason: { code: 'BANNED', text: expect.stringMatching(/of 1 connected.*2 wrong results.*node list/) as string }
+      reason: { code: 'BANNED', text: expect.stringMatching(/of 1 connected.*2 wrong results.*node pardon/) as string }
     })
   })
 

@@ -237,7 +237,7 @@ describe('an app with class determinism', () => {
     for (const name of Object.keys(attackers)) expect(network.earned(name)).toBe(0n)
   })
 
-  it('starts no chunk even in the largest class if it could be a coalition', () => {
+  it('tries three chunks across classes, and accepts none from the largest if it could be a coalition', () => {
     const attackers = Object.fromEntries(
       Array.from({ length: 4 }, (_, i) => [
         `x${i}`,
@@ -250,8 +250,26 @@ describe('an app with class determinism', () => {
       options: { platforms: [] },
       ms: 60_000
     })
-    expect(job.record).toMatchObject({ state: 'STALLED', executions: 0, reason: { code: 'NUMERIC_CLASS_DIFFERS' } })
-    expect(network.ran.size).toBe(0)
+    expect(job.record).toMatchObject({ state: 'STALLED', verified: 0, reason: { code: 'NUMERIC_CLASS_DIFFERS' } })
+    expect(job.record.reason?.text).toContain('3 of "a"')
+    expect(Math.max(...network.ran.values())).toBe(3)
+    expect(strikes(network)).toEqual([])
+  })
+
+  it.each(['agree', 'differ until one of them grows'])('finishes on classes that are all too small and %s', how => {
+    const agree = how === 'agree'
+    const workers = Object.fromEntries(
+      ['a', 'b', 'c', 'd', 'e'].map(name => [name, { taskMs: 100, numericClass: name, bits: agree ? '' : name }])
+    )
+    const given = { workers, chunks: 12, options: { platforms: [] }, ms: 30_000 }
+    const { network, job } = run(29, { manifest: { determinism: 'class' }, ...given })
+    if (!agree) {
+      expect(job.record.state).toBe('STALLED')
+      for (const [name, behaviour] of Object.entries(ofClass('b', 5))) network.addWorker(name, behaviour)
+      network.run(120_000)
+    }
+    expect(job.record).toMatchObject({ state: 'COMPLETED' })
+    expect(strikes(network)).toEqual([])
   })
 
   it('runs across many classes with a fixed replica count', () => {
@@ -264,14 +282,16 @@ describe('an app with class determinism', () => {
     expect(job.record.state).toBe('COMPLETED')
   })
 
-  it('starts no chunk that neither workers nor the coordinator can verify', () => {
+  it('stops using workers that differ from each other and from the coordinator', () => {
     const { network, job } = run(23, {
       manifest: { determinism: 'class' },
       workers: { ...ofClass('a', 1), ...ofClass('b', 1) },
       options: { numericClass: 'c' },
       ms: 30_000
     })
-    expect(job.record).toMatchObject({ state: 'STALLED', executions: 0, reason: { code: 'NUMERIC_CLASS_DIFFERS' } })
+    expect(job.record).toMatchObject({ state: 'STALLED', reason: { code: 'NUMERIC_CLASS_DIFFERS' } })
+    expect(Math.max(...network.ran.values())).toBeLessThanOrEqual(8)
+    expect([job.record.spent, strikes(network)]).toEqual([0n, []])
     expect(job.record.reason?.text).toContain('1 of "a"')
     const { waiting } = explainJob(network.coordinator, job, network.now)
     expect(waiting?.code).toBe('NUMERIC_CLASS_DIFFERS')

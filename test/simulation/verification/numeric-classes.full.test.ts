@@ -184,20 +184,27 @@ it('an attacker alone in the class of the coordinator cannot stall chunks', () =
   expect(record.state).toBe('COMPLETED')
 })
 
-it.each([[['a']], [['a', 'b', 'c']]])('proven workers %j, each alone in its class, get no unverifiable work', names => {
-  const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
-  for (const name of names) net.addWorker(name, { taskMs: 1000, slots: 2, network: name, numericClass: name })
-  const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
-  proveAll(net, record)
-  net.quiet(500)
-  net.submit(record, 4)
-  net.quiet(60_000)
-  const attempts = net.coordinator.jobs.get(ID)?.chunks.flatMap(chunk => chunk.attempts)
-  expect([record.state, record.reason?.code, attempts]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS', []])
-  net.addWorker('second', { taskMs: 1000, slots: 2, network: 'second', numericClass: 'a' })
-  net.run(120_000)
-  expect(record.state).toBe('COMPLETED')
-})
+it.each([[['a']], [['a', 'b', 'c']]])(
+  'proven workers %j, each alone in its class, get no more work once they differ',
+  names => {
+    const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })
+    for (const name of names)
+      net.addWorker(name, { taskMs: 1000, slots: 2, network: name, numericClass: name, bits: name })
+    const record = simulatedJob(ID, { replicas: undefined, estimate: 1 }, 50_000_000_000n, { determinism: 'class' })
+    proveAll(net, record)
+    net.quiet(500)
+    net.submit(record, 40)
+    net.quiet(60_000)
+    expect([record.state, record.reason?.code, record.spent]).toEqual(['STALLED', 'NUMERIC_CLASS_DIFFERS', 0n])
+    expect(Math.max(...net.ran.values())).toBeLessThan(15)
+    expect(net.coordinator.incidents).toEqual([])
+    // a worker that has differed must prove itself again, so one more host is not enough
+    for (const name of ['a2', 'a3', 'a4'])
+      net.addWorker(name, { taskMs: 1000, slots: 2, network: name, numericClass: 'a', bits: 'a' })
+    net.run(120_000)
+    expect(record.state).toBe('COMPLETED')
+  }
+)
 
 it('bounds wasted runs when the only two hosts of a class disagree', () => {
   const net = new SimulatedNetwork(1, { numericClass: 'usual', unchecked: true })

@@ -36,8 +36,9 @@ export function assignGuests(turn: Turn, job: Job): void {
   if (joined === undefined) return
   const guests = classes.map(([name]) => name).filter(name => name !== joined && !able.includes(name))
   const isSame = before?.classes.size === guests.length && guests.every(name => before.classes.has(name))
-  if (isSame && before.joined === joined) return
-  job.live.guests = { classes: new Set(guests), joined }
+  const areNeeded = guests.length > 0 && able.length === 0 && !canRunReference(state, job)
+  if (isSame && before.joined === joined && before.areNeeded === areNeeded) return
+  job.live.guests = { classes: new Set(guests), joined, areNeeded }
   invalidatePoolFacts(state, job)
 }
 
