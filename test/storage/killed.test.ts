@@ -1,18 +1,20 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cp, mkdtemp, readdir, rm } from 'node:fs/promises'
+import { cp, mkdtemp, readdir, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { build } from 'rolldown'
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { openDurableStore } from '../../src/storage/durable-store.ts'
 import { checkMirror } from '../../src/storage/mirror-files.ts'
 import { repairFromMirror } from '../../src/storage/repair.ts'
 import { SeededRandom } from '../simulation/random.ts'
 import { damageLargest, DATABASE_FILES } from '../support/data-folder.ts'
+import { folder } from '../support/folder.ts'
 import { FULL, SLOW, TEST_SEED } from '../support/full.ts'
 
-const CRASH_SCRIPT = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
+const CRASH_SOURCE = fileURLToPath(new URL('support/mortal.ts', import.meta.url))
 /** Crash points tried per run. The full tier tries all. */
 const SAMPLE = FULL ? Infinity : 3
 
@@ -21,8 +23,19 @@ interface End {
   readonly said: string
 }
 
+let crashScript: string
+
+// The script starts once for each step, and compiling it each time would take longer than its work.
+beforeAll(async () => {
+  const dir = await folder()
+  await symlink(resolve('node_modules'), join(dir, 'node_modules'))
+  const output = { dir, entryFileNames: '[name].mjs', chunkFileNames: '[name].mjs' }
+  await build({ input: CRASH_SOURCE, platform: 'node', external: ['level'], output })
+  crashScript = join(dir, 'mortal.mjs')
+})
+
 async function runUntilKilled(work: 'repair' | 'write', dir: string, step: number): Promise<End> {
-  const child = spawn(process.execPath, ['--import', 'tsx', CRASH_SCRIPT, work, dir, String(step)], {
+  const child = spawn(process.execPath, [crashScript, work, dir, String(step)], {
     stdio: ['ignore', 'pipe', 'inherit']
   })
   let said = ''
