@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readFile, rm, symlink, truncate, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { CommandJobSpec, CommandResult } from '../../src/model/command.ts'
 import { newJobId } from '../../src/model/task.ts'
@@ -73,6 +73,35 @@ it('lets a command go on if a file is replaced between two of its reads', async 
   await writeFile(join(cwd, 'file'), 'newer')
   await job.add([{ seq: 2, argv: ['touch', join(signals, 'replaced')] }])
   expect((await job.done).results.map(outcomeOf)).toEqual(['oldnewer', ''])
+})
+
+/** Runs a command with the network that pauses between two steps, and counts its starts. */
+async function runAround(before: string, after: string, change: (file: string) => Promise<void>, other?: string) {
+  const cwd = await projectWith({ file: 'old' })
+  const marks = join(signals, basename(cwd))
+  const line = `${before}; echo >>${marks}; until [ -e ${marks}.go ]; do sleep 0.1; done; ${after}`
+  const job = await cluster.start({ cwd, placement: 'remote', network: true }, shell(line), { close: false })
+  await until(() => existsSync(marks))
+  await change(join(cwd, 'file'))
+  // Its start makes the machine catch up.
+  await job.add(other === undefined ? [] : [{ seq: 2, argv: ['sh', '-c', `${other}; touch ${marks}.go`] }])
+  if (other === undefined) await writeFile(`${marks}.go`, '')
+  const { results } = await job.done
+  return { outcomes: results.map(outcomeOf), starts: (await readFile(marks)).length }
+}
+
+const rewrite = async (file: string): Promise<void> => await writeFile(file, 'newer')
+
+it.each([
+  ['exec 3<file; cat file', rewrite, ['oldold', 'newer']],
+  ['exec 3>>file; echo -n + >&3', rewrite, ['old+', 'newer']],
+  ['exec 3<file; cat file', rm, ['oldold', '']]
+])('lets a command with the network keep a file that it has open: %s', async (open, change, outcomes) => {
+  expect(await runAround(open, 'cat file', change, 'cat file 2>&-')).toEqual({ outcomes, starts: 1 })
+})
+
+it('keeps a finished command if the version that it has overwritten is gone', async () => {
+  expect(await runAround('echo mine >file', 'cat file', rewrite)).toEqual({ outcomes: ['mine\n'], starts: 1 })
 })
 
 it('records the same changes as on the caller', async () => {

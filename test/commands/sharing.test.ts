@@ -1,6 +1,7 @@
 import { chmodSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, expect, it } from 'vitest'
 import { CommandTask, JobMachine } from '../../src/commands/scheduler/task.ts'
 import { LiveSnapshot } from '../../src/commands/service/persistent/live-snapshot.ts'
@@ -57,21 +58,27 @@ symlinkSync('../.netrc', join(cwd, 'file-link'))
 /** A worker of a job, which asks what it likes. */
 function worker({ env = {}, files = [] as string[], hasTask = true, hasCaller = true, directory = cwd } = {}) {
   const announced: string[] = []
-  const view = new SharedView({ name: 'test', cwd: directory, env: { HOME: home, ...env } }, join(home, 'state'), {
-    hasCaller: () => hasCaller,
-    onCredential: path => announced.push(path.slice(home.length + 1))
-  })
+  const view = new SharedView(
+    { name: 'test', cwd: directory, network: true, env: { HOME: home, ...env } },
+    join(home, 'state'),
+    { hasCaller: () => hasCaller, onCredential: path => announced.push(path.slice(home.length + 1)) }
+  )
   const machine = new JobMachine('peer', { name: 'desktop', slots: 1, memoryMiB: 1, isSuspended: false }, 0)
   if (hasTask) machine.assigned.set(1, new CommandTask({ seq: 1, argv: ['true'], files }))
   const ask = async (query: FileQuery): Promise<unknown> => {
     const { value, error } = await view.answer(machine, 1, query)
     return error === undefined ? value : refusalCode(error)
   }
-  const readBlock = async (name: string, index: number): Promise<string | undefined> => {
+  const readBlock = async (
+    name: string,
+    index: number,
+    meanwhile?: (path: string) => void
+  ): Promise<string | undefined> => {
     const path = name.startsWith('/') ? name : `${home}/${name}`
     const entry = await ask({ op: 'lookup', path })
     const guess = formatStamp({ mode: 0o100644n, size: 4n, nlink: 1n, ino: 1n, mtimeNs: 0n, ctimeNs: 0n }, '')
     const key = blockKey({ path, stamp: Array.isArray(entry) ? (entry as unknown as FileEntry)[0] : guess, index })
+    meanwhile?.(path)
     try {
       for await (const bytes of view.sourceFor(machine, new ProjectFiles(cwd, [])).read(key)) return String(bytes)
       return undefined
@@ -79,7 +86,7 @@ function worker({ env = {}, files = [] as string[], hasTask = true, hasCaller = 
       return refusalCode((error as Error).message)
     }
   }
-  return { announced, ask, readBlock, read: async (name: string) => await readBlock(name, 0) }
+  return { view, announced, ask, readBlock, read: async (name: string) => await readBlock(name, 0) }
 }
 
 it.each(SHARED)('shares %s', async name => expect(await worker().read(name)).toBe('text'))
@@ -89,6 +96,23 @@ it.each(['project/directory-link/config', 'project/file-link', 'project/../.netr
   'gives nothing for %s',
   async name => expect(await worker().read(name)).toMatch(/^(WITHHELD|ESTALE)$/)
 )
+
+it.each([
+  ['rewritten', 'text', 'text', (path: string) => writeFileSync(path, 'other text')],
+  ['removed', 'text', 'text', rmSync],
+  ['removed, and was a key', KEY, 'WITHHELD', rmSync]
+])('answers as before for a file that the job has %s', async (_, content, expected, change) => {
+  const path = join(home, 'changing')
+  writeFileSync(path, content, { mode: 0o644 })
+  // Until the file system's clock has ticked, a stamp does not identify the content.
+  await delay(50)
+  const { view, readBlock } = worker()
+  const commit = (): void => {
+    view.retainVersions([{ kind: 'remove', path }])
+    change(path)
+  }
+  expect(await readBlock(path, 0, commit)).toBe(expected)
+})
 
 it('gives no part of a key from another offset', async () => {
   expect(await worker().readBlock('project/deploy.pem', 2 ** -20)).toBe('WITHHELD')

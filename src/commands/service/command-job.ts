@@ -413,7 +413,7 @@ export class RunningCommandJob {
       case 'done':
         return removeEntry(this.#directory.checkpointPath(effect.command))
       case 'deliver':
-        this.#remote.finished(effect.result.seq)
+        this.#remote.finished(effect.result)
         if (!this.#trials.delete(effect.result.seq)) this.#recorder.finished(effect.result)
         return this.events.push({ type: 'result', result: effect.result })
     }

@@ -87,12 +87,15 @@ export class RemoteFiles {
     this.#view.epoch++
   }
 
-  finished(seq: number): void {
+  /** Call before a result is delivered. */
+  finished({ seq, changes }: CommandResult): void {
+    this.#view.retainVersions(changes)
     this.#files.finished(seq)
   }
 
   close(): void {
     this.#python.close()
+    this.#view.close()
   }
 
   sourceFor(machine: JobMachine): FileSource {

@@ -15,7 +15,8 @@ let port: number
 beforeAll(async () => {
   machines = await UserMachines.make()
   await machines.output(`mkdir -p bin template/project; echo 'exec curl -s -d "$1" $U' >bin/post
-    echo 'until [ $(curl -s $U | wc -l) -ge $1 ]; do sleep .2; done' >bin/await; chmod +x bin/*`)
+    echo 'until [ $(curl -s $U | wc -l) -ge $1 ]; do sleep .2; done' >bin/await
+    echo 'export U=$U/met; post here; await $1' >bin/meet; chmod +x bin/*`)
   writeFileSync(machines.path('server.py'), fixture('effect-server.py'))
   server = machines.start(`exec python3 server.py ${IS_ROOT ? '0.0.0.0' : '127.0.0.1'} socket`)
   port = Number(String(await once(server.stdout ?? server, 'data')))
@@ -32,7 +33,7 @@ async function run(program: string, networkOption: string, script: string) {
   const path = `${port}/${randomUUID()}`
   const words = String.raw`
     export PATH=~/bin:$PATH U=http://${IS_ROOT ? machines.ipOf('laptop') : '127.0.0.1'}:${path} L=http://localhost:${path}
-    P() { timeout 100 ${program} -j4 "$@"; echo $? >../status; }
+    P() { timeout 100 ${program} "$@"; echo $? >../status; }
     N() { P ${networkOption} "$@"; }
     S() { printf '#!/bin/bash\n%s\n' "$1" >s; chmod +x s; }
     sent() { curl -s $U; }
@@ -41,20 +42,25 @@ async function run(program: string, networkOption: string, script: string) {
   return await runWith(machines, program, `${words}\n${script}\nexit $(cat ../status)`)
 }
 
-const map = async (script: string) => await run('nightshift map --overwrite', '--network', script)
+let desktop: Promise<unknown> | undefined
+/** Two machines have four slots. With -j4, the first would get them all whenever the second is slow to join the job. */
+const map = async (script: string) =>
+  await run(`nightshift map --overwrite ${desktop === undefined ? '-j4' : ''}`, '--network', script)
 const oracle = new Map<string, Awaited<ReturnType<typeof run>>>()
 
+/** Joins the second machine once, and lets it fetch the programs of the tests. */
+async function needDesktop(): Promise<void> {
+  const warmUp = `N 'post {}; python3 -c "import logging"; sqlite3 -version; meet 4' ::: 1 2 3 4`
+  await (desktop ??= machines.joinDesktop('taskset -c 0,1').then(async () => await map(warmUp)))
+}
+
 describe.each(['laptop', 'both'])('on %s', place => {
-  beforeAll(async () => {
-    if (place === 'laptop') return
-    await machines.joinDesktop()
-    await map(`N 'post {}; python3 -c "import logging"; sqlite3 -version; sleep 2' ::: 1 2 3 4`)
-  })
+  if (place === 'both') beforeAll(needDesktop)
 
   it.each(linesOf('effect-lines.txt').map(line => [line.script, line] as const))('%s', async (script, line) => {
     const [actual, expected] = await Promise.all([
       map(script),
-      oracle.get(script) ?? run('parallel --will-cite -k', '', script)
+      oracle.get(script) ?? run('parallel --will-cite -k -j4', '', script)
     ])
     oracle.set(script, expected)
     const isMarked = line.only === '' || line.only === place
@@ -77,7 +83,19 @@ describe.each(['laptop', 'both'])('on %s', place => {
   })
 })
 
+it('keeps every version if a commit replaces a file before another machine has fetched it', async () => {
+  await needDesktop()
+  const { stdout, stderr } = await map(`
+    S 'if [ $HOSTNAME = desktop ]; then post $1; U=$U/committed await 1; else await 1; fi
+      sqlite3 a.db "insert into t values($1)"'
+    sqlite3 a.db 'create table t(n)'; cp a.db empty
+    (while cmp -s a.db empty; do sleep .2; done; U=$U/committed post yes) &
+    N --retries 1 ./s ::: 1 2 3 4; for d in a*.db; do sqlite3 $d 'select * from t'; done | sort -u`)
+  expect(stdout, stderr).toBe('1\n2\n3\n4\n')
+})
+
 it('never repeats a request with --retries 1 when the nodes are killed', async () => {
+  await needDesktop()
   const url = await map(`S '[ $1 -gt 2 ] || post $1; until [ -e ~/go ]; do sleep .2; done; [ $1 -le 2 ] || post $1'
     N --retries 1 --detach ./s ::: 1 2 3 4 >&2; until [ $(sent | wc -l) = 2 ]; do sleep .2; done; echo $U`)
   await machines.kill()

@@ -49,6 +49,7 @@ export class CallerView implements View {
       () => this.launcher.send(['signal', 'KILL']),
       async () => await this.#forgetStale()
     )
+    this.#watch.keepsVersions = layout.network && !this.#isPersistent
     mkdirSync(join(dir, 'root'))
     for (const { id, target } of mounts) symlinkSync(`../root${target}`, `${dir}/${id}/real`)
     const writable = [...(layout.writableMounts ?? [])]
@@ -121,6 +122,8 @@ export class CallerView implements View {
 
   async refresh(): Promise<void> {
     await this.#caller.root.catchUp(1, 0)
+    this.#watch.unpinAll()
+    await this.#forgetStale()
     await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
   }
 
@@ -141,7 +144,9 @@ export class CallerView implements View {
             this.#watch.obstacle ??= obstacleOf(lower.current, errorMessage(error))
           })
       // The version that the command saw is gone. For an observed file, the client decides whether that matters.
-      const outdated = [...lower.dependencies].filter(dependency => this.#watch.changed.has(dependency))
+      const outdated = [...lower.dependencies].filter(
+        dependency => this.#watch.changed.has(dependency) || lower.gone.has(dependency)
+      )
       for (const dependency of outdated) changes.outdated.add(dependency)
       const path = outdated.find(
         dependency => changes.observed?.has(dependency) !== true && !lower.isEmptyFile(dependency)
@@ -176,14 +181,13 @@ export class CallerView implements View {
     return this.#overlays.mounts.filter(({ target }) => changed.some(path => isWithin(path, [target])))
   }
 
-  /** Another slot's refresh must not end this one's command, unless that has the replaced file open. */
+  /** Another slot's refresh must not end this one's command. */
   async #forgetStale(): Promise<void> {
-    const { stale } = this.#watch
-    if (stale.size === 0 || this.#isPersistent || !this.launcher.isRunning) return
+    if (this.#watch.stale.size === 0 || this.#isPersistent || !this.launcher.isRunning) return
     const forget = async (): Promise<void> => {
       const held = await this.#heldPaths()
       await this.#overlays.dropCachedNames(this.launcher, this.#staleMounts())
-      for (const path of stale) if (!held.has(path)) stale.delete(path)
+      this.#watch.forgetStale(held)
     }
     // It fails only if the launcher has ended, which the command's run reports.
     await forget().catch(() => undefined)

@@ -34,7 +34,8 @@ interface Parts {
   readonly reportsWrites: boolean
   /** the process has met something that would have gone differently on the caller's machine */
   readonly onObstacle: (pid: number, obstacle: Obstacle) => void
-  readonly onLookup: (pid: number, path: string, isPresent: boolean) => void
+  /** may return an old version, which only this process is to see */
+  readonly onLookup: (pid: number, path: string, isPresent: boolean) => CallerNode | undefined
 }
 
 /** Answers the kernel's FUSE requests from the caller's tree. */
@@ -111,13 +112,13 @@ export class CallerFileSystem {
   }
 
   async #lookup(pid: number, directory: CallerNode, name: string): Promise<Buffer> {
-    const node = await this.#parts.tree.lookup(directory, name)
-    this.#parts.onLookup(pid, join(directory.path, name), node !== undefined)
+    const current = await this.#parts.tree.lookup(directory, name)
+    const node = this.#parts.onLookup(pid, join(directory.path, name), current !== undefined) ?? current
     if (node === undefined) return fuse.entryReply()
     // a socket or FIFO leads to a process on the caller's machine
     if (![fs.S_IFDIR, fs.S_IFREG, fs.S_IFLNK].includes(node.type)) throw new Error('ENXIO')
     node.references++
-    return fuse.entryReply(node)
+    return fuse.entryReply(node, node === current)
   }
 
   async #readDirectory(node: CallerNode, body: Buffer): Promise<Buffer> {

@@ -1,5 +1,6 @@
 import { appendFileSync, lstatSync, Stats, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { errorMessage } from '../../../model/errors.ts'
 import { type Attributes, BLOCK_BYTES } from '../../../protocol/caller-files.ts'
 import { osPath } from '../../../util/os-string.ts'
 import type { Version } from '../change-set.ts'
@@ -7,6 +8,7 @@ import { splitTime } from '../fuse/messages.ts'
 import { listNames } from '../../shared/tree.ts'
 import type { LowerLayer } from '../upper-layer.ts'
 import type { CallerRoot } from './root.ts'
+import { obstacleOf } from './slot-watch.ts'
 import type { CallerNode } from './tree.ts'
 
 /** A file that a command replaced unread is fetched for comparison only up to this size. */
@@ -16,6 +18,8 @@ const MAX_FETCHED_BYTES = 256 * 1024
 export class CallerLowerLayer implements LowerLayer {
   /** the paths whose versions the changes depend on */
   readonly dependencies = new Set<string>()
+  /** those of them whose content could no longer be fetched */
+  readonly gone = new Set<string>()
   readonly mountedAt = Infinity
   /** the path that is being loaded */
   current = '/'
@@ -91,8 +95,13 @@ export class CallerLowerLayer implements LowerLayer {
     this.#versions.set(node.path, { file, stats })
     if (!hasContent) return
     writeFileSync(file, '')
-    for (let at = 0; at < stats.size; at += BLOCK_BYTES)
-      appendFileSync(file, await this.#root.content.read(node, at, BLOCK_BYTES))
+    try {
+      for (let at = 0; at < stats.size; at += BLOCK_BYTES)
+        appendFileSync(file, await this.#root.content.read(node, at, BLOCK_BYTES))
+    } catch (error) {
+      if (obstacleOf(node.path, errorMessage(error)).kind !== 'changed') throw error
+      this.gone.add(node.path)
+    }
   }
 }
 

@@ -5,7 +5,7 @@ import { CallerFileSystem } from './file-system.ts'
 import { OwnPrograms } from './own-programs.ts'
 import { type SlotWatch, watchesOf } from './slot-watch.ts'
 import type { CallerSource } from './source.ts'
-import { CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
+import { type CallerNode, CallerTree, type RefreshScope, TreeChanges } from './tree.ts'
 
 /** A running command sees the caller's changes after a tenth of its running time, within these bounds. */
 const POLL_MS = { min: 2000, max: 30_000 } as const
@@ -66,7 +66,7 @@ export class CallerRoot {
       onObstacle: (pid, obstacle) => watchesOf(pid, this.watches).forEach(watch => watch.report(obstacle)),
       onLookup: (pid, looked, isPresent) => {
         this.ownPrograms.recordLookup(looked, isPresent)
-        this.#reportIfStale(pid, looked)
+        return this.#versionIfStale(pid, looked)
       }
     })
   }
@@ -124,10 +124,17 @@ export class CallerRoot {
     rmdirSync(this.mount.path)
   }
 
-  /** An overlay looks a name up again just before it fails for it. */
-  #reportIfStale(pid: number, path: string): void {
-    if (![...this.watches.values()].some(({ stale }) => stale.has(path))) return
-    for (const watch of watchesOf(pid, this.watches)) if (watch.stale.has(path)) watch.report({ kind: 'changed', path })
+  /**
+   * An overlay looks a replaced name up again, and fails unless it gets the version that it has cached. Returns that
+   * version, or else ends the run.
+   */
+  #versionIfStale(pid: number, path: string): CallerNode | undefined {
+    if (![...this.watches.values()].some(({ stale }) => stale.has(path))) return undefined
+    const watches = watchesOf(pid, this.watches)
+    const old = watches.length === 1 ? watches[0]?.pin(path) : undefined
+    if (old !== undefined) return old.references > 0 ? old : undefined
+    for (const watch of watches) if (watch.stale.has(path)) watch.report({ kind: 'changed', path })
+    return undefined
   }
 
   async #refresh(scope: RefreshScope): Promise<void> {

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { isWithin } from '../../../fs/entries.ts'
 import { refusalCode } from '../../../protocol/caller-files.ts'
 import { tryReadText } from '../../../util/try-read.ts'
-import type { TreeChanges } from './tree.ts'
+import type { CallerNode, TreeChanges } from './tree.ts'
 
 /** Why an attempt on another machine may not have the result that it has on the caller's. */
 export interface Obstacle {
@@ -29,6 +29,12 @@ export class SlotWatch {
   hasRemovedDirectory = false
   /** Those of them that an overlay may have cached. It fails with ESTALE for these until its cache is emptied. */
   readonly stale = new Set<string>()
+  /** Whether the command goes on with the old version of a stale file, where it would otherwise start again. */
+  keepsVersions = false
+  /** the version of a stale file that an overlay may have cached, if there is only one such */
+  readonly #oldVersions = new Map<string, CallerNode>()
+  /** the paths whose old version the command has been given again, and which therefore stay stale */
+  readonly #pinned = new Set<string>()
   readonly #overlaid: readonly string[]
   readonly #onObstacle: () => void
 
@@ -43,8 +49,36 @@ export class SlotWatch {
 
   record({ paths, replaced, hasRemovedDirectory }: TreeChanges): void {
     for (const path of paths) this.changed.add(path)
-    for (const path of replaced) if (isWithin(path, this.#overlaid)) this.stale.add(path)
+    for (const node of replaced.filter(({ path }) => isWithin(path, this.#overlaid))) {
+      // Nothing has cached a version that the kernel does not know.
+      if (node.references <= 0) continue
+      if (this.stale.has(node.path) || node.children !== undefined) this.#oldVersions.delete(node.path)
+      else if (this.keepsVersions) this.#oldVersions.set(node.path, node)
+      this.stale.add(node.path)
+    }
     this.hasRemovedDirectory ||= hasRemovedDirectory
+  }
+
+  /** Returns the old version of a stale file, if the command can go on with that. */
+  pin(path: string): CallerNode | undefined {
+    const node = this.#oldVersions.get(path)
+    if (node !== undefined) this.#pinned.add(path)
+    return node
+  }
+
+  /** Call before the command has to see current versions. */
+  unpinAll(): void {
+    this.#oldVersions.clear()
+    this.#pinned.clear()
+  }
+
+  /** Call when the overlays have dropped all names but those of the files that are held open. */
+  forgetStale(held: ReadonlySet<string>): void {
+    for (const path of this.stale) {
+      if (held.has(path) || this.#pinned.has(path)) continue
+      this.stale.delete(path)
+      this.#oldVersions.delete(path)
+    }
   }
 
   report(obstacle: Obstacle): void {
@@ -56,6 +90,7 @@ export class SlotWatch {
     this.obstacle = undefined
     this.changed.clear()
     this.stale.clear()
+    this.unpinAll()
     this.hasRemovedDirectory = false
   }
 }

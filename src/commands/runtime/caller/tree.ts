@@ -71,8 +71,8 @@ export interface RefreshScope {
 /** What a refresh has found. */
 export class TreeChanges {
   readonly paths = new Set<string>()
-  /** those of `paths` that existed, and are now gone or another version */
-  readonly replaced: string[] = []
+  /** the old versions of those `paths` that existed */
+  readonly replaced: CallerNode[] = []
   readonly invalidations: Buffer[] = []
   hasRemovedDirectory = false
 }
@@ -259,7 +259,7 @@ export class CallerTree {
   #drop(node: CallerNode, changes: TreeChanges): void {
     const parent = this.known(dirname(node.path))
     if (parent === undefined || node === this.root) return
-    changes.replaced.push(node.path)
+    changes.replaced.push(node)
     changes.hasRemovedDirectory ||= node.children !== undefined
     this.#dropName(parent, basename(node.path), changes)
     if (node.references <= 0) this.#nodes.delete(node.id)

@@ -105,10 +105,13 @@ export function initReply(): Buffer {
 }
 
 /** Without a node, it says that the name is absent. */
-export function entryReply(found?: { readonly id: number; readonly attributes: NodeAttributes }): Buffer {
+export function entryReply(
+  found?: { readonly id: number; readonly attributes: NodeAttributes },
+  isNameCached = true
+): Buffer {
   const reply = Buffer.alloc(40 + ATTRIBUTE_BYTES)
   reply.writeBigUInt64LE(BigInt(found?.id ?? 0))
-  reply.writeBigUInt64LE(VALID_S, 16)
+  reply.writeBigUInt64LE(isNameCached ? VALID_S : 0n, 16)
   reply.writeBigUInt64LE(VALID_S, 24)
   if (found !== undefined) writeAttributes(reply.subarray(40), found.attributes)
   return reply

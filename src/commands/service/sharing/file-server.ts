@@ -9,6 +9,7 @@ import {
   lstatSync,
   openSync,
   readdirSync,
+  readFileSync,
   readSync,
   statfsSync
 } from 'node:fs'
@@ -28,6 +29,7 @@ import {
   isInstalledPath,
   type DirectoryListing,
   type EntryStamp,
+  parseStamp,
   withoutMark
 } from '../../../protocol/caller-files.ts'
 import type { JobDirectories } from '../../../protocol/commands.ts'
@@ -38,6 +40,7 @@ import { orUndefined } from '../../../util/fallible.ts'
 import { decodeOsString, osPath } from '../../../util/os-string.ts'
 import { rightsOn } from './caller-account.ts'
 import { hasCredentialContent, isKeptSecret, MAX_CREDENTIAL_BYTES } from './credentials.ts'
+import { MAX_OLD_VERSIONS, OldVersions } from './old-versions.ts'
 import { SharingRules, type Standing } from './sharing-rules.ts'
 
 /** A larger directory is not listed for the sake of one lookup. Those of installed programs are rarely compared. */
@@ -52,6 +55,7 @@ const LISTS_ALL_NAMES = new Set([0xef53, 0x58465342, 0x9123683e, 0xf2f52010, 0x7
 const CLOCK_TICK_MS = { fine: 20, coarse: 2000 } as const
 /** By then the kernel has written a memory map's pages, and notices the next write to them. */
 const WRITEBACK_MS = 600_000
+const READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 const [DT_UNKNOWN, DT_DIR, DT_REG, DT_LNK] = [0, 4, 8, 10]
 
 /**
@@ -60,6 +64,7 @@ const [DT_UNKNOWN, DT_DIR, DT_REG, DT_LNK] = [0, 4, 8, 10]
  */
 export class FileServer {
   readonly rules: SharingRules
+  readonly oldVersions = new OldVersions()
   readonly #cwd: string
   /** the client is a live process, which may write through memory maps */
   readonly #hasMemoryMaps: boolean
@@ -108,8 +113,50 @@ export class FileServer {
     const { path, stamp, index } = block
     // from another offset, a key would not be recognized
     if (!Number.isSafeInteger(index) || index < 0) throw withheld(path)
-    const { isBasefile, isCredential, isRequired, isNamed } = this.#shared(path)
-    const fd = openSync(osPath(path), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK)
+    const old = this.oldVersions.get(path, stamp)
+    const { isBasefile, isCredential, isRequired, isNamed } = old?.standing ?? this.#shared(path)
+    const start = index * BLOCK_BYTES
+    const bytes = old?.content.subarray(start, start + BLOCK_BYTES) ?? (await this.#readCurrent(block))
+    const { size, mode } = parseStamp(stamp)
+    const isExamined = !isInstalledPath(path) && size <= MAX_CREDENTIAL_BYTES
+    const isSecret = (): boolean =>
+      hasCredentialContent(path, bytes) || (!isNamed && isKeptSecret(path, Number(mode), this.#cwd))
+    if (!isBasefile && (isCredential || (isExamined && isSecret()))) {
+      if (!isRequired) throw withheld(path)
+      this.#onCredential(path)
+    }
+    return bytes
+  }
+
+  /** Keeps the current versions of these files readable after they have changed. */
+  retain(paths: readonly string[]): void {
+    let bytes = 0
+    for (const path of paths.slice(0, MAX_OLD_VERSIONS.count))
+      // A file that is withheld, unreadable or changing could not have been served either.
+      if (bytes < MAX_OLD_VERSIONS.allBytes) bytes += orUndefined(() => this.#retain(path)) ?? 0
+  }
+
+  /** Returns how many bytes it has read. */
+  #retain(path: string): number {
+    const stats = lstat(path)
+    if (stats?.isFile() !== true || stats.size > MAX_OLD_VERSIONS.eachBytes) return 0
+    const stamp = this.#stampOf(stats, '')
+    if (this.oldVersions.get(path, stamp) !== undefined || this.#canChangeUnnoticed(path, stats)) return 0
+    const standing = this.#shared(path)
+    const fd = openSync(osPath(path), READ_FLAGS)
+    try {
+      const content = readFileSync(fd)
+      this.#verify(fd, { path, stamp })
+      this.oldVersions.add(stamp, { standing, content })
+      return content.length
+    } finally {
+      closeSync(fd)
+    }
+  }
+
+  async #readCurrent(block: FileBlock): Promise<Buffer> {
+    const { path, stamp, index } = block
+    const fd = openSync(osPath(path), READ_FLAGS)
     try {
       const before = this.#verify(fd, block)
       const mayBeMapped = this.#hasMemoryMaps && !isInstalledPath(path) && ageMs(before) < WRITEBACK_MS
@@ -118,13 +165,6 @@ export class FileServer {
       const bytes = Buffer.allocUnsafe(blockSize(block))
       const count = readSync(fd, bytes, 0, bytes.length, index * BLOCK_BYTES)
       this.#verify(fd, { path, stamp })
-      const isExamined = !isInstalledPath(path) && before.size <= MAX_CREDENTIAL_BYTES
-      const isSecret = (): boolean =>
-        hasCredentialContent(path, bytes) || (!isNamed && isKeptSecret(path, Number(before.mode), this.#cwd))
-      if (!isBasefile && (isCredential || (isExamined && isSecret()))) {
-        if (!isRequired) throw withheld(path)
-        this.#onCredential(path)
-      }
       return bytes.subarray(0, count)
     } finally {
       closeSync(fd)

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { isWithin, outermost } from '../../../fs/entries.ts'
 import type { CommandTask, JobMachine } from '../../scheduler/task.ts'
-import { type CommandJobSpec, sharingOf } from '../../../model/command.ts'
+import { type CommandJobSpec, type PathChange, sharingOf } from '../../../model/command.ts'
 import { errorMessage } from '../../../model/errors.ts'
 import { type FileQuery, isInstalledPath, parseBlockKey, type EntryStamp } from '../../../protocol/caller-files.ts'
 import type { FileAnswer, JobDirectories, ViewOffer } from '../../../protocol/commands.ts'
@@ -68,6 +69,17 @@ export class SharedView {
 
   isCurrent(path: string, stamp: EntryStamp): boolean {
     return this.#server?.isCurrent(path, stamp) === true
+  }
+
+  /** Call before the client can commit these changes. A command without the network can simply start again. */
+  retainVersions(changes: readonly PathChange[]): void {
+    const { network, persistent, cwd } = this.#spec
+    if (network === true && persistent === undefined)
+      this.#server?.retain(changes.map(({ path }) => resolve(cwd, path)))
+  }
+
+  close(): void {
+    this.#server?.oldVersions.clear()
   }
 
   /** Adds the blocks of the caller's files to what a machine can fetch. */
