@@ -22,7 +22,7 @@ my $TOUCH_FLAGS = $O_WRONLY | $O_CREAT | $O_NOCTTY | $O_NONBLOCK;
 my ($PATH_MAX, $SHORT_PATH_BYTES, $MAX_ADDRESS_BYTES) = (4096, 256, 128);
 my ($MAX_SYMLINK_DEPTH, $MAX_FILES) = (40, 100_000);
 my $LOCK_POLL_SECONDS = 0.05;
-# A process that was allowed to take a lock may not have been scheduled yet.
+# A command that takes a lock again and again keeps it in between.
 my $MIN_LOCK_SECONDS = 0.25;
 my $INSTALLED = qr{^/(?:usr|lib\w*|etc|proc|sys|dev)/};
 my $MODULE = qr{/(?:site-packages|__pycache__)/};
@@ -203,18 +203,33 @@ sub is_held {
 
 sub now { (split ' ', main::slurp('/proc/uptime'))[0] // time }
 
+# The state of a thread and its CPU time in ticks. Empty once it has ended.
+sub thread_status {
+  my @fields = split ' ', main::slurp("/proc/$_[0]/task/$_[0]/stat") =~ s/.*\)//sr;
+  @fields ? ($fields[0], $fields[11] + $fields[12]) : ();
+}
+
+# On a busy machine, a thread that was allowed to take a lock may wait long for a CPU.
+sub may_yet_take {
+  my ($pid, $ticks_before) = @{ $_[0]{taker} };
+  my ($state, $ticks) = thread_status($pid) or return 0;
+  $state =~ /[RD]/ && $ticks <= ($ticks_before // 0) + 2;
+}
+
 sub on_lock {
-  my ($id, $descriptor) = @_;
+  my ($id, $pid, $fd) = @_;
+  my $descriptor = descriptor_path($pid, $fd);
   my $path = readlink($descriptor) // return;
   return if !-f $descriptor && !-d _;
   $files{$path}{calls} .= 'l' if $files{$path} && $files{$path}{calls} !~ /l/;
+  my $taker = [$pid, (thread_status($pid))[1]];
   if ($locks{$path}) {
-    $locks{$path}{since} = now();
+    @{ $locks{$path} }{qw(since taker)} = (now(), $taker);
     return;
   }
   $waiting{$id} = sub {
     my $is_open = sysopen my $file, $descriptor, $constant{own_open};
-    $locks{$path} //= { file => $is_open && $file, since => now() };
+    $locks{$path} //= { file => $is_open && $file, since => now(), taker => $taker };
   };
   tell_worker('q', $id, 'lock', $path);
 }
@@ -223,7 +238,7 @@ sub release_locks {
   my $now = now();
   for my $path (keys %locks) {
     my $lock = $locks{$path};
-    next if $lock->{has_changes} || $now - $lock->{since} < $MIN_LOCK_SECONDS || is_held($lock);
+    next if $lock->{has_changes} || $now - $lock->{since} < $MIN_LOCK_SECONDS || may_yet_take($lock) || is_held($lock);
     delete $locks{$path};
     tell_worker('q', 0, 'unlock', $path);
   }
@@ -286,7 +301,7 @@ sub on_message {
 
 sub on_fcntl {
   my ($id, $pid, $fd, undef, $range) = @_;
-  on_lock($id, descriptor_path($pid, $fd)) if read_memory($pid, $range, 2) eq pack 's', $F_WRLCK;
+  on_lock($id, $pid, $fd) if read_memory($pid, $range, 2) eq pack 's', $F_WRLCK;
 }
 
 # Each gets the id of the notification, the thread, and the call's arguments.
@@ -309,7 +324,7 @@ my %handlers = (
   sendto    => sub { on_connect(@_[0, 1], address_at(@_[1, 6, 7])) },
   sendmsg   => \&on_message,
   sendmmsg  => \&on_message,
-  flock     => sub { on_lock($_[0], descriptor_path(@_[1, 2])) },
+  flock     => \&on_lock,
   fcntl     => \&on_fcntl,
 );
 
