@@ -200,6 +200,7 @@ export type CommandSpec = Static<typeof CommandSchema> & {
   readonly digest?: string
 }
 
+/** Clients of release 0.4 run a command again to learn how it uses a file. Such a run counts for nothing. */
 export function isTrial({ rerun }: CommandSpec): boolean {
   return rerun !== undefined && rerun.replaces === undefined
 }
