@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -7,6 +7,7 @@ import { StepRunner } from '../../../src/commands/client/steps.ts'
 import { findCoordinator } from '../../../src/sdk/client/connect.ts'
 import type { Nightshift } from '../../../src/sdk/client/nightshift.ts'
 import type { MapRequest } from '../../../src/commands/client/map.ts'
+import { until } from '../../support/command.ts'
 import { folder } from '../../support/folder.ts'
 import type { LocalNetwork } from '../../support/network.ts'
 import { ownNetwork } from '../../support/own-network.ts'
@@ -41,6 +42,13 @@ async function project(files: Record<string, string>, request: MapRequest) {
 /** A directory that commands cannot write to for good. /tmp is not private while other tests have mounts below it. */
 function scratch(): string {
   const dir = mkdtempSync('/var/tmp/nightshift-test-')
+  onTestFinished(() => rmSync(dir, { recursive: true }))
+  return dir
+}
+
+/** Commands see it as it is, since it is not below a temporary directory. */
+function sharedDirectory(): string {
+  const dir = mkdtempSync('/dev/shm/nightshift-test-')
   onTestFinished(() => rmSync(dir, { recursive: true }))
   return dir
 }
@@ -87,9 +95,10 @@ describe('a file that several commands change', () => {
     ['has appends of different lengths in input order', 'yes $1 | head -$1 >>rows', /^1\n2\n2\n$/],
     ['has timed appends in input order', 'date +$1.%N >>rows', /^1\.\d+\n2\.\d+\n$/]
   ])('%s if a later command creates it', async (_, step, expected) => {
-    const files = { 'step.sh': `[ $1 = 2 ] || sleep 3; ${step}` }
-    const { map, sh } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2 })
-    await map()
+    const gate = join(sharedDirectory(), 'created')
+    const files = { 'step.sh': `until [ $1 = 2 -o -e ${gate} ]; do sleep 0.1; done; ${step}` }
+    const { map, sh, cwd } = await project(files, { command: 'sh step.sh', values: [1, 2], jobs: 2 })
+    await Promise.all([map(), until(async () => existsSync(join(cwd, 'rows'))).then(() => writeFileSync(gate, ''))])
     expect(sh('cat rows')).toMatch(expected)
   })
 
@@ -182,11 +191,22 @@ describe('a file that several commands change', () => {
 
   it.each(['', 'log'])('repeats no request for a log where commands cannot be observed: %j exists', async existing => {
     const { visit, count } = await rendezvous()
-    const files = { 'go.sh': `${visit}; echo $1 >>log`, ...(existing === '' ? {} : { log: '' }) }
+    const meet = `cd ${sharedDirectory()}; touch $1; until [ $(ls | wc -l) = 4 ]; do sleep 0.1; done`
+    const files = { 'go.sh': `${visit}; echo $1 >>log; ${meet}`, ...(existing === '' ? {} : { log: '' }) }
     const request = { command: 'sh go.sh', values: numbers(4), jobs: 4, network: true, tries: undefined }
     const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
     await map()
     expect([count(), sh('sort log*')]).toEqual([4, '1\n2\n3\n4\n'])
+  })
+
+  it('repeats no request and loses no entry if only some unobserved commands find the log missing', async () => {
+    const { visit, count } = await rendezvous()
+    const files = { 'go.sh': `${visit}; sleep 0.$1; echo $1 >>log` }
+    const request = { command: 'sh go.sh', values: numbers(8), jobs: 3, network: true, tries: undefined }
+    const { map, sh } = await project(files, { ...request, env: { NIGHTSHIFT_OBSERVE: 'off' } })
+    await map()
+    // A version that is kept whole begins with the entries that its command found.
+    expect([count(), sh('sort -u log*')]).toEqual([8, sh('seq 8')])
   })
 
   it('leaves no copies of a growing archive with one job at a time', async () => {
@@ -230,18 +250,11 @@ describe('a file that the user edits while a command changes it', () => {
 describe('what a commit cannot keep', () => {
   it.each(['TMPDIR', 'XDG_CACHE_HOME'])('keeps a file that was moved to %s', async variable => {
     const files = { a: 'data', 'go.sh': `gzip -c $1 >$${variable}/$1.gz && rm $1` }
-    const env = { [variable]: variable === 'TMPDIR' ? scratch() : cacheDirectory() }
+    const env = { [variable]: variable === 'TMPDIR' ? scratch() : sharedDirectory() }
     const { map, tree } = await project(files, { command: 'sh go.sh {}', values: ['a'], overwrite: true, env })
     expect((await map()).notices).toContainEqual(naming('a.gz'))
     expect(tree()['a.old']).toBe('data')
   })
-
-  /** Not below a temporary directory. */
-  function cacheDirectory(): string {
-    const dir = mkdtempSync('/dev/shm/nightshift-test-')
-    onTestFinished(() => rmSync(dir, { recursive: true }))
-    return dir
-  }
 
   it.each([
     ['true', 'ln {} b', 'hard links'],

@@ -28,6 +28,8 @@ interface Subject {
   readonly change: Change
   readonly current: Stats | undefined
   readonly access: FileAccess
+  /** the run was not observed and may have acted outside, so `access` is a guess that avoids a rerun */
+  readonly isGuessed: boolean
 }
 
 export interface Assessment extends Subject {
@@ -82,7 +84,7 @@ export class SharedPaths<C extends FilledCommand> {
       const isLock = change.kind === 'file' && change.content.size === 0 && current !== undefined && this.#isEmpty(path)
       if (isLock || current?.isDirectory() === true) continue
       const access = run.accesses?.[i] ?? { use: await this.#assumedUse(run, path, change) }
-      const subject = { path, change, current, access }
+      const subject = { path, change, current, access, isGuessed: run.accesses === undefined && run.outsideRuns > 0 }
       assessments.push({ ...subject, conflict: await this.#conflictOf(run, subject) })
     }
     return assessments
@@ -164,7 +166,7 @@ export class SharedPaths<C extends FilledCommand> {
   }
 
   /** Commands that use a file in different ways change it in the order of their commits, like those that read it. */
-  async #learn({ path, change, current, access }: Assessment): Promise<void> {
+  async #learn({ path, change, current, access, isGuessed }: Assessment): Promise<void> {
     const { committer, context } = this.#session
     const shared = this.#paths.get(path)
     const use = useOf(access)
@@ -178,6 +180,9 @@ export class SharedPaths<C extends FilledCommand> {
     const { first } = shared
     const isKnown = first !== undefined && first.access.use !== 'unknown'
     const others = context.uses.get(path) ?? (isKnown ? useOf(first.access) : use)
+    // A new log looks overwritten by the commands that found it missing, and appended to by the later ones.
+    if (isGuessed && context.writers.has(path) && others !== use && ![others, use].includes('read'))
+      return void context.uses.set(path, 'appended')
     const mayHaveHeader = use === 'appended' && first?.access.emptiness === 'checked' && access.emptiness === undefined
     context.uses.set(path, others === use && !mayHaveHeader ? use : 'read')
     // An append that is still deferred would end up behind the versions that follow it.
@@ -192,13 +197,13 @@ export class SharedPaths<C extends FilledCommand> {
 
   /** Without observation it is safest to assume a read, but no outside effect is repeated for the sake of a log. */
   async #assumedUse({ task, accesses, outsideRuns }: ObservedRun<C>, path: string, change: Change): Promise<PathUse> {
-    const { list, uses } = this.#session.context
+    const { list, uses, writers } = this.#session.context
     const evident = accesses === undefined ? redirectedUse(list, this.#code, task, path) : 'read'
     if (evident !== undefined || outsideRuns === 0 || uses.get(path) === 'read') return evident ?? 'read'
     if (change.kind !== 'file') return change.kind === 'append' ? 'appended' : 'read'
     const isNew = (this.#paths.get(path)?.replaced.size ?? 0) === 0 && (this.#paths.has(path) || this.#isEmpty(path))
     if (!isNew || (await openingOf(change.content)).includes('\0')) return 'read'
-    return uses.get(path) ?? 'overwritten'
+    return writers.has(path) ? 'overwritten' : (uses.get(path) ?? 'overwritten')
   }
 
   #isEmpty(path: string): boolean {
