@@ -32,7 +32,7 @@ Task = tuple[str, str, bytes, Request | None, list[Request]]
 
 
 class Channel:
-    """The frames of docs/command-jobs.md."""
+    """The frames of src/commands/runtime/persistent/README.md."""
 
     def __init__(self) -> None:
         self._input = os.fdopen(REQUEST_FD, "rb")

@@ -2,7 +2,7 @@ import type { ContentRef } from '../../../model/command.ts'
 import { LIMITS } from '../../../model/limits.ts'
 import { OutputCapture, type ResultContent } from '../result-content.ts'
 
-// A frame is a letter, a 64-bit length and a payload. docs/command-jobs.md describes the exchange.
+// A frame is a letter, a 64-bit length and a payload. README.md describes the exchange.
 
 const HEADER_BYTES = 9
 const CONTROL_TYPES = ['S', 'V', 'P', 'E']
