@@ -1,6 +1,7 @@
 // Every V8 flag that is set at run time. Flags are process-wide, so embedded nodes set none.
 // They were tuned on Node 20: rerun the noop and memory benchmarks when the supported version changes.
-import { setFlagsFromString } from 'node:v8'
+import { constants, PerformanceObserver } from 'node:perf_hooks'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 
 /** V8 assumes idle cores for its optimizing compiler, which otherwise takes a third of a node's CPU during warm-up. */
 export const LIMITED_INLINING = '--max-inlined-bytecode-size-cumulative=200'
@@ -12,11 +13,26 @@ export function limitHelperThreads(): void {
   setFlagsFromString('--no-parallel-scavenge')
 }
 
+const MIN_GROWTH_PERCENT = 30
+/** Buffers count as growth until they are collected. With less room, a transfer causes full collections all the time. */
+const MIN_GROWTH_BYTES = 64 * 1024 ** 2
+
 /**
  * By default the heap may double between collections, which costs hundreds of MiB on a job of 100,000 chunks. Call
  * this after startup, so that loading the ledger stays fast. `--optimize-for-size` would save another 40 MiB, but
  * costs a fifth of the throughput.
  */
 export function limitHeapGrowth(): void {
-  setFlagsFromString('--heap-growing-percent=30')
+  const adjust = (): void => {
+    const percent = Math.round((100 * MIN_GROWTH_BYTES) / getHeapStatistics().used_heap_size)
+    setFlagsFromString(`--heap-growing-percent=${Math.max(MIN_GROWTH_PERCENT, percent)}`)
+  }
+  adjust()
+  new PerformanceObserver(list => {
+    if (list.getEntries().some(isFullCollection)) adjust()
+  }).observe({ type: 'gc' })
+}
+
+function isFullCollection(entry: object): boolean {
+  return (entry as { readonly detail: { readonly kind: number } }).detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR
 }
